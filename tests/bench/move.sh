@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Measures what programs notice of shards that move, and prints one table for each question:
-#   1. the longest put and get on the very shard that moves, with two writers and two readers, beside a shard that
-#      stays; how fast it moves, beside `shardctl load` of the same rows; the most memory that any server had
+#   1. how fast a shard moves, beside `shardctl load` of the same rows, both with nobody else there; and the longest put
+#      and get on it while two writers and two readers use it, beside a shard that stays; the most memory of any server
 #   2. the 99th percentile of operations on other shards while a large one moves, beside that at rest
 #   3. the longest put and get while a third group joins two that have 256 shards
 #
-#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: under ten minutes)
+#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: a quarter of an hour)
 #
 # The environment that counts is described in servers.sh; SHARDKV_BENCH_ROUNDS (default 3) is moves of each size (from
 # 1 GiB on: one), SHARDKV_BENCH_BESIDE_MIB (default 512; 0: without 2.) the shard that moves in 2.,
@@ -59,6 +59,10 @@ line() { # tables.py's arguments
     "$root/tests/bench/tables.py" "$@" || die "$(tail -n 1 "$dir/bench.err")"
 }
 
+# From now on moves are looked for in the logs; then the seconds that one took until its new group served it.
+begin_move() { since=$(date -u +%FT%T.%3NZ); }
+move_took() { "$root/tests/bench/tables.py" served "$since" "$dir"/kv-["$1"]-*.log || die "the move failed"; }
+
 # The most memory that a server of the groups had since the last call, in MiB.
 peak_memory() {
     local name pid most=0 kib
@@ -77,15 +81,24 @@ for mib in "${sizes[@]}"; do
     start_anew 2 1 # every key is in the shard that moves
     fill "$mib"
     printf '%8s %10s %7s\n' "$mib" loaded "$filled"
-    keys=$((mib * 1048576 / row))
-    peak_memory >/dev/null
-    bench $keys 5 >"$dir/result"
-    line move "$mib" "$(peak_memory)" <"$dir/result"
     home=$(kv_ctl query --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["owners"][0])')
     for _ in $(seq $((mib < 1024 ? rounds : 1))); do
         home=$((3 - home))
-        bench $keys $((5 + mib / 12)) "'$bin/shardctl' move --wait --timeout=10m 0 $home >&2" >"$dir/result"
-        line move "$mib" "$(peak_memory)" <"$dir/result"
+        begin_move
+        kv_ctl move --wait --timeout=10m 0 $home >&2
+        took=$(move_took $home)
+        printf '%8s %8s s %7s  with nobody else there\n' "$mib" "$took" \
+            "$(python3 -c "print(round($mib * 1.048576 / $took))")"
+    done
+    keys=$((mib * 1048576 / row))
+    peak_memory >/dev/null
+    bench $keys 5 >"$dir/result"
+    line move "$mib" "$(peak_memory)" 0 <"$dir/result"
+    for _ in $(seq $((mib < 1024 ? rounds : 1))); do
+        home=$((3 - home))
+        begin_move
+        bench $keys $((10 + mib / 5)) "'$bin/shardctl' move --wait --timeout=10m 0 $home >&2" >"$dir/result"
+        line move "$mib" "$(peak_memory)" "$(move_took $home)" <"$dir/result"
     done
 done
 
@@ -117,5 +130,6 @@ for i in 1 2 3; do kv_start_replica 3 $i; done
 joins="'$bin/shardctl' join --wait --timeout=10m 3=${kv_address[3-1]},${kv_address[3-2]},${kv_address[3-3]} >&2"
 printf '\n%8s %10s %7s %9s %9s %7s %11s\n' MiB 'joined in' MB/s 'put, ms' 'get, ms' failed 'memory, MiB'
 peak_memory >/dev/null
-bench "$keys" $((20 + join_mib / 15)) "$joins" >"$dir/result"
-line move $((join_mib / 3)) "$(peak_memory)" <"$dir/result"
+begin_move
+bench "$keys" $((30 + join_mib / 10)) "$joins" >"$dir/result"
+line move $((join_mib / 3)) "$(peak_memory)" "$(move_took 3)" <"$dir/result"

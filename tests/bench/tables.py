@@ -9,12 +9,16 @@
     tables.py leader GROUP          id of the group's leader, from `shardctl status --json` on standard input
     tables.py term GROUP            its term
     tables.py caught-up GROUP       ends with 0 when every replica has applied what its leader has committed
-    tables.py move MIB MEMORY       a line of move.sh, from a result on standard input
+    tables.py served SINCE LOG...   the seconds from the first job that was begun since that moment until its group, whose
+                                    logs these are, served all that it copied
+    tables.py move MIB MEMORY SECONDS
+                                    a line of move.sh, from a result on standard input; 0 seconds: it stayed
     tables.py beside TITLE          a line of its second table, the same way
     tables.py versions BUILD...     the table of versions.sh, from its results on standard input
     tables.py revision              of etcd, from `etcdctl endpoint status -w json` on standard input
 """
 
+import datetime
 import json
 import statistics
 import sys
@@ -233,10 +237,26 @@ def is_caught_up(replicas):
     return bool(leaders) and all(one.get("applied", -1) >= leaders[0]["commit"] for one in replicas)
 
 
-def move_line(mib, memory, result):
+def served(since, logs):
+    """What a move's source deletes afterwards is not part of it."""
+    begun, ended = [], []
+    for log in logs:
+        with open(log, encoding="utf-8") as lines:
+            for line in lines:
+                words = line.split(" ", 5)
+                if words[0] >= since and "job.begun" in words:
+                    begun.append(words[0])
+                elif words[0] >= since and "move.taken_over" in words:
+                    ended.append(words[0])
+    if not ended:
+        sys.exit("no shard has arrived")
+    first, last = (datetime.datetime.fromisoformat(text.rstrip("Z")) for text in (min(begun), max(ended)))
+    print(f"{(last - first).total_seconds():.2f}")
+
+
+def move_line(mib, memory, seconds, result):
     """A shard of so many MiB moved as the event, or stayed."""
     outcomes, event = result["outcomes"], result.get("event")
-    seconds = event["took_ns"] / 1e9 if event else 0
     if event and (not event["ran"] or event["status"] != 0 or event["took_ns"] == 0):
         sys.exit("the move failed, or took longer than the load")
     rate = f"{mib * 1.048576 / seconds:.0f}" if event else "-"
@@ -276,8 +296,10 @@ def versions(builds):
 
 def main(arguments):
     match arguments:
-        case ["move", mib, memory]:
-            move_line(int(mib), int(memory), json.load(sys.stdin))
+        case ["served", since, *logs]:
+            served(since, logs)
+        case ["move", mib, memory, seconds]:
+            move_line(int(mib), int(memory), float(seconds), json.load(sys.stdin))
         case ["beside", title]:
             beside_line(title, json.load(sys.stdin))
         case ["table", raw, mode, peer]:
