@@ -4,9 +4,11 @@
 #include <signal.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
-#define NICENESS 10
+#define NICENESS     10
+#define LONG_TURN_NS (4 * 1000 * 1000)
 
 int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context), void *context)
 {
@@ -26,4 +28,30 @@ int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context
 void thread_give_way(void)
 {
     (void)setpriority(PRIO_PROCESS, (id_t)syscall(SYS_gettid), NICENESS);
+    thread_let_others_in();
+}
+
+/* The scheduler lets who asks for shorter turns go before who asks for longer ones. */
+void thread_let_others_in(void)
+{
+    struct { /* sched_attr, which the C library of Debian 12 lacks */
+        uint32_t size, policy;
+        uint64_t flags;
+        int32_t nice;
+        uint32_t priority;
+        uint64_t runtime_ns, deadline_ns, period_ns;
+    } attributes = {0};
+    if (syscall(SYS_sched_getattr, 0, &attributes, sizeof(attributes), 0) == 0 &&
+        attributes.policy == SCHED_OTHER) {
+        attributes.runtime_ns = LONG_TURN_NS;
+        (void)syscall(SYS_sched_setattr, 0, &attributes, 0);
+    }
+}
+
+void thread_rest(uint64_t wanted_ns, uint64_t max_ns)
+{
+    const struct timespec span = {.tv_nsec = (long)(wanted_ns < max_ns ? wanted_ns : max_ns)};
+    if (span.tv_nsec > 0) {
+        (void)nanosleep(&span, NULL);
+    }
 }

@@ -9,7 +9,6 @@
 
 #include <stdatomic.h>
 #include <stdlib.h>
-#include <time.h>
 
 #define REST_MAX_NS (200 * NS_PER_MS) /* and so much later it ends when it is told to */
 
@@ -24,15 +23,6 @@ struct job {
     worker_job_fn run;
     void *context;
 };
-
-/* A machine whose cores are all busy may make everybody wait, however low the priority of some is. */
-static void rest(uint64_t worked_ns)
-{
-    uint64_t rest_ns = WORKER_RESTS_TIMES * worked_ns;
-    rest_ns = rest_ns < REST_MAX_NS ? rest_ns : REST_MAX_NS;
-    struct timespec span = {.tv_nsec = (long)rest_ns};
-    (void)nanosleep(&span, NULL);
-}
 
 static void *worker_run(void *context)
 {
@@ -54,7 +44,7 @@ static void *worker_run(void *context)
             }
         }
         if (worker->gives_way && job == NULL) {
-            rest(clock_now_ns(clock) - begun_ns);
+            thread_rest(WORKER_RESTS_TIMES * (clock_now_ns(clock) - begun_ns), REST_MAX_NS);
         }
         free(job);
     }

@@ -7,6 +7,7 @@
 #include "raft/node/damage.h"
 #include "raft/node/recover_command.h"
 #include "raft/node/server_main.h"
+#include "raft/node/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
@@ -140,6 +141,8 @@ static enum server_exit open_machine(struct program *program)
     char why[WHY_BYTES] = "";
     int error = vfs_path(path, program->server.settings.data, "state");
     store_failure_guard(note_damage, program);
+    server_unlink_gently(program->server.settings.disk_reserve_bytes);
+    program->store_options.table_bytes_min = program->store_options.memtable_bytes / 8;
     if (error == 0) {
         error =
             store_rocksdb_open(path, &program->store_options, &program->tables, why, sizeof(why));

@@ -54,6 +54,8 @@ struct chain_order {
     uint32_t first;  /* the chain's, then */
     uint64_t looked; /* at so many rows that came later, one by one, since then */
     bool renewed;    /* somebody makes a newer one */
+    /* With or without an order: no row of the chain from `highest_from` on is above `highest`. Each is a row + 1, 0: none. */
+    uint32_t highest, highest_from;
 };
 
 struct recent_rows {
@@ -398,12 +400,47 @@ static bool gather_ordered(struct recent_rows *rows, uint32_t chain,
     return ordered;
 }
 
+/* With order_mutex held. */
+static struct chain_order *order_of(struct recent_rows *rows, uint32_t chain)
+{
+    if (rows->orders == NULL) {
+        rows->orders = mem_calloc(CHAINS, sizeof(rows->orders[0]));
+    }
+    return &rows->orders[chain];
+}
+
+/* Whether all rows of the chain lie before `key`. Who deletes a shard step by step has all his deletes behind him, and
+ * so looks at each of them once, not with every step. */
+static bool ends_before(struct recent_rows *rows, uint32_t chain, struct bytes key)
+{
+    pthread_mutex_lock(&rows->order_mutex);
+    struct chain_order *order = order_of(rows, chain);
+    uint32_t highest = order->highest;
+    bool before = highest == 0 || bytes_compare(rows->rows[highest - 1].row.key, key) < 0;
+    for (uint32_t at = rows->chains[chain].first; before && at != order->highest_from;
+         at = rows->rows[at - 1].chain) {
+        struct bytes other = rows->rows[at - 1].row.key;
+        if (highest == 0 || bytes_compare(other, rows->rows[highest - 1].row.key) > 0) {
+            highest = at;
+            before = bytes_compare(other, key) < 0;
+        }
+    }
+    order->highest = highest;
+    order->highest_from = before ? rows->chains[chain].first : order->highest_from;
+    pthread_mutex_unlock(&rows->order_mutex);
+    return before;
+}
+
 void recent_rows_gather(struct recent_rows *rows, struct bytes from, struct bytes to,
                         struct store_row_list *out)
 {
     const struct row_bounds bounds = bounds_of(from, to);
     uint32_t chain = chain_of(bounds.low);
     if (is_one_chain(&bounds) && gather_ordered(rows, chain, &bounds, out)) {
+        return;
+    }
+    if (is_one_chain(&bounds) && rows->chains[chain].count > UNORDERED_MIN &&
+        ends_before(rows, chain, from)) {
         return;
     }
     if (is_one_chain(&bounds) && rows->chains[chain].count < rows->count / CHAIN_COST) {
@@ -432,10 +469,7 @@ static bool begin_order(struct recent_rows *rows, uint32_t chain, uint32_t *more
     pthread_mutex_lock(&rows->order_mutex);
     *more = rows->chains[chain].count - (rows->orders != NULL ? rows->orders[chain].count : 0);
     if (*more > UNORDERED_MIN) {
-        if (rows->orders == NULL) {
-            rows->orders = mem_calloc(CHAINS, sizeof(rows->orders[0]));
-        }
-        struct chain_order *order = &rows->orders[chain];
+        struct chain_order *order = order_of(rows, chain);
         order->looked += *more;
         wanted = !order->renewed && order->looked >= rows->chains[chain].count;
         order->renewed |= wanted;

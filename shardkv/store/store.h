@@ -82,6 +82,10 @@ struct store_ops {
      * NULL: they never do. */
     bool (*write_waits)(void *store);
 
+    /* A hint from whoever stands in front of this store: programs use it just now, though it may see nothing of that.
+     * Any thread. NULL in a store that would gain nothing. */
+    void (*note_use)(void *store);
+
     /* ERR_NOT_FOUND; a value found is pinned until value_release. view NULL: as of now. */
     int (*get)(void *store, const struct store_view *view, struct bytes key,
                struct store_value *out);
@@ -146,6 +150,9 @@ struct store {
 struct store_rocksdb_options { /* 0: the default */
     uint64_t memtable_bytes;
     uint64_t block_cache_bytes;
+    /* Rows of fewer bytes gather in the memtable, and get no table of their own. Each view brings some, and eight
+     * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
+    uint64_t table_bytes_min;
     bool statistics; /* RocksDB counts what it does, for store_rocksdb_metrics */
 };
 /* Opens or creates. `why` names the path and RocksDB's own words. gives *out. */

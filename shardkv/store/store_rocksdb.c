@@ -43,9 +43,6 @@ enum {
     VIEW_READAHEAD_BYTES = 128 * 1024,
     ROWS_A_LOOK = 4096, /* between two looks at whether to go on */
     BATCH_BYTES_KEPT_MAX = 1024 * 1024,
-    /* Each merge of level 0 rewrites much of the level below, so it takes many tables at once; but
-     * a get searches them all. */
-    MERGE_LEVEL0_TABLES = 8,
 };
 
 struct store_batch {
@@ -393,6 +390,7 @@ static int db_check_copy(void *store, const char *dir, const atomic_bool *stop)
 static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
 {
     char *message = NULL;
+    atomic_store(&db->merge_rests_times, 0); /* nothing is known of these files yet */
     db->db = rocksdb_open(db->options, db->path, &message);
     db->rewrites_values = false; /* as the options say */
     if (message == NULL) {
@@ -490,6 +488,7 @@ static const struct store_ops rocksdb_ops = {
     .batch_delete = batch_delete,
     .write = db_write,
     .write_rows = store__write_rows,
+    .note_use = store__note_use,
     .get = db_get,
     .value_release = value_release,
     .view_open = view_open,
@@ -562,7 +561,7 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_max_manifest_file_size(options, MANIFEST_BYTES_MAX);
     rocksdb_options_set_target_file_size_base(options, TABLE_BYTES);
     rocksdb_options_set_max_bytes_for_level_base(options, LEVEL1_BYTES);
-    rocksdb_options_set_level0_file_num_compaction_trigger(options, MERGE_LEVEL0_TABLES);
+    rocksdb_options_set_level0_file_num_compaction_trigger(options, STORE__MERGE_LEVEL0_TABLES);
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1);
     rocksdb_options_compaction_readahead_size(options, MERGE_READAHEAD_BYTES);
     rocksdb_options_set_bytes_per_sync(options, 1024 * 1024);
@@ -618,6 +617,8 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     uint64_t block_bytes = options != NULL ? options->block_cache_bytes : 0;
     db->blocks = make_cache(block_bytes > 0 ? block_bytes : STORE_BLOCK_CACHE_BYTES_DEFAULT);
     db->options = make_options(memtable_bytes, db->blocks);
+    db->table_bytes_min = options != NULL ? options->table_bytes_min : 0;
+    store__let_merges_rest(db);
     if (options != NULL && options->statistics) {
         rocksdb_options_enable_statistics(db->options);
     }

@@ -10,6 +10,9 @@
 
 enum {
     STORE__VALUES_FILE_BYTES = 64 * 1024 * 1024, /* of a file of large values */
+    /* Each merge of level 0 rewrites much of the level below, so it takes many tables at once; but
+     * a get searches them all. */
+    STORE__MERGE_LEVEL0_TABLES = 8,
     /* With more tables waiting to be merged, rows go through a memtable: there RocksDB slows the
      * writer down. */
     STORE__INGEST_LEVEL0_MAX = 16,
@@ -31,6 +34,9 @@ struct store_rocksdb {
     rocksdb_ingestexternalfileoptions_t *ingest;
     rocksdb_writebatch_t *large_rows; /* kept from one table of such to the next; NULL: none came */
     bool rewrites_values; /* merges take large values out of the oldest files: see tend_values */
+    uint64_t table_bytes_min;
+    _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
+    atomic_bool used;                   /* by programs, since a merge has looked */
 };
 
 /* The error that `message` stands for, which is logged; 0 when there is none.
@@ -39,6 +45,13 @@ int store__failed(const struct store_rocksdb *db, const char *action, char *mess
 /* One of RocksDB's properties that are a number. */
 uint64_t store__property(const struct store_rocksdb *db, const char *name);
 
+/* Merges of what is opened with db->options keep to db->merge_rests_times. */
+void store__let_merges_rest(struct store_rocksdb *db);
+/* What that should be while so many tables wait to be merged. */
+uint32_t store__merge_rests_times(uint64_t level0_tables);
+
+/* store_ops.note_use */
+void store__note_use(void *store);
 /* store_ops.write_rows */
 int store__write_rows(void *store, const struct store_row *const *rows, size_t count);
 

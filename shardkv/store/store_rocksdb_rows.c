@@ -16,6 +16,9 @@ enum {
     INGEST_WRITE_BYTES = 1024 * 1024,
 };
 
+/* With more to merge in the lower levels nobody rests; at eight times as much RocksDB slows the writer down. */
+#define UNMERGED_BYTES_MAX (8ull * 1024 * 1024 * 1024)
+
 /* Has the kernel begin to write what RocksDB has written of the table until now, once it is done with the part before.
  * No error can get lost here: it is told to each descriptor, so to the table's own sync as well. */
 static void write_some(int descriptor, uint64_t *unwritten, const struct store_row *row)
@@ -141,23 +144,38 @@ static uint64_t level0_tables(const struct store_rocksdb *db)
     return count;
 }
 
+static bool are_worth_a_table(const struct store_rocksdb *db, const struct store_row *const *rows,
+                              size_t count)
+{
+    uint64_t bytes_min = db->table_bytes_min;
+    if (count < INGEST_ROWS_MIN && bytes_min < INGEST_BYTES_MIN) {
+        bytes_min = INGEST_BYTES_MIN;
+    }
+    uint64_t bytes = 0;
+    for (size_t i = 0; bytes < bytes_min && i < count; i++) {
+        bytes += rows[i]->key.size + rows[i]->value.size;
+    }
+    return bytes >= bytes_min;
+}
+
 int store__write_rows(void *store, const struct store_row *const *rows, size_t count)
 {
     struct store_rocksdb *db = store;
     tend_values(db);
-    if (are_large(rows, count)) {
+    bool large = are_large(rows, count);
+    bool may_rest =
+        !large && store__property(db, "rocksdb.num-blob-files") == 0 &&
+        store__property(db, "rocksdb.estimate-pending-compaction-bytes") < UNMERGED_BYTES_MAX;
+    atomic_store(&db->merge_rests_times,
+                 may_rest ? store__merge_rests_times(level0_tables(db) + 1) : 0);
+    if (large) {
         return write_large_rows(db, rows, count);
-    }
-    size_t bytes = 0;
-    for (size_t i = 0; count < INGEST_ROWS_MIN && i < count; i++) {
-        bytes += rows[i]->key.size + rows[i]->value.size;
     }
     if (db->large_rows != NULL) { /* no more of them, it seems */
         rocksdb_writebatch_destroy(db->large_rows);
         db->large_rows = NULL;
     }
-    bool many = count >= INGEST_ROWS_MIN || bytes >= INGEST_BYTES_MIN;
-    if (many && level0_tables(db) <= STORE__INGEST_LEVEL0_MAX) {
+    if (are_worth_a_table(db, rows, count) && level0_tables(db) <= STORE__INGEST_LEVEL0_MAX) {
         return ingest_rows(db, rows, count);
     }
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();

@@ -54,6 +54,13 @@ struct write_buffer {
     pthread_t thread;
 };
 
+static void note_use(const struct write_buffer *buffer)
+{
+    if (buffer->below.ops->note_use != NULL) {
+        buffer->below.ops->note_use(buffer->below.store);
+    }
+}
+
 /* ---- carrying down ---- */
 
 static int write_below(struct write_buffer *buffer, const struct store_row *const *rows,
@@ -197,6 +204,7 @@ static void wait_for_room(struct write_buffer *buffer)
 
 static int write_batch(struct write_buffer *buffer, struct store_batch *batch, bool is_part)
 {
+    note_use(buffer);
     pthread_mutex_lock(&buffer->mutex);
     write_buffer_batch_empty(batch, buffer->error == 0 ? buffer->open : NULL);
     buffer->open_is_part = is_part;
@@ -289,6 +297,7 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
 
 static int get_now(struct write_buffer *buffer, struct bytes key, struct store_value *out)
 {
+    note_use(buffer);
     pthread_mutex_lock(&buffer->mutex);
     struct recent_rows *table = buffer->open;
     const struct store_row *row = recent_rows_find(table, key);

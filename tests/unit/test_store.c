@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "base/codec.h"
+#include "base/metrics.h"
 #include "base/rng.h"
 #include "base/vfs.h"
 #include "lib/fake_store.h"
@@ -590,6 +591,69 @@ static void test_store_rocksdb_tables_that_wait_to_be_merged_are_bounded(void **
     assert_string_equal(get(fixture, NULL, "row00001"), "after 31");
 }
 
+static void test_store_rocksdb_few_bytes_get_no_table_of_their_own(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct store_rocksdb_options options = {.table_bytes_min = 8 * 1024 * 1024};
+    char why[512];
+    store_rocksdb_close(&fixture->store);
+    assert_int_equal(store_rocksdb_open(fixture->path, &options, &fixture->store, why, sizeof(why)),
+                     0);
+    for (uint32_t i = 0; i < 4; i++) {
+        write_many_rows(&fixture->store, i);
+    }
+    assert_int_equal(fixture->store.ops->flush(fixture->store.store), 0);
+    assert_int_equal(count_of(fixture->path, "ls *.sst | wc -l"), 1);
+    assert_string_equal(get(fixture, NULL, "row00001"), "after 3");
+}
+
+static uint64_t merge_rests(void)
+{
+    struct buf text = {0};
+    metrics_text(&text);
+    put_u8(&text, 0);
+    const char *line = strstr((const char *)text.data, "\nshardkv_store_merge_rests");
+    assert_non_null(line);
+    uint64_t count = strtoull(strchr(line, ' '), NULL, 10);
+    buf_deinit(&text);
+    return count;
+}
+
+/* Whether a merge of so many new tables rests. */
+static bool rests(struct fixture *fixture, uint32_t tables, bool used)
+{
+    static char value[STORE_LARGE_VALUE_BYTES / 2];
+    struct store_rocksdb *db = fixture->store.store;
+    uint64_t before = merge_rests();
+    memset(value, 'v', sizeof(value) - 1);
+    for (char key[] = "row1!"; key[4] <= '~'; key[4]++) { /* enough to rest after */
+        put(fixture, key, value);
+    }
+    for (uint32_t i = tables; i > 0; i--) {
+        write_many_rows(&fixture->store, i);
+    }
+    if (used) {
+        fixture->store.ops->note_use(db);
+    }
+    rocksdb_compact_range(db->db, NULL, 0, NULL, 0);
+    assert_string_equal(scan(fixture, NULL, "row19996", "row1:"),
+                        "row19997=after 1 row19999=after 1");
+    return merge_rests() > before;
+}
+
+static void test_store_rocksdb_merges_rest_for_programs_until_they_fall_behind(void **state)
+{
+    struct fixture *fixture = *state;
+    struct store_rocksdb *db = fixture->store.store;
+    char *message = NULL;
+    rocksdb_set_options(db->db, 1, (const char *const[]){"disable_auto_compactions"},
+                        (const char *const[]){"true"}, &message);
+    assert_null(message);
+    assert_false(rests(fixture, 2, false));
+    assert_true(rests(fixture, 2, true));
+    assert_false(rests(fixture, STORE__INGEST_LEVEL0_MAX - 2, true));
+}
+
 /* The files of a copy are the store's own: what is wrong with one must be found before it travels. */
 static void change_a_byte(const char *dir, const char *ending)
 {
@@ -677,6 +741,8 @@ int main(void)
         ROCKSDB(test_store_rocksdb_damaged_files_are_refused_with_the_reason),
         ROCKSDB(test_store_rocksdb_large_values_are_rewritten_for_their_garbage_only),
         ROCKSDB(test_store_rocksdb_tables_that_wait_to_be_merged_are_bounded),
+        ROCKSDB(test_store_rocksdb_few_bytes_get_no_table_of_their_own),
+        ROCKSDB(test_store_rocksdb_merges_rest_for_programs_until_they_fall_behind),
         ROCKSDB(test_store_rocksdb_copy_with_a_changed_large_value_is_found),
         ROCKSDB(test_store_rocksdb_copy_with_a_changed_block_is_found_past_the_cache),
         cmocka_unit_test_setup_teardown(test_store_fake_crash_keeps_a_prefix_of_the_batches,

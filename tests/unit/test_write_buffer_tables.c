@@ -419,6 +419,37 @@ static void test_write_buffer_tables_of_two_replicas_are_not_full_at_the_same_ro
     assert_in_range(high, whole[0] * 5 / 6, whole[0]);
 }
 
+/* Ranges that begin about at the shard's highest row, while rows come above and below it. */
+static void test_write_buffer_ranges_at_the_end_of_a_shard_have_all_their_rows(void **state)
+{
+    (void)state;
+    enum { STEPS = 3000, SPREAD = 16 };
+    bool there[STEPS + SPREAD] = {0};
+    struct recent_rows *rows = recent_rows_create(0);
+    struct rng rng;
+    char key[16];
+    rng_init(&rng, 20261225);
+    for (uint32_t i = 0; i < STEPS; i++) {
+        for (uint64_t more = rng_below(&rng, 3); more > 0; more--) {
+            uint32_t number = i + (uint32_t)rng_below(&rng, SPREAD);
+            there[number] = true;
+            snprintf(key, sizeof(key), "d01%05u", number);
+            recent_rows_delete(rows, bytes_of_string(key));
+        }
+        uint32_t from = i + (uint32_t)rng_below(&rng, SPREAD);
+        size_t wanted = 0;
+        for (uint32_t number = from; number < i + SPREAD; number++) {
+            wanted += there[number];
+        }
+        struct store_row_list list = {0};
+        snprintf(key, sizeof(key), "d01%05u", from);
+        recent_rows_gather(rows, bytes_of_string(key), bytes_of_string("d02"), &list);
+        assert_int_equal(list.count, wanted);
+        store_row_list_deinit(&list);
+    }
+    recent_rows_unref(rows);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -427,6 +458,7 @@ int main(void)
         cmocka_unit_test(test_write_buffer_value_stays_as_it_was_read),
         cmocka_unit_test(test_write_buffer_keys_with_alike_hashes_are_two),
         cmocka_unit_test(test_write_buffer_ranges_have_all_their_rows),
+        cmocka_unit_test(test_write_buffer_ranges_at_the_end_of_a_shard_have_all_their_rows),
         cmocka_unit_test(test_write_buffer_scan_ends_where_the_store_below_fails),
         cmocka_unit_test(test_write_buffer_given_values_count),
         cmocka_unit_test(test_write_buffer_large_rows_go_below_in_smaller_pieces),
