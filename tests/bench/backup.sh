@@ -26,12 +26,6 @@ kv_groups=2
 value=1000
 keys=$((mib * 1024 * 1024 / (value + 16)))
 
-# The CPU time of all servers until now, in microseconds.
-servers_cpu() {
-    local name sum=0
-    for name in "${!pids[@]}"; do sum=$((sum + $(microseconds_of "${pids[$name]}"))); done
-    echo $sum
-}
 # seconds command...: how long it took, in $took; and what it and the servers used of the CPU, in $cpu.
 seconds() {
     local from=$EPOCHREALTIME before own TIMEFORMAT='%U %S'
@@ -75,6 +69,7 @@ compare_backup() {
     seconds kv_ctl backup "$dir/first" --rate=none
     local first=$took first_cpu=$cpu
     rm -r "$dir/first"
+    until_ready servers_rest
     seconds kv_ctl backup "$dir/backup" --rate=none
     local backup=$took backup_cpu=$cpu
     seconds copy_files

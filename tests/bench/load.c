@@ -304,6 +304,9 @@ static void event_poll(struct load *load, struct event *event, uint64_t at_ns)
         load->result->event_ran = true;
         load->result->event_status = status;
         load->result->event_took_ns = load->event_end_ns - load->event_begin_ns;
+        if (options->until_event && load->event_end_ns < load->end_ns) {
+            load->end_ns = load->event_end_ns;
+        }
         pthread_mutex_unlock(&load->mutex);
     }
 }

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Measures what programs notice of shards that move, and prints one table for each question:
-#   1. how fast a shard moves, beside `shardctl load` of the same rows, both with nobody else there; and the longest put
-#      and get on it while two writers and two readers use it, beside a shard that stays; the most memory of any server
+# Measures what two writers and two readers notice of shards that move, and prints one table for each question:
+#   1. their longest put and get on the very shard that moves, beside those while it stays; how fast it moves, beside
+#      `shardctl load` of the same rows; the most memory of any server
 #   2. the 99th percentile of operations on other shards while a large one moves, beside that at rest
 #   3. the longest put and get while a third group joins two that have 256 shards
 #
-#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: a quarter of an hour)
+#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: twelve minutes)
 #
-# The environment that counts is described in servers.sh; SHARDKV_BENCH_ROUNDS (default 3) is moves of each size (from
-# 1 GiB on: one), SHARDKV_BENCH_BESIDE_MIB (default 512; 0: without 2.) the shard that moves in 2.,
-# SHARDKV_BENCH_JOIN_MIB (default 2048; 0: without 3.) what the two groups have in 3.
+# The environment that counts is described in servers.sh; SHARDKV_BENCH_LIMITS (default 'none max') has a move of each
+# size for each of these `shardctl moves limit`, SHARDKV_BENCH_BESIDE_MIB (default 256; 0: without 2.) is the shard that
+# moves in 2., SHARDKV_BENCH_JOIN_MIB (default 2048; 0: without 3.) what the two groups have in 3.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -21,9 +21,9 @@ case "${1:-}" in
 esac
 sizes=("$@")
 [ $# -gt 0 ] || sizes=(1 100 1024)
-rounds=${SHARDKV_BENCH_ROUNDS:-3}
+limits=${SHARDKV_BENCH_LIMITS:-none max}
 join_mib=${SHARDKV_BENCH_JOIN_MIB:-2048}
-beside_mib=${SHARDKV_BENCH_BESIDE_MIB:-512}
+beside_mib=${SHARDKV_BENCH_BESIDE_MIB:-256}
 
 . "$root/tests/bench/servers.sh"
 
@@ -38,25 +38,26 @@ start_anew() { # groups shards
     until_ready kv_ready
 }
 
-# fill MIB [SHARD SHARDS]: sets `filled` to the MB/s at which `shardctl load` put these rows.
-fill() {
+make_rows() { # MIB [SHARD SHARDS]
     "$root/tests/bench/move_rows.py" "$@" >"$dir/rows.tsv"
-    local begun
-    begun=$(date +%s%N)
+    sync "$dir/rows.tsv" # or the system writes it amid a measurement
+}
+fill() {
+    make_rows "$@"
     kv_ctl load --timeout=5m "$dir/rows.tsv" >&2 || die "the rows could not be loaded"
-    filled=$(($1 * 1048576 * 1000 / ($(date +%s%N) - begun)))
-    rm "$dir/rows.tsv"
 }
 
-# bench KEYS SECONDS [EVENT]: two writers and two readers; a result in JSON.
+# bench [WORDS OF SHARDCTL]: two writers and two readers on $keys keys, while that command runs, or for ten seconds.
+# It begins when the servers are done with what came before.
 bench() {
-    local event=()
-    [ -z "${3:-}" ] || event=(--event="$3" --event-at=1s)
-    "$bin/shardkv-bench" --json --no-progress --no-preload --keys="$1" --value-size=$value --mix=put=50,get=50 \
-        --outstanding=4 --warm-up=1s --duration="$2s" "${event[@]}" 2>"$dir/bench.err" | tee -a "$raw"
+    local span=(--duration=10s)
+    until_ready servers_rest
+    [ $# -eq 0 ] || span=(--event="'$bin/shardctl' $* >&2" --event-at=1ms --until-event --duration=1h)
+    "$bin/shardkv-bench" --json --no-progress --no-preload --keys="$keys" --value-size=$value --mix=put=50,get=50 \
+        --outstanding=4 --warm-up=1s "${span[@]}" 2>"$dir/bench.err" | tee -a "$raw" >"$dir/result"
 }
 line() { # tables.py's arguments
-    "$root/tests/bench/tables.py" "$@" || die "$(tail -n 1 "$dir/bench.err")"
+    "$root/tests/bench/tables.py" "$@" <"$dir/result" || die "$(tail -n 1 "$dir/bench.err")"
 }
 
 # From now on moves are looked for in the logs; then the seconds that one took until its new group served it.
@@ -76,60 +77,57 @@ peak_memory() {
     echo $((most / 1024))
 }
 
-printf '%8s %10s %7s %9s %9s %7s %11s\n' MiB 'moved in' MB/s 'put, ms' 'get, ms' failed 'memory, MiB'
-for mib in "${sizes[@]}"; do
+heading() { printf '\n%8s %-20s %8s %7s %9s %9s %7s %11s\n' MiB '' seconds MB/s 'put, ms' 'get, ms' failed 'memory, MiB'; }
+other_group() { kv_ctl query --json | python3 -c 'import json, sys; print(3 - json.load(sys.stdin)["owners"][0])'; }
+waits=(--wait --wait-timeout=1h)
+
+measure_size() { # MIB
+    local limit to
     start_anew 2 1 # every key is in the shard that moves
-    fill "$mib"
-    printf '%8s %10s %7s\n' "$mib" loaded "$filled"
-    home=$(kv_ctl query --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["owners"][0])')
-    for _ in $(seq $((mib < 1024 ? rounds : 1))); do
-        home=$((3 - home))
+    keys=$(($1 * 1048576 / row))
+    make_rows "$1"
+    bench load --timeout=5m "'$dir/rows.tsv'"
+    line move 'is loaded' "$1" "$(peak_memory)" 0
+    bench
+    line move stays "$1" "$(peak_memory)" 0
+    for limit in $limits; do
+        kv_ctl moves limit "$limit" >&2
+        to=$(other_group)
         begin_move
-        kv_ctl move --wait --timeout=10m 0 $home >&2
-        took=$(move_took $home)
-        printf '%8s %8s s %7s  with nobody else there\n' "$mib" "$took" \
-            "$(python3 -c "print(round($mib * 1.048576 / $took))")"
+        bench move "${waits[@]}" 0 "$to"
+        line move "moves, limit $limit" "$1" "$(peak_memory)" "$(move_took "$to")"
     done
-    keys=$((mib * 1048576 / row))
-    peak_memory >/dev/null
-    bench $keys 5 >"$dir/result"
-    line move "$mib" "$(peak_memory)" 0 <"$dir/result"
-    for _ in $(seq $((mib < 1024 ? rounds : 1))); do
-        home=$((3 - home))
-        begin_move
-        bench $keys $((10 + mib / 5)) "'$bin/shardctl' move --wait --timeout=10m 0 $home >&2" >"$dir/result"
-        line move "$mib" "$(peak_memory)" "$(move_took $home)" <"$dir/result"
-    done
-done
+}
 
 measure_beside() {
-    say "other shards while one of $beside_mib MiB moves"
     start_anew 2 256
     keys=100000
     "$bin/shardkv-bench" --no-progress --preload-only --keys=$keys --value-size=$value >&2
-    fill $beside_mib 0 256
     printf '\n%-40s %9s %9s %9s %7s\n' 'other shards' 'p50, ms' 'p99, ms' 'most, ms' failed
-    bench $keys 8 >"$dir/result"
-    line beside 'while nothing moves' <"$dir/result"
-    home=$(kv_ctl query --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["owners"][0])')
-    kv_ctl move 0 $((3 - home)) >&2
-    bench $keys 8 >"$dir/result"
-    moving=$(kv_ctl query --json | python3 -c 'import json, sys; print(len(json.load(sys.stdin)["jobs"]))')
-    line beside "while one of $beside_mib MiB moves$([ "$moving" != 0 ] || echo ', in part')" <"$dir/result"
+    fill "$beside_mib" 0 256
+    bench
+    line beside 'at rest'
+    bench move "${waits[@]}" 0 "$(other_group)"
+    line beside "while one of $beside_mib MiB moves"
 }
-[ "$beside_mib" = 0 ] || measure_beside
 
-[ "$join_mib" != 0 ] || exit 0
-say "a third group joins two with $join_mib MiB"
-start_anew 2 256
-fill "$join_mib"
-keys=$((join_mib * 1048576 / row))
-kv_groups=3
-for i in 1 2 3; do take_port && kv_address[3-$i]=127.0.0.1:$port; done
-for i in 1 2 3; do kv_start_replica 3 $i; done
-joins="'$bin/shardctl' join --wait --timeout=10m 3=${kv_address[3-1]},${kv_address[3-2]},${kv_address[3-3]} >&2"
-printf '\n%8s %10s %7s %9s %9s %7s %11s\n' MiB 'joined in' MB/s 'put, ms' 'get, ms' failed 'memory, MiB'
-peak_memory >/dev/null
-begin_move
-bench "$keys" $((30 + join_mib / 10)) "$joins" >"$dir/result"
-line move $((join_mib / 3)) "$(peak_memory)" "$(move_took 3)" <"$dir/result"
+measure_join() {
+    local i
+    start_anew 2 256
+    fill "$join_mib"
+    keys=$((join_mib * 1048576 / row))
+    for i in $kv_ids; do take_port && kv_address[3-$i]=127.0.0.1:$port; done
+    for i in $kv_ids; do kv_start_replica 3 "$i"; done
+    heading
+    peak_memory >/dev/null
+    bench
+    line move 'two groups have' "$join_mib" "$(peak_memory)" 0
+    begin_move
+    bench join "${waits[@]}" "3=$(kv_addresses 3)"
+    line move 'a third one gets' $((join_mib / 3)) "$(peak_memory)" "$(move_took 3)"
+}
+
+heading
+for mib in "${sizes[@]}"; do measure_size "$mib"; done
+[ "$beside_mib" = 0 ] || measure_beside
+[ "$join_mib" = 0 ] || measure_join

@@ -256,6 +256,8 @@ int bench_options_parse(int argc, char **argv, struct bench_options *out, FILE *
         {"event", FLAG_STRING, &o->event, 0, 0, false, NULL, "COMMAND",
          "a shell command run while measuring: tells how long the next operation took to be done, "
          "and the longest gap"},
+        {"until-event", FLAG_BOOL, &o->until_event, 0, 0, false, NULL, NULL,
+         "measuring ends with that command, if --duration has not ended it before"},
         {"event-at", FLAG_DURATION, &o->event_at_ns, 0, 86400 * NS_PER_S, false, NULL, "TIME",
          "when to run it, from the beginning of measuring"},
         {"label", FLAG_STRING, &o->label, 0, 0, false, NULL, "TEXT", "a name for the results"},

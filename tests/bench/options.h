@@ -51,6 +51,7 @@ struct bench_options {
     bool watched;      /* a write ends when its change has reached a watcher, too */
     const char *event; /* a command for the shell; NULL: none */
     uint64_t event_at_ns;
+    bool until_event;
     const char *label; /* NULL: none */
     const char *svg;   /* a file; NULL: none */
     bool json;

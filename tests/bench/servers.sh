@@ -2,7 +2,7 @@
 # Sourced by run.sh and scale.sh, which set `root` before. Everything lives in $dir, a temporary directory that is gone
 # when the script ends, and its processes with it. Environment: SHARDKV_BENCH_BUILD (a build directory with the programs in
 # bin/; default build/release, which is built first), SHARDKV_BENCH_OUT (keeps the raw results: one JSON object a line),
-# SHARDKV_BENCH_KEEP (keeps $dir of a run that failed).
+# SHARDKV_BENCH_KEEP (keeps $dir of a run that failed), SHARDKV_BENCH_REPLICAS (of each group; default 3).
 
 say() { printf '== %s %s\n' "$(date +%H:%M:%S)" "$*" >&2; }
 die() {
@@ -63,6 +63,22 @@ microseconds_of() { # pid
     read -r fields <"/proc/$1/stat"
     read -ra fields <<<"${fields##*) }"
     echo $(((fields[11] + fields[12]) * (1000000 / $(getconf CLK_TCK))))
+}
+# The CPU time of all servers until now, in microseconds.
+servers_cpu() {
+    local name sum=0
+    for name in "${!pids[@]}"; do sum=$((sum + $(microseconds_of "${pids[$name]}"))); done
+    echo $sum
+}
+# Whether they are done with what was written: nothing is merged for a second, and no deleted table waits to be freed.
+servers_rest() {
+    local before pid
+    before=$(servers_cpu)
+    sleep 1
+    [ $(($(servers_cpu) - before)) -lt 150000 ] || return 1
+    for pid in "${pids[@]}"; do
+        [ -z "$(find "/proc/$pid/fd" -lname '*.sst (deleted)' 2>/dev/null)" ] || return 1
+    done
 }
 
 # ---- ports below the range that outgoing connections take -------------------------------------------------------
@@ -130,6 +146,11 @@ etcd_ready() { etcd_leader >/dev/null && etcd_ctl endpoint health >/dev/null 2>&
 declare -A kv_address=()
 kv_groups=1 kv_shards=64 kv_flags=() # further flags of the groups' replicas
 kv_seen=() # where the servers that were started with kv_metrics=yes tell their metrics
+kv_ids=$(seq "${SHARDKV_BENCH_REPLICAS:-3}")
+kv_addresses() { # group [=]: all with commas between; with = each behind its id
+    local i
+    for i in $kv_ids; do echo "${2:+$i=}${kv_address[$1-$i]}"; done | paste -sd,
+}
 kv_start_replica() { # group id
     local program=shardkv extra=(--group "$1" --controllers "$SHARDKV_CONTROLLERS" "${kv_flags[@]}")
     [ "$1" != 0 ] || program=shardctrler extra=(--shards "$kv_shards")
@@ -139,18 +160,18 @@ kv_start_replica() { # group id
         kv_seen+=("127.0.0.1:$port")
     fi
     "${server[@]}" "$bin/$program" --cluster "$SHARDKV_CLUSTER" --id "$2" --listen "${kv_address[$1-$2]}" \
-        --peers "1=${kv_address[$1-1]},2=${kv_address[$1-2]},3=${kv_address[$1-3]}" \
+        --peers "$(kv_addresses "$1" =)" \
         --data "$dir/kv-$1-$2" "${extra[@]}" >>"$dir/kv-$1-$2.log" 2>&1 &
     pids[kv-$1-$2]=$!
 }
 kv_ctl() { "$bin/shardctl" "$@"; }
 kv_start() {
     local g i groups=()
-    for g in $(seq 0 $kv_groups); do for i in 1 2 3; do take_port && kv_address[$g-$i]=127.0.0.1:$port; done; done
+    for g in $(seq 0 $kv_groups); do for i in $kv_ids; do take_port && kv_address[$g-$i]=127.0.0.1:$port; done; done
     export SHARDKV_CLUSTER=bench
-    export SHARDKV_CONTROLLERS=${kv_address[0-1]},${kv_address[0-2]},${kv_address[0-3]}
-    for g in $(seq 0 $kv_groups); do for i in 1 2 3; do kv_start_replica $g $i; done; done
-    for g in $(seq $kv_groups); do groups+=("$g=${kv_address[$g-1]},${kv_address[$g-2]},${kv_address[$g-3]}"); done
+    export SHARDKV_CONTROLLERS=$(kv_addresses 0)
+    for g in $(seq 0 $kv_groups); do for i in $kv_ids; do kv_start_replica $g $i; done; done
+    for g in $(seq $kv_groups); do groups+=("$g=$(kv_addresses "$g")"); done
     kv_ctl join --timeout=60s --wait "${groups[@]}" >&2
 }
 kv_leader() { # prints the id of the replica that leads group 1, or the group given
@@ -160,7 +181,7 @@ kv_ready() {
     local g i
     for g in $(seq $kv_groups); do
         kv_leader "$g" >/dev/null || return 1
-        for i in 1 2 3; do kv_ctl health "${kv_address[$g-$i]}" >/dev/null 2>&1 || return 1; done
+        for i in $kv_ids; do kv_ctl health "${kv_address[$g-$i]}" >/dev/null 2>&1 || return 1; done
     done
 }
 

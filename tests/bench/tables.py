@@ -11,8 +11,8 @@
     tables.py caught-up GROUP       ends with 0 when every replica has applied what its leader has committed
     tables.py served SINCE LOG...   the seconds from the first job that was begun since that moment until its group, whose
                                     logs these are, served all that it copied
-    tables.py move MIB MEMORY SECONDS
-                                    a line of move.sh, from a result on standard input; 0 seconds: it stayed
+    tables.py move WHAT MIB MEMORY SECONDS
+                                    a line of move.sh, from a result on standard input; 0 seconds: the event's
     tables.py beside TITLE          a line of its second table, the same way
     tables.py versions BUILD...     the table of versions.sh, from its results on standard input
     tables.py revision              of etcd, from `etcdctl endpoint status -w json` on standard input
@@ -254,18 +254,25 @@ def served(since, logs):
     print(f"{(last - first).total_seconds():.2f}")
 
 
-def move_line(mib, memory, seconds, result):
-    """A shard of so many MiB moved as the event, or stayed."""
-    outcomes, event = result["outcomes"], result.get("event")
+def check_event(result):
+    event = result.get("event")
     if event and (not event["ran"] or event["status"] != 0 or event["took_ns"] == 0):
-        sys.exit("the move failed, or took longer than the load")
-    rate = f"{mib * 1.048576 / seconds:.0f}" if event else "-"
+        sys.exit("the command failed, or took longer than the load")
+    return event
+
+
+def move_line(what, mib, memory, seconds, result):
+    """So many MiB were loaded or moved as the event, or stayed."""
+    outcomes, event = result["outcomes"], check_event(result)
+    seconds = seconds or (event["took_ns"] / 1e9 if event else 0)
+    took, rate = (f"{seconds:.2f}", f"{mib * 1.048576 / seconds:.1f}") if event else ("-", "-")
     longest = [result[kind]["max_ns"] / 1e6 for kind in ("put", "get")]
-    print(f"{mib:8} {f'{seconds:.2f} s' if event else 'stays':>10} {rate:>7} {longest[0]:9.1f} {longest[1]:9.1f} "
+    print(f"{mib:8} {what:20} {took:>8} {rate:>7} {longest[0]:9.1f} {longest[1]:9.1f} "
           f"{outcomes['not_done'] + outcomes['unknown']:7} {memory:11}")
 
 
 def beside_line(title, result):
+    check_event(result)
     latency, outcomes = result["latency"], result["outcomes"]
     times = " ".join(f"{latency[name] / 1e6:9.1f}" for name in ("p50_ns", "p99_ns", "max_ns"))
     print(f"{title:40} {times} {outcomes['not_done'] + outcomes['unknown']:7}")
@@ -298,8 +305,8 @@ def main(arguments):
     match arguments:
         case ["served", since, *logs]:
             served(since, logs)
-        case ["move", mib, memory, seconds]:
-            move_line(int(mib), int(memory), float(seconds), json.load(sys.stdin))
+        case ["move", what, mib, memory, seconds]:
+            move_line(what, int(mib), int(memory), float(seconds), json.load(sys.stdin))
         case ["beside", title]:
             beside_line(title, json.load(sys.stdin))
         case ["table", raw, mode, peer]:
