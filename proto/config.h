@@ -80,6 +80,9 @@ struct config {
     uint64_t copy_bytes_per_s; /* that each group fetches for its jobs at most; 0: no limit */
 };
 
+/* As copy_bytes_per_s: no limit, and copies do not give way to programs either. */
+#define CONFIG_COPY_FULL_SPEED (UINT64_C(1) << 50)
+
 /* A fresh, private, mutable config; freed by config_free. Share one by const pointer and own it in
  * one place, or wrap it in config_share. */
 struct config *config_create(uint64_t number, uint32_t shard_count);

@@ -48,7 +48,8 @@ enum node_level {
     /* kv: notes of changes are given up while a shard's copy stands still, and later configs do not wait
      * for who was given a shard; controllers: CONFIG_LEVEL_MOVED */
     NODE_LEVEL_MOVED = 7,
-    NODE_LEVEL_NEWEST = NODE_LEVEL_MOVED,
+    NODE_LEVEL_SHORT_STEPS = 8, /* kv: a step of deleting a shard is bounded in bytes */
+    NODE_LEVEL_NEWEST = NODE_LEVEL_SHORT_STEPS,
 };
 
 /* May a new group be founded under this cluster's name and this group's id? 0: nobody who would
@@ -214,7 +215,7 @@ struct node_waits {
     uint64_t count;
     uint64_t total_ns;
 };
-#define NODE_LARGE_ENTRY_BYTES (192u * 1024u)
+#define NODE_LARGE_ENTRY_BYTES (48u * 1024u)
 struct node_waits node_waits(const struct node *node);
 /* The log time (state_machine.h) that an entry would carry if this replica led and made it now. Any thread. */
 uint64_t node_log_time(struct node *node);

@@ -135,6 +135,7 @@ static bool is_known(uint8_t kind)
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
+           kind == KV_COMMAND_SHORT_STEP ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }
 

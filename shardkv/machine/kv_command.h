@@ -68,10 +68,14 @@ enum kv_command_kind {
     /* From level 7 on: as CONFIG_JOBS, and taken also while others have still to take what an earlier one gave
      * them (shard_record_lets_take). */
     KV_COMMAND_CONFIG_ON = 0xa8,
+    /* From level 8 on: as STEP, with no further row after KV_STEP_BYTES_MAX. */
+    KV_COMMAND_SHORT_STEP = 0xb0,
 };
 
 enum {
     KV_STEP_ROWS_MAX = 2048,
+    KV_STEP_BYTES_MAX =
+        256 * 1024, /* rows are read to be deleted, and all commands wait for that */
     KV_EXPIRE_ROWS_MAX = 1024,
     KV_ENDED_ROWS_MAX = 1024,
     /* Of their values, which have to be read: no further row after that many. */

@@ -287,9 +287,20 @@ static void notes_finish(struct shard_record *record)
     shard_record_set_last_row(record, BYTES_EMPTY);
 }
 
-/* Deletes up to *budget rows of one space after the record's cursor, and moves the cursor. */
+struct step_budget { /* what a step may still delete */
+    uint32_t rows;   /* 0: it is over */
+    uint64_t bytes;
+};
+
+static void spend(struct step_budget *budget, uint64_t row_bytes)
+{
+    budget->bytes -= row_bytes < budget->bytes ? row_bytes : budget->bytes;
+    budget->rows = budget->bytes > 0 ? budget->rows - 1 : 0;
+}
+
+/* Deletes rows of one space after the record's cursor, and moves the cursor. */
 static int delete_rows(struct kv_machine *machine, enum key_space space, uint32_t shard,
-                       uint32_t *budget)
+                       struct step_budget *budget)
 {
     const struct store_ops *ops = machine->store.ops;
     struct store_key from;
@@ -303,16 +314,17 @@ static int delete_rows(struct kv_machine *machine, enum key_space space, uint32_
         /* Deleted keys leave tombstones; starting after them keeps a step's cost even. */
         bool valid = key_of_row(shard, cursor, &from);
         ASSERT(valid);
+        from.data[from.size++] = 0; /* the first key that sorts after it */
     }
     struct store_iterator *iterator = ops->iterator_create(
         machine->store.store, NULL, store_key_view(&from), store_key_view(&to));
     struct store_key last = {.size = 0};
-    while (*budget > 0 && ops->iterator_valid(iterator)) {
+    while (budget->rows > 0 && ops->iterator_valid(iterator)) {
         struct bytes key = ops->iterator_key(iterator);
         ops->batch_delete(machine->batch, key);
         machine->batch_rows = true;
-        (*budget)--;
-        if (*budget == 0) {
+        spend(budget, key.size + ops->iterator_value(iterator).size);
+        if (budget->rows == 0) {
             row_key_of(key, &last);
         }
         ops->iterator_next(iterator);
@@ -336,7 +348,9 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
         *answer = 0; /* finished by another driver */
         return 0;
     }
-    uint32_t budget = KV_STEP_ROWS_MAX;
+    struct step_budget budget = {.rows = KV_STEP_ROWS_MAX,
+                                 .bytes = command->kind == KV_COMMAND_SHORT_STEP ? KV_STEP_BYTES_MAX
+                                                                                 : UINT64_MAX};
     int error = delete_rows(machine, KEY_SPACE_CHANGE, command->shard, &budget);
     if (error == 0 && !stays) {
         error = delete_rows(machine, KEY_SPACE_DATA, command->shard, &budget);
@@ -350,9 +364,9 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
     if (error == 0 && !stays) {
         error = delete_rows(machine, KEY_SPACE_TXN, command->shard, &budget);
     }
-    if (error == 0 && budget > 0 && stays) {
+    if (error == 0 && budget.rows > 0 && stays) {
         notes_finish(record);
-    } else if (error == 0 && budget > 0) {
+    } else if (error == 0 && budget.rows > 0) {
         error = step_finish(machine, command->shard);
     }
     kv__shard_touch(machine, command->shard);

@@ -348,6 +348,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
         return machine->batch_rows;
     case KV_COMMAND_CHUNK:
     case KV_COMMAND_STEP:
+    case KV_COMMAND_SHORT_STEP:
     case KV_COMMAND_FORGET:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
@@ -422,6 +423,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_DROP:
         return kv__apply_drop(machine, command, answer);
     case KV_COMMAND_STEP:
+    case KV_COMMAND_SHORT_STEP:
         return kv__apply_step(machine, command, answer);
     case KV_COMMAND_DROP_CONFIRMED:
         return kv__apply_drop_confirmed(machine, command, answer);

@@ -231,6 +231,11 @@ static void begin_attempt(struct task *task, uint64_t generation)
     task->generation = generation;
 }
 
+static enum kv_command_kind step_kind(const struct mover *mover)
+{
+    return mover->level >= MOVER_LEVEL_SHORT_STEPS ? KV_COMMAND_SHORT_STEP : KV_COMMAND_STEP;
+}
+
 static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct shard_record *record = &mover->table->shards[task->shard];
@@ -245,7 +250,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     if (record->clearing) {
         mover__propose(mover, task,
                        &(struct kv_command){
-                           .kind = KV_COMMAND_STEP, .shard = task->shard, .number = task->number});
+                           .kind = step_kind(mover), .shard = task->shard, .number = task->number});
         return;
     }
     enum mover_verb verb = pull_verb(task, record);
@@ -332,7 +337,7 @@ static void run_step(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct shard_record *record = &mover->table->shards[task->shard];
     struct kv_command command = {
-        .kind = KV_COMMAND_STEP, .shard = task->shard, .number = task->number};
+        .kind = step_kind(mover), .shard = task->shard, .number = task->number};
     bool wanted = mover__wants_back(mover, task->shard);
     bool forgets = may_forget(mover, task->shard);
     if (record->number != task->number || (!has_leftovers(record) && !wanted && !forgets)) {

@@ -81,6 +81,7 @@ enum {
     MOVER_LEVEL_ACROSS = 4, /* transactions over several shards */
     MOVER_LEVEL_JOBS = 5,
     MOVER_LEVEL_MOVED = 7, /* notes are given up; configs wait for no other group */
+    MOVER_LEVEL_SHORT_STEPS = 8,
 };
 
 enum mover_action_kind {

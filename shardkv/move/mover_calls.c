@@ -103,7 +103,7 @@ static void fill_call(struct mover *mover, const struct task *task, enum mover_v
     action->to_group = mover->options.group_id;
     action->timeout_ns = mover->options.call_timeout_ns;
     action->bytes_max =
-        verb == MOVER_READ_LIVE ? mover->options.live_chunk_bytes : mover->options.chunk_bytes;
+        verb == MOVER_READ_LIVE ? mover__yield_piece_bytes(mover) : mover->options.chunk_bytes;
     metric_add(&move_call_count, 1);
 }
 

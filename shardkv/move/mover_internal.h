@@ -19,9 +19,8 @@ enum {
 
 #define CROWDED_LOOK_NS (10 * NS_PER_MS)
 /* It may be so all the time: then moves go on as well, and before a source takes back what nobody takes from it. */
-#define CROWDED_MAX_NS (5 * NS_PER_S)
-#define STEP_REST_MAX_NS                                                                           \
-    (100 * NS_PER_MS)               /* between two steps of deleting: twice as long as they take */
+#define CROWDED_MAX_NS     (5 * NS_PER_S)
+#define STEP_REST_MAX_NS   (100 * NS_PER_MS) /* between two steps of deleting */
 #define HAND_OVER_AGAIN_NS NS_PER_S /* to ask for the config that gives us what we have copied */
 /* A shard that was given to another group comes back when that one has not come forward with it for so long. */
 #define TAKE_BACK_AFTER_NS (10 * NS_PER_S)
@@ -258,6 +257,8 @@ void mover__yield_begin(struct mover *mover);
 void mover__source_strained(struct mover *mover, bool strained);
 /* When the next piece may be fetched; 0: now. */
 uint64_t mover__yield_until_ns(struct mover *mover, uint64_t now_ns);
+/* Of a shard that is served. A slow copy has small pieces, not rare ones: a command waits for the one before it. */
+uint32_t mover__yield_piece_bytes(const struct mover *mover);
 void mover__yield_count(struct mover *mover, uint64_t bytes, uint64_t now_ns);
 
 /* mover_calls.c */

@@ -10,6 +10,7 @@ enum {
     /* Slower they never get, in bytes a second: a move ends some time also where it is always in somebody's way. */
     RATE_MIN = 4 * 1024 * 1024,
     GROWS_BY = 16, /* a sixteenth with each look */
+    PIECES_A_SECOND = 64,
 };
 
 void mover__yield_begin(struct mover *mover)
@@ -54,6 +55,13 @@ uint64_t mover__yield_until_ns(struct mover *mover, uint64_t now_ns)
         yield->strained = mover->strained;
     }
     return yield->pace.limit != 0 ? yield->pace.next_ns : 0;
+}
+
+uint32_t mover__yield_piece_bytes(const struct mover *mover)
+{
+    uint64_t bytes = mover->yield.pace.limit / PIECES_A_SECOND;
+    uint32_t most = mover->options.live_chunk_bytes;
+    return bytes != 0 && bytes < most ? (uint32_t)bytes : most;
 }
 
 void mover__yield_count(struct mover *mover, uint64_t bytes, uint64_t now_ns)

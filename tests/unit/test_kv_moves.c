@@ -401,7 +401,7 @@ static void upgrade(struct world *world, uint32_t group)
         world->seen->in_state[table->shards[s].state]++;
     }
     kv_table_unref(table);
-    g->level = MOVER_LEVEL_MOVED;
+    g->level = MOVER_LEVEL_SHORT_STEPS;
 }
 
 static int serve_drop(struct world *world, uint32_t source, const struct mover_action *action)

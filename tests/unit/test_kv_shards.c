@@ -219,6 +219,26 @@ static void test_shard_drop_goes_in_bounded_steps(void **state)
     assert_true(fake_store_rows(fixture->a.replica.fake) < 10);
 }
 
+static void test_shard_drop_of_large_rows_goes_in_short_steps(void **state)
+{
+    struct fixture *fixture = *state;
+    static char value[KV_STEP_BYTES_MAX / 2 + 1];
+    memset(value, 'v', sizeof(value) - 1);
+    config_both(fixture, 1, 1, 0, 1, 0);
+    for (char key[] = "a"; key[0] <= 'g'; key[0]++) {
+        assert_int_equal(kv_single_put(&fixture->a, 0, key, value).error, 0);
+    }
+    config_both(fixture, 2, 2, 1, 1, 1);
+    assert_int_equal(drop(&fixture->a, 0, 2, 2), 0);
+    const struct kv_command short_step = {.kind = KV_COMMAND_SHORT_STEP, .number = 2};
+    for (int i = 0; i < 4; i++) { /* seven rows, two a step */
+        assert_int_equal(kv_single_state(&fixture->a, 0), SHARD_DROPPING);
+        assert_int_equal(kv_single_run(&fixture->a, &short_step), 0);
+    }
+    assert_int_equal(kv_single_state(&fixture->a, 0), SHARD_ABSENT);
+    assert_true(fake_store_rows(fixture->a.replica.fake) < 7);
+}
+
 static void test_shard_config_twice_skipped_or_unsettled_is_refused(void **state)
 {
     struct fixture *fixture = *state;
@@ -591,6 +611,7 @@ int main(void)
         SHARD_TEST(test_shard_moves_with_rows_sessions_and_versions),
         SHARD_TEST(test_shard_source_drops_everything_and_once),
         SHARD_TEST(test_shard_drop_goes_in_bounded_steps),
+        SHARD_TEST(test_shard_drop_of_large_rows_goes_in_short_steps),
         SHARD_TEST(test_shard_config_twice_skipped_or_unsettled_is_refused),
         SHARD_TEST(test_shard_config_that_contradicts_what_is_here_is_refused),
         SHARD_TEST(test_shard_without_owner_is_kept_and_served_again),

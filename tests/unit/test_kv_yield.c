@@ -4,6 +4,7 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
+#include <stdlib.h>
 
 #include <cmocka.h>
 
@@ -82,6 +83,32 @@ static void test_a_copy_ends_though_it_is_always_in_the_way(void **state)
     assert_in_range(copy(&world, 60), 4 * MIB - PIECE, 4 * MIB + PIECE);
 }
 
+static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
+{
+    (void)state;
+    struct world world = {.now_ns = NS_PER_S, .mover.options.live_chunk_bytes = PIECE};
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE);
+    (void)copy(&world, 5);
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE / 4);
+}
+
+static void test_at_full_speed_copies_give_way_to_nobody(void **state)
+{
+    (void)state;
+    struct world world = {.now_ns = NS_PER_S};
+    struct config *config = mem_calloc(1, sizeof(*config));
+    struct kv_table table = {.config = config_share_create(config)};
+    const struct task task = {.source = 2};
+    world.mover.table = &table;
+    (void)copy(&world, 5);
+    mover__yield_count(&world.mover, PIECE, world.now_ns);
+    assert_true(mover__copy_from_ns(&world.mover, &task, world.now_ns) > world.now_ns);
+    config->copy_bytes_per_s = CONFIG_COPY_FULL_SPEED;
+    assert_int_equal(mover__copy_from_ns(&world.mover, &task, world.now_ns), 0);
+    free(world.mover.peers);
+    config_share_unref(table.config);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -89,6 +116,8 @@ int main(void)
         cmocka_unit_test(test_copies_take_what_programs_leave_here),
         cmocka_unit_test(test_copies_take_what_programs_leave_at_the_source),
         cmocka_unit_test(test_a_copy_ends_though_it_is_always_in_the_way),
+        cmocka_unit_test(test_a_copy_that_gives_way_has_smaller_pieces),
+        cmocka_unit_test(test_at_full_speed_copies_give_way_to_nobody),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
