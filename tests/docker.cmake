@@ -5,3 +5,5 @@ add_test(NAME deploy.scripts COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/docker/scripts_
 set_tests_properties(deploy.scripts PROPERTIES LABELS deploy TIMEOUT 120)
 add_test(NAME deploy.kubernetes COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/kubernetes/manifests_test.py ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(deploy.kubernetes PROPERTIES LABELS deploy TIMEOUT 600 SKIP_RETURN_CODE 77)
+add_test(NAME deploy.certs COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/docker/certs_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+set_tests_properties(deploy.certs PROPERTIES LABELS deploy TIMEOUT 120)

@@ -58,6 +58,9 @@ for name in shardkv shardctl libshardkv0 libshardkv-dev python3-shardkv; do
 done
 bin=$root/usr/bin
 lib=$(dirname "$(find "$root" -name libshardkv.so.0)")
+for script in certs.sh rolling.sh; do
+    "$root/usr/share/doc/shardctl/examples/$script" --help >/dev/null || fail "$script of the package does not run"
+done
 
 step "a lost symbol is noticed, and a new one that is not listed"
 symbols=$source/deploy/debian/libshardkv0.symbols

@@ -1,0 +1,301 @@
+#!/usr/bin/env bash
+# Makes and renews the certificates of a cluster, each as NAME.pem with its secret NAME.key, in one folder.
+#
+#   certs.sh authority               once: ca.pem, which all trust, and ca.key, which signs and is never overwritten
+#   certs.sh server NAME HOST...     for a machine: each DNS name (or '*.a.b'), IPv4 or IPv6 address it is reached by
+#   certs.sh client USER             for a person or a program: USER as in `shardctl user add`
+#   certs.sh renew NAME...           the same names and key for longer; the NAME of the authority is ca
+#   certs.sh renew --all             all servers and clients
+#   certs.sh list                    what there is, and when it expires
+#
+#   --dir DIR        the folder (certs)
+#   --days N         how long from now a certificate holds (365; the authority 3650)
+#   --within DAYS    renew: only what expires so soon; list: exit code 1 if something does
+#   --replace        server, client: in place of the one that is there, with a new key
+#
+# To begin:
+#
+#   certs.sh authority
+#   certs.sh server a a.internal 10.0.0.1 2001:db8::1
+#   certs.sh client root
+#   shardkv  --tls-ca=certs/ca.pem --tls-cert=certs/a.pem    --tls-key=certs/a.key ...
+#   shardctl --tls-ca=certs/ca.pem --tls-cert=certs/root.pem --tls-key=certs/root.key status
+#
+# A machine gets ca.pem and its own two files. ca.key stays with you: who has it can be any user and any server.
+#
+# A renewal replaces NAME.pem alone, in one step, and keeps its owner and mode. Copy it to where it is used: running
+# servers and programs take it within ten seconds. Nothing is revoked: a former certificate holds until it expires.
+#
+# Exit codes: 0 done; 1 refused or failed, or list found what has expired; 2 the command line is wrong.
+set -euo pipefail
+shopt -s nullglob inherit_errexit
+export LC_ALL=C
+
+dir=certs days='' within='' all='' replace=''
+words=()
+options=()
+
+say() { printf 'certs.sh: %s\n' "$*" >&2; }
+refuse() {
+    say "$*"
+    exit 1
+}
+usage() {
+    say "$*; see --help"
+    exit 2
+}
+
+# ---- names: they go into paths and into OpenSSL's settings -------------------------------------------------------------
+
+check_name() {
+    [[ "$1" =~ ^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}$ ]] ||
+        usage "'$1' is no name: up to 64 letters, digits and _ . @ -, and none of the last three first"
+}
+
+alternative_name() { # HOST
+    local host=$1 byte='(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])' label='[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?'
+    [[ ! "$host" =~ ^([^:]+|\[.*\]):[0-9]+$ ]] || usage "'$1' has a port; a certificate names the host alone"
+    [[ "$host" != \[*:*\] ]] || host=${host:1:-1}
+    if [[ "$host" = 0.0.0.0 || "$host" = :: ]]; then
+        usage "'$1' is for listening; give the address by which others reach the machine"
+    elif [[ "$host" =~ ^($byte\.){3}$byte$ ]]; then
+        echo "IP:$host"
+    elif [[ "$host" =~ ^[0-9A-Fa-f]*:[0-9A-Fa-f:.]+$ ]] && openssl verify -verify_ip "$host" -help &>/dev/null; then
+        echo "IP:$host" # OpenSSL gets as far as -help only with an address that it can read
+    elif [[ "$host" =~ ^(\*\.$label\.)?($label\.)*$label$ && ! "$host" =~ ^[0-9.]+$ && ${#host} -le 253 ]]; then
+        echo "DNS:$host"
+    else
+        usage "'$1' is no DNS name, IPv4 or IPv6 address; give each as a word of its own"
+    fi
+}
+
+# ---- the folder --------------------------------------------------------------------------------------------------------
+
+ssl() { # says something only when it fails
+    local said
+    said=$(openssl "$@" 2>&1) || refuse "openssl $1 failed: $said"
+}
+exists() { [ -e "$1" ] || [ -L "$1" ]; }
+show() { openssl x509 -in "$dir/$1.pem" -noout "${@:2}" 2>/dev/null; }
+end_of() { date -u -d "$(show "$1" -enddate | cut -d = -f 2)" "+$2"; } # NAME FORMAT
+holds_for() { show "$1" -checkend $(($2 * 86400)) >/dev/null; }        # NAME DAYS
+hosts_of() { show "$1" -ext subjectAltName | sed -E '1d; s/DNS:|IP Address:|,//g; s/^ +//'; }
+is_ours() { openssl verify -no_check_time -trusted "$dir/ca.pem" "$dir/$1.pem" &>/dev/null; }
+
+find_holders() { # sets `holders`: servers and clients
+    local file
+    holders=()
+    for file in "$dir"/*.pem; do
+        file=${file##*/}
+        [ "$file" = ca.pem ] || holders+=("${file%.pem}")
+    done
+}
+
+begin_writing() {
+    exec 9<"$dir"
+    flock -w 60 9 || refuse "another certs.sh is at work in $dir"
+    umask 077
+    work=$(mktemp -d "$dir/.new.XXXXXX") || refuse "cannot write in $dir"
+    trap 'rm -rf "$work"' EXIT
+}
+
+need_authority() { [ -e "$dir/ca.pem" ] || refuse "there is no $dir/ca.pem: 'certs.sh authority' makes one, --dir names another folder"; }
+begin_signing() {
+    need_authority
+    [ -r "$dir/ca.key" ] || refuse "cannot read $dir/ca.key: certificates are signed where the authority's key is, by its owner"
+    begin_writing
+}
+
+# By a rename, so that a reader finds the old file or the new one. A link stays, and what it points to is replaced.
+publish() { # FILE of $work, MODE if it is the first of its name
+    local target beside
+    target=$(realpath "$dir/$1")
+    beside=$(mktemp "$target.XXXXXX")
+    if [ -e "$target" ]; then
+        cp --attributes-only --preserve=mode "$target" "$beside" && chown --reference="$target" "$beside"
+    else
+        chmod "$2" "$beside"
+    fi && dd if="$work/$1" of="$beside" conv=fsync status=none && mv -fT "$beside" "$target" && sync "${target%/*}/" && return
+    rm -f "$beside"
+    refuse "could not write $target"
+}
+
+# ---- signing -----------------------------------------------------------------------------------------------------------
+
+request() { # NAME COMMON_NAME
+    ssl req -new -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$2" \
+        -keyout "$work/$1.key" -out "$work/request"
+}
+
+sign() { # NAME, more options of openssl x509...
+    local signer=(-CA "$dir/ca.pem" -CAkey "$dir/ca.key" -days "${days:-365}")
+    if [ "$1" = ca ]; then
+        signer=(-signkey "$dir/ca.key" -days "${days:-3650}")
+    else
+        holds_for ca 0 || refuse "the authority has expired: 'certs.sh renew ca' comes first"
+        holds_for ca "${days:-365}" || say "note: $1 holds only as long as the authority, until $(end_of ca %F): certs.sh renew ca"
+    fi
+    ssl x509 -req -in "$work/request" "${@:2}" "${signer[@]}" \
+        -set_serial "0x$(openssl rand -hex 16)" -out "$work/$1.pem"
+}
+
+check_authority_key() {
+    local public
+    public=$(show ca -pubkey) || refuse "$dir/ca.pem is no certificate"
+    [ "$public" = "$(openssl pkey -in "$dir/ca.key" -pubout 2>/dev/null)" ] || refuse "$dir/ca.key is not the key of $dir/ca.pem"
+}
+
+issue() { # NAME, lines of extensions...
+    [ "$1" != ca ] || usage "'ca' is the name of the authority; take another"
+    if exists "$dir/$1.pem" || exists "$dir/$1.key"; then
+        [ -n "$replace" ] || refuse "there is a '$1' in $dir already: 'renew $1' gives it more time, --replace makes another"
+        [[ ! "$dir/$1.key" -ef "$dir/ca.key" && ! "$dir/$1.pem" -ef "$dir/ca.pem" ]] || refuse "the files of '$1' are the authority's"
+    fi
+    check_authority_key
+    printf '%s\n' basicConstraints=critical,CA:FALSE keyUsage=critical,digitalSignature authorityKeyIdentifier=keyid \
+        "${@:2}" >"$work/extensions"
+    request "$1" "$1"
+    sign "$1" -extfile "$work/extensions"
+    publish "$1.key" 600
+    publish "$1.pem" 644
+    echo "made $dir/$1.pem and $1.key, until $(end_of "$1" %F)"
+}
+
+# ---- commands ----------------------------------------------------------------------------------------------------------
+
+takes() { # the options that mean something to the command
+    local option
+    for option in "${options[@]}"; do
+        [[ " --dir $* " = *" $option "* ]] || usage "$option is not for '${words[0]}'"
+    done
+}
+
+do_authority() {
+    takes --days
+    [ $# -eq 0 ] || usage "'authority' takes no name; the folder is given by --dir"
+    mkdir -p "$dir"
+    begin_writing
+    if exists "$dir/ca.key" || exists "$dir/ca.pem"; then
+        refuse "$dir has an authority, which is never overwritten: 'renew ca' gives it more time, --dir names another folder"
+    fi
+    printf '%s\n' basicConstraints=critical,CA:TRUE keyUsage=critical,keyCertSign subjectKeyIdentifier=hash >"$work/extensions"
+    request ca "shardkv authority $(openssl rand -hex 4)" # two that are trusted side by side need different names
+    publish ca.key 600
+    sign ca -extfile "$work/extensions"
+    publish ca.pem 644
+    echo "made $dir/ca.pem and ca.key, until $(end_of ca %F)"
+}
+
+do_server() {
+    local host names=''
+    takes --days --replace
+    [ $# -ge 2 ] || usage "give a name for the files, then the hosts as in --peers: server a a.internal 10.0.0.1"
+    check_name "$1"
+    for host in "${@:2}"; do names+=,$(alternative_name "$host"); done
+    begin_signing
+    for host in "${@:2}"; do
+        if [ "$host" != "$1" ] && [ "$host" != ca ] && show "$host" && [ -z "$(hosts_of "$host")" ]; then
+            refuse "'$host' is the name of a client, which would be taken for this server; take another host"
+        fi
+    done
+    issue "$1" extendedKeyUsage=serverAuth,clientAuth "subjectAltName=${names#,}" # it is a client of its peers
+}
+
+do_client() {
+    local name hosts lower=${*,,}
+    takes --days --replace
+    [ $# -eq 1 ] || usage "give the name of one user: client root"
+    check_name "$1"
+    begin_signing
+    find_holders
+    for name in "${holders[@]}"; do
+        hosts=$(hosts_of "$name") || continue
+        [[ " ${hosts,,} " != *" $lower "* && " ${hosts,,} " != *" *.${lower#*.} "* ]] ||
+            refuse "'$1' is a host of server '$name', so this client would be taken for a server; take another name"
+    done
+    issue "$1" extendedKeyUsage=clientAuth
+}
+
+do_renew() {
+    local name
+    takes --days --within --all
+    [[ $# -gt 0 && -z "$all" || $# -eq 0 && -n "$all" ]] || usage "say what to renew: either names or --all"
+    for name in "$@"; do check_name "$name"; done
+    begin_signing
+    check_authority_key
+    holders=("$@")
+    [ -z "$all" ] || find_holders
+    for name in "${holders[@]}"; do
+        show "$name" || refuse "$dir/$name.pem is missing or no certificate, so nothing is renewed; 'list' shows the names"
+        is_ours "$name" || refuse "$dir/$name.pem is of another authority, so nothing is renewed; move it away"
+        [ "$(grep -c -e '-----BEGIN ' "$dir/$name.pem")" -eq 1 ] ||
+            refuse "$dir/$name.pem has more than one certificate in it, which would be lost, so nothing is renewed"
+    done
+    for name in "${holders[@]}"; do
+        if [ -n "$within" ] && holds_for "$name" "$within"; then continue; fi
+        # The holder's key need not be here: the request is made with the authority's, and the public one is put back.
+        show "$name" -pubkey >"$work/public"
+        ssl x509 -in "$dir/$name.pem" -signkey "$dir/ca.key" -out "$work/draft"
+        ssl x509 -in "$work/draft" -signkey "$dir/ca.key" -x509toreq -copy_extensions copy -out "$work/request"
+        sign "$name" -copy_extensions copy -force_pubkey "$work/public"
+        publish "$name.pem" 644
+        echo "renewed $dir/$name.pem, until $(end_of "$name" %F)"
+    done
+}
+
+do_list() {
+    local name kind hosts left troubles=() row='%-20s %-9s %-16s %9s  %s\n'
+    takes --within
+    [ $# -eq 0 ] || usage "'list' takes no name; the folder is given by --dir"
+    need_authority
+    find_holders
+    # shellcheck disable=SC2059
+    printf "$row" NAME KIND 'EXPIRES (UTC)' 'DAYS LEFT' HOSTS
+    for name in ca "${holders[@]}"; do
+        if ! hosts=$(hosts_of "$name"); then
+            troubles+=("$dir/$name.pem is no certificate")
+            continue
+        fi
+        kind=${hosts:+server}
+        [ "$name" != ca ] || kind=authority
+        left=$((($(end_of "$name" %s) - EPOCHSECONDS) / 86400))
+        holds_for "$name" 0 || left=expired
+        # shellcheck disable=SC2059
+        printf "$row" "$name" "${kind:-client}" "$(end_of "$name" '%F %R')" "$left" "${hosts:--}"
+        is_ours "$name" || troubles+=("$name is of another authority")
+        holds_for "$name" "${within:-0}" || troubles+=("$name holds only until $(end_of "$name" %F): certs.sh renew $name")
+    done
+    for name in "${troubles[@]}"; do say "$name"; done
+    [ ${#troubles[@]} -eq 0 ]
+}
+
+while [ $# -gt 0 ]; do
+    case "$1" in --dir=* | --days=* | --within=*) set -- "${1%%=*}" "${1#*=}" "${@:2}" ;; esac
+    [[ "$1" != -* ]] || options+=("$1")
+    case "$1" in
+    -h | --help)
+        sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' "$0"
+        exit 0
+        ;;
+    --dir)
+        [[ "${2:-}" = [!-]* ]] || usage "--dir needs a folder"
+        dir=$2
+        shift
+        ;;
+    --days | --within)
+        [[ "${2:-}" =~ ^[1-9][0-9]{0,4}$ ]] || usage "$1: '${2:-}' is no number of days from 1 to 99999"
+        if [ "$1" = --days ]; then days=$2; else within=$2; fi
+        shift
+        ;;
+    --all) all=yes ;;
+    --replace) replace=yes ;;
+    -*) usage "unknown option '$1'" ;;
+    *) words+=("$1") ;;
+    esac
+    shift
+done
+command -v openssl >/dev/null || refuse "openssl is not in the PATH: apt install openssl"
+case "${words[0]:-}" in
+authority | server | client | renew | list) "do_${words[0]}" "${words[@]:1}" ;;
+*) usage "${words[0]:+unknown command ${words[0]@Q}; }say authority, server, client, renew or list" ;;
+esac
