@@ -2,7 +2,7 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|test|bench|coverage|package]...     default: build
+#   deploy/install-packages.sh [build|test|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
 #   test    also what the tests use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
@@ -10,6 +10,7 @@
 #   bench   also the peer the benchmark compares with
 #   coverage  also what tests/coverage.sh reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and what judges them
+#   image     the same without the judge, for deploy/Dockerfile
 set -euo pipefail
 
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
@@ -19,7 +20,8 @@ test=(libcmocka-dev g++ clang libclang-rt-14-dev python3-grpcio binutils openssl
     python3-pip python3-setuptools python3-wheel mypy)
 bench=(etcd-server etcd-client)
 coverage=(gcovr)
-package=(dpkg-dev debhelper help2man fakeroot lintian)
+image=(build-essential dpkg-dev debhelper help2man)
+package=("${image[@]}" fakeroot lintian)
 
 sets=("$@")
 [ ${#sets[@]} -gt 0 ] || sets=(build)
@@ -31,8 +33,9 @@ for set in "${sets[@]}"; do
     bench) wanted+=("${bench[@]}") ;;
     coverage) wanted+=("${coverage[@]}") ;;
     package) wanted+=("${package[@]}") ;;
+    image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, test, bench, coverage or package" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, test, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac
