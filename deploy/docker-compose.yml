@@ -30,6 +30,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      network: host  # as the containers, so that the engine needs no bridge
     command: >-
       shardctrler --shards 64 --id 1
       --listen ${SHARDKV_HOST:-127.0.0.1}:7001

@@ -40,6 +40,7 @@ BUILD = """\
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      network: host  # as the containers, so that the engine needs no bridge
 """
 # Each check is a process or two: 12 containers that are asked every 5 seconds take a quarter of a core.
 SERVICE = """\
