@@ -1,27 +1,27 @@
-# shardctrler, shardkv and shardctl in one image. From the root of the source:
+# The Debian packages shardkv and shardctl, made of these sources and installed. From the root of the source:
 #
 #   docker build -f deploy/Dockerfile -t shardkv .
 FROM debian:bookworm-slim AS build
 WORKDIR /src
 COPY deploy/install-packages.sh deploy/
-RUN deploy/install-packages.sh build
+RUN deploy/install-packages.sh build image
 COPY . .
-RUN cmake -G Ninja -S . -B /build -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF \
-        -DCMAKE_INSTALL_PREFIX=/usr/local \
-    && ninja -C /build \
-    && DESTDIR=/out cmake --install /build --strip
+RUN DEB_BUILD_OPTIONS=noautodbgsym deploy/package.sh /packages
 
 FROM debian:bookworm-slim
-# The user's number stays the same for ever, since it owns the volumes.
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libcurl4 libgrpc29 libjansson4 \
-        libmicrohttpd12 librocksdb7.8 \
-    && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/cache/debconf/*-old /var/log/apt /var/log/dpkg.log \
-    && groupadd --system --gid 999 shardkv \
+COPY --from=build /packages/shardkv_*.deb /packages/shardctl_*.deb /tmp/packages/
+# The user's number stays the same for ever, since it owns the volumes: so it is there before the package chooses one.
+# Without systemd-standalone-sysusers apt would bring all of systemd. The links are for who names the programs by path.
+RUN groupadd --system --gid 999 shardkv \
     && useradd --system --uid 999 --gid 999 --home-dir /var/lib/shardkv --no-create-home shardkv \
-    && install -d -o shardkv -g shardkv -m 0700 /var/lib/shardkv
-COPY --from=build /out/usr/local/bin/ /usr/local/bin/
+    && install -d -o shardkv -g shardkv -m 0700 /var/lib/shardkv \
+    && apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates \
+        systemd-standalone-sysusers /tmp/packages/*.deb \
+    && rm -rf /tmp/packages /var/lib/apt/lists/* /var/cache/apt/* /var/cache/debconf/*-old /var/log/apt /var/log/dpkg.log \
+    && ln -s /usr/bin/shardkv /usr/bin/shardctrler /usr/bin/shardctl /usr/bin/shardkv-worker /usr/local/bin/
 COPY deploy/join-once.sh /usr/local/bin/shardkv-join-once
+COPY deploy/health-check.sh /usr/local/bin/shardkv-health-check
 # Large buffers in large pages: with values of megabytes half of the time went into bringing in small ones.
 ENV GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 # By number, so that Kubernetes (runAsNonRoot) can tell that it is not root.
@@ -29,4 +29,5 @@ USER 999:999
 VOLUME /var/lib/shardkv
 # The process ends in order on SIGTERM: it hands leadership over first.
 STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=30s --timeout=20s --start-period=3m CMD ["shardkv-health-check"]
 CMD ["shardctl", "--help"]

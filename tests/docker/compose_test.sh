@@ -10,6 +10,7 @@ source_dir=$1
 export PATH=$2:$PATH
 work=$(mktemp -d "${TMPDIR:-/tmp}/compose-test.XXXXXX")
 projects=() # COMPOSE_PROJECT_NAME=FILE of all that was started
+containers=() # started without compose
 images=()   # what was built here and was not there before
 
 export SHARDKV_CLUSTER=compose SHARDKV_IMAGE=shardkv-test SHARDKV_HOST=127.0.0.77
@@ -46,6 +47,7 @@ clean() {
         fi
         docker-compose -f "${project#*=}" down -v --timeout 5 >/dev/null 2>&1 || true
     done
+    [ ${#containers[@]} -eq 0 ] || docker rm -f -v "${containers[@]}" >/dev/null 2>&1 || true
     [ ${#images[@]} -eq 0 ] || docker image rm "${images[@]}" >/dev/null 2>&1 || true
     rm -rf "$work"
 }
@@ -87,11 +89,41 @@ END
 
 echo "== build the image"
 before=$(docker images -aq --no-trunc)
-built=$(docker build -q -f "$source_dir/deploy/Dockerfile" --target build "$source_dir")
+built=$(docker build -q --network host -f "$source_dir/deploy/Dockerfile" --target build "$source_dir")
 grep -qxF "$built" <<<"$before" || images+=("$built")
 images+=("$SHARDKV_IMAGE")
 docker-compose -f "$file" build | tail -n 1
-[ "$(docker run --rm $SHARDKV_IMAGE id -u)" != 0 ] || fail "the image runs as root"
+docker run --rm --network none $SHARDKV_IMAGE sh -exc '
+    test "$(id -u):$(id -g) $(id -un) $(stat -c %u:%g /var/lib/shardkv)" = "999:999 shardkv 999:999"
+    for name in shardkv shardctrler shardctl shardkv-worker; do
+        dpkg -S /usr/bin/$name
+        /usr/local/bin/$name --help >/dev/null
+    done
+    test ! -e /lib/systemd/systemd
+    shardkv-health-check' >"$work/said" 2>&1 || fail "in the image: $(tail -n 3 "$work/said")"
+
+echo "== the image's own health check"
+is_judged() { [ "$(docker inspect -f '{{.State.Health.Status}}' "$1")" = "$2" ]; }
+run_healthy() { # arguments of docker run...
+    containers+=("$(docker run -d --network none --health-interval 1s --health-start-period 1s --health-retries 1 "$@")")
+    wait_for 30 "healthy: $*" is_judged "${containers[-1]}" healthy
+}
+"$source_dir/deploy/certs.sh" --dir "$work/tls" authority
+"$source_dir/deploy/certs.sh" --dir "$work/tls" server a localhost
+printf '%s\n' 'peers = 1=localhost:7000  # alone' 'listen = 0.0.0.0:7000' 'tls-ca = ca.pem' 'tls-cert=a.pem' >"$work/tls/conf"
+chmod -R a+rX "$work/tls"
+run_healthy -v "$work/tls:/tls:ro" -w /tls -e SHARDKV_ID=1 $SHARDKV_IMAGE \
+    shardctrler --config conf --cluster c --tls-key=a.key --data /var/lib/shardkv
+# Without a majority, and not the first process.
+run_healthy --init $SHARDKV_IMAGE /usr/local/bin/shardkv --cluster c --group 1 --id 2 --data /var/lib/shardkv \
+    --peers 1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103 --controllers 127.0.0.1:7000
+for container in "${containers[@]}"; do
+    [[ "$(docker exec "$container" shardkv-health-check)" = *" answers" ]] || fail "the check has found no server"
+done
+docker kill --signal STOP "${containers[0]}" >/dev/null
+wait_for 30 "a server that stands still is unhealthy" is_judged "${containers[0]}" unhealthy
+docker rm -f -v "${containers[@]}" >/dev/null
+containers=()
 
 echo "== up, and write"
 up "$file"
