@@ -465,6 +465,14 @@ struct msg_member {
     uint64_t match;
     bool active;
 };
+/* What keeps a move from ending: ShardStatus.delays of shardkv.proto. */
+enum msg_delay {
+    MSG_DELAY_FULL = 1,
+    MSG_DELAY_CHANGES = 2,
+    MSG_DELAY_OUTRUN = 4,
+    MSG_DELAY_UPGRADE = 8,
+    MSG_DELAY_UNCONFIRMED = 16,
+};
 struct msg_shard_status {
     uint32_t shard;
     enum shard_state state;
@@ -475,6 +483,7 @@ struct msg_shard_status {
     uint64_t peer_group; /* PULLING: the source; FROZEN, DROPPING: the destination, 0: nobody */
     uint64_t operations; /* that this replica answered from its rows */
     uint64_t waiting_ms; /* FROZEN for another group: since when commands wait */
+    uint32_t delays;     /* bits of enum msg_delay; later versions may have more */
 };
 struct msg_operation_times {
     uint64_t total_ns;

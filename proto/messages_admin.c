@@ -66,6 +66,7 @@ static bool status_put_shard(pb_ostream_t *stream, const pb_field_t *field, cons
     pb.peer_group = shard->peer_group;
     pb.operations = shard->operations;
     pb.waiting_ms = shard->waiting_ms;
+    pb.delays = shard->delays;
     return wire_put_message(stream, field, shardkv_v1_ShardStatus_fields, &pb);
 }
 
@@ -256,6 +257,7 @@ static int shard_status_decode(struct bytes bytes, struct msg_shard_status *out)
     out->peer_group = pb.peer_group;
     out->operations = pb.operations;
     out->waiting_ms = pb.waiting_ms;
+    out->delays = pb.delays;
     return 0;
 }
 

@@ -252,6 +252,7 @@ static enum server_exit open_services(struct program *program)
             .machine = program->machine,
             .worker = program->move_worker,
             .counter = program->count_worker,
+            .status = program->service,
             .comparer = program->comparer,
         });
         error = node_add_methods(program->node, program->server.rpc_server);

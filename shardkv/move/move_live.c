@@ -92,6 +92,7 @@ void move__hand_over(void *context, struct rpc_call *rpc_call, struct bytes requ
     enum move_marked marked = state.noted_from == 0
                                   ? MOVE_MARK_MISSING
                                   : move__count_marked(call->service, wanted, state.noted_from);
+    move__set_delay(call, MSG_DELAY_UNCONFIRMED, marked != MOVE_MARK_CONFIRMED);
     if (marked == MOVE_MARK_COUNTING || (marked == MOVE_MARK_CONFIRMED && state.ahead)) {
         /* Ahead of a config we only say whether it could be done at once. */
         move__finish(call, marked == MOVE_MARK_COUNTING ? ERR_BUSY : 0, NULL);

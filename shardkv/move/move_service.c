@@ -197,12 +197,20 @@ int move__propose_hand_over(struct move_call *call, const struct kv_live_state *
                          done);
 }
 
+void move__set_delay(const struct move_call *call, enum msg_delay delay, bool holds)
+{
+    kv_service_set_delay(call->service->options.status, call->request.shard,
+                         call->request.config_number, delay, holds);
+}
+
 bool move__cannot_read(struct move_call *call, const struct kv_live_state *state)
 {
     const struct msg_peer_move_request *request = &call->request;
     if ((!state->rows_end || request->rows_end) && (!state->parts || request->parts)) {
+        move__set_delay(call, MSG_DELAY_UPGRADE, false);
         return false;
     }
+    move__set_delay(call, MSG_DELAY_UPGRADE, true);
     log_event(LOG_WARN, "move.waits_for_upgrade",
               "shard=%u config=%" PRIu64 " to=%" PRIu64
               " text=\"%s, and a replica of that group is too old to read them\"",

@@ -11,6 +11,7 @@
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/comparison.h"
+#include "shardkv/service/service.h"
 
 struct move_service;
 
@@ -23,6 +24,7 @@ struct move_service_options {
     struct worker *worker;  /* reads what is asked for, and counts what programs wait for */
     struct worker *counter; /* counts shards that are served on; NULL: `worker` does */
     struct comparer *comparer;
+    struct kv_service *status; /* is told what moves wait for; may be NULL */
 };
 
 enum {

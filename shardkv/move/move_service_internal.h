@@ -60,6 +60,8 @@ int move__propose(struct move_call *call, enum kv_command_kind kind,
 /* The same, of the HAND_OVER that the shard takes; the destination can read what is in it. */
 int move__propose_hand_over(struct move_call *call, const struct kv_live_state *state,
                             move_proposed_fn done) MUST_USE;
+/* For people, through Status: what the destination hears only as 'busy'. */
+void move__set_delay(const struct move_call *call, enum msg_delay delay, bool holds);
 /* True when it cannot: then this has answered, and taken the call. */
 bool move__cannot_read(struct move_call *call, const struct kv_live_state *state) MUST_USE;
 /* Answers with rows; takes nothing. */

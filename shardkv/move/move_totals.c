@@ -129,6 +129,9 @@ static void compared(void *context, const struct group_sums *group)
     } else if (own->error == 0 && error != 0 && !unmarked) {
         tell_open(call, group);
     }
+    if (call->request.mark_index == 0) { /* a mark holds up nothing before HandOver */
+        move__set_delay(call, MSG_DELAY_UNCONFIRMED, error != 0);
+    }
     totals_compared(call, error == 0, unmarked);
     move__finish(call, error, &(struct totals){.sums = own->sums});
 }

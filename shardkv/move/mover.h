@@ -59,6 +59,8 @@ struct mover_options {
     uint64_t poll_interval_ns;   /* ask for the next config even if none is known; default 5 s */
     /* What kv_live_steps says, asked of shards that nobody has taken for long; NULL: nobody comes forward. */
     uint64_t (*steps)(void *context, uint32_t shard);
+    /* For people: programs write to the shard of this move as fast as it is copied. May be NULL. */
+    void (*outrun)(void *context, uint32_t shard, uint64_t number);
     void *context;
 };
 struct mover_options mover_options_default(uint64_t group_id, uint64_t seed);

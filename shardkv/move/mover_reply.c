@@ -236,6 +236,9 @@ static bool is_near(const struct mover *mover, struct task *task, const struct m
                   "shard=%" PRIu32 " source=%" PRIu64 " bytes=%" PRIu64
                   " text=\"programs write to it as fast as it is copied: they wait for the rest\"",
                   task->shard, task->source, round_bytes);
+        if (mover->options.outrun != NULL) {
+            mover->options.outrun(mover->options.context, task->shard, task->number);
+        }
     }
     return outrun || (reply->end && round_bytes < NEAR_BYTES);
 }

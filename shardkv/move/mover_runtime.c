@@ -620,6 +620,13 @@ static uint64_t steps_of(void *context, uint32_t shard)
     return kv_live_steps(runtime->machine, shard);
 }
 
+/* mover_options.outrun */
+static void tell_outrun(void *context, uint32_t shard, uint64_t number)
+{
+    const struct mover_runtime *runtime = context;
+    kv_service_set_delay(runtime->service, shard, number, MSG_DELAY_OUTRUN, true);
+}
+
 /* ---- life ---- */
 
 int mover_runtime_create(const struct mover_runtime_options *options, struct mover_runtime **out,
@@ -636,6 +643,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
     }
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
+    mover_options.outrun = tell_outrun;
     mover_options.context = runtime;
     runtime->mover = mover_create(&mover_options);
     runtime->settler =

@@ -134,6 +134,7 @@ void kv_service_destroy(struct kv_service *service)
     slow_calls_destroy(service->slow_calls);
     config_share_unref(service->newest);
     pthread_mutex_destroy(&service->mutex);
+    free(service->delays);
     free(service);
 }
 

@@ -8,6 +8,7 @@
 #define SHARDKV_SERVICE_SERVICE_H
 
 #include "base/worker.h"
+#include "proto/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
@@ -53,6 +54,10 @@ void kv_service_learn_config(struct kv_service *service, const struct config *co
 /* What Status tells people beside the node's own words: why the group does not follow the controllers.
  * "": it does. */
 void kv_service_set_attention(struct kv_service *service, const char *text);
+/* What Status tells of a shard for as long as it is in the move with this `number`, a config's or a job's name. Any
+ * thread. NULL: nobody is told. */
+void kv_service_set_delay(struct kv_service *service, uint32_t shard, uint64_t number,
+                          enum msg_delay delay, bool holds);
 /* The machine's keys_changed, and the node's role_changed: for those who watch keys. Any thread. NULL: the service is
  * not there yet. */
 void kv_service_keys_changed(struct kv_service *service);

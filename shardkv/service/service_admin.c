@@ -144,6 +144,53 @@ static void fill_shards(const struct kv_table *table, uint64_t now_ms,
     }
 }
 
+void kv_service_set_delay(struct kv_service *service, uint32_t shard, uint64_t number,
+                          enum msg_delay delay, bool holds)
+{
+    if (service == NULL || shard >= SHARD_COUNT_MAX) {
+        return;
+    }
+    pthread_mutex_lock(&service->mutex);
+    if (holds && service->delays == NULL) {
+        service->delays = mem_calloc(SHARD_COUNT_MAX, sizeof(*service->delays));
+    }
+    struct move_delays *told = service->delays != NULL ? &service->delays[shard] : NULL;
+    if (told != NULL && told->number == number) {
+        told->bits = holds ? told->bits | (uint32_t)delay : told->bits & ~(uint32_t)delay;
+    } else if (told != NULL && holds) {
+        *told = (struct move_delays){.number = number, .bits = (uint32_t)delay};
+    }
+    pthread_mutex_unlock(&service->mutex);
+}
+
+/* A shard that has arrived keeps the number of its move. */
+static bool is_in_move(const struct shard_record *record, uint64_t number)
+{
+    return record->ahead_number == number ||
+           (record->number == number && record->peer_group != 0 && record->state != SHARD_DROPPING);
+}
+
+static void fill_delays(struct kv_service *service, const struct kv_table *table,
+                        struct msg_status_response *response)
+{
+    bool full = !node_stores_more(service->options.node);
+    pthread_mutex_lock(&service->mutex);
+    for (uint32_t i = 0; i < response->shard_count; i++) {
+        struct msg_shard_status *shard = &response->shards[i];
+        const struct shard_record *record = &table->shards[shard->shard];
+        if (service->delays != NULL && is_in_move(record, service->delays[shard->shard].number)) {
+            shard->delays = service->delays[shard->shard].bits;
+        }
+        if (record->state == SHARD_PULLING && full) {
+            shard->delays |= MSG_DELAY_FULL;
+        }
+        if (record->state == SHARD_PULLING && record->live && shard_record_has_all_keys(record)) {
+            shard->delays |= MSG_DELAY_CHANGES;
+        }
+    }
+    pthread_mutex_unlock(&service->mutex);
+}
+
 /* And goes on counting, for who asks again to see what has changed. */
 static void fill_operations(const struct kv_service *service, const struct rpc_caller *caller,
                             struct msg_status_response *response)
@@ -211,6 +258,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
              service->options.version);
     struct kv_table *table = kv_machine_table(service->options.machine);
     fill_shards(table, node_log_time(service->options.node), status->response);
+    fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
     kv_table_unref(table);
     if (message.with_operations) {

@@ -14,6 +14,12 @@
 
 struct key_watch; /* key_watch.h */
 
+/* See kv_service_set_delay. */
+struct move_delays {
+    uint64_t number;
+    uint32_t bits;
+};
+
 struct kv_service {
     struct kv_service_options options;
     struct key_watch *watch;
@@ -24,6 +30,7 @@ struct kv_service {
     struct slow_calls *slow_calls;
     pthread_mutex_t mutex;          /* guards the rest */
     char attention[TEXT_BYTES_MAX]; /* see kv_service_set_attention */
+    struct move_delays *delays;     /* [SHARD_COUNT_MAX]; NULL: there never was one */
     struct config_share *newest;    /* NULL: none known but the group's own */
     struct scan *scans_first;       /* that wait for the next read: see scan.c */
     struct scan *scans_last;

@@ -272,6 +272,7 @@ static int kv_serve(struct kv_process *process, const struct node_options *optio
         .comparer = process->comparer,
     });
     process->moves = move_service_create(&(struct move_service_options){
+        .status = process->service,
         .cluster_id = options->cluster_id,
         .group_id = options->group_id,
         .clock = options->clock,

@@ -133,6 +133,12 @@ int service_propose(struct service_fixture *fixture, const struct kv_command *co
 
 int service_take_config(struct service_fixture *fixture, uint64_t number)
 {
+    return service_take_config_as(fixture, number, KV_COMMAND_CONFIG);
+}
+
+int service_take_config_as(struct service_fixture *fixture, uint64_t number,
+                           enum kv_command_kind kind)
+{
     struct config *config = config_create(number, SHARDS);
     config->groups = mem_calloc(2, sizeof(*config->groups));
     config->group_count = 2;
@@ -153,8 +159,8 @@ int service_take_config(struct service_fixture *fixture, uint64_t number)
     struct buf bytes = {0};
     config_encode(config, &bytes);
     config_free(config);
-    int error = service_propose(
-        fixture, &(struct kv_command){.kind = KV_COMMAND_CONFIG, .config = buf_view(&bytes)});
+    int error =
+        service_propose(fixture, &(struct kv_command){.kind = kind, .config = buf_view(&bytes)});
     buf_deinit(&bytes);
     return error;
 }
@@ -190,6 +196,7 @@ static void start_services(struct service_fixture *fixture)
                                                        .auth = service_auth});
     fixture->moves =
         move_service_create(&(struct move_service_options){.cluster_id = CLUSTER,
+                                                           .status = fixture->service,
                                                            .group_id = GROUP,
                                                            .node = fixture->node,
                                                            .machine = fixture->machine,

@@ -78,6 +78,8 @@ int service_tear_down(void **state);
 int service_propose(struct service_fixture *fixture, const struct kv_command *command);
 /* Even shards are ours, odd ones the other group's; `number` 2 gives shard 0 away too. */
 int service_take_config(struct service_fixture *fixture, uint64_t number);
+int service_take_config_as(struct service_fixture *fixture, uint64_t number,
+                           enum kv_command_kind kind);
 
 /* A key of a shard that is ours (`shard` even) or not; until the next call. */
 const char *key_in(uint32_t shard);

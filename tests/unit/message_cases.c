@@ -567,6 +567,7 @@ static void fill_shard_status(struct msg_shard_status *shard, struct rng *rng)
     shard->peer_group = number(rng);
     shard->operations = number(rng);
     shard->waiting_ms = number(rng);
+    shard->delays = (uint32_t)number(rng);
 }
 
 static void fill_operations(struct msg_operation_counts *operations, struct rng *rng)

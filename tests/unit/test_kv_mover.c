@@ -22,12 +22,20 @@ struct fixture {
     uint64_t now_ns;
     struct buf bytes; /* of next_bytes */
     uint64_t steps;   /* that whoever copies a shard from here has come forward */
+    bool outrun;      /* was told */
 };
 
 static uint64_t steps_of(void *context, uint32_t shard)
 {
     (void)shard;
     return ((const struct fixture *)context)->steps;
+}
+
+static void note_outrun(void *context, uint32_t shard, uint64_t number)
+{
+    struct fixture *fixture = context;
+    assert_int_equal(number, fixture->shards[shard].number);
+    fixture->outrun = true;
 }
 
 static void clear_actions(struct fixture *fixture)
@@ -132,6 +140,7 @@ static int set_up(void **state)
     struct fixture *fixture = test_calloc(1, sizeof(*fixture));
     struct mover_options options = mover_options_default(GROUP, 7);
     options.steps = steps_of;
+    options.outrun = note_outrun;
     options.context = fixture;
     fixture->mover = mover_create(&options);
     fixture->now_ns = 1000 * NS_PER_MS;
@@ -236,6 +245,7 @@ static void test_kv_mover_takes_a_shard_that_is_never_quiet(void **state)
 static void test_kv_mover_takes_a_shard_that_changes_faster_than_it_is_copied(void **state)
 {
     assert_in_range(changes_until_hand_over(*state, 256 * 1024, false), 20, 22);
+    assert_true(((struct fixture *)*state)->outrun);
 }
 
 /* Its replicas may count a large shard for an hour before it can be handed over. */
@@ -266,6 +276,7 @@ static void test_kv_mover_asks_for_a_hand_over_less_and_less_often(void **state)
         fixture->now_ns += fixture->count == 0 ? 10 * NS_PER_MS : NS_PER_MS;
     }
     assert_in_range(asked, 20, 100);
+    assert_false(fixture->outrun);
 }
 
 /* The source's answer to the READ or READ_LIVE that is out: one row, which is the last so far. */

@@ -366,6 +366,48 @@ static void test_kv_service_move_verbs_are_fenced_and_answered(void **state)
     buf_deinit(&bytes);
 }
 
+/* Of shard 0, which leaves, or 1, which comes. */
+static uint32_t delays_of(struct service_fixture *fixture, uint32_t shard)
+{
+    struct msg_status_response response = status_of(fixture, &(struct msg_status_request){0});
+    assert_int_equal(response.shards[shard].shard, shard);
+    uint32_t delays = response.shards[shard].delays;
+    msg_status_response_deinit(&response);
+    return delays;
+}
+
+static void test_kv_service_status_tells_what_delays_a_move(void **state)
+{
+    struct service_fixture *fixture = *state;
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    struct msg_peer_move_request move = {.cluster_id = CLUSTER,
+                                         .config_number = 2,
+                                         .from_group = GROUP,
+                                         .to_group = OTHER,
+                                         .live = true};
+    assert_int_equal(service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
+    assert_int_equal(call_with_ttl(fixture, METHOD_KV_PUT_TTL, key_in(0), 3600 * 1000, "a"), 0);
+    assert_int_equal(service_take_config_as(fixture, 2, KV_COMMAND_CONFIG_LIVE), 0);
+    assert_int_equal(delays_of(fixture, 0), 0);
+    assert_int_equal(move_call(fixture, METHOD_SHARD_MOVE_OPEN, &move).error, ERR_BUSY);
+    assert_int_equal(delays_of(fixture, 0), MSG_DELAY_UPGRADE);
+    move.rows_end = true;
+    assert_int_equal(move_call(fixture, METHOD_SHARD_MOVE_HAND_OVER, &move).error, ERR_BUSY);
+    assert_int_equal(delays_of(fixture, 0), MSG_DELAY_UNCONFIRMED);
+    while (move_call(fixture, METHOD_SHARD_MOVE_HAND_OVER, &move).error != 0) {
+        assert_true(now_ns() < end_ns);
+    }
+    assert_int_equal(delays_of(fixture, 0), 0);
+
+    kv_service_set_delay(fixture->service, 1, 1, MSG_DELAY_OUTRUN, true); /* of an earlier move */
+    assert_int_equal(delays_of(fixture, 1), 0);
+    node_set_room(fixture->node, NODE_ROOM_LITTLE);
+    while (delays_of(fixture, 1) != MSG_DELAY_FULL) {
+        assert_true(now_ns() < end_ns);
+    }
+    assert_int_equal(delays_of(fixture, 0), 0);
+}
+
 static bool hold_worker(void *context, bool stopping)
 {
     (void)stopping;
@@ -669,6 +711,7 @@ int main(void)
         SERVICE_TEST(test_kv_service_status_shows_shards_and_hash),
         SERVICE_TEST(test_kv_service_status_estimates_what_takes_too_long),
         SERVICE_TEST(test_kv_service_scan_tells_who_serves_a_shard_until_it_is_here),
+        SERVICE_TEST(test_kv_service_status_tells_what_delays_a_move),
         SERVICE_TEST(test_kv_service_move_verbs_are_fenced_and_answered),
         SERVICE_TEST(test_kv_service_status_without_sizes_waits_for_nobody),
         SERVICE_TEST(test_kv_service_scan_waits_for_an_apply_to_tell),
