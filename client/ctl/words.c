@@ -165,6 +165,9 @@ bool words_takes_next(const char *word)
 #define EXPORT_HINT                                                                                \
     "shardctl export prints all rows, with --keys-only their keys, with --prefix=TEXT those that " \
     "begin with it"
+#define KEEP_HINT                                                                                  \
+    "no copy needs to be kept: shardctl moves undo JOB works at any later time, by a new job, "    \
+    "with all writes since"
 #define STATUS_HINT "shardctl status shows all servers, shardctl health judges them"
 
 const char *words_for_command(const char *name)
@@ -206,6 +209,11 @@ const char *words_for_flag(const char *command, const char *flag)
         {"get", "sort-by", "rows come by ascending key, and with --reverse the last key first"},
         {"get", "count-only", "shardctl count PREFIX counts keys"},
         {"delete", "prefix", "keys are deleted one by one; " EXPORT_HINT},
+        {"move", "keep", KEEP_HINT},
+        {"moves", "keep", KEEP_HINT},
+        {"join", "keep", KEEP_HINT},
+        {"leave", "keep", KEEP_HINT},
+        {"balance", "keep", KEEP_HINT},
         {"put", "lease", "keys do not end by themselves"},
         {"put", "ttl", "keys do not end by themselves"},
     };

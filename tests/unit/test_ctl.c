@@ -213,6 +213,15 @@ static void test_dry_run_is_refused_by_earlier_controllers_and_changes_nothing(v
     setup_end(&setup);
 }
 
+static void test_keep_is_answered_with_how_a_move_is_undone(void **state)
+{
+    (void)state;
+    struct setup setup = setup_make();
+    expect_error(RUN("move", "1", "5", "--keep", "1h"), 2, "undo JOB works at any later time");
+    expect_error(RUN("moves", "undo", "1", "--keep=1h"), 2, "with all writes since");
+    setup_end(&setup);
+}
+
 static void test_put_without_an_answer_is_unknown(void **state)
 {
     (void)state;
@@ -351,6 +360,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_help_and_version_exit_with_0),
         cmocka_unit_test(test_commands_print_and_exit_as_promised),
         cmocka_unit_test(test_failures_keep_their_deadline_and_exit_code),
+        cmocka_unit_test(test_keep_is_answered_with_how_a_move_is_undone),
         cmocka_unit_test(test_dry_run_is_refused_by_earlier_controllers_and_changes_nothing),
         cmocka_unit_test(test_put_without_an_answer_is_unknown),
         cmocka_unit_test(test_query_shows_the_config),
