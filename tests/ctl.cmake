@@ -10,7 +10,7 @@ skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/
     TESTS ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth ShardIsServedWhileItsNewGroupIsDead
           DryRunShowsWhatTheChangeDoes)
 skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 240
-    TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives)
+    TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway)
 skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c
     ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
 skv_cluster_suite(watch SOURCES cluster/watch_suite.c USES client rpc proto base TIMEOUT 420 TESTS EachChangeOnce)
@@ -25,7 +25,10 @@ foreach(test judge words)
     skv_test(NAME test_ctl_${test} SOURCES unit/test_ctl_${test}.c ${ctl_common} USES client rpc proto base
         LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 endforeach()
-skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${ctl}/top_screen.c ${ctl}/top_layout.c ${ctl}/moves.c ${ctl}/moves_history.c
+set(ctl_moves ${ctl}/moves.c ${ctl}/moves_history.c ${ctl}/moves_time.c)
+skv_test(NAME test_ctl_moves SOURCES unit/test_ctl_moves.c ${ctl_moves} ${ctl_common}
+    USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
+skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${ctl}/top_screen.c ${ctl}/top_layout.c ${ctl_moves}
     ${ctl}/encoding.c ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES proto base LABELS unit client TIMEOUT 30)

@@ -2,6 +2,7 @@
  * owners with those of the config before it. Sizes are what the groups' leaders say. Thread: main. */
 #include "client/ctl/dry_run.h"
 
+#include "client/ctl/moves_time.h"
 #include "client/ctl/view.h"
 #include "proto/methods.h"
 #include <stdlib.h>
@@ -110,7 +111,36 @@ static struct size *ask_sizes(struct ctl *ctl, const struct config *next)
     return sizes;
 }
 
+/* False: the size of a shard that would be copied is not known. */
+static bool estimate_time(const struct config *present, const struct config *next,
+                          const struct size *sizes, struct moves_estimate *out)
+{
+    bool known = true;
+    uint64_t *bytes = mem_calloc(next->shard_count, sizeof(*bytes));
+    for (uint32_t shard = 0; shard < next->shard_count; shard++) {
+        bool copied = next->owners[shard] != 0 && next->owners[shard] != present->owners[shard];
+        known = known && (sizes[shard].known || !copied);
+        bytes[shard] = sizes[shard].bytes;
+    }
+    *out = moves_estimate(present, next, bytes);
+    free(bytes);
+    return known;
+}
+
 /* ---- output ---- */
+
+static void print_time(const struct moves_estimate *estimate)
+{
+    char text[32];
+    printf("to copy them takes about %s", moves_time_text(estimate->seconds, text));
+    if (estimate->limited) {
+        printf(" by the limits that are set%s", estimate->assumed ? ", and elsewhere" : "");
+    }
+    if (estimate->assumed) {
+        printf(" at an assumed %d MB/s a group", MOVES_ASSUMED_BYTES_PER_S / (1000 * 1000));
+    }
+    printf("\n");
+}
 
 static const char *group_text(uint64_t group, char out[24])
 {
@@ -143,6 +173,10 @@ static void print_text(const struct config *present, const struct config *next,
         sum.keys += size->keys;
         sum.bytes += size->bytes;
     }
+    struct moves_estimate estimate;
+    if (estimate_time(present, next, sizes, &estimate) && estimate.seconds > 0) {
+        print_time(&estimate);
+    }
     printf("%u of %u shards would change their group in config %llu", moves, next->shard_count,
            (unsigned long long)next->number);
     if (moves > 0 && sum.known) {
@@ -168,8 +202,13 @@ static void print_json(const struct config *present, const struct config *next,
                           size->known ? json_integer((json_int_t)size->bytes) : json_null()));
         }
     }
-    ctl_print_json(json_pack("{s:b, s:I, s:o}", "dry_run", 1, "config", (json_int_t)next->number,
-                             "moves", moves));
+    struct moves_estimate estimate;
+    bool known = estimate_time(present, next, sizes, &estimate);
+    ctl_print_json(json_pack(
+        "{s:b, s:I, s:o, s:o, s:o}", "dry_run", 1, "config", (json_int_t)next->number, "moves",
+        moves, "seconds", known ? json_integer((json_int_t)estimate.seconds) : json_null(),
+        "assumed_bytes_per_s",
+        estimate.assumed ? json_integer(MOVES_ASSUMED_BYTES_PER_S) : json_null()));
 }
 
 int dry_run_show(struct ctl *ctl, enum msg_change change, struct bytes request)

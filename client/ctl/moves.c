@@ -3,6 +3,7 @@
 #include "client/ctl/moves.h"
 
 #include "client/ctl/moves_history.h"
+#include "client/ctl/moves_time.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>
@@ -31,45 +32,90 @@ static const struct msg_shard_status *status_of(const struct view *view, uint64_
                    sizeof(leader->status->shards[0]), compare_shard);
 }
 
-/* What the new owner says and what the old one says, as one word for people. */
-static const char *state_of(const struct msg_shard_status *there,
-                            const struct msg_shard_status *here, bool answers)
+struct state {
+    const char *text;
+    const char *waits_for;
+    bool copies;
+};
+
+static struct state waits(const char *what, const char *text)
+{
+    return (struct state){.text = text, .waits_for = what};
+}
+
+static void set_state(struct move *move, struct state state)
+{
+    move->state = state.text;
+    move->waits_for = state.waits_for;
+    move->copies = state.copies;
+}
+
+/* Both groups are at it; either may tell nothing of the shard. */
+static struct state copy_state(const struct msg_shard_status *there,
+                               const struct msg_shard_status *here, bool served)
+{
+    uint32_t delays = (there != NULL ? there->delays : 0) | (here != NULL ? here->delays : 0);
+    if ((delays & MSG_DELAY_FULL) != 0 && served) { /* what is frozen is taken all the same */
+        return waits("room", "waits: the disks of its new group are full");
+    }
+    if ((delays & MSG_DELAY_UPGRADE) != 0) {
+        return waits("upgrade", "waits: its new group must be upgraded to read it");
+    }
+    if ((delays & MSG_DELAY_UNCONFIRMED) != 0) {
+        return waits("confirmation", "waits: its old group's replicas have not confirmed its rows");
+    }
+    if ((delays & MSG_DELAY_OUTRUN) != 0) {
+        return waits("writers", "programs outrun the copy: they wait for its rest");
+    }
+    if ((delays & MSG_DELAY_CHANGES) != 0) {
+        return served ? waits("changes", "copying what was written since, served meanwhile")
+                      : (struct state){.text = "handing over"};
+    }
+    return (struct state){.text = served ? "copying, served meanwhile" : "handing over",
+                          .copies = true};
+}
+
+/* What the new owner says and what the old one says, in one. */
+static struct state state_of(const struct msg_shard_status *there,
+                             const struct msg_shard_status *here, bool answers)
 {
     if (!answers) {
-        return "waits: its new group does not answer";
+        return waits("destination", "waits: its new group does not answer");
     }
     if (there == NULL || there->state != SHARD_PULLING) {
-        return there != NULL && there->state == SHARD_SERVING
-                   ? "moved; the old copy is being deleted"
-                   : "about to begin";
+        bool moved = there != NULL && there->state == SHARD_SERVING;
+        return (struct state){.text = moved ? "moved; the old copy is being deleted"
+                                            : "about to begin"};
     }
     if (here == NULL) {
-        return "waits: its old group does not answer";
+        return waits("source", "waits: its old group does not answer");
     }
-    return here->state == SHARD_SERVING ? "copying, served meanwhile" : "handing over";
+    return copy_state(there, here, here->state == SHARD_SERVING);
 }
 
 /* Of a job, whose new group tells the shard as absent. */
-static const char *job_state(const struct view *view, const struct config_job *job,
-                             const struct msg_shard_status *there, uint64_t from)
+static struct state job_state(const struct view *view, const struct config_job *job,
+                              const struct msg_shard_status *there, uint64_t from)
 {
     const struct view_replica *leader = view_leader(view, job->to);
     if (job->paused) {
-        return "paused";
+        return waits("resume", "paused");
     }
     if (leader == NULL) {
-        return "waits: its new group does not answer";
+        return waits("destination", "waits: its new group does not answer");
     }
     if (view_leader(view, from) == NULL) {
-        return "waits: its old group does not answer";
+        return waits("source", "waits: its old group does not answer");
     }
     if (leader->status->config_number < job->since) {
-        return "waits: its new group is at an older config";
+        return waits("config", "waits: its new group is at an older config");
     }
     if (there != NULL && there->state != SHARD_ABSENT) {
-        return "waits: an older copy is being deleted there";
+        return waits("deletion", "waits: an older copy is being deleted there");
     }
-    return there != NULL && there->moved_bytes > 0 ? "copying, served meanwhile" : "about to begin";
+    struct state state = copy_state(there, status_of(view, from, job->shard), true);
+    bool begun = there != NULL && there->moved_bytes > 0;
+    return begun || state.waits_for != NULL ? state : (struct state){.text = "about to begin"};
 }
 
 static void describe_job(const struct view *view, const struct config_job *job, struct move *out)
@@ -81,9 +127,9 @@ static void describe_job(const struct view *view, const struct config_job *job, 
                          .from = from,
                          .to = job->to,
                          .job = job,
-                         .state = job_state(view, job, there, from),
                          .copied = there != NULL ? there->moved_bytes : 0,
                          .total = here != NULL ? here->bytes : 0};
+    set_state(out, job_state(view, job, there, from));
 }
 
 bool move_find(const struct view *view, uint32_t shard, struct move *out)
@@ -109,7 +155,7 @@ bool move_find(const struct view *view, uint32_t shard, struct move *out)
         return false;
     }
     out->from = pulls && there->peer_group != 0 ? there->peer_group : out->from;
-    out->state = state_of(there, here, view_leader(view, out->to) != NULL);
+    set_state(out, state_of(there, here, view_leader(view, out->to) != NULL));
     out->copied = pulls ? there->moved_bytes : 0;
     out->waiting_ms = pulls && here != NULL ? here->waiting_ms : 0;
     out->total = here != NULL && here->state != SHARD_DROPPING ? here->bytes : 0;
@@ -166,7 +212,30 @@ static json_t *limits_json(const struct config *config)
     return limits;
 }
 
-static void print_text(const struct view *view)
+static void print_pace(const struct move_pace *pace, uint64_t total)
+{
+    char rate[40] = "-";
+    char text[32];
+    uint64_t number = 0;
+    if (move_pace_rate(pace, &number)) {
+        (void)snprintf(rate, sizeof(rate), "%s/s", ctl_size_text(number, text));
+    }
+    printf("%12s %7s", rate,
+           move_pace_left(pace, total, &number) ? moves_time_text(number, text) : "-");
+}
+
+static void add_pace(json_t *move, const struct move_pace *pace, uint64_t total)
+{
+    uint64_t number = 0;
+    (void)json_object_set_new(move, "bytes_per_s",
+                              move_pace_rate(pace, &number) ? json_integer((json_int_t)number)
+                                                            : json_null());
+    (void)json_object_set_new(
+        move, "seconds_left",
+        move_pace_left(pace, total, &number) ? json_integer((json_int_t)number) : json_null());
+}
+
+static void print_text(const struct view *view, const struct move_pace *paces)
 {
     uint32_t count = 0;
     for (uint32_t shard = 0; shard < view->config->shard_count; shard++) {
@@ -176,17 +245,19 @@ static void print_text(const struct view *view)
             continue;
         }
         if (count++ == 0) {
-            printf("%5s %6s %6s %5s %-7s  %-24s %s\n", "shard", "from", "to", "job", "why",
-                   "copied", "state");
+            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "job",
+                   "why", "copied", "rate", "to go", "state");
         }
         char number[24] = "-";
         if (move.job != NULL) {
             (void)snprintf(number, sizeof(number), "%llu", (unsigned long long)move.job->number);
         }
-        printf("%5u %6llu %6llu %5s %-7s  %-24s %s", shard, (unsigned long long)move.from,
+        printf("%5u %6llu %6llu %5s %-7s  %-24s ", shard, (unsigned long long)move.from,
                (unsigned long long)move.to, number,
                move.job != NULL ? config_job_why_name(move.job->why) : "-",
-               move_progress(&move, progress), move.state);
+               move_progress(&move, progress));
+        print_pace(&paces[shard], move.total);
+        printf("  %s", move.state);
         if (move.waiting_ms != 0) {
             printf(", commands wait since %llu ms", (unsigned long long)move.waiting_ms);
         }
@@ -198,7 +269,7 @@ static void print_text(const struct view *view)
     print_limits(view->config);
 }
 
-static void print_json(const struct view *view)
+static void print_json(const struct view *view, const struct move_pace *paces)
 {
     json_t *moves = json_array();
     for (uint32_t shard = 0; shard < view->config->shard_count; shard++) {
@@ -210,6 +281,9 @@ static void print_json(const struct view *view)
                                 (json_int_t)move.from, "to", (json_int_t)move.to, "state",
                                 move.state, "copied_bytes", (json_int_t)move.copied, "total_bytes",
                                 (json_int_t)move.total, "waiting_ms", (json_int_t)move.waiting_ms);
+        (void)json_object_set_new(
+            one, "waits_for", move.waits_for != NULL ? json_string(move.waits_for) : json_null());
+        add_pace(one, &paces[shard], move.total);
         if (move.job != NULL) {
             (void)json_object_set_new(one, "job", json_integer((json_int_t)move.job->number));
             (void)json_object_set_new(one, "why", json_string(config_job_why_name(move.job->why)));
@@ -223,17 +297,30 @@ static void print_json(const struct view *view)
                              limits_json(view->config)));
 }
 
-static int show(struct ctl *ctl)
+/* True when something is being copied. */
+static bool look_at_paces(const struct view *view, uint64_t now_ns, struct move_pace *paces)
 {
-    struct view view;
-    int code = view_take(ctl, MOVES_STATUS_NS, VIEW_SIZES, &view);
-    if (code == CTL_DONE && ctl->json) {
-        print_json(&view);
-    } else if (code == CTL_DONE) {
-        print_text(&view);
+    bool copies = false;
+    for (uint32_t shard = 0; shard < view->config->shard_count; shard++) {
+        struct move move;
+        bool moves = move_find(view, shard, &move);
+        move_pace_look(&paces[shard], moves ? &move : NULL, now_ns);
+        copies = copies || (moves && move.copies);
     }
-    view_deinit(&view);
-    return code;
+    return copies;
+}
+
+static void show(const struct ctl *ctl, const struct view *view, const struct move_pace *paces,
+                 bool anew)
+{
+    if (ctl->json) {
+        print_json(view, paces);
+        return;
+    }
+    if (anew && isatty(STDOUT_FILENO)) {
+        printf("\033[H\033[2J");
+    }
+    print_text(view, paces);
 }
 
 /* ---- cancel, pause, resume ---- */
@@ -385,18 +472,27 @@ static int change_jobs(struct ctl *ctl, char **words, int count, const struct li
 
 static int watch_moves(struct ctl *ctl, bool again)
 {
+    struct move_pace *paces = mem_calloc(SHARD_COUNT_MAX, sizeof(*paces));
     int code = ctl_connect(ctl);
-    code = code == CTL_DONE ? show(ctl) : code;
-    while (again && code == CTL_DONE) {
-        (void)nanosleep(&(struct timespec){.tv_sec = 1}, NULL);
-        if (isatty(STDOUT_FILENO) && !ctl->json) {
-            printf("\033[H\033[2J");
+    bool shown = false;
+    for (bool first = true; code == CTL_DONE && (again || !shown); first = false) {
+        if (!first) {
+            (void)nanosleep(&(struct timespec){.tv_sec = 1}, NULL);
         }
-        code = show(ctl);
-        if (fflush(stdout) != 0) {
-            return CTL_NOT_DONE; /* nobody reads it any more */
+        struct view view;
+        uint64_t asked_ns = clock_now_ns(ctl->clock); /* the end waits for who is dead */
+        code = view_take(ctl, MOVES_STATUS_NS, VIEW_SIZES, &view);
+        bool copies = code == CTL_DONE && look_at_paces(&view, asked_ns, paces);
+        if (code == CTL_DONE && !(first && copies)) { /* a rate takes two looks */
+            show(ctl, &view, paces, shown);
+            shown = true;
+        }
+        view_deinit(&view);
+        if (again && fflush(stdout) != 0) {
+            code = CTL_NOT_DONE; /* nobody reads it any more */
         }
     }
+    free(paces);
     return code;
 }
 
@@ -422,7 +518,8 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
             "are "
             "meant.\n`limit` says how much a second each group copies for its jobs, now and later; "
             "0 or none ends it.\n`history` shows jobs that are over and how long commands had to "
-            "wait at their hand-over, and\n`undo` gives the shard of one back.",
+            "wait at their hand-over, and\n`undo` gives the shard of one back, at any later time, "
+            "with all writes since.",
         .positional_max = SHARD_COUNT_MAX,
         .flags = flags,
         .flag_count = 3,

@@ -10,6 +10,8 @@ struct move {
     uint64_t to;
     const struct config_job *job; /* of the view's config; NULL: a config has given it already */
     const char *state;            /* for people */
+    const char *waits_for; /* for programs, as docs/OPERATIONS.md lists them; NULL: nothing */
+    bool copies;           /* `copied` is to grow: it has a rate */
     uint64_t copied;              /* bytes */
     uint64_t total;               /* about; 0: not known */
     uint64_t waiting_ms;          /* since then commands on it wait; 0: they do not */

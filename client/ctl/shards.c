@@ -308,7 +308,8 @@ static int run(struct ctl *ctl, int argc, char **argv, struct ctl_spec spec,
         SETTLE_TIMEOUT_FLAG(&flags.wait_timeout_ns),
         {"force", FLAG_BOOL, &flags.force, 0, 0, false, NULL, NULL, force_help},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
-         "Change nothing: show which shards would go where, and how large they are."},
+         "Change nothing: show which shards would go where, their sizes, and about how long it "
+         "takes."},
     };
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     int count = 0;

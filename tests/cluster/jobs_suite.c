@@ -4,6 +4,7 @@
 #include "cluster/append_load.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
+#include "proto/messages.h"
 #include "proto/shard_hash.h"
 #include <pthread.h>
 #include <stdatomic.h>
@@ -163,10 +164,11 @@ static void dead_destination_holds_up_nobody(void)
         process_start(&cluster, cluster_find(&cluster, 3, id));
     }
     run("wait", NULL, NULL);
+    run("append", "key", ", also there");
     undo_newest(shard);
     struct buf value = {0};
     CHECK_EQ(cluster_ctl(&cluster, 30, &value, "get", "key", NULL), 0);
-    CHECK(bytes_equal(buf_view(&value), bytes_of_string("value is served")));
+    CHECK(bytes_equal(buf_view(&value), bytes_of_string("value is served, also there")));
     buf_deinit(&value);
     for (uint64_t group = 1; group <= 3; group++) {
         CHECK(cluster_wait_equal(&cluster, group, 30));
@@ -385,11 +387,172 @@ static void busy_shard_arrives(void)
     cluster_destroy(&cluster);
 }
 
+/* ---- a slow copy, from its plan to its end ---- */
+
+/* At the limit they take 40 s, so that no slow machine sees their end. */
+enum { SLOW_KEYS = 100, SLOW_BYTES_PER_S = 500 * 1000 };
+
+static int64_t number_of(const json_t *object, const char *name)
+{
+    CHECK(json_is_integer(json_object_get(object, name)));
+    return json_integer_value(json_object_get(object, name));
+}
+
+/* The same for the same key, and not to be compressed. Until the next call. */
+static const uint64_t *slow_value(uint32_t number)
+{
+    static uint64_t value[BUSY_BYTES / sizeof(uint64_t)];
+    uint64_t next = number;
+    for (size_t i = 0; i < sizeof(value) / sizeof(value[0]); i++) {
+        next = next * 6364136223846793005ull + 1442695040888963407ull;
+        value[i] = next;
+    }
+    return value;
+}
+
+static void check_slow_keys(struct skv_client *client, uint32_t first)
+{
+    for (uint32_t i = first; i < SLOW_KEYS; i++) {
+        char key[32];
+        struct skv_result result;
+        skv_get(client, key, busy_key(i, key), 30000, &result);
+        CHECK_EQ(result.outcome, SKV_DONE);
+        CHECK_EQ(result.value_size, BUSY_BYTES);
+        CHECK_EQ(memcmp(result.value, slow_value(i), BUSY_BYTES), 0);
+        skv_result_free(&result);
+    }
+}
+
+/* takes `out` */
+static void expect_words(struct buf *out, const char *words)
+{
+    buf_append(out, "", 1);
+    printf("%s", (const char *)out->data);
+    CHECK(strstr((const char *)out->data, words) != NULL);
+    buf_deinit(out);
+}
+
+static void check_planned_time(const char *shard, int64_t bytes_per_s, const char *words)
+{
+    int code;
+    struct buf out = {0};
+    json_t *plan = cluster_ctl_json(&cluster, 30, &code, "move", "--dry-run", shard, "2", NULL);
+    int64_t bytes = number_of(json_array_get(json_object_get(plan, "moves"), 0), "bytes");
+    CHECK_EQ(number_of(plan, "seconds"), (bytes + bytes_per_s - 1) / bytes_per_s);
+    CHECK_EQ(json_is_null(json_object_get(plan, "assumed_bytes_per_s")),
+             bytes_per_s == SLOW_BYTES_PER_S);
+    json_decref(plan);
+    CHECK_EQ(cluster_ctl(&cluster, 30, &out, "move", "--dry-run", shard, "2", NULL), 0);
+    expect_words(&out, words);
+}
+
+/* Two lines of --watch, which ends when nobody reads on. False: the copy made no step between them. */
+static bool is_watched_growing(void *context)
+{
+    (void)context;
+    char shell[] = "/bin/sh", flag[] = "-c";
+    char script[] =
+        "\"$0/shardctl\" --controllers=$1 --cluster=$2 moves --watch --json | head -n 2";
+    char *const argv[] = {shell,        flag, script, cluster.bin_dir, cluster.controllers,
+                          cluster.name, NULL};
+    struct buf out = {0};
+    CHECK_EQ(program_run(argv, 30, &out), 0);
+    buf_append(&out, "", 1);
+    const char *text = (const char *)out.data;
+    CHECK(strchr(text, '\n') != NULL);
+    json_t *first = json_loads(text, JSON_DISABLE_EOF_CHECK, NULL);
+    json_t *second = json_loads(strchr(text, '\n'), 0, NULL);
+    const json_t *before = json_array_get(json_object_get(first, "moves"), 0);
+    const json_t *move = json_array_get(json_object_get(second, "moves"), 0);
+    bool grows = number_of(move, "copied_bytes") > number_of(before, "copied_bytes") &&
+                 json_is_integer(json_object_get(move, "bytes_per_s"));
+    if (grows) {
+        CHECK_EQ(json_is_integer(json_object_get(move, "seconds_left")),
+                 number_of(move, "total_bytes") > number_of(move, "copied_bytes"));
+        CHECK(json_is_null(json_object_get(move, "waits_for")));
+        CHECK_CMP(number_of(move, "bytes_per_s"), >, 0);
+        CHECK_CMP(number_of(move, "bytes_per_s"), <, 3 * SLOW_BYTES_PER_S);
+    }
+    json_decref(first);
+    json_decref(second);
+    expect_words(&out, "seconds_left");
+    return grows;
+}
+
+/* A replica tells a shard until the last row of it is deleted. */
+static bool group_two_has_nothing_of(void *context)
+{
+    bool nothing = true;
+    for (uint32_t id = 1; id <= CLUSTER_REPLICAS; id++) {
+        struct msg_status_response status = {0};
+        if (!process_status(&cluster, cluster_find(&cluster, 2, id), false, &status)) {
+            return false;
+        }
+        for (uint32_t i = 0; i < status.shard_count; i++) {
+            nothing = nothing && status.shards[i].shard != *(const uint32_t *)context;
+        }
+        msg_status_response_deinit(&status);
+    }
+    return nothing;
+}
+
+static void cancelled_halfway(void)
+{
+    char word[16], key[32], why[SKV_ERROR_TEXT_BYTES];
+    uint32_t shard = shard_of_key(bytes_of_string("{busy}"), SHARDS);
+    (void)snprintf(word, sizeof(word), "%u", (unsigned)shard);
+    cluster_create(&cluster, "halfway", SHARDS);
+    cluster.keep = true;
+    for (uint64_t group = 1; group <= 2; group++) {
+        cluster_start_group(&cluster, group);
+        join(group);
+    }
+    run("move", word, "1");
+    wait_for_all();
+    struct skv_client *client = NULL;
+    const struct skv_options options = {.controllers = cluster.controllers,
+                                        .cluster = cluster.name};
+    CHECK_EQ(skv_open(&options, &client, why, sizeof(why)), SKV_OK);
+    for (uint32_t i = 0; i < SLOW_KEYS; i++) {
+        struct skv_result result;
+        skv_put(client, key, busy_key(i, key), slow_value(i), BUSY_BYTES, 60000, &result);
+        CHECK_EQ(result.outcome, SKV_DONE);
+    }
+    check_planned_time(word, 30 * 1000 * 1000, "at an assumed 30 MB/s");
+    run("moves", "limit", "500KB/s");
+    check_planned_time(word, SLOW_BYTES_PER_S, "by the limits");
+
+    run("move", word, "2");
+    (void)wait_for(shard, "copying");
+    CHECK(wait_until(is_watched_growing, NULL, 20));
+    struct buf out = {0};
+    CHECK_EQ(cluster_ctl(&cluster, 30, &out, "moves", NULL), 0);
+    expect_words(&out, "to go");
+    CHECK(!group_two_has_nothing_of(&shard));
+    run("moves", "cancel", NULL);
+    CHECK(wait_until(group_two_has_nothing_of, &shard, 30));
+    CHECK_EQ(owner_of(shard), 1);
+    check_slow_keys(client, 0);
+
+    /* The first key had been copied: were it left there, it would be back. */
+    run("delete", "{busy}0", NULL);
+    run("moves", "limit", "none");
+    run("move", word, "2");
+    wait_for_all();
+    CHECK_EQ(owner_of(shard), 2);
+    CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "get", "{busy}0", NULL), 4);
+    check_slow_keys(client, 1);
+    skv_close(client);
+    cluster.keep = false;
+    cluster_destroy(&cluster);
+}
+
 int main(int argc, char **argv)
 {
     const struct suite_test tests[] = {
         {"BalanceGoesByBytes", balance_goes_by_bytes},
         {"BusyShardArrives", busy_shard_arrives},
+        {"CancelledHalfway", cancelled_halfway},
         {"DeadDestinationHoldsUpNobody", dead_destination_holds_up_nobody},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));
