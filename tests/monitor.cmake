@@ -9,3 +9,5 @@ skv_test(NAME test_descriptors SOURCES unit/test_descriptors.c USES proto base L
 add_test(NAME cluster.Monitor
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/monitor/monitor_test.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
 set_tests_properties(cluster.Monitor PROPERTIES LABELS "cluster;monitor" TIMEOUT 240)
+add_test(NAME monitor.Rules COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/monitor/rules_test.py ${CMAKE_SOURCE_DIR})
+set_tests_properties(monitor.Rules PROPERTIES LABELS monitor TIMEOUT 120 SKIP_RETURN_CODE 77)

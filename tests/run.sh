@@ -25,6 +25,15 @@ if [ -z "${SHARDKV_MINIO:-}" ] && ! command -v minio >/dev/null && command -v mi
     [ ! -x build/tools/bin/minio ] || export SHARDKV_MINIO=$root/build/tools/bin/minio
 fi
 
+# Prometheus's own judge of rules and metrics; without it monitor.Rules is skipped. Debian 12 has it only in the server's
+# package, which would start a service, so that one is unpacked and not installed.
+fetch_promtool() (
+    mkdir -p build/promtool && cd build/promtool && timeout 300 apt-get -qq download prometheus &&
+        dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool && rm prometheus_*.deb
+)
+PATH=$PATH:$root/build/promtool
+command -v promtool >/dev/null || fetch_promtool || echo "no promtool could be fetched"
+
 launcher=()
 if command -v ccache >/dev/null; then
     launcher=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
