@@ -178,7 +178,9 @@ const char *move_progress(const struct move *move, char out[MOVE_PROGRESS_BYTES]
 static void print_limits(const struct config *config)
 {
     char size[32];
-    if (config->copy_bytes_per_s != 0) {
+    if (config->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED) {
+        printf("copies do not give way to programs, until `shardctl moves limit none`\n");
+    } else if (config->copy_bytes_per_s != 0) {
         printf("each group copies at most %s a second for its jobs\n",
                ctl_size_text(config->copy_bytes_per_s, size));
     }
@@ -431,8 +433,13 @@ static int set_limit(struct ctl *ctl, char **words, int count, const struct limi
     if (limited->from != 0 && limited->to != 0) {
         return ctl_usage(ctl, "a limit is for what is copied --from a group, or --to one: use two");
     }
-    if (!right) {
-        return ctl_usage(ctl, "moves limit wants a rate, as 50MB/s, or none");
+    if (count == 2 && strcmp(words[1], "max") == 0) {
+        if (limited->from != 0 || limited->to != 0) {
+            return ctl_usage(ctl, "moves limit max is for all groups: leave out --from and --to");
+        }
+        request.copy_bytes_per_s = CONFIG_COPY_FULL_SPEED;
+    } else if (!right) {
+        return ctl_usage(ctl, "moves limit wants a rate, as 50MB/s, or none, or max");
     }
     int code = ctl_connect(ctl);
     return code == CTL_DONE ? send_change(ctl, &request) : code;
@@ -511,13 +518,16 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
     const struct ctl_spec spec = {
         .name = "moves",
         .summary = "show the shards that are on their way to another group, or stop them",
-        .usage = "[cancel|pause|resume [JOB ...] | limit RATE|none | history [COUNT] | undo JOB]",
+        .usage =
+            "[cancel|pause|resume [JOB ...] | limit RATE|none|max | history [COUNT] | undo JOB]",
         .details =
             "A job copies a shard to its new group, and its old one serves it until nearly all of "
             "it is\nthere. Until then `cancel` leaves it where it is. Without a number, all jobs "
             "are "
             "meant.\n`limit` says how much a second each group copies for its jobs, now and later; "
-            "0 or none ends it.\n`history` shows jobs that are over and how long commands had to "
+            "0 or none ends it.\nCopies also slow down when programs have to wait for them, but "
+            "not after `limit max`.\n`history` shows jobs that are over and how long commands had "
+            "to "
             "wait at their hand-over, and\n`undo` gives the shard of one back, at any later time, "
             "with all writes since.",
         .positional_max = SHARD_COUNT_MAX,

@@ -64,7 +64,8 @@ static uint64_t limit_to(const struct config *config, uint64_t id)
 {
     const struct config_group *group = config_find_group(config, id);
     uint64_t own = group != NULL ? group->copy_to_bytes_per_s : 0;
-    uint64_t each = config->copy_bytes_per_s;
+    uint64_t each =
+        config->copy_bytes_per_s != CONFIG_COPY_FULL_SPEED ? config->copy_bytes_per_s : 0;
     return own != 0 && (each == 0 || own < each) ? own : each;
 }
 

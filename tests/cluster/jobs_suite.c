@@ -536,7 +536,9 @@ static void cancelled_halfway(void)
 
     /* The first key had been copied: were it left there, it would be back. */
     run("delete", "{busy}0", NULL);
-    run("moves", "limit", "none");
+    CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "moves", "limit", "max", "--to=2", NULL), 2);
+    run("moves", "limit", "max");
+    check_planned_time(word, 30 * 1000 * 1000, "at an assumed 30 MB/s");
     run("move", word, "2");
     wait_for_all();
     CHECK_EQ(owner_of(shard), 2);
