@@ -7,6 +7,7 @@
 #include <time.h>
 #include <unistd.h>
 
+/* Above the process's own, which may be -10: with a hundredth of a core a thread would hold its locks for long. */
 #define NICENESS     10
 #define LONG_TURN_NS (4 * 1000 * 1000)
 
@@ -27,7 +28,8 @@ int thread_start(pthread_t *thread, const char *name, void *(*run)(void *context
 
 void thread_give_way(void)
 {
-    (void)setpriority(PRIO_PROCESS, (id_t)syscall(SYS_gettid), NICENESS);
+    id_t thread = (id_t)syscall(SYS_gettid);
+    (void)setpriority(PRIO_PROCESS, thread, getpriority(PRIO_PROCESS, thread) + NICENESS);
     thread_let_others_in();
 }
 

@@ -102,8 +102,10 @@ static void fill_call(struct mover *mover, const struct task *task, enum mover_v
     action->from_group = task->source;
     action->to_group = mover->options.group_id;
     action->timeout_ns = mover->options.call_timeout_ns;
-    action->bytes_max =
-        verb == MOVER_READ_LIVE ? mover__yield_piece_bytes(mover) : mover->options.chunk_bytes;
+    /* Only what programs wait for comes in large pieces: for each change its former row is looked up here. */
+    bool may_wait =
+        verb == MOVER_READ_LIVE || (verb == MOVER_CHANGES && task->number >= KV_JOB_NAMES);
+    action->bytes_max = may_wait ? mover__yield_piece_bytes(mover) : mover->options.chunk_bytes;
     metric_add(&move_call_count, 1);
 }
 
