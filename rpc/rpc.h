@@ -64,6 +64,8 @@ int rpc_create(const struct rpc_options *options, struct rpc **out) MUST_USE; /*
  * cancels them), then joins the threads. Its servers, channels and timers must have been destroyed,
  * its requests unref'd. Never from a callback. */
 void rpc_destroy(struct rpc *rpc);
+/* Has `tls_files` read now, if there are any, and does not wait for it. Any thread. */
+void rpc_reload_tls(struct rpc *rpc);
 
 /* Turns. A queue's thread takes what has arrived, with a callback for each, then calls `turn_end`
  * under no lock, and only then sleeps. So whoever collects work in callbacks does it there, on

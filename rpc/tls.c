@@ -39,8 +39,9 @@ struct rpc__tls {
     /* The thread's. */
     bool has_thread;
     pthread_t thread;
-    pthread_cond_t stop;
+    pthread_cond_t wake;
     bool stopping; /* under lock */
+    bool asked;    /* to look now; under lock */
     uint64_t look_ns;
     char *ca_file;
     char *certificate_file;
@@ -241,14 +242,15 @@ static void texts_take(struct rpc__tls *tls, struct texts *texts)
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
 }
 
-static void look(struct rpc__tls *tls)
+/* Who has `asked` is done with the files, and hears at once what is wrong with them. */
+static void look(struct rpc__tls *tls, bool asked)
 {
     struct texts found = {0};
     char why[WHY_BYTES] = "";
     bool read = file_read(tls->ca_file, &found.ca, why) &&
                 file_read(tls->certificate_file, &found.certificate, why) &&
                 file_read(tls->key_file, &found.key, why);
-    if (tls->complained && texts_equal(&found, &tls->refused)) {
+    if (!asked && tls->complained && texts_equal(&found, &tls->refused)) {
         texts_free(&found); /* all is said */
         return;
     }
@@ -266,7 +268,7 @@ static void look(struct rpc__tls *tls)
         snprintf(why, sizeof(why), "not PEM, or the key is not the certificate's");
     }
     if (why[0] != '\0') {
-        tls->complained = texts_equal(&found, &tls->refused);
+        tls->complained = asked || texts_equal(&found, &tls->refused);
         if (tls->complained) {
             log_event(LOG_WARN, "tls.not_renewed",
                       "certificate=%s error=\"%s\" goes_on_with=\"the former one\"",
@@ -287,14 +289,28 @@ static void *look_main(void *context)
         uint64_t until_ns = clock_now_ns(clock_system()) + tls->look_ns;
         struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
                                  .tv_nsec = (long)(until_ns % NS_PER_S)};
-        if (pthread_cond_timedwait(&tls->stop, &tls->lock, &until) != 0 && !tls->stopping) {
+        bool due = tls->asked || pthread_cond_timedwait(&tls->wake, &tls->lock, &until) != 0;
+        if (due && !tls->stopping) {
+            bool asked = tls->asked;
+            tls->asked = false;
             pthread_mutex_unlock(&tls->lock);
-            look(tls);
+            look(tls, asked);
             pthread_mutex_lock(&tls->lock);
         }
     }
     pthread_mutex_unlock(&tls->lock);
     return NULL;
+}
+
+void rpc_reload_tls(struct rpc *rpc)
+{
+    struct rpc__tls *tls = rpc->tls;
+    if (tls != NULL) {
+        pthread_mutex_lock(&tls->lock);
+        tls->asked = true;
+        pthread_cond_signal(&tls->wake);
+        pthread_mutex_unlock(&tls->lock);
+    }
 }
 
 static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files, uint64_t look_ns)
@@ -320,7 +336,7 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&tls->stop, &monotonic);
+    pthread_cond_init(&tls->wake, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&tls->lock, NULL);
     atomic_init(&tls->generation, 1);
@@ -343,7 +359,7 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     if (tls->has_thread) {
         pthread_mutex_lock(&tls->lock);
         tls->stopping = true;
-        pthread_cond_signal(&tls->stop);
+        pthread_cond_signal(&tls->wake);
         pthread_mutex_unlock(&tls->lock);
         pthread_join(tls->thread, NULL);
     }
@@ -353,7 +369,7 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     free(tls->ca_file);
     free(tls->certificate_file);
     free(tls->key_file);
-    pthread_cond_destroy(&tls->stop);
+    pthread_cond_destroy(&tls->wake);
     pthread_mutex_destroy(&tls->lock);
     free(tls);
 }

@@ -454,6 +454,7 @@ static int stop_wait(struct server *server, struct node *node)
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
             server_reload(server, rows, rows_fill(server, rows));
+            rpc_reload_tls(server->rpc);
         }
         server_limits_trim();
         server_data_tend(server, node);

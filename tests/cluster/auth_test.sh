@@ -234,6 +234,15 @@ allow root leave 2 --wait
 allow root get after-the-move
 end other TERM
 
+# ---- SIGHUP reads certificates at once: twice within the ten seconds after which a server looks by itself
+
+renewed() { [ "$(grep -c tls.renewed "$work/g1.log")" -ge "$1" ]; }
+for i in 1 2; do
+    certificate server "IP:127.0.0.1"
+    kill -HUP "${process[g1]}"
+    until_true 4 renewed $i || fail "SIGHUP does not read certificate $i"
+done
+
 # ---- nobody is locked out
 
 refuse 1 "take the admin right from you" root user delete root
