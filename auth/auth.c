@@ -124,11 +124,12 @@ void auth_take_roles(struct auth *auth, struct bytes bytes)
     struct roles roles;
     roles_init(&roles);
     pthread_mutex_lock(&auth->save_mutex);
-    uint64_t known = auth_roles_version(auth);
+    struct rules *rules = rules_ref(auth);
+    uint64_t known = rules->roles.version;
     if (roles_decode(bytes, &roles) != 0) {
         log_event(LOG_ERROR, "roles.unreadable", "bytes=%zu goes_on_with=%llu", bytes.size,
                   (unsigned long long)known);
-    } else if (roles.version > known) {
+    } else if (roles_follow(&roles, &rules->roles)) {
         /* First what a restart goes by, so that nothing is open that was closed. */
         int error = vfs_write_atomic(auth->vfs, auth->dir, ROLES_FILE, bytes);
         if (error != 0) {
@@ -140,7 +141,13 @@ void auth_take_roles(struct auth *auth, struct bytes bytes)
         pthread_mutex_lock(&auth->take_mutex);
         rules_set(auth, rules_next(auth, bytes));
         pthread_mutex_unlock(&auth->take_mutex);
+    } else if (roles.version > known) {
+        log_event(LOG_WARN, "roles.not_followed",
+                  "version=%llu goes_on_with=%llu text=\"the controllers have lost these: shardctl "
+                  "auth restore\"",
+                  (unsigned long long)roles.version, (unsigned long long)known);
     }
+    rules_unref(rules);
     pthread_mutex_unlock(&auth->save_mutex);
     roles_deinit(&roles);
 }

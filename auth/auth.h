@@ -38,8 +38,8 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
 void auth_destroy(struct auth *auth);
 struct rpc_guard *auth_guard(struct auth *auth);
 
-/* What the controllers say, as roles_encode writes it. Older rules than those that are known
- * change nothing. */
+/* What the controllers say, as roles_encode writes it. Rules that do not follow those that are
+ * known (roles_follow) change nothing. */
 void auth_take_roles(struct auth *auth, struct bytes roles);
 uint64_t auth_roles_version(struct auth *auth); /* 0: none are known */
 

@@ -195,6 +195,9 @@ static void describe_roles(struct bytes request, struct words *words)
         [ROLES_ROLE_DELETE] = "role delete",
         [ROLES_ROLE_GRANT] = "role grant-permission",
         [ROLES_ROLE_REVOKE] = "role revoke-permission",
+        [ROLES_QUOTA_SET] = "quota set",
+        [ROLES_QUOTA_REMOVE] = "quota remove",
+        [ROLES_RESTORE] = "auth restore",
     };
     struct msg_change_roles_request *message = mem_calloc(1, sizeof(*message));
     if (msg_change_roles_request_decode(request, message) == 0) {

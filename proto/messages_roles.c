@@ -6,7 +6,7 @@
 #include "base/assert.h"
 
 static_assert((int)ROLES_ENABLE == (int)shardkv_v1_ChangeRolesRequest_Kind_ENABLE &&
-                  (int)ROLES_QUOTA_REMOVE == (int)shardkv_v1_ChangeRolesRequest_Kind_QUOTA_REMOVE,
+                  (int)ROLES_RESTORE == (int)shardkv_v1_ChangeRolesRequest_Kind_RESTORE,
               "the numbers are those of the .proto");
 
 void msg_change_roles_request_encode(const struct msg_change_roles_request *message,
@@ -21,6 +21,7 @@ void msg_change_roles_request_encode(const struct msg_change_roles_request *mess
     pb.kind = (shardkv_v1_ChangeRolesRequest_Kind)change->kind;
     pb.rights = change->rights;
     pb.at_ms = change->at_ms;
+    pb.foundation = change->foundation;
     pb.operations = change->operations;
     pb.bytes = change->bytes;
     wire_put_bytes(&pb.user, &user);
@@ -28,6 +29,7 @@ void msg_change_roles_request_encode(const struct msg_change_roles_request *mess
     wire_put_bytes(&pb.prefix, &change->prefix);
     wire_put_bytes(&pb.token, &change->token);
     wire_put_bytes(&pb.by, &by);
+    wire_put_bytes(&pb.state, &change->state);
     wire_encode(shardkv_v1_ChangeRolesRequest_fields, &pb, out);
 }
 
@@ -41,12 +43,14 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     struct wire_text by;
     struct wire_bytes prefix;
     struct wire_bytes token;
+    struct wire_bytes state;
     *out = (struct msg_change_roles_request){0};
     wire_bind_text(&pb.user, &user, &decoder, WIRE_TEXT, change->user, sizeof(change->user));
     wire_bind_text(&pb.role, &role, &decoder, WIRE_TEXT, change->role, sizeof(change->role));
     wire_bind_text(&pb.by, &by, &decoder, WIRE_TEXT, change->by, sizeof(change->by));
     wire_bind_bytes(&pb.prefix, &prefix, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.token, &token, &decoder, ROLES_TOKEN_BYTES);
+    wire_bind_bytes(&pb.state, &state, &decoder, ROLES_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_ChangeRolesRequest_fields, &pb);
     if (error != 0) {
         return error;
@@ -59,6 +63,8 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     change->bytes = pb.bytes;
     change->prefix = prefix.view;
     change->token = token.view;
+    change->state = state.view;
+    change->foundation = pb.foundation;
     return 0;
 }
 

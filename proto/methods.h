@@ -43,7 +43,9 @@ enum method_for {
     METHOD(KV_WATCH, watch, "/shardkv.v1.Kv/Watch",                                                 \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_KEYS)                               \
     METHOD(ADMIN_SCRUB, scrub, "/shardkv.v1.Admin/Scrub",                                          \
-           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)
+           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                              \
+    METHOD(ADMIN_KNOWN_ROLES, known_roles, "/shardkv.v1.Admin/KnownRoles",                         \
+           METHOD_BY_REPLICAS, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)
 /* shardkv/service: service__add_<word>; shardctrler: handle_<word> */
 #define METHODS_STATUS(METHOD)                                                                     \
     METHOD(ADMIN_STATUS, status, "/shardkv.v1.Admin/Status",                                       \
@@ -125,8 +127,7 @@ enum method_for {
     METHODS_WATCH(METHOD) METHODS_MEMBERSHIP(METHOD) METHODS_PEER(METHOD)
 /* clang-format on */
 
-#define METHOD_NAME(NAME, word, path, server, needs, whom)                                        \
-    static const char METHOD_##NAME[] = path;
+#define METHOD_NAME(NAME, word, path, server, needs, whom) static const char METHOD_##NAME[] = path;
 METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
 #undef METHOD_NAME

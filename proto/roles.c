@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { FORMAT_FIRST = 1, FORMAT_QUOTAS = 2 };
+enum { FORMAT_FIRST = 1, FORMAT_QUOTAS = 2, FORMAT_FOUNDATION = 3 };
 
 /* ---- life ---- */
 
@@ -443,6 +443,25 @@ static int change_quota(struct roles *roles, const struct roles_change *change, 
                : FAIL(ERR_NOT_FOUND, "there is no such quota");
 }
 
+static int restore(struct roles *roles, const struct roles_change *change, char *why,
+                   size_t why_size)
+{
+    uint64_t present = roles->version;
+    if (roles_decode(change->state, roles) != 0 || roles->version > INT64_MAX) {
+        return FAIL(ERR_INVALID, "these are no users and roles as a server tells them");
+    }
+    uint32_t rights = 0;
+    for (uint32_t i = 0; i < roles->user_count; i++) {
+        rights |= roles_rights(roles, &roles->users[i]);
+    }
+    if (roles->enabled && (rights & RIGHT_ADMIN) == 0) {
+        return FAIL(ERR_INVALID, "this would lock everybody out: no user has the role 'admin'");
+    }
+    roles->version = roles->version > present ? roles->version : present;
+    roles->inherited_version = roles->version;
+    return 0;
+}
+
 static int make(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
 {
     if (change->token.size != 0 && change->token.size != ROLES_TOKEN_BYTES) {
@@ -469,6 +488,8 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_QUOTA_SET:
     case ROLES_QUOTA_REMOVE:
         return change_quota(roles, change, why, why_size);
+    case ROLES_RESTORE:
+        return restore(roles, change, why, why_size);
     }
     return FAIL(ERR_UNSUPPORTED, "this version knows no such change of users and roles");
 }
@@ -492,6 +513,11 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
     int error = roles_decode(buf_view(&bytes), &next);
     ASSERT(error == 0);
     error = make(&next, change, why, why_size);
+    if (change->foundation != 0 && change->foundation != next.foundation) {
+        next.foundation = change->foundation;
+        next.inherited_version = next.version;
+    }
+    next.version = next.version + 1 > change->at_ms ? next.version + 1 : change->at_ms;
     buf_clear(&bytes);
     roles_encode(&next, &bytes);
     if (error == 0 && bytes.size > ROLES_BYTES_MAX) {
@@ -499,7 +525,8 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
                      ROLES_BYTES_MAX >> 20);
     }
     buf_deinit(&bytes);
-    if (error == 0 && next.enabled && !is_admin(&next, change->by)) {
+    if (error == 0 && next.enabled && change->kind != ROLES_RESTORE &&
+        !is_admin(&next, change->by)) {
         error = change->kind == ROLES_ENABLE
                     ? FAIL(ERR_DENIED,
                            "this would lock you out: you come as '%s', who has not the role "
@@ -514,10 +541,15 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
         roles_deinit(&next);
         return error;
     }
-    next.version = next.version + 1 > change->at_ms ? next.version + 1 : change->at_ms;
     roles_deinit(roles);
     *roles = next;
     return 0;
+}
+
+bool roles_follow(const struct roles *next, const struct roles *known)
+{
+    return next->version > known->version &&
+           (next->foundation == known->foundation || next->inherited_version >= known->version);
 }
 
 /* ---- encoding ---- */
@@ -526,12 +558,16 @@ void roles_encode_first(const struct roles *roles, struct buf *out)
 {
     struct roles first = *roles; /* the same memory */
     first.quotas = (struct quotas){0};
+    first.foundation = 0;
     roles_encode(&first, out);
 }
 
 void roles_encode(const struct roles *roles, struct buf *out)
 {
-    put_u8(out, roles->quotas.count > 0 ? FORMAT_QUOTAS : FORMAT_FIRST);
+    uint8_t format = roles->foundation != 0    ? FORMAT_FOUNDATION
+                     : roles->quotas.count > 0 ? FORMAT_QUOTAS
+                                               : FORMAT_FIRST;
+    put_u8(out, format);
     put_varint(out, roles->version);
     put_u8(out, roles->enabled);
     put_varint(out, roles->user_count);
@@ -554,8 +590,12 @@ void roles_encode(const struct roles *roles, struct buf *out)
             put_sized(out, bytes_of(role->permissions[k].prefix, role->permissions[k].prefix_size));
         }
     }
-    if (roles->quotas.count > 0) {
+    if (format >= FORMAT_QUOTAS) {
         quotas_encode(&roles->quotas, out);
+    }
+    if (format == FORMAT_FOUNDATION) {
+        put_u64(out, roles->foundation);
+        put_varint(out, roles->inherited_version);
     }
 }
 
@@ -618,7 +658,7 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     struct roles read;
     roles_init(&read);
     uint8_t format = get_u8(&reader);
-    bool right = format == FORMAT_FIRST || format == FORMAT_QUOTAS;
+    bool right = format >= FORMAT_FIRST && format <= FORMAT_FOUNDATION;
     read.version = get_varint(&reader);
     uint8_t enabled = get_u8(&reader);
     read.enabled = enabled == 1;
@@ -634,6 +674,11 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     }
     if (right && format == FORMAT_QUOTAS) {
         right = quotas_decode(&reader, &read.quotas) && read.quotas.count > 0;
+    } else if (right && format == FORMAT_FOUNDATION) {
+        right = quotas_decode(&reader, &read.quotas);
+        read.foundation = get_u64(&reader);
+        read.inherited_version = get_varint(&reader);
+        right = right && read.foundation != 0;
     }
     if (!right || !reader_done(&reader)) {
         roles_deinit(&read);
@@ -648,7 +693,7 @@ uint64_t roles_version_of(struct bytes bytes)
 {
     struct reader reader = reader_of(bytes);
     uint8_t format = get_u8(&reader);
-    bool right = format == FORMAT_FIRST || format == FORMAT_QUOTAS;
+    bool right = format >= FORMAT_FIRST && format <= FORMAT_FOUNDATION;
     uint64_t version = get_varint(&reader);
     return right && !reader.failed ? version : 0;
 }

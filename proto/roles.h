@@ -63,6 +63,10 @@ struct roles {
      * controllers which were founded anew do not begin below what groups have heard from the
      * former ones. */
     uint64_t version;
+    /* The foundation of the controllers that made the last change (0: not known), and the newest
+     * version that these knew of those before them: see roles_follow. */
+    uint64_t foundation;
+    uint64_t inherited_version;
     bool enabled; /* else everybody may do everything */
     uint32_t user_count;
     struct roles_user *users; /* by name */
@@ -86,6 +90,7 @@ enum roles_change_kind {
     ROLES_ROLE_REVOKE = 11,
     ROLES_QUOTA_SET = 12,    /* user or prefix, operations, bytes */
     ROLES_QUOTA_REMOVE = 13, /* user or prefix */
+    ROLES_RESTORE = 14,      /* state: in the place of all that is there */
 };
 struct roles_change {
     enum roles_change_kind kind;
@@ -96,9 +101,11 @@ struct roles_change {
     struct bytes token;  /* ROLES_TOKEN_BYTES, or none */
     uint64_t operations; /* of a quota, as quotas_set takes them */
     uint64_t bytes;
+    struct bytes state; /* roles_encode's */
     /* Who asks, as the server that took the request has found out. "": nobody it knows. */
     char by[ROLES_NAME_BYTES_MAX];
-    uint64_t at_ms; /* when, by the clock of that server */
+    uint64_t at_ms;      /* when, by the clock of that server */
+    uint64_t foundation; /* of its group; 0: not known */
 };
 
 void roles_init(struct roles *roles);
@@ -107,9 +114,14 @@ void roles_deinit(struct roles *roles);
 /* ERR_NOT_FOUND, ERR_EXISTS, ERR_INVALID, ERR_TABLE_FULL, ERR_DENIED leave all as it was, with
  * the reason in `why`. Rights are switched on only by somebody who will be an administrator
  * then; and while they are on, no change takes that right from the one who makes it. So there
- * always is one who can change them back. */
+ * always is one who can change them back. A state that is restored brings its own. */
 int roles_change(struct roles *roles, const struct roles_change *change, char *why,
                  size_t why_size) MUST_USE;
+
+/* Whether `next` is newer than `known`, and was made by controllers that knew it. Those that were
+ * founded anew, or recovered from a disk that was behind, did not: what they leave out nobody has
+ * taken away. */
+bool roles_follow(const struct roles *next, const struct roles *known);
 
 /* NULL: there is none. */
 const struct roles_user *roles_find_user(const struct roles *roles, const char *name);
@@ -139,9 +151,10 @@ const char *roles_rights_text(uint32_t rights);
  *     varint count x { sized name, sized token (none or ROLES_TOKEN_BYTES),
  *                      varint count x sized role }
  *     varint count x { sized name, varint count x { varint rights, sized prefix } }
- * and where there are quotas, format is 2, and they come last (quotas_encode). */
+ * and where there are quotas, format is 2, and they come last (quotas_encode). With a foundation it
+ * is 3: the quotas, also if there are none, then u64 foundation, varint inherited_version. */
 void roles_encode(const struct roles *roles, struct buf *out);
-/* The same without quotas, for who reads format 1 alone. */
+/* The same without quotas and foundation, for who reads format 1 alone. */
 void roles_encode_first(const struct roles *roles, struct buf *out);
 /* Into an inited state, in the place of what it holds. ERR_CORRUPT leaves it as it was. */
 int roles_decode(struct bytes bytes, struct roles *roles) MUST_USE;

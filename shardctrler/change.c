@@ -117,6 +117,7 @@ static void forget_quotas(struct change *change)
     if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
         change->roles.change.operations = 0;
         change->roles.change.bytes = 0;
+        change->roles.change.foundation = 0;
     }
 }
 
@@ -159,6 +160,10 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         break;
     case CONFIG_COMMAND_CHANGE_ROLES:
         change->roles.change.at_ms = 0; /* of this attempt */
+        change->roles.change.foundation = 0;
+        if (change->roles.change.kind == ROLES_RESTORE) {
+            change->roles.change.by[0] = '\0'; /* the first attempt may have made him a user */
+        }
         msg_change_roles_request_encode(&change->roles, &bytes);
         break;
     case CONFIG_COMMAND_CHANGE_JOBS:

@@ -236,7 +236,8 @@ static bool execute(struct config_state *state, const struct change *change, str
         made = error == 0;
     } else if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
         struct roles_change asked = change->roles.change;
-        if (state->level < CONFIG_LEVEL_MOVED && change_is_quota(change)) {
+        if (state->level < CONFIG_LEVEL_MOVED &&
+            (change_is_quota(change) || asked.kind == ROLES_RESTORE)) {
             asked.kind = (enum roles_change_kind)0; /* what replicas of that level make of it */
         }
         error = roles_change(&state->roles, &asked, why, sizeof(why));

@@ -271,6 +271,17 @@ static void handle_restore(void *context, struct rpc_call *call, struct bytes re
     msg_restore_request_deinit(&message);
 }
 
+static bool switches_on(const struct roles_change *change)
+{
+    struct roles roles;
+    roles_init(&roles);
+    bool does =
+        change->kind == ROLES_ENABLE || (change->kind == ROLES_RESTORE &&
+                                         roles_decode(change->state, &roles) == 0 && roles.enabled);
+    roles_deinit(&roles);
+    return does;
+}
+
 /* Who asks, and when, is for this server to say. */
 static void handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
                                 struct blob *owner)
@@ -282,7 +293,7 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
     int error = msg_change_roles_request_decode(request, message);
     if (error != 0) {
         reply_change(service, call, error, NULL);
-    } else if (message->change.kind == ROLES_ENABLE && (caller == NULL || !caller->is_certified)) {
+    } else if (switches_on(&message->change) && (caller == NULL || !caller->is_certified)) {
         reply_change(service, call, ERR_UNSUPPORTED,
                      "without certificates nobody can be told from anybody: start all servers with "
                      "--tls-ca, --tls-cert and --tls-key");
@@ -294,6 +305,7 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
         struct buf stamped = {0};
         clock_gettime(CLOCK_REALTIME, &now);
         message->change.at_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / NS_PER_MS;
+        message->change.foundation = foundation(service);
         auth_user_of(service->options.auth, caller, message->change.by);
         msg_change_roles_request_encode(message, &stamped);
         propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,

@@ -5,6 +5,7 @@
  * controllers take it whole or not at all, and only in the place of what was shown here. */
 #include "client/ctl/config_file.h"
 #include "client/ctl/config_groups.h"
+#include "client/ctl/roles_lost.h"
 
 #include "base/vfs.h"
 #include "proto/methods.h"
@@ -147,7 +148,7 @@ static int run_save(struct ctl *ctl, const char *path)
  * elected: so asked again until they do, or the time is over. */
 static int make_plan(struct ctl *ctl, const struct config_flags *flags,
                      const struct config_file *saved, const struct config *present,
-                     struct config_plan *out)
+                     struct config_plan *out, struct roles *lost)
 {
     const struct timespec pause = {.tv_nsec = 300 * (long)NS_PER_MS};
     uint64_t deadline_ns = ctl_deadline_ns(ctl);
@@ -168,8 +169,12 @@ static int make_plan(struct ctl *ctl, const struct config_flags *flags,
         }
         bool good =
             code != CTL_DONE || (groups.leaderless == 0 && !config_plan_has(out, PLAN_MISSING));
+        bool is_last = good || clock_now_ns(ctl->clock) >= deadline_ns;
+        if (is_last && code == CTL_DONE) {
+            code = roles_lost_find(ctl, &groups.view, lost);
+        }
         config_groups_deinit(&groups);
-        if (good || clock_now_ns(ctl->clock) >= deadline_ns) {
+        if (is_last) {
             return code;
         }
         config_plan_deinit(out);
@@ -214,16 +219,18 @@ static void show_plan(const struct config_plan *plan)
     }
 }
 
-static json_t *plan_json(const struct config_plan *plan, const char *outcome)
+static json_t *plan_json(const struct config_plan *plan, const struct roles *lost,
+                         const char *outcome)
 {
     json_t *problems = json_array();
     for (size_t i = 0; i < plan->problem_count; i++) {
         (void)json_array_append_new(problems, json_string(plan->problems[i].text));
     }
     uint64_t number = plan->config_count > 0 ? plan->configs[plan->config_count - 1]->number : 0;
-    return json_pack("{s:s, s:I, s:I, s:I, s:o}", "outcome", outcome, "config", (json_int_t)number,
-                     "shards_missing", (json_int_t)plan->shards_missing, "shards_moving",
-                     (json_int_t)plan->shards_moving, "problems", problems);
+    return json_pack("{s:s, s:I, s:I, s:I, s:o, s:o}", "outcome", outcome, "config",
+                     (json_int_t)number, "shards_missing", (json_int_t)plan->shards_missing,
+                     "shards_moving", (json_int_t)plan->shards_moving, "problems", problems,
+                     "rights", roles_lost_json(lost));
 }
 
 /* ---- into the controllers -------------------------------------------------------------------- */
@@ -340,11 +347,12 @@ static int send_plan(struct ctl *ctl, const struct config_plan *plan, uint64_t p
 }
 
 static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool from_groups,
-                     const struct config_plan *plan, uint64_t present)
+                     const struct config_plan *plan, const struct roles *lost, uint64_t present)
 {
     int code = CTL_DONE;
     if (!ctl->json) {
         show_plan(plan);
+        roles_lost_show(lost);
     }
     if (plan->config_count == 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "no config fits this: %s",
@@ -352,7 +360,7 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
     }
     if (flags->dry_run) {
         if (ctl->json) {
-            ctl_print_json(plan_json(plan, "dry_run"));
+            ctl_print_json(plan_json(plan, lost, "dry_run"));
         } else {
             printf("dry run: the controllers, which have config %" PRIu64 ", were not changed\n",
                    present);
@@ -362,11 +370,15 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
     if (from_groups || present > 0 || config_plan_has(plan, PLAN_MISSING)) {
         code = confirm(ctl, plan, present);
     }
+    /* These first: whatever fails then, the same command can be typed again. */
+    if (code == CTL_DONE) {
+        code = roles_lost_restore(ctl, lost);
+    }
     if (code == CTL_DONE) {
         code = send_plan(ctl, plan, present);
     }
     if (code == CTL_DONE && ctl->json) {
-        ctl_print_json(plan_json(plan, "done"));
+        ctl_print_json(plan_json(plan, lost, "done"));
     } else if (code == CTL_DONE) {
         printf("done: groups and clients go on from config %" PRIu64 "\n",
                plan->configs[plan->config_count - 1]->number);
@@ -391,6 +403,8 @@ static int run_restore(struct ctl *ctl, const char *path, const struct config_fl
     struct config_file file = {0};
     struct config_plan *plan = mem_calloc(1, sizeof(*plan));
     struct config *present = NULL;
+    struct roles lost;
+    roles_init(&lost);
     int code = ctl_connect(ctl);
     if (code == CTL_DONE && path != NULL) {
         code = read_file(ctl, path, &file);
@@ -400,13 +414,14 @@ static int run_restore(struct ctl *ctl, const char *path, const struct config_fl
         code = check_present(ctl, flags, &file, &present);
     }
     if (code == CTL_DONE) {
-        code = make_plan(ctl, flags, &file, present, plan);
+        code = make_plan(ctl, flags, &file, present, plan, &lost);
     }
     if (code == CTL_DONE) {
-        code = carry_out(ctl, flags, path == NULL, plan, present->number);
+        code = carry_out(ctl, flags, path == NULL, plan, &lost, present->number);
     }
     config_plan_deinit(plan);
     free(plan);
+    roles_deinit(&lost);
     config_free(present);
     config_file_deinit(&file);
     return code;
@@ -480,6 +495,7 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
             "config rebuild --from=ADDR    without a file: from what the groups say they have. "
             "Groups "
             "that the\n                              controllers list are asked in any case\n"
+            "Both bring back the users, roles and quotas that the groups judge by.\n"
             "The groups go on serving meanwhile. Before anything is given up, or is not as it was, "
             "restore and\nrebuild want the words that they ask for, on standard input.",
         .flags = rows,

@@ -45,6 +45,9 @@ static int ask(struct ctl *ctl, struct view *view, size_t from)
         if (replica->error == ERR_WRONG_CLUSTER) {
             return ctl_fail(ctl, CTL_NOT_DONE, "%s belongs to another cluster", replica->address);
         }
+        if (replica->error == ERR_DENIED) { /* else its shards and its rules would look lost */
+            return ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", replica->address, replica->text);
+        }
         replica->group_id = replica->error == 0 ? replica->status->group_id : 0;
         if (replica->error == 0 && replica->group_id == 0) {
             return ctl_usage(ctl, "%s is a controller; --from wants replicas of shard groups",

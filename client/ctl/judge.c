@@ -321,6 +321,24 @@ void judge_group(const struct view *view, uint64_t group_id, uint64_t goal,
     judge_versions(&judgement);
 }
 
+/* A note, since after each change it is so for a moment. */
+static void judge_roles(struct judgement *judgement)
+{
+    const struct view *view = judgement->view;
+    const struct view_replica *leader = view_leader(view, 0);
+    for (size_t i = 0; leader != NULL && i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        uint64_t version = replica->error == 0 ? replica->status->roles_version : 0;
+        if (replica->group_id != 0 && version != 0 && version != leader->status->roles_version) {
+            add(judgement, NULL, NOTE,
+                "%s judges by other users, roles or quotas than the controllers have: if this "
+                "stays so, shardctl auth restore",
+                replica->address);
+            return;
+        }
+    }
+}
+
 void judge_config(const struct view *view, struct findings *findings)
 {
     struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};
@@ -337,6 +355,7 @@ void judge_config(const struct view *view, struct findings *findings)
         add(&judgement, NULL, NOTE, "%u of %u shards are served by no group: shardctl join one",
             count, view->config->shard_count);
     }
+    judge_roles(&judgement);
 }
 
 void findings_deinit(struct findings *findings)

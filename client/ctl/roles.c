@@ -1,6 +1,7 @@
 /* auth, user and role: who may do what. Thread: main. The words are those of etcdctl. */
 #include "client/ctl/roles.h"
 #include "auth/token.h"
+#include "client/ctl/roles_lost.h"
 #include "client/ctl/view.h"
 
 #include "proto/methods.h"
@@ -79,6 +80,7 @@ int ctl_say_done(const struct ctl *ctl)
 struct followers {
     size_t all;
     size_t behind; /* judge by older rules, or are silent */
+    size_t ahead;  /* by newer ones */
     char first[ADDRESS_BYTES_MAX];
 };
 
@@ -100,6 +102,8 @@ static int count_followers(struct ctl *ctl, uint64_t version, struct followers *
                 (void)snprintf(out->first, sizeof(out->first), "%s", replica->address);
             }
             out->behind++;
+        } else if (replica->status->roles_version > version) {
+            out->ahead++;
         }
     }
     view_deinit(&view);
@@ -114,10 +118,11 @@ static int show_status(struct ctl *ctl, const struct roles *roles)
         return code;
     }
     if (ctl->json) {
-        ctl_print_json(json_pack("{s:b, s:I, s:i, s:i, s:i, s:i}", "enabled", roles->enabled,
+        ctl_print_json(json_pack("{s:b, s:I, s:i, s:i, s:i, s:i, s:i}", "enabled", roles->enabled,
                                  "version", (json_int_t)roles->version, "users",
                                  (int)roles->user_count, "roles", (int)roles->role_count, "servers",
-                                 (int)followers.all, "servers_behind", (int)followers.behind));
+                                 (int)followers.all, "servers_behind", (int)followers.behind,
+                                 "servers_ahead", (int)followers.ahead));
         return CTL_DONE;
     }
     printf("rights are switched %s; %u users, %u roles\n", roles->enabled ? "on" : "off",
@@ -126,6 +131,10 @@ static int show_status(struct ctl *ctl, const struct roles *roles)
         printf("%zu of %zu servers do not judge by this yet, or are silent: %s%s\n",
                followers.behind, followers.all, followers.first,
                followers.behind > 1 ? ", ..." : "");
+    } else if (followers.ahead > 0) {
+        printf("%zu of %zu servers judge by newer rules; if the controllers have lost those: "
+               "shardctl auth restore\n",
+               followers.ahead, followers.all);
     } else {
         printf("all %zu servers judge by this\n", followers.all);
     }
@@ -152,16 +161,59 @@ static int wait_for_all(struct ctl *ctl, const struct roles *roles)
     return code == CTL_DONE ? say_done(ctl, NULL) : code;
 }
 
+static int check_heard(const struct ctl *ctl, const struct view *view)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->replicas[i].group_id != 0 && view->replicas[i].error == 0) {
+            return CTL_DONE;
+        }
+    }
+    return ctl_fail(ctl, CTL_NOT_DONE, "%s",
+                    view->config->group_count == 0
+                        ? "the controllers know no group: shardctl config restore or rebuild "
+                          "brings back groups, users and roles"
+                        : "no replica of a group answers you: see shardctl status");
+}
+
+static int run_restore(struct ctl *ctl)
+{
+    int code = ctl_connect(ctl);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    struct view view;
+    struct roles lost;
+    roles_init(&lost);
+    code = view_take(ctl, ROLES_STATUS_NS, VIEW_PLAIN, &view);
+    code = code == CTL_DONE ? check_heard(ctl, &view) : code;
+    code = code == CTL_DONE ? roles_lost_find(ctl, &view, &lost) : code;
+    code = code == CTL_DONE ? roles_lost_restore(ctl, &lost) : code;
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(
+            json_pack("{s:s, s:o}", "outcome", "done", "rights", roles_lost_json(&lost)));
+    } else if (code == CTL_DONE) {
+        roles_lost_show(&lost);
+        printf("%s\n",
+               lost.version != 0 ? "OK" : "the controllers lack nothing that a replica has told");
+    }
+    roles_deinit(&lost);
+    view_deinit(&view);
+    return code;
+}
+
 static int run_auth(struct ctl *ctl, char **words, int count)
 {
     struct roles roles;
     struct roles_change change = {.kind = ROLES_ENABLE};
     bool status = strcmp(words[0], "status") == 0;
     (void)count;
+    if (strcmp(words[0], "restore") == 0) {
+        return run_restore(ctl);
+    }
     if (strcmp(words[0], "disable") == 0) {
         change.kind = ROLES_DISABLE;
     } else if (!status && strcmp(words[0], "enable") != 0) {
-        return ctl_usage(ctl, "'%s': want enable, disable or status", words[0]);
+        return ctl_usage(ctl, "'%s': want enable, disable, status or restore", words[0]);
     }
     int code = ctl_connect(ctl);
     if (code == CTL_DONE && !status) {
@@ -390,13 +442,14 @@ int ctl_auth(struct ctl *ctl, int argc, char **argv)
     const struct ctl_spec spec = {
         .name = "auth",
         .summary = "switch users' rights on and off",
-        .usage = "enable|disable|status",
+        .usage = "enable|disable|status|restore",
         .details =
             "Off, as a cluster begins, everybody with a certificate may do everything.\n"
             "enable is refused unless you come as a user with the role admin:\n"
             "  shardctl user add NAME --role=admin     NAME is your certificate's common name\n"
             "  shardctl auth enable\n"
-            "Servers need no user: they are known by their certificates.",
+            "Servers need no user: they are known by their certificates.\n"
+            "restore gives controllers that have lost users, roles or quotas those of the groups.",
         .positional_min = 1,
         .positional_max = 1,
     };

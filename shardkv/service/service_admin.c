@@ -1,6 +1,6 @@
 /* Admin.Status: the node's part, the shards' states, and on request the hash of the whole state.
  * Sizes of shards are read from the disk, by the worker, a shard at a time so that moves get their
- * turn between. */
+ * turn between. And Admin.KnownRoles. */
 #include "shardkv/service/service_internal.h"
 
 #include "auth/auth.h"
@@ -233,4 +233,38 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
 int service__add_status(struct kv_service *service, struct rpc_server *server)
 {
     return rpc_server_add_unary(server, METHOD_ADMIN_STATUS, handle_status, service);
+}
+
+/* ---- users and roles ---- */
+
+static void encode_roles(void *context, const struct roles *roles)
+{
+    roles_encode(roles, context);
+}
+
+static void handle_known_roles(void *context, struct rpc_call *call, struct bytes request,
+                               struct blob *owner)
+{
+    (void)owner;
+    struct kv_service *service = context;
+    struct msg_query_roles_request message;
+    struct buf roles = {0};
+    struct buf bytes = {0};
+    int error = msg_query_roles_request_decode(request, &message);
+    error = error != 0 ? error : service__check_cluster(service, message.header.cluster_id);
+    if (error == 0 && service->options.auth != NULL) {
+        auth_read_roles(service->options.auth, encode_roles, &roles);
+    }
+    struct msg_query_roles_response response = {.roles = buf_view(&roles)};
+    msg_response_header_set(&response.header, error, NULL);
+    msg_query_roles_response_encode(&response, &bytes);
+    rpc_call_outcome(call, error);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+    buf_deinit(&roles);
+}
+
+int service__add_known_roles(struct kv_service *service, struct rpc_server *server)
+{
+    return rpc_server_add_unary(server, METHOD_ADMIN_KNOWN_ROLES, handle_known_roles, service);
 }

@@ -87,6 +87,7 @@ int service__add_operations(struct kv_service *service, struct rpc_server *serve
 int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
 int service__add_scrub(struct kv_service *service, struct rpc_server *server);
+int service__add_known_roles(struct kv_service *service, struct rpc_server *server);
 int service__add_scan(struct kv_service *service, struct rpc_server *server);
 int service__add_hold(struct kv_service *service, struct rpc_server *server);
 int service__add_watch(struct kv_service *service, struct rpc_server *server);

@@ -259,6 +259,66 @@ for i in 1 2 3; do start_controller $i; done
 until_true 15 can root "$ctl" get orders/1 || fail "the cluster does not come back"
 refuse 1 "no admin right" bob auth disable
 
+# ---- all controllers lose their disks: the group keeps its rules, and gives them back
+
+lose_controllers() {
+    for i in 1 2 3; do end "c$i" 9; rm -rf "$work/c$i"; done
+    for i in 1 2 3; do start_controller $i; done
+    until_true 15 as_root query || fail "no new controllers"
+}
+all_follow() { as_root auth status | grep "all 6 servers judge by this"; }
+rules() { as_root user list && as_root role list && as_root quota list | grep '^prefix'; }
+rules_are_back() {
+    until_true 15 all_follow || fail "not all servers follow the new controllers"
+    rules | cmp - "$work/rules" || fail "other users, roles or quotas than before"
+    refuse 1 "no admin right" bob auth disable
+    refuse 1 "there is no user 'alice'" alice get orders/1
+    allow alice get orders/1 --token-file "$work/token"
+}
+as_root user token app >"$work/token" || fail "no token"
+allow root quota set --prefix=small/ --bytes=4
+until_true 15 all_follow || fail "not all servers know the quota"
+rules >"$work/rules" || fail "the rules are not told"
+allow root config save "$work/configs"
+
+lose_controllers
+allow root user add hasty
+until_true 15 grep roles.not_followed "$work/g1.log" || fail "a replica does not say that it keeps its rules"
+judges || fail "controllers that lost their memory have switched rights off"
+# One with an empty disk believes them, and so has the newest rules of all.
+end g3 9
+rm -rf "$work/g3" "$work/g3.log"
+start_replica 3
+until_true 15 grep roles.taken "$work/g3.log" || fail "an empty replica takes no rules"
+refuse 1 "the controllers know no group" root auth restore
+refuse 1 "there is no user 'alice'" alice config restore "$work/configs"
+refuse 1 "no admin right" bob config restore "$work/configs"
+refuse 0 "1 quotas; rights are switched on" root config restore "$work/configs" --dry-run
+refuse 0 "hasty" alice user list
+allow root config restore "$work/configs"
+rules_are_back
+
+lose_controllers
+as_root config rebuild --from="$(at 3)" --dry-run | grep -o '^config [0-9]*' >"$work/words"
+input=$work/words allow root config rebuild --from="$(at 3)"
+rules_are_back
+refuse 0 "lack nothing" root auth restore
+
+# ---- the controllers are recovered from a disk that lacks the last change
+
+end c1 9
+allow root user delete idle
+rules >"$work/rules" || fail "the rules are not told"
+only_one_lacks_it() { as_root auth status | grep "^1 of 6 servers"; }
+until_true 15 only_one_lacks_it || fail "the group does not hear of a change"
+for i in 2 3; do end "c$i" 9; rm -rf "$work/c$i"; done
+expect 0 "" "$bin/shardctrler" recover --data "$work/c1" --confirm=recover
+for i in 1 2 3; do start_controller $i; done
+until_true 15 as_root query || fail "no recovered controllers"
+refuse 0 "shardctl auth restore" root status
+refuse 0 "rights are switched on" root auth restore
+rules_are_back
+
 # ---- off again
 
 allow root auth disable

@@ -237,7 +237,7 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(query_response);
     } else if (IS(METHOD_CONTROLLER_WATCH)) {
         CHECK_ANSWER_DEINIT(watch_response);
-    } else if (IS(METHOD_CONTROLLER_QUERY_ROLES)) {
+    } else if (IS(METHOD_CONTROLLER_QUERY_ROLES) || IS(METHOD_ADMIN_KNOWN_ROLES)) {
         CHECK_ANSWER(query_roles_response);
     } else if (IS(METHOD_CONTROLLER_SHARE_QUOTAS)) {
         CHECK_ANSWER(share_quotas_response);
@@ -407,7 +407,7 @@ static void seed_rest(const char *method, struct buf *out)
         struct msg_change_roles_request request = {
             .header = header, .change = {.kind = ROLES_USER_ADD, .user = "alice"}};
         msg_change_roles_request_encode(&request, out);
-    } else if (IS(METHOD_CONTROLLER_QUERY_ROLES)) {
+    } else if (IS(METHOD_CONTROLLER_QUERY_ROLES) || IS(METHOD_ADMIN_KNOWN_ROLES)) {
         msg_query_roles_request_encode(&(struct msg_query_roles_request){.header = header}, out);
     }
 }

@@ -499,7 +499,7 @@ static void fill_change_roles_request(void *message, struct rng *rng)
 {
     struct msg_change_roles_request *request = message;
     fill_request_header(&request->header, rng);
-    request->change.kind = (enum roles_change_kind)rng_below(rng, ROLES_QUOTA_REMOVE + 1);
+    request->change.kind = (enum roles_change_kind)rng_below(rng, ROLES_RESTORE + 1);
     (void)snprintf(request->change.user, sizeof(request->change.user), "%s",
                    flag(rng) ? "alice@example.org" : "");
     (void)snprintf(request->change.role, sizeof(request->change.role), "%s",
@@ -511,6 +511,8 @@ static void fill_change_roles_request(void *message, struct rng *rng)
     request->change.at_ms = number(rng);
     request->change.operations = number(rng);
     request->change.bytes = number(rng);
+    request->change.state = some_bytes(rng, 0);
+    request->change.foundation = number(rng);
 }
 
 static void fill_query_roles_request(void *message, struct rng *rng)

@@ -224,6 +224,65 @@ static void test_encoding_gives_the_same_back_and_refuses_what_is_cut(void **sta
     buf_deinit(&again);
 }
 
+static void add_at(struct roles *roles, uint64_t foundation, uint64_t at_ms)
+{
+    struct roles_change made = {.kind = ROLES_USER_ADD, .at_ms = at_ms, .foundation = foundation};
+    char why[256];
+    snprintf(made.user, sizeof(made.user), "u%u", (unsigned)at_ms);
+    assert_int_equal(roles_change(roles, &made, why, sizeof(why)), 0);
+}
+
+static int restore(struct roles *roles, const struct roles *from, size_t cut_bytes)
+{
+    struct buf bytes = {0};
+    char why[256];
+    roles_encode(from, &bytes);
+    const struct roles_change made = {.kind = ROLES_RESTORE,
+                                      .state = bytes_of(bytes.data, bytes.size - cut_bytes),
+                                      .foundation = 2};
+    int error = roles_change(roles, &made, why, sizeof(why));
+    buf_deinit(&bytes);
+    return error;
+}
+
+/* Of two changes, other controllers remember none (founded anew), one (recovered from a disk that was
+ * behind), or both. */
+static void test_controllers_that_forgot_are_followed_only_after_a_restore(void **state)
+{
+    struct roles *known = *state;
+    add_at(known, 1, 100);
+    add_at(known, 1, 200);
+    for (uint64_t remembered = 0; remembered <= 2; remembered++) {
+        struct roles others;
+        roles_init(&others);
+        for (uint64_t i = 1; i <= remembered; i++) {
+            add_at(&others, 1, 100 * i);
+        }
+        for (uint64_t at_ms = 300; at_ms <= 400; at_ms += 100) {
+            add_at(&others, 2, at_ms);
+            assert_int_equal(roles_follow(&others, known), remembered == 2);
+        }
+        assert_int_equal(restore(&others, known, 0), 0);
+        assert_true(roles_follow(&others, known));
+        assert_int_equal(others.version, 401);
+        assert_non_null(roles_find_user(&others, "u200"));
+        assert_null(roles_find_user(&others, "u300"));
+        roles_deinit(&others);
+    }
+}
+
+static void test_restore_of_what_is_cut_or_has_no_admin_changes_nothing(void **state)
+{
+    struct roles *roles = *state;
+    add_at(roles, 1, 100);
+    assert_int_equal(restore(roles, roles, 1), ERR_INVALID);
+    assert_int_equal(restore(roles, &(struct roles){.version = 1, .enabled = true}, 0),
+                     ERR_INVALID);
+    assert_int_equal(restore(roles, &(struct roles){.version = UINT64_MAX}, 0), ERR_INVALID);
+    assert_int_equal(roles->version, 100);
+    assert_int_equal(roles->user_count, 1);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -234,6 +293,8 @@ int main(void)
         TEST(test_a_range_needs_the_right_to_every_key_in_it),
         TEST(test_versions_grow_and_are_no_lower_than_the_time),
         TEST(test_encoding_gives_the_same_back_and_refuses_what_is_cut),
+        TEST(test_controllers_that_forgot_are_followed_only_after_a_restore),
+        TEST(test_restore_of_what_is_cut_or_has_no_admin_changes_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
