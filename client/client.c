@@ -441,6 +441,8 @@ const char *skv_code_text(int code)
         return "no leader could be reached";
     case SKV_SHUTDOWN:
         return "the client is closing";
+    case SKV_UNSUPPORTED:
+        return "not supported by the servers' version, or not before `shardctl upgrade finish`";
     case SKV_SESSION_EXPIRED:
         return "client session expired";
     default:

@@ -13,6 +13,8 @@
 # started last in its group, after another one has taken over. The next server's turn comes when `shardctl health` is
 # content with all of them; at the first trouble nothing more is done, and what to do is said.
 #
+# The version before is brought back in the same way, until you type `shardctl upgrade finish`.
+#
 #   --dry-run         shows the servers and the commands, and does nothing
 #   --wait SECONDS    how long a server may take to be there and caught up (600)
 #   --skip ADDR,...   these are done already
@@ -243,3 +245,6 @@ for group in $groups; do roll_group "$group"; done
 versions=$(servers | cut -d ' ' -f 5 | sort -u)
 echo "all $total servers are started anew, version ${versions//$'\n'/ and }"
 [ "$(wc -l <<<"$versions")" -eq 1 ] || say "note: some machines still have other programs; shardctl status --json says which"
+if [[ "$(shardctl upgrade status --json 2>/dev/null)" == *'"kept"'* ]]; then
+    say "the version before can still be brought back, and what is new is refused, until:  shardctl upgrade finish"
+fi

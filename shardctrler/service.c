@@ -154,8 +154,8 @@ static enum config_level level_of(enum config_command kind, struct bytes request
     return is_new ? CONFIG_LEVEL_MOVED : CONFIG_LEVEL_JOBS;
 }
 static const char NOT_ALL_READ[] =
-    "not every controller runs this version yet, or has been heard since the leader began: start "
-    "them all with it, and try again";
+    "the controllers cannot do this before their upgrade is finished: start all servers with this "
+    "version, then `shardctl upgrade finish`";
 
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
@@ -172,7 +172,10 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
     raise_level(service);
     enum config_level needed = level_of(kind, request);
     if (members_level(service) < needed && config_machine_level(service->machine) < needed) {
-        reply_change(service, call, ERR_UNSUPPORTED, NOT_ALL_READ);
+        bool leads =
+            node_is_leader(service->node); /* another may just not have heard the level yet */
+        reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
+                     leads ? NOT_ALL_READ : NULL);
         return;
     }
     struct buf payload;

@@ -25,5 +25,7 @@ set_tests_properties(cluster.ReleasePrograms PROPERTIES LABELS cluster TIMEOUT 3
 add_test(NAME cluster.Released COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 add_test(NAME cluster.ReleasedAmidMoves COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_moves_test.sh
     ${SHARDKV_RELEASE_DIR}/bin)
-set_tests_properties(cluster.Released cluster.ReleasedAmidMoves PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77
+add_test(NAME cluster.UpgradeFinish COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/upgrade_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+set_tests_properties(cluster.Released cluster.ReleasedAmidMoves cluster.UpgradeFinish
+    PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77
     ENVIRONMENT SHARDKV_OLD_BIN_DIR=${release_programs}/bin FIXTURES_REQUIRED ReleasePrograms)

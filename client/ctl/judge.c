@@ -109,6 +109,11 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
             (unsigned long long)judgement->leader->id,
             status->attention[0] != '\0' ? "; it says: " : "", status->attention, group,
             (unsigned long long)replica->id, replica->address);
+    } else if (status->applied == 0 && !member->learner && !member->active &&
+               judgement->leader->status->keeps_level && judgement->leader->status->level == 0) {
+        /* The first release has no entry that takes a member back on another disk. */
+        add_replace(judgement, replica, PASSING_PROBLEM,
+                    "has no data, and is taken back only after shardctl upgrade finish");
     } else if (status->attention[0] != '\0') {
         add(judgement, replica, PASSING_PROBLEM, "needs attention: %s", status->attention);
     } else if (status->applied == 0 && judgement->goal > 0) {
@@ -339,6 +344,21 @@ static void judge_roles(struct judgement *judgement)
     }
 }
 
+static void judge_upgrade(struct judgement *judgement)
+{
+    for (size_t i = 0; i < judgement->view->count; i++) {
+        const struct view_replica *replica = &judgement->view->replicas[i];
+        const struct msg_status_response *status = replica->status;
+        if (replica->error == 0 && status->keeps_level && status->level < status->reads_level &&
+            replica == view_leader(judgement->view, replica->group_id)) {
+            add(judgement, NULL, NOTE,
+                "an upgrade is not finished: the version before can be brought back, and what is "
+                "new is refused, until shardctl upgrade finish");
+            return;
+        }
+    }
+}
+
 void judge_config(const struct view *view, struct findings *findings)
 {
     struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};
@@ -356,6 +376,7 @@ void judge_config(const struct view *view, struct findings *findings)
             count, view->config->shard_count);
     }
     judge_roles(&judgement);
+    judge_upgrade(&judgement);
 }
 
 void findings_deinit(struct findings *findings)

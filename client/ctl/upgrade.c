@@ -1,6 +1,6 @@
 /* upgrade: which groups have finished one, and the word that ends the way back. A group's level says
- * what its log and files may hold; it rises to what all its members read, unless one of them runs
- * with --keep-way-back. Thread: main. */
+ * what its log and files may hold; it rises to what all its members read, on that word, or by itself if
+ * all of them run with --no-keep-way-back. Thread: main. */
 #include "client/ctl/view.h"
 
 #include "proto/methods.h"
@@ -31,7 +31,7 @@ struct group_stand {
 /* What the newest program in the cluster reads: all are to come to that. */
 static uint32_t newest_level(const struct view *view)
 {
-    uint32_t newest = 0;
+    uint32_t newest = 1; /* servers that tell no level are older than this command */
     for (size_t i = 0; i < view->count; i++) {
         const struct msg_status_response *status = view->replicas[i].status;
         if (view->replicas[i].error == 0 && status->reads_level > newest) {
@@ -83,7 +83,8 @@ static const char *describe(const struct group_stand *group, char out[200])
     case STAND_KEPT:
         return "runs the new version, and the one before can still be brought back";
     case STAND_OLDER:
-        (void)snprintf(out, 200, "replica %llu runs version %s", replica, group->version);
+        (void)snprintf(out, 200, "replica %llu runs an older version (%s)", replica,
+                       group->version);
         return out;
     case STAND_SILENT:
         (void)snprintf(out, 200,
@@ -218,11 +219,11 @@ int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
         .name = "upgrade",
         .summary = "see how far an upgrade is, and finish one",
         .usage = "status|finish",
-        .details =
-            "A group whose replicas all run a new version begins to write what the one before "
-            "cannot read.\nReplicas that are started with --keep-way-back (environment "
-            "SHARDKV_KEEP_WAY_BACK=true) wait with that\nfor `shardctl upgrade finish`; until "
-            "then the version before can be brought back, one replica after the other.",
+        .details = "Groups of an older version write nothing that it cannot read until `shardctl "
+                   "upgrade finish`.\n"
+                   "So long it can be brought back, one replica after the other, and what is new "
+                   "is refused.\n"
+                   "finish is refused while any replica is silent or runs an older version.",
         .positional_min = 1,
         .positional_max = 1,
     };

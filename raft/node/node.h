@@ -35,7 +35,7 @@ struct node_member {
 };
 
 /* What log entries and snapshots may hold. A group writes only what all its members can read: its
- * membership has their level, which rises by itself once all of them run a newer version, and never
+ * membership has their level, which may rise once all of them run a newer version, and never
  * falls. */
 enum node_level {
     NODE_LEVEL_FIRST = 0,   /* the first release */

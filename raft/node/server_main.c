@@ -163,6 +163,7 @@ static void settings_default(struct server_settings *settings)
         .election_timeout_ns = node.tick_ns * node.election_ticks,
         .heartbeat_ns = node.tick_ns * node.heartbeat_ticks,
         .lease_reads = node.lease_reads,
+        .keep_way_back = true,
         .rpc_threads = 1,
         .mailbox_bytes = node.mailbox_bytes_max,
         .log_cache_bytes = node.cache_bytes_max,
@@ -231,7 +232,8 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "answer reads from the leader's lease; assumes that clocks drift apart by less than 1 in "
          "10; all replicas of a group or none"},
         {"keep-way-back", FLAG_BOOL, &s->keep_way_back, 0, 0, false, "SHARDKV_KEEP_WAY_BACK", NULL,
-         "write nothing that the version before cannot read, until `shardctl upgrade finish`"},
+         "in a group of an older version, write nothing that it cannot read, until `shardctl "
+         "upgrade finish`"},
         {"rpc-threads", FLAG_UINT, &s->rpc_threads, 1, 16, false, NULL, "N",
          "threads that serve calls"},
         {"mailbox-size", FLAG_BYTES, &s->mailbox_bytes, mib, 16384 * mib, false, NULL, "SIZE",

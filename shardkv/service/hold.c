@@ -75,9 +75,8 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
         return ERR_NOT_LEADER;
     }
     if (service__check_level(hold->service, NODE_LEVEL_FOUNDED) != 0) {
-        *text = "some replica of the group runs an older version, which cannot hold a moment: "
-                "start all of them "
-                "with this one";
+        *text = "the group cannot hold a moment before its upgrade is finished: start all servers "
+                "with this version, then `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
     struct buf payload = {0};

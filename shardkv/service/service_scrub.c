@@ -33,8 +33,8 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
         return ERR_NOT_LEADER;
     }
     if (!scrub_is_possible(options->node)) {
-        *text = "some replica of the group runs an older version, which cannot compare its rows: "
-                "start all of them with this one";
+        *text = "the group cannot compare its rows before its upgrade is finished: start all "
+                "servers with this version, then `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
     struct kv_command command;

@@ -294,7 +294,7 @@ void watch__begin_asked(struct key_watch *hub)
         refuse_all(
             hub, &hub->asked, table, ERR_UNSUPPORTED,
             "not every replica of the group may keep changes yet: start all of them with this "
-            "version, and finish the upgrade");
+            "version, then `shardctl upgrade finish`");
     } else if (!table->deletes_numbered) {
         refuse_all(hub, &hub->asked, table, ERR_CONFIG_BEHIND, "the group has only just begun");
     } else if (!table->keeps_changes) {

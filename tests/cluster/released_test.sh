@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What a release stored opens whole; and while --keep-way-back holds, nothing is written that the release cannot read. In a
+# What a release stored opens whole; and until the upgrade is finished, nothing is written that the release cannot read. In a
 # network of its own, since the disks name their servers' addresses.
 #   released_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names programs of the release: if they are there, they take over again in between. 77: no such network
@@ -35,7 +35,6 @@ for archive in "$here"/../released/*.tgz; do
     tar xzf "$archive" -C "$work" --strip-components=1
     LC_ALL=C sort "$work/expected.jsonl" -o "$work/expected.jsonl"
 
-    export SHARDKV_KEEP_WAY_BACK=true
     servers "$bin"
     same_rows "$work/expected.jsonl"
     json '[g["state"] for g in o["groups"]] == ["kept"] * 3' "$ctl" upgrade status
@@ -66,6 +65,12 @@ for archive in "$here"/../released/*.tgz; do
     servers "$bin" # and what is written then opens again
     json '[g["state"] for g in o["groups"]] == ["done"] * 3' "$ctl" upgrade status
     same_rows "$work/kept.jsonl"
+    stop_all
+    rm -rf "$work/ctl" "$work/g1" "$work/g2"
+
+    tar xzf "$archive" -C "$work" --strip-components=1 # who wants no way back need type nothing
+    SHARDKV_KEEP_WAY_BACK=false servers "$bin"
+    until_true 10 "$ctl" put later value --ttl=1h || fail "no key expires, though no way back is kept"
     stop_all
     rm -rf "$work/ctl" "$work/g1" "$work/g2"
 done

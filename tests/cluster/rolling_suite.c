@@ -196,23 +196,26 @@ static void end(void)
 }
 
 /* Everybody once, and those that lead after they have handed over. */
-static void check_restarts(const struct restarts *restarts)
+static void check_restarts(const struct restarts *restarts, uint32_t rolls)
 {
     uint32_t led = 0;
     CHECK_EQ(restarts->count, SERVERS);
     for (uint32_t i = 0; i < SERVERS; i++) {
         const struct process *process =
             cluster_find(&cluster, restarts->items[i].group, restarts->items[i].id);
-        CHECK_EQ(process->starts, 2);
+        CHECK_EQ(process->starts, 1 + rolls);
         led += restarts->items[i].led;
     }
     /* Without a hand-over it is one a group. On a busy machine an election may come in between. */
     CHECK_CMP(led, <=, 1);
 }
 
-static void test_nobody_notices(void)
+/* To the new programs, and with `and_back` to the former ones again. */
+static void roll_under_load(const char *name, bool and_back)
 {
-    const char *bin_dir = begin("rolling");
+    const char *bin_dir = begin(name);
+    char former_dir[sizeof(cluster.bin_dir)];
+    memcpy(former_dir, cluster.bin_dir, sizeof(former_dir));
     struct reader reader = {.stop = false};
     struct disk_probe disk;
     struct script script;
@@ -228,6 +231,17 @@ static void test_nobody_notices(void)
     CHECK_EQ(pthread_create(&reader.thread, NULL, run_reader, &reader), 0);
     disk_probe_start(&disk, cluster.dir);
     roll(bin_dir, "", 0, &script, &restarts);
+    CHECK_EQ(script.code, 0);
+    check_restarts(&restarts, 1);
+    CHECK_EQ(strstr((const char *)script.out.data, "shardctl upgrade finish") != NULL,
+             strcmp(former_dir, bin_dir) != 0);
+    if (and_back) {
+        buf_deinit(&script.out);
+        restarts.count = 0;
+        roll(former_dir, "", 0, &script, &restarts);
+        CHECK_EQ(script.code, 0);
+        check_restarts(&restarts, 2);
+    }
     disk_probe_stop(&disk);
     atomic_store(&reader.stop, true);
     CHECK_EQ(pthread_join(reader.thread, NULL), 0);
@@ -237,8 +251,6 @@ static void test_nobody_notices(void)
            (unsigned long long)reader.reads, reader.slowest_seconds * 1000);
     printf("meanwhile %llu syncs of 4 KiB on the same disk, the longest took %.0f ms\n",
            (unsigned long long)disk.syncs, disk.slowest_seconds * 1000);
-    CHECK_EQ(script.code, 0);
-    check_restarts(&restarts);
     if (writer.error[0] != '\0') {
         FAIL("%s", writer.error);
     }
@@ -249,6 +261,16 @@ static void test_nobody_notices(void)
     CHECK_CMP(reader.reads, >, 0);
     buf_deinit(&script.out);
     end();
+}
+
+static void test_nobody_notices(void)
+{
+    roll_under_load("rolling", false);
+}
+
+static void test_forward_and_back(void)
+{
+    roll_under_load("back", true);
 }
 
 /* The command fails at the fifth server: nothing more is touched, and what the script says goes on
@@ -269,7 +291,7 @@ static void test_stops_at_the_first_trouble(void)
 
     roll(bin_dir, skip, 0, &script, &restarts);
     CHECK_EQ(script.code, 0);
-    check_restarts(&restarts);
+    check_restarts(&restarts, 1);
     buf_deinit(&script.out);
 
     /* With a server away nothing is begun. */
@@ -286,6 +308,7 @@ int main(int argc, char **argv)
 {
     const struct suite_test tests[] = {
         {"NobodyNotices", test_nobody_notices},
+        {"ForwardAndBack", test_forward_and_back},
         {"StopsAtTheFirstTrouble", test_stops_at_the_first_trouble},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));

@@ -42,7 +42,7 @@ REASONS = {
     Code.SHUTDOWN: "this client is closed: connect again",
     Code.IO: "a file could not be read: check the paths of the TLS files",
     Code.NO_SPACE: "the disk of the key's group is full: make room there, then try again",
-    Code.UNSUPPORTED: "the servers speak another version: upgrade them, or use their version of libshardkv",
+    Code.UNSUPPORTED: "the servers speak another version: upgrade them (shardctl upgrade finish), or use their libshardkv",
     Code.DENIED: "this user has no right to it, which an administrator can grant with 'shardctl role'; or a quota of "
     "bytes is full: see 'shardctl quota list'",
     Code.SLOW_DOWN: "a quota of operations a second is used up: ask less often, or with a longer timeout; see "

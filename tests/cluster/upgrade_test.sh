@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# An upgrade from the first release ends when the operator says so, and not while a replica is old or silent.
+#   upgrade_test.sh BIN_DIR
+# SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
+[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "skipped: no programs of the first release"; exit 77; }
+. "$(dirname "$0")/servers.sh"
+old=$SHARDKV_OLD_BIN_DIR
+group="$(at 1),$(at 2),$(at 3)"
+SHARDKV_CONTROLLERS=$(at 0)
+export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=upgrade
+
+controller() { start ctl "$1/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4; } # BIN_DIR
+replica() { start "g$2" "$1/shardkv" --group 1 --id "$2" --peers "$(peers "$group")"; } # BIN_DIR ID
+well() { until_true 30 "$ctl" health || fail "the cluster is not well"; }
+renew() { # ID
+    end "g$1" TERM
+    replica "$bin" "$1"
+    well
+}
+says() { # TEXT words...
+    [[ "$("$ctl" "${@:2}" 2>&1)" == *"$1"* ]]
+}
+nothing_has_risen() { json '[g["level"] for g in o["groups"]] == [0, 0]' "$ctl" upgrade status; }
+
+controller "$old"
+for i in 1 2 3; do replica "$old" $i; done
+until_true 30 "$old/shardctl" join "1=$group" || fail "the group does not join"
+until_true 30 "$old/shardctl" put first row || fail "the group does not serve"
+
+echo "== all are old, then one"
+expect 1 "runs an older version" "$ctl" upgrade finish
+end ctl TERM
+controller "$bin"
+renew 1
+renew 2
+expect 1 "group 1: replica 3 runs an older version" "$ctl" upgrade finish
+nothing_has_risen
+
+echo "== all are new: what waits says for what"
+renew 3
+expect 0 "shardctl upgrade finish" "$ctl" status
+for words in "put k v --ttl=1h" "user add bob" "quota set --prefix=k --ops=1" scrub "watch k" "backup $work/backup"; do
+    # shellcheck disable=SC2086  # several words
+    expect 1 "shardctl upgrade finish" "$ctl" $words
+done
+
+echo "== one is silent"
+end g3 TERM
+until_true 15 says "replica 3 does not answer" upgrade status || fail "nobody misses replica 3"
+expect 1 "group 1: replica 3 does not answer" "$ctl" upgrade finish
+nothing_has_risen
+
+echo "== it comes back with an empty disk, which does not end the way back"
+rm -rf "$work/g3"
+replica "$bin" 3
+until_true 15 says "taken back only after shardctl upgrade finish" status || fail "status does not say what to do"
+nothing_has_risen
+
+echo "== finished"
+json '[g["state"] for g in o["groups"]] == ["done"] * 2' "$ctl" upgrade finish
+well
+expect 0 "row" "$ctl" get first
+expect 0 "" "$ctl" put k v --ttl=1h
+expect 0 "" "$ctl" user add bob
+! says "upgrade" status || fail "status still speaks of an upgrade"
+[ "$failures" -eq 0 ]
