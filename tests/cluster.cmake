@@ -29,12 +29,13 @@ skv_cluster_suite(across SOURCES cluster/across_suite.c USES client rpc proto ba
     TESTS MoneyStaysTheSame)
 
 # deploy/rolling.sh, from the first release's programs to these where the history has it.
+# NobodyNotices, for measuring, is the first half of ForwardAndBack.
 skv_cluster_suite(rolling SOURCES cluster/rolling_suite.c cluster/append_load.c cluster/disk_probe.c
     USES client rpc proto base TIMEOUT 600
-    TESTS NobodyNotices ForwardAndBack StopsAtTheFirstTrouble)
-set_property(TEST rolling.NobodyNotices rolling.ForwardAndBack APPEND PROPERTY
+    TESTS ForwardAndBack StopsAtTheFirstTrouble)
+set_property(TEST rolling.ForwardAndBack APPEND PROPERTY
     ENVIRONMENT SHARDKV_OLD_BIN_DIR=${CMAKE_BINARY_DIR}/release-programs/bin)
-set_property(TEST rolling.NobodyNotices rolling.ForwardAndBack PROPERTY FIXTURES_REQUIRED ReleasePrograms)
+set_property(TEST rolling.ForwardAndBack PROPERTY FIXTURES_REQUIRED ReleasePrograms)
 
 skv_cluster_suite(addresses SOURCES cluster/addresses_suite.c cluster/append_load.c USES client rpc proto base
     TIMEOUT 300 TESTS ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)

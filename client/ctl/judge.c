@@ -359,6 +359,13 @@ static void judge_upgrade(struct judgement *judgement)
     }
 }
 
+void judge_unfinished(const struct view *view, struct findings *findings)
+{
+    struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};
+    judge_roles(&judgement);
+    judge_upgrade(&judgement);
+}
+
 void judge_config(const struct view *view, struct findings *findings)
 {
     struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};
@@ -375,8 +382,7 @@ void judge_config(const struct view *view, struct findings *findings)
         add(&judgement, NULL, NOTE, "%u of %u shards are served by no group: shardctl join one",
             count, view->config->shard_count);
     }
-    judge_roles(&judgement);
-    judge_upgrade(&judgement);
+    judge_unfinished(view, findings);
 }
 
 void findings_deinit(struct findings *findings)

@@ -37,7 +37,9 @@ struct findings {
  * have applied, and the leader committed; 0: what the leader has committed now. */
 void judge_group(const struct view *view, uint64_t group_id, uint64_t goal,
                  struct findings *findings);
-/* Adds a note when no group serves some shards, and a problem when there is no config. */
+/* Adds notes of what waits for the operator: rules that the controllers lack, an upgrade. */
+void judge_unfinished(const struct view *view, struct findings *findings);
+/* Those, a note when no group serves some shards, and a problem when there is no config. */
 void judge_config(const struct view *view, struct findings *findings);
 void findings_deinit(struct findings *findings);
 /* Of `address`, or with NULL of all: how many problems, and whether one of them may pass. */

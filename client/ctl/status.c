@@ -1,4 +1,5 @@
 /* status: what the servers say of themselves. Thread: main. */
+#include "client/ctl/judge.h"
 #include "client/ctl/scrub.h"
 #include "client/ctl/view.h"
 
@@ -273,6 +274,12 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
             printf("  %s\n", scrub_text(&leader->status->scrub, text));
         }
     }
+    struct findings notes = {0};
+    judge_unfinished(view, &notes);
+    for (size_t i = 0; i < notes.count; i++) {
+        printf("note: %s\n", notes.items[i].text);
+    }
+    findings_deinit(&notes);
 }
 
 int ctl_status(struct ctl *ctl, int argc, char **argv)

@@ -284,7 +284,7 @@ allow root config save "$work/configs"
 lose_controllers
 allow root user add hasty
 until_true 15 grep roles.not_followed "$work/g1.log" || fail "a replica does not say that it keeps its rules"
-judges || fail "controllers that lost their memory have switched rights off"
+judges >"$work/out" || fail "controllers that lost their memory have switched rights off"
 # One with an empty disk believes them, and so has the newest rules of all.
 end g3 9
 rm -rf "$work/g3" "$work/g3.log"

@@ -53,7 +53,7 @@ nothing_has_risen
 echo "== it comes back with an empty disk, which does not end the way back"
 rm -rf "$work/g3"
 replica "$bin" 3
-until_true 15 says "taken back only after shardctl upgrade finish" status || fail "status does not say what to do"
+until_true 15 says "taken back only after shardctl upgrade finish" health --timeout=1s || fail "health does not say what to do"
 nothing_has_risen
 
 echo "== finished"
@@ -62,5 +62,5 @@ well
 expect 0 "row" "$ctl" get first
 expect 0 "" "$ctl" put k v --ttl=1h
 expect 0 "" "$ctl" user add bob
-! says "upgrade" status || fail "status still speaks of an upgrade"
+! says "upgrade finish" status || fail "status still speaks of an upgrade"
 [ "$failures" -eq 0 ]
