@@ -154,8 +154,8 @@ static enum config_level level_of(enum config_command kind, struct bytes request
     return is_new ? CONFIG_LEVEL_MOVED : CONFIG_LEVEL_JOBS;
 }
 static const char NOT_ALL_READ[] =
-    "not every controller runs this version yet, or has been heard since the leader began: start "
-    "them all with it, and try again";
+    "the controllers cannot do this before their upgrade is finished: start all servers with this "
+    "version, then `shardctl upgrade finish`";
 
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
@@ -172,7 +172,10 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
     raise_level(service);
     enum config_level needed = level_of(kind, request);
     if (members_level(service) < needed && config_machine_level(service->machine) < needed) {
-        reply_change(service, call, ERR_UNSUPPORTED, NOT_ALL_READ);
+        bool leads =
+            node_is_leader(service->node); /* another may just not have heard the level yet */
+        reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
+                     leads ? NOT_ALL_READ : NULL);
         return;
     }
     struct buf payload;
@@ -271,6 +274,17 @@ static void handle_restore(void *context, struct rpc_call *call, struct bytes re
     msg_restore_request_deinit(&message);
 }
 
+static bool switches_on(const struct roles_change *change)
+{
+    struct roles roles;
+    roles_init(&roles);
+    bool does =
+        change->kind == ROLES_ENABLE || (change->kind == ROLES_RESTORE &&
+                                         roles_decode(change->state, &roles) == 0 && roles.enabled);
+    roles_deinit(&roles);
+    return does;
+}
+
 /* Who asks, and when, is for this server to say. */
 static void handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
                                 struct blob *owner)
@@ -282,7 +296,7 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
     int error = msg_change_roles_request_decode(request, message);
     if (error != 0) {
         reply_change(service, call, error, NULL);
-    } else if (message->change.kind == ROLES_ENABLE && (caller == NULL || !caller->is_certified)) {
+    } else if (switches_on(&message->change) && (caller == NULL || !caller->is_certified)) {
         reply_change(service, call, ERR_UNSUPPORTED,
                      "without certificates nobody can be told from anybody: start all servers with "
                      "--tls-ca, --tls-cert and --tls-key");
@@ -294,6 +308,7 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
         struct buf stamped = {0};
         clock_gettime(CLOCK_REALTIME, &now);
         message->change.at_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / NS_PER_MS;
+        message->change.foundation = foundation(service);
         auth_user_of(service->options.auth, caller, message->change.by);
         msg_change_roles_request_encode(message, &stamped);
         propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,
