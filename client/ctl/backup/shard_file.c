@@ -25,7 +25,7 @@ void shard_file_name(uint32_t shard, char out[BACKUP_NAME_BYTES_MAX])
     (void)snprintf(out, BACKUP_NAME_BYTES_MAX, "shard-%05" PRIu32 ".rows", shard);
 }
 
-static struct backup_sums sums_of(const struct shard_row *row)
+struct backup_sums shard_row_sums(const struct shard_row *row)
 {
     uint64_t sum = row_sum(row->key, row->version, row->value);
     sum += row->ttl_ms != 0 ? row_sum(row->key, row->ttl_ms, BYTES_EMPTY) : 0;
@@ -111,7 +111,7 @@ void shard_writer_open(struct shard_writer *writer, struct place *place, const c
 
 struct backup_sums shard_writer_put(struct shard_writer *writer, const struct shard_row *row)
 {
-    const struct backup_sums sums = sums_of(row);
+    const struct backup_sums sums = shard_row_sums(row);
     size_t more = row->key.size + row->value.size + (size_t)4 * VARINT_BYTES_MAX;
     if (writer->body_rows > 0 && writer->body.size + more > BACKUP_BLOCK_BYTES) {
         write_block(writer);
@@ -307,7 +307,7 @@ enum shard_step shard_reader_next(struct shard_reader *reader, struct shard_row 
         return broken(reader, reader->offset - reader->body.size - BLOCK_HEADER_BYTES,
                       "the block's rows cannot be read");
     }
-    reader->last = sums_of(row);
+    reader->last = shard_row_sums(row);
     backup_sums_add(&reader->sums, &reader->last);
     return SHARD_FILE_ROW;
 }

@@ -21,6 +21,8 @@ struct shard_file_id {
 };
 
 void shard_file_name(uint32_t shard, char out[BACKUP_NAME_BYTES_MAX]);
+/* What the row adds to the sums that replicas count at a moment. */
+struct backup_sums shard_row_sums(const struct shard_row *row);
 void backup_sums_add(struct backup_sums *sums, const struct backup_sums *more);
 
 /* ---- writing ---- */

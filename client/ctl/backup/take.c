@@ -149,32 +149,13 @@ static bool is_lost(int error)
     return error == ERR_NOT_FOUND;
 }
 
-static void wait_for_turn(struct taker *taker, uint64_t group)
-{
-    uint64_t now_ns = clock_now_ns(taker->ctl->clock);
-    uint64_t pause_ns = turns_take_ns(&taker->turns, group, now_ns) - now_ns;
-    const struct timespec pause = {.tv_sec = (time_t)(pause_ns / NS_PER_S),
-                                   .tv_nsec = (long)(pause_ns % NS_PER_S)};
-    (void)nanosleep(&pause, NULL); /* who is woken earlier does no harm */
-}
-
-/* A moment of the shard: that of others of its group, if there is one, or a new one. */
+/* `again`: a new one, of this shard alone. */
 static int open_moment(struct taker *taker, const struct turn *turn, bool again,
                        struct moment *moment)
 {
-    struct moment_wanted wanted = {.shard = turn->shard,
-                                   .until_shard = again ? 0 : turn->until_shard,
-                                   .shard_count = taker->config->shard_count,
-                                   .group = turn->group,
-                                   .index = again ? 0 : turns_moment(&taker->turns, turn)};
-    if (wanted.index == 0) {
-        wait_for_turn(taker, turn->group);
-    }
-    int error = moment_open(moment, taker->client, &wanted, taker->ctl->timeout_ns);
-    if (error == 0 && wanted.until_shard != 0 && moment->group->id == turn->group) {
-        turns_held(&taker->turns, turn, moment->index);
-    }
-    return error;
+    const struct turn alone = {.shard = turn->shard, .group = turn->group};
+    return turns_open_moment(&taker->turns, again ? &alone : turn, taker->client,
+                             taker->ctl->timeout_ns, moment);
 }
 
 /* ---- lanes; the answers are exit codes ---- */

@@ -5,6 +5,7 @@
 #define CLIENT_CTL_BACKUP_TURNS_H
 
 #include "base/clock.h"
+#include "client/ctl/backup/moment.h"
 #include "proto/config.h"
 
 #define TURN_PAUSE_NS NS_PER_S
@@ -34,11 +35,12 @@ struct turns {
 
 void turns_init(struct turns *turns, const struct config *config);
 void turns_deinit(struct turns *turns);
-/* When a moment of the group may be held, which then counts as held; now_ns: at once. */
-uint64_t turns_take_ns(struct turns *turns, uint64_t group, uint64_t now_ns);
-/* A moment of the first of several, with turn->until_shard, was held; the others find it. */
-void turns_held(struct turns *turns, const struct turn *turn, uint64_t moment);
-/* 0: there is none, so the shard wants one of its own. */
-uint64_t turns_moment(const struct turns *turns, const struct turn *turn);
+struct turn *turns_find(struct turns *turns, uint32_t shard);
+/* As moment_open: the moment of others of the shard's group, if there is one, or after the group's pause a new one. A
+ * turn with nothing but shard and group gets one of its own. */
+int turns_open_moment(struct turns *turns, const struct turn *turn, struct skv_client *client,
+                      uint64_t timeout_ns, struct moment *moment) MUST_USE;
+/* The turn's moment is of no use any more: it gets a new one, together with those behind it that shared the old. */
+void turns_renew(struct turns *turns, struct turn *turn);
 
 #endif
