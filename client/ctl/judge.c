@@ -146,8 +146,8 @@ static void judge_disk(struct judgement *judgement, const struct view_replica *r
     if (total_bytes > 0 && free_bytes < total_bytes / DISK_FREE_SHARE &&
         free_bytes < DISK_FREE_BYTES_MIN) {
         add(judgement, replica, PROBLEM,
-            "has a disk that is nearly full, %s of %s are free: make room, it stops when there is "
-            "none",
+            "has a disk that is nearly full, %s of %s are free: make room, or move "
+            "shards away; below --disk-reserve it soon stores nothing more",
             ctl_size_text(free_bytes, free_text), ctl_size_text(total_bytes, total_text));
     }
 }
