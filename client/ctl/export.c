@@ -1,88 +1,13 @@
-/* export: all rows as JSON lines, shard by shard in key order, by scans of the library. Thread: main.
+/* export: all rows as JSON lines, shard by shard in key order (export_shard.h). Thread: main.
  *
  * Every row that was there all the time is printed exactly once, whatever moves meanwhile. Rows that
  * change meanwhile are printed as they were at some moment. */
-#include "client/client_internal.h"
-#include "client/ctl/ctl.h"
-#include "client/ctl/jsonl.h"
+#include "client/ctl/export_shard.h"
 #include "client/ctl/output.h"
-#include "client/ctl/progress.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-
-enum { ROWS_A_LOOK = 256 }; /* between two looks at the progress */
-
-struct exporter {
-    struct ctl *ctl;
-    struct skv_client *client;
-    struct config *config;
-    FILE *out;
-    struct bytes prefix;
-    bool keys_only;
-    uint64_t rows;
-    struct progress progress;
-};
-
-static int print_row(struct exporter *exporter, const struct skv_row *row)
-{
-    struct bytes value = bytes_of(row->value, row->value_size);
-    if (jsonl_print_ttl(exporter->out, bytes_of(row->key, row->key_size),
-                        exporter->keys_only ? NULL : &value, row->ttl_ms) != 0) {
-        int error = errno;
-        progress_end(&exporter->progress);
-        ctl_end_if_unread(exporter->out, error);
-        return ctl_fail(exporter->ctl, CTL_NOT_DONE, "cannot write: %s", strerror(error));
-    }
-    exporter->rows++;
-    return CTL_DONE;
-}
-
-static int tell_failure(struct exporter *exporter, uint32_t shard, struct skv_scan *scan)
-{
-    struct ctl *ctl = exporter->ctl;
-    char text[RPC_ERROR_TEXT_BYTES_MAX];
-    int error = client__scan_error(scan, text, sizeof(text));
-    progress_end(&exporter->progress);
-    if (error == ERR_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
-        return CTL_UNREACHABLE;
-    }
-    error = error != 0 ? error : ERR_TIMEOUT;
-    return ctl_fail(ctl, err_outcome(error) == OUTCOME_NOT_DONE ? CTL_NOT_DONE : CTL_UNREACHABLE,
-                    "shard %u: %s", shard, text[0] != '\0' ? text : err_text(error));
-}
-
-static int export_shard(struct exporter *exporter, uint32_t shard)
-{
-    struct ctl *ctl = exporter->ctl;
-    const struct config *config = exporter->config;
-    const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = exporter->prefix.data,
-                                             .prefix_size = exporter->prefix.size,
-                                             .keys_only = exporter->keys_only};
-    struct skv_scan *scan;
-    const struct skv_row *row;
-    char why[SKV_ERROR_TEXT_BYTES];
-    if (config->owners[shard] == 0 && config->sources[shard] == 0) {
-        return CTL_DONE; /* nobody ever had it, so it is empty */
-    }
-    if (client__scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why)) != SKV_OK) {
-        return ctl_usage(ctl, "%s", why);
-    }
-    int code = CTL_DONE;
-    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
-    uint32_t row_ms = timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
-    while (code == CTL_DONE && (row = skv_scan_next(scan, row_ms))->code != SKV_NOT_FOUND) {
-        code = row->code == SKV_OK ? print_row(exporter, row) : tell_failure(exporter, shard, scan);
-        if (exporter->rows % ROWS_A_LOOK == 0) {
-            progress_show(&exporter->progress, exporter->rows, shard, config->shard_count,
-                          clock_now_ns(ctl->clock));
-        }
-    }
-    skv_scan_close(scan);
-    return code;
-}
 
 static int export_all(struct exporter *exporter)
 {
@@ -94,11 +19,17 @@ static int export_all(struct exporter *exporter)
     if (code == CTL_DONE) {
         code = ctl_open(ctl, 0, &exporter->client);
     }
+    if (code == CTL_DONE) {
+        turns_init(&exporter->turns, exporter->config);
+        exporter->without_moment = mem_calloc(exporter->config->shard_count, sizeof(bool));
+    }
     exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
     for (uint32_t i = 0; code == CTL_DONE && i < exporter->config->shard_count; i++) {
         code = export_shard(exporter, i);
     }
     progress_end(&exporter->progress);
+    free(exporter->without_moment);
+    turns_deinit(&exporter->turns);
     skv_close(exporter->client);
     config_free(exporter->config);
     return code;
@@ -113,11 +44,46 @@ static int export_to(struct exporter *exporter, const char *path)
         return ctl_usage(ctl, "%s", why);
     }
     exporter->out = output.file;
+    exporter->can_take_back = output.path != NULL;
     int code = export_all(exporter);
+    if (code == CTL_DONE && fflush(output.file) != 0) {
+        int error = errno;
+        ctl_end_if_unread(output.file, error);
+        code = ctl_fail(ctl, CTL_NOT_DONE, "cannot write: %s", strerror(error));
+    }
     if (!output_close(&output, code == CTL_DONE, why, sizeof(why))) {
         code = ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
     }
     return code;
+}
+
+/* Replicas count whole shards, so all of it would have to be fetched for a few keys. */
+static bool choose_confirm(struct exporter *exporter, const char *word)
+{
+    if (strcmp(word, "always") == 0) {
+        exporter->confirm = EXPORT_CONFIRM_ALWAYS;
+    } else if (strcmp(word, "never") == 0) {
+        exporter->confirm = EXPORT_CONFIRM_NEVER;
+    } else if (strcmp(word, "auto") == 0) {
+        bool part = exporter->prefix.size > 0 || exporter->keys_only;
+        exporter->confirm = part ? EXPORT_CONFIRM_NEVER : EXPORT_CONFIRM_AUTO;
+    } else {
+        return false;
+    }
+    return true;
+}
+
+/* Last, and only to who has taken all rows: `| head` ends without a word. */
+static void tell_unconfirmed(const struct exporter *exporter)
+{
+    if (exporter->confirm == EXPORT_CONFIRM_NEVER) {
+        fprintf(
+            stderr,
+            "note: unconfirmed by a second replica; --confirm=always reads all rows for that\n");
+    } else if (exporter->unconfirmed_count > 0) {
+        fprintf(stderr, "note: %u of the shards unconfirmed by a second replica; %s\n",
+                exporter->unconfirmed_count, exporter->unconfirmed_why);
+    }
 }
 
 int ctl_export(struct ctl *ctl, int argc, char **argv)
@@ -126,6 +92,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     const char *prefix = "";
     bool keys_only = false;
     const char *format = "jsonl";
+    const char *confirm = "auto";
     const struct flag rows[] = {
         {"output", FLAG_STRING, &output, 0, 0, false, NULL, "FILE",
          "Instead of standard output, which is -. A file gets all rows or stays as it was."},
@@ -133,6 +100,9 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
          "Only keys that begin with it."},
         {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Print no values."},
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl", "jsonl is the only one."},
+        {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
+         "Compare the rows with what a second replica counts. auto: where that can be, and not "
+         "with --prefix or --keys-only; always: or fail."},
     };
     const struct ctl_spec spec = {
         .name = "export",
@@ -153,8 +123,13 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
             .ctl = ctl, .prefix = bytes_of_string(prefix), .keys_only = keys_only};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is known", format);
+        } else if (!choose_confirm(&exporter, confirm)) {
+            code = ctl_usage(ctl, "--confirm=%s: auto, always or never", confirm);
         } else {
             code = export_to(&exporter, output != NULL ? output : "-");
+        }
+        if (code == CTL_DONE && strcmp(confirm, "auto") == 0) {
+            tell_unconfirmed(&exporter);
         }
         if (code == CTL_DONE && (output != NULL || exporter.progress.terminal)) {
             fprintf(stderr, "%llu rows\n", (unsigned long long)exporter.rows);

@@ -83,6 +83,13 @@ refuse 1 "user 'bob' has no right to read 'order'" bob ls order
 refuse 1 "user 'bob' has no right to read 'other'" bob watch other
 refuse 1 "user 'bob' has no right to read all keys" bob watch --tag orders
 refuse 1 "no right to read all keys" bob backup "$work/backup"
+refuse 1 "no right to read all keys" bob export
+refuse 0 "orders/1" bob export --prefix=orders/
+allow root role add exports
+allow root role grant-permission exports read ''
+allow root user add exporter --role=exports
+certificate exporter
+until_true 3 can exporter "$ctl" export --confirm=always || fail "the right to read is not enough for a confirmed export"
 refuse 1 "user 'bob' has no admin right" bob leave 1 --force
 refuse 1 "no admin right" bob member remove 1 3
 refuse 1 "no admin right" bob transfer 1
