@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Replicas come back with empty disks and the flags they always had: one after the other, then two of three at once.
+#   lost_disks_test.sh BIN_DIR
+# shellcheck source-path=SCRIPTDIR source=servers.sh
+. "$(dirname "$0")/servers.sh"
+group="$(at 1),$(at 2),$(at 3)"
+SHARDKV_CONTROLLERS=$(at 0)
+export SHARDKV_CLUSTER=disks SHARDKV_CONTROLLERS
+
+controller() { start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards "$1"; }
+replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")"; }
+wipe() {
+    end "r$1" KILL
+    rm -r "$work/r$1" "$work/r$1.log"
+}
+# shellcheck disable=SC2317  # called by until_true
+both_wait() {
+    "$ctl" health >"$work/out" 2>&1
+    [ $? -eq 1 ] && [ "$(grep -c "has no data.*recover" "$work/out")" -eq 2 ]
+}
+add_rows() { # PREFIX
+    seq -f "{\"key\":\"$1-%g\",\"value\":\"of $1\"}" 100 | tee -a "$work/rows" >"$work/new"
+    expect 0 "" "$ctl" load "$work/new"
+}
+all_rows() {
+    expect 0 "" "$ctl" export --confirm=always
+    cmp <(sort "$work/out") <(sort "$work/rows") || fail "other rows than were acknowledged, $1"
+}
+
+controller 4
+for i in 1 2 3; do replica $i; done
+until_true 30 "$ctl" join --wait "1=$group" || fail "group 1 does not join"
+add_rows first
+
+echo "== one after the other, each as soon as health says yes for the one before"
+for i in 1 2 3; do
+    wipe $i
+    replica $i
+    until_true 30 "$ctl" health "$(at $i)" || fail "health never says yes for replica $i"
+done
+all_rows "on three new disks"
+
+echo "== two of three"
+wipe 2
+add_rows second # which replica 1 so must have
+wipe 3
+for i in 2 3; do replica $i; done
+until_true 30 both_wait || fail "the empty ones do not say what they wait for"
+expect 6 "" "$ctl" get first-1 --timeout=500ms # a new group would say 'not found'
+refuses grep -q " replica.founded " "$work/r2.log" "$work/r3.log" || fail "the empty ones found a group"
+
+echo "== recover"
+recover=("$bin/shardkv" recover --data "$work/r1")
+expect 4 "stop it first" "${recover[@]}" --confirm=recover
+end r1 KILL
+for i in 2 3; do wipe $i; done
+expect 0 "data up to" "${recover[@]}" --dry-run
+expect 1 "nothing was changed" "${recover[@]}" --confirm=yes
+expect 0 "Done." "${recover[@]}" --confirm=recover
+replica 1
+all_rows "on the disk that was left"
+add_rows third
+for i in 2 3; do replica $i; done
+for i in 2 3; do
+    until_true 30 "$ctl" health "$(at $i)" || fail "replica $i does not come back"
+done
+end r1 KILL
+all_rows "on the two that were empty"
+
+echo "== controllers that are started with another --shards"
+refuses grep -q shards.flag.ignored "$work/ctl.log" || fail "the right number is warned of"
+end ctl TERM
+controller 9
+until_true 10 grep -q "shards.flag.ignored .*given=9 cluster=4" "$work/ctl.log" || fail "it is ignored without a word"
+json 'len(o["owners"]) == 4' "$ctl" query
+[ "$failures" -eq 0 ]
