@@ -183,7 +183,10 @@ static int finish(struct ctl *ctl)
         }
         for (size_t i = 0; i < count && code == CTL_DONE; i++) {
             left += groups[i].stand != STAND_DONE;
-            code = groups[i].stand == STAND_KEPT ? finish_group(ctl, &groups[i]) : CTL_DONE;
+            /* The controllers first: until then they ignore a group that says that it can take jobs. */
+            bool has_turn = i == 0 || groups[0].stand == STAND_DONE;
+            code = has_turn && groups[i].stand == STAND_KEPT ? finish_group(ctl, &groups[i])
+                                                             : CTL_DONE;
         }
         if (code == CTL_DONE && left == 0) {
             tell(ctl, groups, count);
@@ -193,8 +196,7 @@ static int finish(struct ctl *ctl)
             return code;
         }
         if (clock_now_ns(ctl->clock) >= deadline_ns) {
-            return ctl_fail(ctl, CTL_UNKNOWN,
-                            "%zu groups were told and have not risen yet; see upgrade status",
+            return ctl_fail(ctl, CTL_UNKNOWN, "%zu groups have not risen yet; see upgrade status",
                             left);
         }
         (void)nanosleep(&pause, NULL);
