@@ -44,7 +44,7 @@ empty_cluster() {
 }
 copy_files() {
     cp -r "$dir/backup" "$dir/copy"
-    sync "$dir"/copy/*
+    find "$dir/copy" -exec sync {} +
 }
 # others NAME: puts and gets at a rate that leaves the machine room; their 99th percentile in ms, in $p99.
 others() {
@@ -80,6 +80,7 @@ compare_backup() {
     line 'the same, CPU time of all (s)' "$backup_cpu" "$cpu" "$(ratio "$backup_cpu" "$cpu")"
 }
 compare_others() {
+    until_ready servers_rest
     others alone
     local alone=$p99
     while :; do
@@ -92,6 +93,7 @@ compare_others() {
     line 'p99 of others during a backup, without (ms)' "$p99" "$alone" "$(ratio "$p99" "$alone")"
 }
 compare_follow() {
+    until_ready servers_rest
     others alone
     local alone=$p99
     "${server[@]}" "$bin/shardctl" backup "$dir/backup" --follow >>"$dir/out" 2>&1 &
@@ -104,7 +106,7 @@ compare_follow() {
 copy_six_times() {
     local i
     for i in 1 2 3 4 5 6; do cp -r "$dir/backup" "$dir/copy$i"; done
-    sync "$dir"/copy?/*
+    find "$dir"/copy? -exec sync {} +
 }
 compare_restore() {
     empty_cluster
@@ -133,7 +135,7 @@ if [[ $parts == *" others "* || $parts == *" follow "* || $parts == *" restore "
     [ -d "$dir/backup" ] || put_rows
     rm -rf "$dir/backup"
     kv_ctl backup "$dir/backup" --rate=none >&2
-    kv_ctl export --output "$dir/rows" >&2
+    [[ $parts != *" restore "* ]] || kv_ctl export --output "$dir/rows" >&2
 fi
 part others
 part follow

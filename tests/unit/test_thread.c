@@ -71,7 +71,7 @@ static void test_thread_that_gives_way_is_alone_in_it(void **state)
     pthread_t thread;
     assert_int_equal(thread_start(&thread, "gives-way", give_way, &after), 0);
     assert_int_equal(pthread_join(thread, NULL), 0);
-    assert_true(after >= 10);
+    assert_int_equal(after, before < 10 ? before + 10 : 19);
     assert_int_equal(getpriority(PRIO_PROCESS, 0), before);
 }
 
