@@ -1,5 +1,5 @@
 /* In which order the shards of a cluster are read, and when. A moment that is held ends a table of its group's write
- * buffers: ten a second are enough to bring a busy group to a stand. So up to TURN_SHARDS of a group are held at one
+ * buffers: a busy group pays for each with rows that are written again. So up to TURN_SHARDS of a group are held at one
  * moment, with a pause before the next one, while other groups have their turn. One thread. */
 #ifndef CLIENT_CTL_BACKUP_TURNS_H
 #define CLIENT_CTL_BACKUP_TURNS_H
@@ -8,7 +8,7 @@
 #include "client/ctl/backup/moment.h"
 #include "proto/config.h"
 
-#define TURN_PAUSE_NS NS_PER_S
+#define TURN_PAUSE_NS (100 * NS_PER_MS)
 enum { TURN_SHARDS = 16 };
 
 struct turn {
