@@ -46,7 +46,7 @@ class Crowd:
         connection.setblocking(False)
         self.sockets[connection.fileno()] = connection
         self.rest[connection.fileno()] = b""
-        self.poll.register(connection, select.EPOLLIN)
+        self.poll.register(connection, select.EPOLLIN | select.EPOLLRDHUP)
 
     def answer(self, file):
         data = self.rest[file] + self.sockets[file].recv(65536)
@@ -66,7 +66,7 @@ class Crowd:
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0:
             for file, event in self.poll.poll(left):
-                if event & (select.EPOLLHUP | select.EPOLLERR):
+                if event & (select.EPOLLHUP | select.EPOLLRDHUP | select.EPOLLERR):
                     self.poll.unregister(file)
                     self.lost += 1
                     continue
