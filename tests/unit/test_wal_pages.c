@@ -9,7 +9,7 @@ enum { PAGE = 4096, PAGES = 2048, FILES = 64 };
 
 static struct {
     const struct vfs *below;
-    struct vfs_file *files[FILES]; /* the newest that had this address */
+    struct vfs_file *files[FILES]; /* those that are open */
     bool is_log[FILES];
     bool written[FILES][PAGES]; /* in the life of the segment that the file is now */
     uint64_t parts;             /* writes that covered a part of a page, which was written before */
@@ -19,8 +19,11 @@ static struct {
 static int note_open(void *context, const char *path, unsigned flags, struct vfs_file **out)
 {
     int error = disk.below->open(context, path, flags, out);
+    if (error != 0) {
+        return error;
+    }
     uint32_t i = 0;
-    while (disk.files[i] != NULL && disk.files[i] != *out) {
+    while (disk.files[i] != NULL) {
         i++;
         assert_true(i < FILES);
     }
@@ -28,6 +31,14 @@ static int note_open(void *context, const char *path, unsigned flags, struct vfs
     disk.is_log[i] = strstr(path, "base") == NULL;
     memset(disk.written[i], 0, sizeof(disk.written[i]));
     return error;
+}
+
+static int note_close(void *context, struct vfs_file *file)
+{
+    for (uint32_t i = 0; i < FILES; i++) {
+        disk.files[i] = disk.files[i] == file ? NULL : disk.files[i];
+    }
+    return disk.below->close(context, file);
 }
 
 static void note_part(bool written)
@@ -81,6 +92,7 @@ static void test_writes_cover_whole_pages_or_ones_just_written(void **state)
     struct vfs vfs = *fake_vfs_vfs(fake);
     disk.below = fake_vfs_vfs(fake);
     vfs.open = note_open;
+    vfs.close = note_close;
     vfs.write_at = note_write;
     struct wal_options options = wal_test_options(1);
     options.entry_bytes_max = 4 * 1024 * 1024;
