@@ -33,11 +33,13 @@ end ctl TERM
 controller "$bin"
 renew 1
 renew 2
+expect 0 "group 1: runs more than one version" "$ctl" health
 expect 1 "group 1: replica 3 runs an older version" "$ctl" upgrade finish
 nothing_has_risen
 
 echo "== all are new: what waits says for what"
 renew 3
+! says "more than one version" health || fail "health still speaks of two versions"
 expect 0 "shardctl upgrade finish" "$ctl" status
 for words in "put k v --ttl=1h" "user add bob" "quota set --prefix=k --ops=1" scrub "watch k" "backup $work/backup"; do
     # shellcheck disable=SC2086  # several words
