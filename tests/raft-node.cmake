@@ -20,7 +20,7 @@ skv_test(NAME test_replica_alone SOURCES unit/test_replica_alone.c USES raft/nod
 
 # Real nodes: threads, rpc on loopback, directories.
 foreach(test node node_members)
-    skv_test(NAME test_${test} SOURCES unit/test_${test}.c unit/node_fixture.c lib/sanitizers.c
+    skv_test(NAME test_${test} SOURCES unit/test_${test}.c unit/node_fixture.c lib/ports.c lib/sanitizers.c
         USES raft/node rpc proto base LIBRARIES test-node-harness LABELS unit raft-node TIMEOUT 240)
 endforeach()
 skv_test(NAME test_node_threads SOURCES unit/test_node_threads.c lib/sanitizers.c USES raft/node raft/core raft/wal

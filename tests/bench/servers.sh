@@ -81,20 +81,7 @@ servers_rest() {
     done
 }
 
-# ---- ports below the range that outgoing connections take -------------------------------------------------------
-
-next_port=$((16000 + ($$ * 37) % 12000))
-port=0
-take_port() { # sets $port
-    while :; do
-        next_port=$((next_port + 1))
-        [ $next_port -lt 32000 ] || next_port=16000
-        if ! (exec 3<>"/dev/tcp/127.0.0.1/$next_port") 2>/dev/null; then
-            port=$next_port
-            return
-        fi
-    done
-}
+take_port() { port=$("$root/tests/lib/ports.py" 1); }
 
 # ---- etcd --------------------------------------------------------------------------------------------------------
 

@@ -7,6 +7,7 @@ set -uo pipefail
 bin=$(cd "$1" && pwd)
 ctl=$bin/shardctl
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-habits-XXXXXX")
+read -r -a ports < <("$(dirname "$0")/../lib/ports.py" 2)
 cd "$work" || exit 1
 failures=0
 processes=()
@@ -44,18 +45,7 @@ is() { # KEY VALUE
     [ "$got" = "$2" ] || fail "the value of '$1' is '$got' instead of '$2'"
 }
 
-read -r controller group < <(python3 -c 'import random, socket
-found = []
-for port in random.sample(range(20000, 32000), 12000):
-    with socket.socket() as s:
-        try:
-            s.bind(("127.0.0.1", port))
-            found.append(f"127.0.0.1:{port}")
-        except OSError:
-            pass
-    if len(found) == 2:
-        break
-print(*found)')
+controller=127.0.0.1:${ports[0]} group=127.0.0.1:${ports[1]}
 export SHARDKV_CONTROLLERS=$controller SHARDKV_CLUSTER=habits
 "$bin/shardctrler" --id 1 --peers "1=$controller" --data "$work/c" --shards 8 2>"$work/c.log" &
 processes+=($!)

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "cluster/harness_net.h"
+#include "lib/ports.h"
 #include "rpc/rpc.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -59,35 +60,9 @@ bool wait_until(bool (*condition)(void *context), void *context, double seconds)
     return true;
 }
 
-/* Ports below the range the kernel gives to outgoing connections, so that none takes a port while
- * its process is down. */
-static bool is_free(const char *host, uint16_t port)
-{
-    struct sockaddr_in four = {
-        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    struct sockaddr_in6 six = {
-        .sin6_family = AF_INET6, .sin6_port = htons(port), .sin6_addr = IN6ADDR_LOOPBACK_INIT};
-    bool is_six = host[0] == '[';
-    int fd = socket(is_six ? AF_INET6 : AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    int bound = is_six ? bind(fd, (struct sockaddr *)&six, sizeof(six))
-                       : bind(fd, (struct sockaddr *)&four, sizeof(four));
-    close(fd);
-    return bound == 0;
-}
-
 static uint16_t pick_port(const char *host)
 {
-    static uint32_t next;
-    if (next == 0) {
-        next = 15000 + ((uint32_t)getpid() * 61u) % 16000u;
-    }
-    for (int attempt = 0; attempt < 4000; attempt++) {
-        uint16_t port = (uint16_t)(15000 + (next++ - 15000) % 17000u);
-        if (is_free(host, port)) {
-            return port;
-        }
-    }
-    give_up("no free port");
+    return port_take(host[0] == '[');
 }
 
 static struct process *add_process(struct cluster *cluster, uint64_t group, uint32_t id)

@@ -60,7 +60,7 @@ fi
 chmod 755 "$dir/closed" "$dir/readonly"
 
 # A load that nobody takes: there are controllers, but no group. Then the same without controllers.
-port=$((20000 + $$ % 10000))
+port=$("$(dirname "$0")/../lib/ports.py" 1)
 "$bin/shardctrler" --cluster=c --id=1 --peers=1=127.0.0.1:$port --listen=127.0.0.1:$port --data="$dir/controller" \
     --shards=4 2>"$dir/controller.log" &
 controller=$!

@@ -59,20 +59,7 @@ until_true() { # SECONDS command...
     done
 }
 
-# Free ports below those the kernel gives to outgoing connections.
-read -r -a ports < <(python3 -c 'import random, socket
-found = []
-for port in random.sample(range(20000, 32000), 12000):
-    s = socket.socket()
-    try:
-        s.bind(("127.0.0.1", port))
-        found.append(port)
-    except OSError:
-        pass
-    s.close()
-    if len(found) == 13:
-        break
-print(*found)')
+read -r -a ports < <("$(dirname "${BASH_SOURCE[0]}")/../lib/ports.py" 13)
 at() { echo "127.0.0.1:${ports[$1]}"; }
 peers() { echo "1=${1//,/,X=}" | sed 's/X=/2=/; s/X=/3=/'; }
 

@@ -1,14 +1,16 @@
 """A small cluster of real processes on loopback, each with --metrics: one controller, a group of three, and a group of one."""
 import os
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+from ports import free_ports  # noqa: E402  (found a moment ago)
 
 DEADLINE_S = 30
 
@@ -22,21 +24,6 @@ def until(what, condition):
             return result
         assert time.monotonic() < end, f"not within {DEADLINE_S} s: {what}"
         time.sleep(0.02)
-
-
-def free_ports(count):
-    """Below those that the kernel gives to outgoing connections."""
-    found = []
-    for port in random.sample(range(20000, 32000), 12000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    raise AssertionError("no free ports")
 
 
 class Server:

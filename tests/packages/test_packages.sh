@@ -119,9 +119,7 @@ expect 2 "--data=DIR is required" "$bin/shardkv" --config "$work/bad.conf" --che
 [ ! -e /var/lib/shardkv/1/lock ] || fail "--check has opened the data"
 
 step "a cluster of one replica"
-read -r controller_port group_port < <(python3 -c 'import socket
-ends = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
-print(*(end.getsockname()[1] for end in ends))')
+read -r controller_port group_port < <("$source/tests/lib/ports.py" 2)
 common="cluster = packages
 id = 1"
 cat >"$work/shardctrler.conf" <<END

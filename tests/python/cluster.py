@@ -5,32 +5,19 @@ import contextlib
 import glob
 import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+from ports import free_ports  # noqa: E402  (found a moment ago)
+
 CLUSTER = "python"
-
-
-def free_ports(count: int) -> list[int]:
-    """Below those that the kernel gives to outgoing connections."""
-    found: list[int] = []
-    for port in random.sample(range(20000, 32000), 12000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    raise AssertionError("no free ports")
 
 
 def wait_until(condition: Callable[[], bool], what: str) -> None:

@@ -2,6 +2,7 @@
 #include "unit/node_fixture.h"
 
 #include "base/rng.h"
+#include "lib/ports.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -123,28 +124,6 @@ void server_stop(struct fixture *fixture, uint32_t i)
     server_close(server);
 }
 
-/* A port that nobody has: bound and let go. The host is this process's own, so that no test that
- * runs beside it is given the port in between. */
-static void choose_address(char *out, size_t size)
-{
-    struct rpc *rpc;
-    struct rpc_server *server;
-    struct rpc_options rpc_options = rpc_options_default();
-    unsigned pid = (unsigned)getpid();
-    char host[32];
-    snprintf(host, sizeof(host), "127.%u.%u.%u", 1 + (pid >> 14) % 254, (pid >> 7) & 127,
-             1 + (pid & 127));
-    snprintf(out, size, "%s:0", host);
-    struct rpc_server_options options = rpc_server_options_default(out);
-    assert_int_equal(rpc_create(&rpc_options, &rpc), 0);
-    assert_int_equal(rpc_server_create(rpc, &options, &server), 0);
-    assert_int_equal(rpc_server_start(server), 0);
-    snprintf(out, size, "%s:%u", host, rpc_server_port(server));
-    rpc_server_shutdown(server, 0);
-    rpc_server_destroy(server);
-    rpc_destroy(rpc);
-}
-
 int node_set_up(void **state)
 {
     struct fixture *fixture = mem_calloc(1, sizeof(*fixture));
@@ -157,7 +136,7 @@ int node_set_up(void **state)
     for (uint32_t i = 0; i < NODES; i++) {
         struct server *server = &fixture->servers[i];
         snprintf(server->dir, sizeof(server->dir), "%s/n%u", fixture->root, i + 1);
-        choose_address(server->address, sizeof(server->address));
+        snprintf(server->address, sizeof(server->address), "127.0.0.1:%u", port_take(false));
         fixture->members[i] = (struct node_member){.id = i + 1, .address = server->address};
     }
     *state = fixture;

@@ -1,0 +1,14 @@
+/* Ports for the servers of tests. That a port is free says little: whoever was given it may not have bound it yet, or be
+ * down for a while. So all tests of one user, also those of ports.py, take theirs in turn, by one counter in a file. They
+ * lie below those that the kernel gives to outgoing connections, and below those that the released disks name. */
+#ifndef TESTS_LIB_PORTS_H
+#define TESTS_LIB_PORTS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* One that is free on the loopback address, of IPv6 if `six`, and that no test is given again before 17,000 others. Ends
+ * the process, saying why, if there is none. */
+uint16_t port_take(bool six);
+
+#endif
