@@ -6,7 +6,7 @@ set(fault_tests
     J6 J7 J8     # fault_moves.c
     J3 J4 J5     # fault_net.c
     J13          # fault_proxy.c
-    J9 J9.Planted J10 J10.Running J10.Sums J11 J12 J12.Lease J12.Planted J14 J14.Room J14.Memory J14.Files J14.Errors J14.Stall J14.Slow
+    J9 J9.Planted J10 J10.Running J10.Sums J11 J12 J12.Lease J12.Planted J14 J14.Room J14.Memory J14.Files J14.Errors J14.Stall J14.Slow J14.Slower
     J14.Reads) # fault_disk*.c
 skv_cluster_suite(fault
     SOURCES fault/fault_suite.c fault/fault_test.c fault/recorder.c fault/direct.c

@@ -12,11 +12,12 @@
 
 /* The slow disk. What is committed is answered only once it is durable here, so a leader with the slowest disk
  * of the group makes all writes as slow. Each tick at which the others had committed what our disk was still
- * busy with, and had been for a while, adds GAIN to a score, each other one takes 1 off: it rises while that is
- * so for more than a quarter of the time, which equal disks do not come to by chance. */
+ * busy with adds 1 to a score, and GAIN if that write is long; each other one takes 1 off. So it rises while long
+ * writes keep the group waiting for a quarter of the time, or short ones for half of it, which equal disks do not come
+ * to by chance. */
 enum {
     SLOW_GAIN = 3,
-    SLOW_WRITE_PART = 6,        /* of an election timeout: so long a write must take to count */
+    SLOW_WRITE_PART = 6,        /* of an election timeout: a write that takes so long is long */
     SLOW_ELECTIONS = 10,        /* what the score must come to, in election timeouts */
     SLOW_AGAIN_ELECTIONS = 200, /* not before: perhaps no disk is better */
 };
@@ -104,12 +105,15 @@ static void hand_over_when_stalled(struct raft_core *core)
           error == 0 ? (unsigned long long)core->transfer_target : 0ULL);
 }
 
-static bool keeps_the_group_waiting(const struct raft_core *core)
+/* What this tick adds to the score; 0: nobody waits for our disk. */
+static uint32_t slow_gain(const struct raft_core *core)
 {
     const struct core_writes *writes = &core->writes;
-    return writes->count > 0 && core->commit > core->log.durable &&
-           core->tick - writes->items[writes->head].tick >=
-               core->options.election_ticks / SLOW_WRITE_PART;
+    if (writes->count == 0 || core->commit <= core->log.durable) {
+        return 0;
+    }
+    uint64_t ticks = core->tick - writes->items[writes->head].tick;
+    return ticks >= core->options.election_ticks / SLOW_WRITE_PART ? SLOW_GAIN : 1;
 }
 
 static void hand_over_when_slow(struct raft_core *core)
@@ -119,8 +123,9 @@ static void hand_over_when_slow(struct raft_core *core)
         core->slow_term = core->term;
         core->slow_score = 0;
     }
-    if (keeps_the_group_waiting(core)) {
-        core->slow_score += SLOW_GAIN;
+    uint32_t gain = slow_gain(core);
+    if (gain > 0) {
+        core->slow_score += gain;
     } else if (core->slow_score > 0) {
         core->slow_score--;
     }

@@ -380,6 +380,7 @@ const struct suite_test fault_disk_tests[] = {
     {"J14.Errors", j14_errors},
     {"J14.Stall", j14_stall},
     {"J14.Slow", j14_slow},
+    {"J14.Slower", j14_slower},
     {"J14.Reads", j14_reads},
     {NULL, NULL},
 };

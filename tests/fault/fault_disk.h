@@ -95,6 +95,7 @@ void j14_files(void);
 void j14_errors(void);
 void j14_stall(void);
 void j14_slow(void);
+void j14_slower(void);
 void j14_reads(void);
 
 #endif

@@ -173,9 +173,6 @@ void j14_stall(void)
 
 /* ---- the leader's disk is slow ---- */
 
-enum { SLOW_MS = 100 }; /* each sync: some tens of times as long as the others' */
-#define HANDED_WITHIN_SECONDS 10.0
-
 static bool says_so(const struct disk_test *test, const struct process *process)
 {
     char path[400], line[2048];
@@ -193,7 +190,7 @@ static bool says_so(const struct disk_test *test, const struct process *process)
 
 /* It answers each time, and late: no stall, but all writes are as slow as this one disk. Within
  * seconds one of the others leads, and writes are quick again, though the disk is as before. */
-void j14_slow(void)
+static void leader_is_slow(uint32_t slow_ms, double handed_within_seconds)
 {
     struct disk_test *test = mem_calloc(1, sizeof(*test));
     disk_begin(test, "J14-slow", &(struct disk_options){.shims = true});
@@ -202,13 +199,13 @@ void j14_slow(void)
              &(struct shim_order){.classes = SHIM_BIT(SHIM_WAL_SEGMENT),
                                   .kinds = SHIM_BIT(SHIM_SYNC),
                                   .action = SHIM_DELAY_ALWAYS,
-                                  .delay_ms = SLOW_MS,
+                                  .delay_ms = slow_ms,
                                   .nth = 1});
     double from = now_seconds();
     struct stalled slow = {&test->fault.cluster, leader};
-    CHECK(wait_until(another_leads, &slow, HANDED_WITHIN_SECONDS));
+    CHECK(wait_until(another_leads, &slow, handed_within_seconds));
     printf("slow: another leads after %.2f s, %u syncs of %u ms\n", now_seconds() - from,
-           shim_hits(disk_shim(test, leader), 0), (unsigned)SLOW_MS);
+           shim_hits(disk_shim(test, leader), 0), (unsigned)slow_ms);
     CHECK(says_so(test, leader));
     fault_expect_progress(&test->fault, 300, 30);
     CHECK(process_is_running(leader));
@@ -216,6 +213,17 @@ void j14_slow(void)
     test->fault.rounds++;
     disk_end(test);
     free(test);
+}
+
+void j14_slow(void)
+{
+    leader_is_slow(100, 10);
+}
+
+/* About ten times as long as the others' on a machine that runs other tests, too; no single sync stands out. */
+void j14_slower(void)
+{
+    leader_is_slow(15, 40);
 }
 
 /* ---- a follower's disk stalls, and reads go on ---- */

@@ -221,6 +221,25 @@ static void test_leader_with_the_slowest_disk_hands_off(void **state)
     pump_destroy(pump);
 }
 
+static void as_the_servers(struct raft_core_options *options)
+{
+    options->election_ticks = 30; /* a write is long from five ticks on */
+}
+
+/* As one of 3 ms among others of 0.3: no write is long, but the group waits for it most of the time. */
+static void test_leader_whose_short_writes_are_always_the_last_hands_off(void **state)
+{
+    (void)state;
+    struct pump *pump = pump_create(3, as_the_servers);
+    pump_elect(pump, 1);
+    pump_commit(pump, 1, "a");
+    assert_in_range(write_slowly(pump, 1, 0, 2000), 2000, 2100); /* half of the time */
+    assert_int_equal(pump_status(pump, 1).disk_handovers, 0);
+    assert_in_range(write_slowly(pump, 3, 0, 2000), 550, 650); /* three quarters */
+    assert_int_equal(pump_status(pump, 1).disk_handovers, 1);
+    pump_destroy(pump);
+}
+
 static void test_leader_whose_disk_is_as_slow_as_the_others_leads_on(void **state)
 {
     (void)state;
@@ -247,6 +266,7 @@ int main(void)
         cmocka_unit_test(test_s53_leader_whose_disk_stalls_hands_off),
         cmocka_unit_test(test_s53_stalled_leader_without_a_target_leads_on),
         cmocka_unit_test(test_leader_with_the_slowest_disk_hands_off),
+        cmocka_unit_test(test_leader_whose_short_writes_are_always_the_last_hands_off),
         cmocka_unit_test(test_leader_whose_disk_is_as_slow_as_the_others_leads_on),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
