@@ -28,6 +28,7 @@ struct program {
     struct server server;
     uint64_t group_id;
     const char *controllers;
+    bool new_group;
     struct store_rocksdb_options store_options;
     uint64_t row_cache_bytes;
     uint64_t watch_history_bytes;
@@ -193,9 +194,15 @@ static enum server_exit open_mover(struct program *program)
     };
     int error = mover_runtime_create(&options, &program->mover, why, sizeof(why));
     if (error == 0) {
-        error = founding_guard_create(options.rpc, options.clock, options.controllers,
-                                      options.cluster_id, options.group_id, rng_seed_from_system(),
-                                      &program->guard, why, sizeof(why));
+        error = founding_guard_create(
+            &(struct founding_guard_options){.rpc = options.rpc,
+                                             .clock = options.clock,
+                                             .controllers = options.controllers,
+                                             .cluster_id = options.cluster_id,
+                                             .group_id = options.group_id,
+                                             .seed = rng_seed_from_system(),
+                                             .is_new = program->new_group},
+            &program->guard, why, sizeof(why));
         program->server.node.may_found = founding_guard_may_found;
         program->server.node.may_found_context = program->guard;
     }
@@ -388,6 +395,9 @@ int main(int argc, char **argv)
          "id of the group this replica belongs to"},
         {"controllers", FLAG_STRING, &program.controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
          "LIST", "addresses of the shard controllers: HOST:PORT,HOST:PORT,..."},
+        {"new-group", FLAG_BOOL, &program.new_group, 0, 0, false, NULL, NULL,
+         "this group has never had data. Needed only for one that was joined before its first "
+         "start, while an upgrade of the controllers from 0.1.0 is not finished"},
         {"memtable-size", FLAG_BYTES, &program.store_options.memtable_bytes, mib, 1024 * mib, false,
          NULL, "SIZE",
          "newest rows kept in memory before they are written to a table; there may be two of them"},

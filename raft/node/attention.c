@@ -43,6 +43,11 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
                  "has no data, but the controllers know this group: bring back a data directory, "
                  "or let the group leave (--force) and join anew");
         return;
+    case NODE_PERHAPS_KNOWN:
+        snprintf(out, size,
+                 "has no data, but the controllers list this group: bring back a data directory, "
+                 "or, if it never had any, start its replicas with --new-group");
+        return;
     case NODE_HAS_NOTHING:
         snprintf(out, size,
                  "has no data; replica %" PRIu64

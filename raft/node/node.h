@@ -53,8 +53,8 @@ enum node_level {
 };
 
 /* May a new group be founded under this cluster's name and this group's id? 0: nobody who would
- * know has heard of one. ERR_EXISTS: somebody has. Others: it cannot be told yet, ask again. Asked
- * again and again on the loop thread; must not block. */
+ * know has heard of one. ERR_EXISTS: somebody has. ERR_GROUP_EXISTS: it is listed, and nobody knows
+ * whether it has ever run. Others: it cannot be told yet, ask again. Asked again and again on the loop thread; must not block. */
 typedef int (*node_may_found_fn)(void *context);
 
 struct node_options {
@@ -181,6 +181,7 @@ enum node_attention {
     NODE_SEEKS_FIRST_MEMBER, /* to found the group it must hear attention_peer, which is silent */
     NODE_ASKS_WHO_KNOWS,     /* options.may_found cannot tell yet */
     NODE_KNOWN_ELSEWHERE, /* options.may_found has heard of the group, and nobody here has its data */
+    NODE_PERHAPS_KNOWN,   /* the same, but it may never have had any */
     NODE_HAS_NOTHING,     /* the group is there: attention_peer belongs to it; this replica waits */
     NODE_LIES_ASIDE,      /* its data was damaged, and nobody is there to give it another copy */
     NODE_WAITS_TO_BE_ADDED,

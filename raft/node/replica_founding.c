@@ -212,6 +212,9 @@ static enum node_attention attention_of_newcomer(const struct replica *replica, 
     if (*peer == 0 && replica->may_found == ERR_EXISTS) {
         return NODE_KNOWN_ELSEWHERE;
     }
+    if (*peer == 0 && replica->may_found == ERR_GROUP_EXISTS) {
+        return NODE_PERHAPS_KNOWN;
+    }
     return *peer == 0 && replica->may_found != 0 ? NODE_ASKS_WHO_KNOWS : NODE_SEEKS_FIRST_MEMBER;
 }
 

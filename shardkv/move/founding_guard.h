@@ -7,25 +7,33 @@
 #include "base/clock.h"
 #include "base/error.h"
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
 struct rpc;
-struct config;
 struct founding_guard;
 
-/* `controllers`: "host:port,host:port". ERR_INVALID: `why` names the bad one. gives *out. Asks nobody yet. */
-int founding_guard_create(struct rpc *rpc, const struct clock *clock, const char *controllers,
-                          uint64_t cluster_id, uint64_t group_id, uint64_t seed,
-                          struct founding_guard **out, char *why, size_t why_size) MUST_USE;
+struct founding_guard_options {
+    struct rpc *rpc;
+    const struct clock *clock;
+    const char *controllers; /* "host:port,host:port" */
+    uint64_t cluster_id;
+    uint64_t group_id;
+    uint64_t seed;
+    /* The operator's word that the group has never run. It counts only where the controllers cannot tell: those of the
+     * first release list a group that has had data for years just as one that was joined before its first start. */
+    bool is_new;
+};
+
+/* ERR_INVALID: `why` names the bad address. gives *out. */
+int founding_guard_create(const struct founding_guard_options *options, struct founding_guard **out,
+                          char *why, size_t why_size) MUST_USE;
 /* Waits until nothing of it runs. After node_stop. NULL is fine. */
 void founding_guard_destroy(struct founding_guard *guard);
 
 /* node_may_found_fn; `context` is the guard. The first call begins to ask. ERR_BUSY: there is no answer yet.
  * An answer is given once: the next call asks anew. */
 int founding_guard_may_found(void *context);
-
-/* ERR_EXISTS when the config lists a group of this id that is known to have been founded. */
-int founding_guard_judge(const struct config *config, uint64_t group_id);
 
 #endif

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Replicas come back with empty disks and the flags they always had: one after the other, then two of three at once.
+# Replicas come back with empty disks and the flags they always had: one after the other, then two of three, then all.
 #   lost_disks_test.sh BIN_DIR
 # shellcheck source-path=SCRIPTDIR source=servers.sh
 . "$(dirname "$0")/servers.sh"
@@ -8,7 +8,9 @@ SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=disks SHARDKV_CONTROLLERS
 
 controller() { start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards "$1"; }
-replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")"; }
+replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" "${@:2}"; }
+# shellcheck disable=SC2317  # called by until_true
+health_says() { [[ "$("$ctl" health --timeout=1s 2>&1)" == *"$1"* ]]; }
 wipe() {
     end "r$1" KILL
     rm -r "$work/r$1" "$work/r$1.log"
@@ -41,7 +43,9 @@ done
 all_rows "on three new disks"
 
 echo "== two of three"
-wipe 2
+end r2 KILL
+mv "$work/r2" "$work/r2.former"
+rm "$work/r2.log"
 add_rows second # which replica 1 so must have
 wipe 3
 for i in 2 3; do replica $i; done
@@ -60,12 +64,26 @@ expect 0 "Done." "${recover[@]}" --confirm=recover
 replica 1
 all_rows "on the disk that was left"
 add_rows third
+cp -a "$work/r2.former" "$work/r2" # a disk of the group that was given up turns up again
+replica 2
+until_true 30 grep -q "peer.refused .*reason=another_foundation" "$work/r1.log" "$work/r2.log" ||
+    fail "no log tells of the other group's frames"
+all_rows "beside a replica of the former group"
+wipe 2
 for i in 2 3; do replica $i; done
 for i in 2 3; do
     until_true 30 "$ctl" health "$(at $i)" || fail "replica $i does not come back"
 done
 end r1 KILL
 all_rows "on the two that were empty"
+
+echo "== all three"
+for i in 2 3; do wipe $i; done
+rm -r "$work/r1" "$work/r1.log"
+for i in 1 2 3; do replica $i --new-group; done # nobody's word counts against what the controllers know
+until_true 30 health_says "the controllers know this group" || fail "they do not say why they wait"
+expect 6 "" "$ctl" get first-1 --timeout=500ms
+refuses grep -q " replica.founded " "$work"/r?.log || fail "they found the group anew"
 
 echo "== controllers that are started with another --shards"
 refuses grep -q shards.flag.ignored "$work/ctl.log" || fail "the right number is warned of"

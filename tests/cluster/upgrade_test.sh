@@ -46,6 +46,33 @@ for words in "put k v --ttl=1h" "user add bob" "quota set --prefix=k --ops=1" sc
     expect 1 "shardctl upgrade finish" "$ctl" $words
 done
 
+echo "== all disks are empty, and controllers of that time cannot tell whether there ever was data"
+for i in 1 2 3; do
+    end "g$i" TERM
+    mv "$work/g$i" "$work/g$i.aside"
+done
+for i in 1 2 3; do replica "$bin" $i; done
+until_true 15 says "the controllers list this group" health --timeout=1s || fail "health does not say why they wait"
+expect 6 "" "$ctl" get first --timeout=500ms # a new group would say 'not found'
+for i in 1 2 3; do
+    end "g$i" TERM
+    rm -r "${work:?}/g$i"
+    mv "$work/g$i.aside" "$work/g$i"
+done
+for i in 1 2 3; do replica "$bin" $i; done
+well
+
+echo "== a group that is joined before its first start needs a word for that"
+second() { start second "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)" "$@"; }
+expect 0 "" "$ctl" join --force "2=$(at 4)"
+second
+until_true 15 says "--new-group" health --timeout=1s || fail "health does not name the flag"
+end second TERM
+second --new-group
+expect 0 "" "$ctl" wait
+expect 0 "" "$ctl" leave 2 --wait
+expect 0 "row" "$ctl" get first
+
 echo "== one is silent"
 end g3 TERM
 until_true 15 says "replica 3 does not answer" upgrade status || fail "nobody misses replica 3"
