@@ -667,6 +667,7 @@ struct msg_peer_read_request {
     struct bytes after_row; /* empty: from the first */
     uint32_t bytes_max;
     uint64_t after_change;
+    bool brakes;
 };
 struct msg_peer_read_response {
     int error; /* enum err */

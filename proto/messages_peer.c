@@ -210,6 +210,7 @@ void msg_peer_read_request_encode(const struct msg_peer_read_request *message, s
     wire_put_bytes(&pb.after_row, &message->after_row);
     pb.bytes_max = message->bytes_max;
     pb.after_change = message->after_change;
+    pb.brakes = message->brakes;
     wire_encode(shardkv_peer_v1_MoveReadRequest_fields, &pb, out);
 }
 
@@ -226,6 +227,7 @@ int msg_peer_read_request_decode(struct bytes bytes, struct msg_peer_read_reques
     out->after_row = after_row.view;
     out->bytes_max = pb.bytes_max;
     out->after_change = pb.after_change;
+    out->brakes = pb.brakes;
     return load_move(&pb.move, &out->move);
 }
 

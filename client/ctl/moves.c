@@ -65,7 +65,7 @@ static struct state copy_state(const struct msg_shard_status *there,
         return waits("confirmation", "waits: its old group's replicas have not confirmed its rows");
     }
     if ((delays & MSG_DELAY_OUTRUN) != 0) {
-        return waits("writers", "programs outrun the copy: they wait for its rest");
+        return waits("writers", "programs outrun the copy: their writes may be slowed down");
     }
     if ((delays & MSG_DELAY_CHANGES) != 0) {
         return served ? waits("changes", "copying what was written since, served meanwhile")

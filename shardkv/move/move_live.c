@@ -41,6 +41,11 @@ static bool changes_job(void *context, bool stopping)
                                            call->request.config_number, call->request.to_group,
                                            call->after_change, call->bytes_max, &changes);
     error = store_failure_stop(error, "move_changes");
+    if (error == 0 && call->brakes && !changes.frozen) {
+        kv_service_brake(call->service->options.status, call->request.shard, changes.rows.size);
+    } else {
+        kv_service_release(call->service->options.status, call->request.shard);
+    }
     move__reply_read(call->service, call->call,
                      &(struct msg_peer_read_response){.error = error,
                                                       .rows = buf_view(&changes.rows),

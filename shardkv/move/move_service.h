@@ -24,7 +24,7 @@ struct move_service_options {
     struct worker *worker;  /* reads what is asked for, and counts what programs wait for */
     struct worker *counter; /* counts shards that are served on; NULL: `worker` does */
     struct comparer *comparer;
-    struct kv_service *status; /* is told what moves wait for; may be NULL */
+    struct kv_service *status; /* is told what moves wait for, and whom to slow down; may be NULL */
 };
 
 enum {

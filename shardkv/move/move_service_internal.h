@@ -41,6 +41,7 @@ struct move_call {
     bool live;             /* Open: to be answered so */
     struct buf after_row;  /* Read, ReadLive */
     uint64_t after_change; /* Changes. Open: behind which they begin */
+    bool brakes;           /* Changes */
     uint32_t bytes_max;
     struct kv_move_scan scan;      /* Totals, Count */
     struct comparison *comparison; /* Totals */

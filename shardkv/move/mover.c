@@ -223,6 +223,7 @@ static void begin_attempt(struct task *task, uint64_t generation)
     task->live = false;
     task->from_change = 0;
     task->near = false;
+    task->brakes = false;
     task->frozen = false;
     task->ready = false;
     task->last_change = 0;
@@ -311,6 +312,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     action->rows_end = mover->table->rows_end;
     action->parts = mover->level >= MOVER_LEVEL_ACROSS;
     action->after_change = record->noted_to;
+    action->brakes = task->brakes;
     task->after_change = record->noted_to;
     if (reads) {
         buf_clear(&task->after_row);

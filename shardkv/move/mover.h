@@ -8,7 +8,8 @@
  *   only others have still to take shards
  *   a shard PULLING                         Open, Read -> CHUNK ..., Totals -> INSTALL
  *   ... that its source still serves        Open -> PULL_LIVE, ReadLive -> CHUNK ..., Changes -> CHANGES
- *                                           until little is left, HandOver, and on as above
+ *                                           until little is left, HandOver, and on as above;
+ *                                           while it does not get less, the source slows writes down
  *   ... that a config still gives to its    the same, but in the place of HandOver the source is asked whether it
  *   source: a job                           could, and the controllers are told: HAND_OVER_JOBS
  *   a shard PULLING that is to be cleared   STEP ...
@@ -126,6 +127,7 @@ struct mover_action {
     uint64_t to_group;
     struct buf after_row;  /* READ, READ_LIVE: given */
     uint64_t after_change; /* CHANGES */
+    bool brakes;           /* CHANGES: the source is to slow down writes to the shard */
     bool live;             /* OPEN: we can copy what is served on */
     bool rows_end;         /* we can take keys that expire, */
     bool parts;            /* and parts of transactions over several shards */

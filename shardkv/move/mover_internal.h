@@ -12,6 +12,8 @@ enum {
     ENDED_PAUSE_MS = 100,  /* after all keys that have expired were removed */
     /* Changes that are few enough for the shard to be handed over: everybody waits for the next ones. */
     NEAR_BYTES = 64 * 1024,
+    /* Fewer are fetched sooner with everybody waiting than writers could be slowed down. */
+    BRAKE_FROM_BYTES = 512 * 1024,
     FAILURES_COUNTED_MAX = 16,
     /* each pull may also ask ahead, twice */
     MOVER_ACTIONS_MAX = MOVER_TASKS_MAX + 2 * MOVER_PULLS_MAX,
@@ -82,6 +84,7 @@ struct task {
     bool live;               /* and that it serves on, */
     uint64_t from_change;    /* and behind which change a copy's changes begin */
     bool near;               /* PULL, live: when we asked last, it was time to hand over */
+    bool brakes;             /* PULL, live: the source is to slow down writes, until then */
     bool frozen;             /* PULL, live: there are no changes behind `last_change` */
     bool ready;              /* PULL, ahead of a config: it could be handed over, */
     uint64_t ready_ns;       /* since then */

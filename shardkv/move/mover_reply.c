@@ -216,30 +216,51 @@ static bool take_piece_ahead(struct mover *mover, uint64_t id, const struct move
     return false;
 }
 
-/* Whether to have the shard handed over: little is left, or going on would not make it less. That is so when a
- * round, which is what was changed during the one before, brings no less than that one, as with a large value that
- * is written all the time; or as much as the shard has, and there is still no end of it. */
+/* Whether going on as before would not make it less that is left. That is so when a round, which is what was changed
+ * during the one before, brings no less than that one, as with a large value that is written all the time; or as much
+ * as the shard has, and there is still no end of it. With writes at half the pace, all of it may come twice. */
+static bool is_outrun(const struct mover *mover, const struct task *task, bool end)
+{
+    if (end) {
+        uint64_t before = task->last_round_bytes;
+        return task->round_bytes >= NEAR_BYTES && before != 0 && task->round_bytes >= before;
+    }
+    return task->round_bytes > (task->brakes ? 3 : 1) * mover->table->shards[task->shard].bytes;
+}
+
+static void tell_outrun(const struct mover *mover, const struct task *task, const char *then)
+{
+    log_event(LOG_INFO, "move.outrun",
+              "shard=%" PRIu32 " source=%" PRIu64 " bytes=%" PRIu64
+              " text=\"programs write to it as fast as it is copied: %s\"",
+              task->shard, task->source, task->round_bytes, then);
+    if (mover->options.outrun != NULL) {
+        mover->options.outrun(mover->options.context, task->shard, task->number);
+    }
+}
+
+/* Whether to have the shard handed over: little is left, or nothing else helps. A copy that is outrun tries three
+ * things, the mildest first. A job asks for its config, under which no limit holds; then writes are slowed down; then
+ * programs wait for the rest. */
 static bool is_near(const struct mover *mover, struct task *task, const struct mover_reply *reply)
 {
     task->round_bytes += reply->rows.size;
-    uint64_t round_bytes = task->round_bytes;
-    bool outrun = round_bytes > mover->table->shards[task->shard].bytes;
-    if (reply->end) {
-        uint64_t before = task->last_round_bytes;
-        task->last_round_bytes = round_bytes;
+    bool is_job = task->number >= KV_JOB_NAMES;
+    bool outrun = !reply->frozen && is_outrun(mover, task, reply->end);
+    bool brakes = outrun && !is_job && !task->brakes && task->round_bytes >= BRAKE_FROM_BYTES;
+    bool near = outrun ? !brakes : reply->end && task->round_bytes < NEAR_BYTES;
+    if (outrun) {
+        tell_outrun(mover, task,
+                    is_job   ? "the rest is copied without a limit"
+                    : brakes ? "their writes are slowed down"
+                             : "they wait for the rest");
+    }
+    if (reply->end || brakes) {
+        task->last_round_bytes = brakes ? 0 : task->round_bytes;
         task->round_bytes = 0;
-        outrun = round_bytes >= NEAR_BYTES && before != 0 && round_bytes >= before;
     }
-    if (outrun && !reply->frozen) {
-        log_event(LOG_INFO, "move.outrun",
-                  "shard=%" PRIu32 " source=%" PRIu64 " bytes=%" PRIu64
-                  " text=\"programs write to it as fast as it is copied: they wait for the rest\"",
-                  task->shard, task->source, round_bytes);
-        if (mover->options.outrun != NULL) {
-            mover->options.outrun(mover->options.context, task->shard, task->number);
-        }
-    }
-    return outrun || (reply->end && round_bytes < NEAR_BYTES);
+    task->brakes = brakes || (task->brakes && !near);
+    return near;
 }
 
 static void propose_changes(struct mover *mover, struct task *task, const struct mover_reply *reply)

@@ -368,7 +368,8 @@ static const char *encode_call(const struct mover_runtime *runtime,
     struct msg_peer_read_request read = {.move = move,
                                          .after_row = buf_view(&action->after_row),
                                          .bytes_max = action->bytes_max,
-                                         .after_change = action->after_change};
+                                         .after_change = action->after_change,
+                                         .brakes = action->brakes};
     switch (action->verb) {
     case MOVER_READ:
         msg_peer_read_request_encode(&read, out);

@@ -1,5 +1,5 @@
-/* Batch, when rights are switched on, there are quotas, or disks are nearly full. A block may hold operations on many keys,
- * of which its client may touch some, or some now. Those are put into a block of their own, which
+/* Batch, when rights are switched on, there are quotas, disks are nearly full, or a shard's writes are slowed down.
+ * A block may hold operations on many keys, of which its client may touch some, or some now. Those are put into a block of their own, which
  * goes the way of all blocks; the others are refused, each in its place. Sequences stay as they
  * are, so a retry finds what was executed. */
 #include "auth/auth.h"
@@ -12,6 +12,9 @@
 
 const char service_no_room_text[] = "the group's disks are nearly full: make room there, or move "
                                     "shards away; gets and deletes go on";
+
+const char service_braked_text[] = "the shard moves, and is written faster than it is copied: "
+                                   "not executed, try again in some milliseconds";
 
 struct refusals {
     uint32_t count; /* of all operations */
@@ -54,8 +57,24 @@ static uint32_t judge_rights(struct kv_service *service, const struct rpc_caller
     return refused;
 }
 
-/* What would store more. */
-static uint32_t judge_room(struct bytes block, struct refusals *refusals)
+static bool needs_room(struct kv_service *service, const struct op *op)
+{
+    (void)service;
+    return quota_op_grows(op);
+}
+
+bool service__is_braked(struct kv_service *service, const struct op *op)
+{
+    return brakes_are_on(service->brakes) && quota_op_grows(op) &&
+           !brakes_let_through(service->brakes,
+                               (struct shard_bytes){op->shard, op->key.size + op->value.size},
+                               node_log_time(service->options.node));
+}
+
+/* Refuses with `refusal` what is not refused yet, and `is_meant`; returns how many. */
+static uint32_t judge_each(struct kv_service *service, struct bytes block,
+                           bool (*is_meant)(struct kv_service *service, const struct op *op),
+                           int refusal, struct refusals *refusals)
 {
     struct block_reader reader;
     struct op op;
@@ -63,8 +82,8 @@ static uint32_t judge_room(struct bytes block, struct refusals *refusals)
     int error = block_open(block, &reader);
     ASSERT(error == 0); /* block_check passed */
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
-        if (refusals->refused[i].error == 0 && quota_op_grows(&op)) {
-            refusals->refused[i].error = ERR_NO_SPACE;
+        if (refusals->refused[i].error == 0 && is_meant(service, &op)) {
+            refusals->refused[i].error = refusal;
             refused++;
         }
     }
@@ -84,11 +103,17 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
     uint32_t refused =
         auth_is_on(service->guard) ? judge_rights(service, caller, *block, refusals) : 0;
     if (!node_stores_more(service->options.node)) {
-        uint32_t roomless = judge_room(*block, refusals);
+        uint32_t roomless = judge_each(service, *block, needs_room, ERR_NO_SPACE, refusals);
         if (refused == 0) {
             snprintf(refusals->text, sizeof(refusals->text), "%s", service_no_room_text);
         }
         refused += roomless;
+    }
+    if (brakes_are_on(service->brakes)) {
+        if (refused == 0) {
+            snprintf(refusals->text, sizeof(refusals->text), "%s", service_braked_text);
+        }
+        refused += judge_each(service, *block, service__is_braked, ERR_BUSY, refusals);
     }
     if (quota_gate_is_on(service->quotas)) {
         char text[RPC_ERROR_TEXT_BYTES_MAX];

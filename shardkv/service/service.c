@@ -63,6 +63,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     }
     pthread_mutex_init(&service->mutex, NULL);
     service->watch = create_watch(service);
+    service->brakes = brakes_create();
     return service;
 }
 
@@ -108,6 +109,21 @@ void service__fill_attention(struct kv_service *service, struct msg_status_respo
     pthread_mutex_unlock(&service->mutex);
 }
 
+void kv_service_brake(struct kv_service *service, uint32_t shard, uint64_t fetched_bytes)
+{
+    if (service != NULL) {
+        brakes_pull(service->brakes, (struct shard_bytes){shard, fetched_bytes},
+                    node_log_time(service->options.node));
+    }
+}
+
+void kv_service_release(struct kv_service *service, uint32_t shard)
+{
+    if (service != NULL) {
+        brakes_release(service->brakes, shard);
+    }
+}
+
 void kv_service_keys_changed(struct kv_service *service)
 {
     if (service != NULL) {
@@ -128,6 +144,7 @@ void kv_service_destroy(struct kv_service *service)
         return;
     }
     key_watch_destroy(service->watch);
+    brakes_destroy(service->brakes);
     quota_gate_destroy(service->quotas);
     shard_metrics_destroy(service->shards);
     op_metrics_destroy(service->operations);

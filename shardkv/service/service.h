@@ -58,6 +58,10 @@ void kv_service_set_attention(struct kv_service *service, const char *text);
  * thread. NULL: nobody is told. */
 void kv_service_set_delay(struct kv_service *service, uint32_t shard, uint64_t number,
                           enum msg_delay delay, bool holds);
+/* A destination that cannot keep up has fetched so much of the shard's changes: writes to it are slowed down, for a
+ * moment (brakes.h) or until it is released. Any thread. NULL: nobody is. */
+void kv_service_brake(struct kv_service *service, uint32_t shard, uint64_t fetched_bytes);
+void kv_service_release(struct kv_service *service, uint32_t shard);
 /* The machine's keys_changed, and the node's role_changed: for those who watch keys. Any thread. NULL: the service is
  * not there yet. */
 void kv_service_keys_changed(struct kv_service *service);

@@ -400,8 +400,8 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
     return error;
 }
 
-/* Takes out of the block what the caller has no right to, is over a quota, or has no room. False: that was all of it, and the
- * call is over. */
+/* Takes out of the block what the caller has no right to, is over a quota, has no room, or is slowed down. False: that
+ * was all of it, and the call is over. */
 static bool take_out_refused(struct block_call *call)
 {
     struct kv_service *service = call->stream->service;
@@ -427,7 +427,7 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
     int error = check_block(service, table, request);
     if (error == 0 &&
         (auth_is_on(service->guard) || quota_gate_is_on(service->quotas) ||
-         !node_stores_more(service->options.node)) &&
+         !node_stores_more(service->options.node) || brakes_are_on(service->brakes)) &&
         !take_out_refused(call)) {
         kv_table_unref(table);
         return;

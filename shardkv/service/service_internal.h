@@ -5,6 +5,7 @@
 #include "proto/command.h"
 #include "proto/messages.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/service/brakes.h"
 #include "shardkv/service/op_metrics.h"
 #include "shardkv/service/quota.h"
 #include "shardkv/service/service.h"
@@ -23,6 +24,7 @@ struct move_delays {
 struct kv_service {
     struct kv_service_options options;
     struct key_watch *watch;
+    struct brakes *brakes;
     const struct rpc_guard *guard; /* of options.auth, or NULL */
     struct quota_gate *quotas;     /* NULL: without options.auth or options.clock */
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
@@ -74,9 +76,12 @@ void service__fill_header(struct kv_service *service, uint32_t shard, int error,
  * state machine could not read). */
 bool service__split_result(struct bytes result, uint8_t *flags, struct bytes *results);
 
-/* access.c: operations of a block that the caller has no right to, that are over a quota, or for which there is no
- * room. */
+/* access.c: operations of a block that the caller has no right to, that are over a quota, for which there is no
+ * room, or that have to let a copy of their shard catch up. */
 extern const char service_no_room_text[];
+extern const char service_braked_text[];
+/* True: it is to be refused, with ERR_BUSY. Else it has been counted. */
+bool service__is_braked(struct kv_service *service, const struct op *op);
 struct refusals;
 /* NULL: there are none. Else `block` becomes one without them, and `owner`, a reference, its
  * owner. *rest: so many are left, and with 0 the block stays as it is. gives */

@@ -237,13 +237,16 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (asked->begun_ns != 0) {
         op_metrics_see_key(service->operations, op->key);
     }
-    struct unary *unary = mem_alloc(sizeof(*unary));
-    *unary = *asked;
     if (!node_stores_more(service->options.node) && quota_op_grows(op)) {
-        free(unary);
         refuse(asked, ERR_NO_SPACE, service_no_room_text);
         return;
     }
+    if (service__is_braked(service, op)) {
+        refuse(asked, ERR_BUSY, service_braked_text);
+        return;
+    }
+    struct unary *unary = mem_alloc(sizeof(*unary));
+    *unary = *asked;
     unary->block = make_block(header, op);
     if (quota_gate_is_on(service->quotas) && is_over_quota(unary)) {
         blob_unref(unary->block);

@@ -125,7 +125,7 @@ static void slow_down(const struct group *group, uint64_t apply_delay_ns)
 }
 
 /* All of shard 0 is written anew each second, which is more than the limit lets be copied, and the destination's disks
- * are slow. It takes its time, but it comes forward, so nobody takes the shard from it. */
+ * get slow. It takes its time, but it comes forward, so nobody takes the shard from it. */
 static void busy_shard_arrives(void)
 {
     struct shard_test *test = job_test_open();
@@ -136,9 +136,11 @@ static void busy_shard_arrives(void)
     memset(value, 'w', SHARD_TEST_LARGE_BYTES);
     value[SHARD_TEST_LARGE_BYTES] = '\0';
     (void)cluster_change_jobs(test->cluster, MSG_JOB_LIMIT, 5 * SHARD_TEST_LARGE_BYTES);
-    slow_down(destination, 2500 * SIM_MS);
     (void)cluster_move(test->cluster, 0, 101);
     for (uint32_t i = 0; !job_owner_serves(&arrived); i++) {
+        if (rows_at(destination, 0) >= ROWS_BEFORE) {
+            slow_down(destination, 2500 * SIM_MS);
+        }
         char key[SIM_NAME_BYTES_MAX];
         clerk_key_in_shard(0, SHARD_TEST_SHARDS, 1 + i % SHARD_TEST_LARGE_KEYS, key);
         clerk_put(&test->clerk, key, value);
@@ -148,6 +150,42 @@ static void busy_shard_arrives(void)
     free(value);
     SIM_CHECK_CMP(sim_sometimes_count(S_MOVE_OUTRUN), >,
                   outrun); /* and whoever looks is told why */
+    shard_test_check_filled(test);
+    shard_test_close(test);
+}
+
+enum {
+    HOT_KEYS = 80,
+    HOT_APPLY_MS = 300
+}; /* 16 MiB, of which the destination takes one in that time */
+
+/* Shard 0 is written several times as fast as the destination can take it, with no limit. Frozen then, it would be
+ * nobody's for five seconds. */
+static void writers_are_slowed_down(void)
+{
+    struct shard_test *test = job_test_open();
+    struct group *destination = shard_test_group(test, 101);
+    struct owner_wait arrived = {destination, 0};
+    char *value = mem_calloc(1, SHARD_TEST_LARGE_BYTES + 1);
+    memset(value, 'w', SHARD_TEST_LARGE_BYTES);
+    uint64_t longest_ns = 0;
+    for (uint32_t i = 0; !job_owner_serves(&arrived); i++) {
+        if (i == HOT_KEYS) {
+            (void)cluster_move(test->cluster, 0, 101);
+            job_wait(destination, STEP_WHOLE);
+            slow_down(destination, HOT_APPLY_MS * SIM_MS);
+        }
+        char key[SIM_NAME_BYTES_MAX];
+        clerk_key_in_shard(0, SHARD_TEST_SHARDS, 1 + i % HOT_KEYS, key);
+        uint64_t begun_ns = sim_now_ns();
+        clerk_put(&test->clerk, key, value);
+        longest_ns = sim_now_ns() - begun_ns > longest_ns ? sim_now_ns() - begun_ns : longest_ns;
+        sim_run(25 * SIM_MS);
+    }
+    slow_down(destination, 0);
+    free(value);
+    /* The hand-over itself is four entries there: changes, sessions, Install, and this put. */
+    SIM_CHECK_CMP(longest_ns / SIM_MS, <, 8 * HOT_APPLY_MS);
     shard_test_check_filled(test);
     shard_test_close(test);
 }
@@ -275,6 +313,7 @@ struct suite_list suite_hand_over(void)
     static const struct suite_test tests[] = {
         {.name = "sim.CopyGoesOn", .run = copy_goes_on},
         {.name = "sim.BusyShardArrives", .run = busy_shard_arrives},
+        {.name = "sim.WritersAreSlowedDown", .run = writers_are_slowed_down},
         {.name = "sim.ChangesAcrossHandOvers", .run = changes_across_hand_overs},
         {.name = "sim.ShardsAreSwapped", .run = shards_are_swapped},
         {.name = "sim.DestinationLeaves", .run = destination_leaves},

@@ -23,6 +23,7 @@ struct fixture {
     struct buf bytes; /* of next_bytes */
     uint64_t steps;   /* that whoever copies a shard from here has come forward */
     bool outrun;      /* was told */
+    uint32_t braked;  /* calls for changes that asked to slow writes down */
 };
 
 static uint64_t steps_of(void *context, uint32_t shard)
@@ -220,6 +221,7 @@ static uint32_t changes_until_hand_over(struct fixture *fixture, size_t size, bo
     tick(fixture);
     while (find(fixture, MOVER_CALL)->verb == MOVER_CHANGES && calls < 1000) {
         calls++;
+        fixture->braked += find(fixture, MOVER_CALL)->brakes;
         struct mover_reply reply = {.rows = buf_view(&rows),
                                     .rows_crc32c = crc32c_extend(0, rows.data, rows.size),
                                     .to_change = calls,
@@ -240,11 +242,21 @@ static uint32_t changes_until_hand_over(struct fixture *fixture, size_t size, bo
 static void test_kv_mover_takes_a_shard_that_is_never_quiet(void **state)
 {
     assert_in_range(changes_until_hand_over(*state, 256 * 1024, true), 2, 3);
+    assert_int_equal(((struct fixture *)*state)->braked, 0); /* the rest takes a moment */
+}
+
+/* Its source takes no notice, as one of an earlier version. */
+static void test_kv_mover_has_writes_slowed_down_before_all_wait_for_much(void **state)
+{
+    assert_int_equal(changes_until_hand_over(*state, 1024 * 1024, true), 4);
+    assert_int_equal(((struct fixture *)*state)->braked, 2);
 }
 
 static void test_kv_mover_takes_a_shard_that_changes_faster_than_it_is_copied(void **state)
 {
-    assert_in_range(changes_until_hand_over(*state, 256 * 1024, false), 20, 22);
+    /* As much as the shard has; then, with writes that should be slowed down, three times as much. */
+    assert_int_equal(changes_until_hand_over(*state, 256 * 1024, false), 21 + 61);
+    assert_int_equal(((struct fixture *)*state)->braked, 61);
     assert_true(((struct fixture *)*state)->outrun);
 }
 
@@ -1082,6 +1094,7 @@ int main(void)
         MOVER_TEST(test_kv_mover_does_nothing_unless_it_leads),
         MOVER_TEST(test_kv_mover_pulls_a_bounded_number_at_once),
         MOVER_TEST(test_kv_mover_takes_a_shard_that_is_never_quiet),
+        MOVER_TEST(test_kv_mover_has_writes_slowed_down_before_all_wait_for_much),
         MOVER_TEST(test_kv_mover_asks_again_for_changes_that_did_not_get_into_the_log),
         MOVER_TEST(test_kv_mover_asks_for_a_hand_over_less_and_less_often),
         MOVER_TEST(test_kv_mover_takes_a_shard_that_changes_faster_than_it_is_copied),
