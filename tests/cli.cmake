@@ -14,6 +14,8 @@ foreach(server Mock Minio)
         COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/backup_bucket_test.sh ${SHARDKV_RELEASE_DIR}/bin ${word})
     set_tests_properties(cluster.BackupBucket${server} PROPERTIES LABELS cluster TIMEOUT 420 SKIP_RETURN_CODE 77)
 endforeach()
+add_test(NAME cluster.EncryptedDisk COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/encrypted_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+set_tests_properties(cluster.EncryptedDisk PROPERTIES LABELS cluster TIMEOUT 120 SKIP_RETURN_CODE 77)
 add_test(NAME cluster.NamesThatMove COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/names_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(cluster.NamesThatMove PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77)
 # What the first release stored, also while its programs take turns with these.

@@ -117,9 +117,8 @@ int identity_check(const struct identity *identity, uint64_t cluster_id, uint64_
 {
     if (identity->cluster_id != cluster_id) {
         snprintf(why, why_size,
-                 "the directory belongs to cluster %016" PRIx64
-                 ", whose name is not the one given: give its own, or another directory",
-                 identity->cluster_id);
+                 "the directory belongs to a cluster of another name than --cluster says: give the "
+                 "name that it was first started with, or another directory");
         return ERR_WRONG_CLUSTER;
     }
     if (identity->group_id != group_id || identity->replica_id != replica_id) {

@@ -191,11 +191,13 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
         {"id", FLAG_UINT, &s->id, 1, UINT64_MAX, true, "SHARDKV_ID", "N",
          "this replica's id within its group; never reused after it was removed"},
         {"listen", FLAG_STRING, &s->listen, 0, 0, false, "SHARDKV_LISTEN", "ADDR",
-         "HOST:PORT to listen on; without it this replica's own address in --peers"},
+         "HOST:PORT to listen on; without it this replica's own address in --peers. gRPC's "
+         "health service and reflection answer there, too"},
         {"peers", FLAG_STRING, &s->peers, 0, 0, false, "SHARDKV_PEERS", "LIST",
          "members a new group starts with, this one included: 1=HOST:PORT,2=HOST:PORT,...; "
          "used while --data is new, and to find the others when the whole group has moved; "
-         "without it a new replica waits to be added"},
+         "without it a new replica waits to be added. Names are looked up anew for each "
+         "connection"},
         {"data", FLAG_STRING, &s->data, 0, 0, true, "SHARDKV_DATA", "DIR",
          "directory of the log and the state; made if missing. What is in it is not encrypted: "
          "that is for the disk below"},
@@ -213,7 +215,9 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
         {"tls-ca", FLAG_STRING, &s->tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
          "PEM certificates a peer or client must be signed by; with --tls-cert and --tls-key"},
         {"tls-cert", FLAG_STRING, &s->tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
-         "PEM certificate of this process"},
+         "PEM certificate of this process; all three files are read again every ten seconds, and "
+         "on "
+         "SIGHUP"},
         {"tls-key", FLAG_STRING, &s->tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
          "PEM key of this process"},
         {"audit-log", FLAG_STRING, &s->audit_log, 0, 0, false, "SHARDKV_AUDIT_LOG", "FILE",

@@ -195,7 +195,7 @@ until_true 15 "$ctl" query || fail "the controllers do not come back"
 expect 4 "in use by another process" timeout 10 "$bin/shardkv" --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
 end g2-3 9
 expect 5 "belongs to replica 3 of group 2" timeout 10 "$bin/shardkv" --group 1 --id 3 --listen "$(at 10)" --data "$work/g2-3"
-expect 5 "belongs to cluster" timeout 10 "$bin/shardkv" --cluster other --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
+expect 5 "belongs to a cluster of another name" timeout 10 "$bin/shardkv" --cluster other --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
 expect 3 "cannot listen on $(at 0)" timeout 10 "$bin/shardkv" --group 2 --id 4 --listen "$(at 0)" --data "$work/g2-4"
 start stranger "$bin/shardkv" --cluster other --group 6 --id 1 --listen "$(at 11)" --controllers "$(at 0)"
 until_true 15 grep -q 'controllers.no_config.*WRONG_CLUSTER' "$work/stranger.log" || fail "a stranger's log does not say so"

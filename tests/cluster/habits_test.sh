@@ -70,6 +70,7 @@ expect 0 OK "put -- before it" "$ctl" put d -
 expect 0 OK - "$ctl" put d --stdin
 is d ""
 expect 2 - "want: shardctl put" "$ctl" put d x --stdin
+expect 0 "reading the value from the terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
 
 # ---- what a delete found
 

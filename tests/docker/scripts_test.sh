@@ -70,6 +70,8 @@ expect 0 "Exit codes:" "$deploy/rolling.sh" --help
 
 "$deploy/gen-compose.py" >"$work/compose.yml"
 expect 0 "" cmp "$work/compose.yml" "$deploy/docker-compose.yml"
+expect 0 "" diff <(grep -oP -- '--metrics \K\S+' "$work/compose.yml") <(grep -oP '^ +- \K[0-9.]+:\d+' "$deploy/watch/prometheus.yml")
+expect 0 "" grep -qF "url: http://$(grep -oP 'web.listen-address=\K\S+' "$work/compose.yml")" "$deploy/watch/grafana/datasources.yml"
 expect 0 "--listen b:7102" "$deploy/gen-compose.py" --machines a,b,c --this 2
 expect 0 "group9-3:" "$deploy/gen-compose.py" --groups 9
 expect 2 "10 is not from 1 to 9" "$deploy/gen-compose.py" --groups 10

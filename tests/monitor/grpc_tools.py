@@ -24,10 +24,10 @@ def compiled(proto_dir, *names):
         return list(descriptor_pb2.FileDescriptorSet.FromString(out.read()).file)
 
 
-def call(channel, method, request, reply_class):
+def call(channel, method, request, reply_class, metadata=None):
     stub = channel.unary_unary(f"/{method}", request_serializer=lambda message: message.SerializeToString(),
                                response_deserializer=reply_class.FromString)
-    return stub(request, timeout=TIMEOUT_S)
+    return stub(request, timeout=TIMEOUT_S, metadata=metadata)
 
 
 class Health:

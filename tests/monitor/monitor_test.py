@@ -165,6 +165,10 @@ def states_are_right(cluster, told):
     leader = next(name for name in ("g1-1", "g1-2", "g1-3") if value(told[name], "shardkv_raft_is_leader"))
     followers = told[leader]["shardkv_raft_follower_lag_entries"].samples
     assert len(followers) == 2, followers
+    assert value(told[leader], "shardkv_raft_election_total") >= 1
+    assert value(told[leader], "shardkv_raft_commit_index") > 0
+    until("nothing waits to be committed",
+          lambda: list(parse(cluster.servers[leader].scrape())["shardkv_raft_commit_lag_entries"].samples.values()) == [0])
     return leader
 
 
@@ -180,6 +184,44 @@ def settled(cluster):
     told = scrape_all(cluster)
     serving = [value(told[name], "shardkv_shards", state="serving") for name in ("g1-1", "g1-2", "g1-3", "g2-1")]
     return told if serving == [4, 4, 4, 4] and value(told["g1-1"], "shardkv_shards") == 4 else None
+
+
+def keys_are_counted(cluster):
+    """By the scrub; a server that has just begun looks at what that found at once."""
+    cluster.ctl("scrub", "--wait")
+    servers = [cluster.servers[name] for name in ("g1-1", "g2-1")]
+    for server in servers:
+        server.end(signal.SIGTERM)
+        server.start()
+    keys = int(cluster.ctl("count"))
+    until("all keys are told", lambda: sum(value(parse(each.scrape()), "shardkv_shard_keys") for each in servers) == keys)
+
+
+def slow_call_is_told_in_json(cluster):
+    """With the caller's trace, and where the time went."""
+    trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+    server, address = cluster.servers["g2-1"], cluster.addresses["g2-1"]
+    plain = server.command
+    server.end(signal.SIGTERM)
+    server.command = [*plain, "--log-format=json", "--slow=1us"]
+    server.start()
+    until("it leads again", lambda: server.logged('"role":"leader"'))
+    classes = classes_of([Reflection(PROTO, address, "v1").file(file_containing_symbol="shardkv.v1.Kv")])
+    request, reply = classes("shardkv.v1.PutRequest"), classes("shardkv.v1.WriteResponse")
+    keys = (b"k%d" % i for i in range(PUTS))  # half of them are this group's
+    with grpc.insecure_channel(address) as channel:
+
+        def put_and_look():
+            call(channel, "shardkv.v1.Kv/Put", request(key=next(keys), value=b"v"), reply,
+                 metadata=[("traceparent", f"00-{trace}-00f067aa0ba902b7-01")])
+            return server.logged(f'.*{trace}.*gathered_ms.*')
+
+        line = json.loads(until("a slow put is told", put_and_look)[0])
+    assert line["event"] == "call.slow" and line["trace"] == trace and line["method"].endswith("Kv/Put"), line
+    server.end(signal.SIGTERM)
+    server.command = plain
+    server.start()
+    until("it leads again", lambda: server.logged("role=leader"))
 
 
 def named_metrics_exist(told):
@@ -267,7 +309,9 @@ def main():
         reload_drops_no_call(cluster, leader)
         named_metrics_exist(moves_are_counted(cluster))
         reflection_describes_the_services(cluster)
+        slow_call_is_told_in_json(cluster)
         health_follows_the_group(cluster, leader)
+        keys_are_counted(cluster)
     print("metrics, health, reflection, dashboard and rules: all as they should be")
 
 

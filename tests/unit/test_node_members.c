@@ -183,7 +183,7 @@ static void test_node_wrong_identity_is_refused(void **state)
     struct node_options options = options_of(fixture, 0);
     options.cluster_id = 78;
     assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), ERR_WRONG_CLUSTER);
-    assert_non_null(strstr(why, "belongs to cluster"));
+    assert_non_null(strstr(why, "belongs to a cluster of another name"));
     options = options_of(fixture, 0);
     options.replica_id = 2;
     assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), ERR_WRONG_REPLICA);

@@ -490,9 +490,12 @@ static void test_store_damage_any_bit_of_a_table_is_harmless_or_found(void **sta
 static void test_store_damage_of_its_list_of_tables_is_found_or_shows_an_older_store(void **state)
 {
     struct fixture *fixture = *state;
-    const struct use *use = &uses[1];
-    assert_in_range(flip_everywhere(fixture, use, "manifest", manifest, true), PLACES / 2, PLACES);
-    assert_in_range(flip_everywhere(fixture, use, "CURRENT", current, true), PLACES / 2, PLACES);
+    for (const struct use *use = uses; use < uses + USES; use++) {
+        assert_in_range(flip_everywhere(fixture, use, "manifest", manifest, true), PLACES / 2,
+                        PLACES);
+        assert_in_range(flip_everywhere(fixture, use, "CURRENT", current, true), PLACES / 2,
+                        PLACES);
+    }
 }
 
 static void cut_or_remove(const struct fixture *fixture, const struct use *use, bool cut)
