@@ -173,9 +173,9 @@ kv_ready() {
 }
 
 until_ready() { # function
-    local deadline=$((SECONDS + 120))
+    local deadline=$((SECONDS + 600))
     until "$1"; do
-        [ $SECONDS -lt $deadline ] || die "$1: not ready after 120 s; the logs are in $dir"
+        [ $SECONDS -lt $deadline ] || die "$1: not ready after ten minutes; the logs are in $dir"
         sleep 0.2
     done
 }

@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
-"""Whether a folder's disk stands still by itself: the longest syncs of 4 KiB at rest, and after 3 GiB of memory were
-freed, as when large files are deleted. A virtual machine that returns free memory to its host may stop its disk for that.
-No put is quicker than these. Half a minute.
+"""Whether this machine stands still by itself; no put is quicker than that. Forty seconds.
+
+- The longest syncs of 4 KiB in DIR at rest, and after 3 GiB of memory were freed, as when large files are deleted. A
+  virtual machine that returns free memory to its host may stop its disk for that.
+- How often a thread that goes before all others wakes up late while all cores are busy, without and with writes to DIR. A
+  host that counts the disk's work against the cores' time stops the whole machine when that is used up. Needs root.
 
     tests/bench/stalls.py DIR
 """
+import multiprocessing
 import os
 import sys
 import tempfile
@@ -23,6 +27,33 @@ def longest_syncs(file):
     return ", ".join(f"{ms:.0f}" for ms in sorted(times)[-3:]) + " ms"
 
 
+def spin(end):
+    while time.monotonic() < end:
+        pass
+
+
+def write(end, file):
+    while time.monotonic() < end:
+        os.pwrite(file, bytes(65536), 0)
+        os.fdatasync(file)
+
+
+def late_wake_ups(file=None):
+    end = time.monotonic() + SECONDS
+    work = [(spin, (end,))] * os.cpu_count() + ([] if file is None else [(write, (end, file))])
+    others = [multiprocessing.get_context("fork").Process(target=target, args=arguments) for target, arguments in work]
+    for other in others:
+        other.start()
+    late = []
+    while (began := time.monotonic()) < end:
+        time.sleep(0.001)
+        late.append((time.monotonic() - began) * 1000)
+    for other in others:
+        other.join()
+    late = sorted(ms for ms in late if ms > 5)
+    return f"{len(late) / SECONDS:.1f} times a second over 5 ms" + (f", mostly {late[len(late) // 2]:.0f} ms" if late else "")
+
+
 def main():
     if len(sys.argv) != 2 or not os.path.isdir(sys.argv[1]):
         sys.exit(__doc__.strip())
@@ -32,6 +63,12 @@ def main():
         memory = b"x" * (3 << 30)
         del memory
         print("after memory was freed:", longest_syncs(file.fileno()))
+        try:
+            os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+        except PermissionError:
+            sys.exit("the rest needs root")
+        print("late, with busy cores: ", late_wake_ups())
+        print("and with writes:       ", late_wake_ups(file.fileno()))
 
 
 if __name__ == "__main__":
