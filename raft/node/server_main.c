@@ -216,8 +216,7 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "PEM certificates a peer or client must be signed by; with --tls-cert and --tls-key"},
         {"tls-cert", FLAG_STRING, &s->tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
          "PEM certificate of this process; all three files are read again every ten seconds, and "
-         "on "
-         "SIGHUP"},
+         "on SIGHUP"},
         {"tls-key", FLAG_STRING, &s->tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
          "PEM key of this process"},
         {"audit-log", FLAG_STRING, &s->audit_log, 0, 0, false, "SHARDKV_AUDIT_LOG", "FILE",

@@ -1,7 +1,7 @@
 /* Batch, when rights are switched on, there are quotas, disks are nearly full, or a shard's writes are slowed down.
- * A block may hold operations on many keys, of which its client may touch some, or some now. Those are put into a block of their own, which
- * goes the way of all blocks; the others are refused, each in its place. Sequences stay as they
- * are, so a retry finds what was executed. */
+ * A block may hold operations on many keys, of which its client may touch some, or some now. Those are put into a block
+ * of their own, which goes the way of all blocks; the others are refused, each in its place. Sequences stay as they are,
+ * so a retry finds what was executed. */
 #include "auth/auth.h"
 #include "shardkv/service/service_internal.h"
 

@@ -5,7 +5,7 @@
 #   2. the 99th percentile of operations on other shards while a large one moves, beside that at rest
 #   3. the longest put and get while a third group joins two that have 256 shards
 #
-#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: twelve minutes)
+#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: 15 to 25 minutes)
 #
 # The environment that counts is described in servers.sh; SHARDKV_BENCH_LIMITS (default 'none max') has a move of each
 # size for each of these `shardctl moves limit`, SHARDKV_BENCH_BESIDE_MIB (default 256; 0: without 2.) is the shard that
