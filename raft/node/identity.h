@@ -34,7 +34,7 @@ struct identity {
     uint64_t group_id;
     uint64_t replica_id;
     uint64_t incarnation; /* nonzero */
-    uint64_t log_time_ms; /* at least that of every entry that is not in the log any more */
+    uint64_t log_time_ms; /* for a log without commands: at least that of every one that is gone */
     uint64_t foundation;  /* of the group it belongs to; 0: none yet, or one that has none yet */
     uint32_t peer_count;
     struct identity_peer peers[IDENTITY_PEERS_MAX]; /* by ascending id */

@@ -195,6 +195,7 @@ struct replica {
     /* log time: what it was when it was last learnt, and the monotonic clock then */
     uint64_t log_time_ms;
     uint64_t log_time_at_ns;
+    bool log_time_behind_install; /* learnt from an entry that came after the last snapshot */
     /* both as one number, modulo 2^64, for other threads */
     _Atomic uint64_t log_time_less_clock_ns;
     _Atomic uint64_t waits_count; /* see node_waits; written by what applies, read by any thread */
@@ -315,7 +316,7 @@ bool replica__takes(const struct replica *replica, const struct msg_frame *frame
 uint64_t replica__log_time(const struct replica *replica);
 /* There is, or was, an entry with this time: our reckoning is not behind it. */
 void replica__log_time_seen(struct replica *replica, uint64_t time_ms);
-/* The newest entry of the log, another's, carries it: log time goes on from there. */
+/* The newest entry of the log carries it, or what stands for entries that are gone: log time goes on from there. */
 void replica__log_time_follow(struct replica *replica, uint64_t time_ms);
 /* Makes entries of all that wait, or answers why not. */
 void replica__commands_flush(struct replica *replica);

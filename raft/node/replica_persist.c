@@ -133,6 +133,7 @@ static void learn_log_times(struct replica *replica, const struct raft_write *wr
             } else {
                 replica__log_time_follow(replica, entry.time_ms);
             }
+            replica->log_time_behind_install = true;
             return;
         }
     }
@@ -153,6 +154,9 @@ void replica__write_submit(struct replica *replica, const struct raft_ready *rea
     struct persist_job *job = job_create(replica, PERSIST_WRITE, "write");
     copy_write(job, write);
     hold_messages(job, ready);
+    if (write->install != NULL) {
+        replica->log_time_behind_install = false;
+    }
     learn_log_times(replica, write);
     if (write->truncate_from != 0) {
         replica__compaction_truncated(replica, write->truncate_from);
@@ -202,11 +206,11 @@ static int run_chunk(struct persist_worker *worker, const struct raft_write *wri
                                   write->chunk);
 }
 
-/* Log time must survive the entries that carried it. */
+/* Log time must survive the entries that carried it. It may be less than the last time: see replica__log_time_follow. */
 static int store_log_time(struct replica *replica, uint64_t log_time_ms)
 {
     struct persist_worker *worker = &replica->persist;
-    if (log_time_ms <= worker->stored.log_time_ms) {
+    if (log_time_ms == worker->stored.log_time_ms) {
         return 0;
     }
     worker->stored.log_time_ms = log_time_ms;
@@ -396,7 +400,9 @@ static void persist_done(struct replica_job *base)
             raft_core_install_failed(replica->core, job->write.seq);
         } else if (job->install != NULL) {
             replica->install_pending = false;
-            replica__log_time_seen(replica, job->log_time_ms);
+            if (!replica->log_time_behind_install) {
+                replica__log_time_follow(replica, job->log_time_ms);
+            }
             replica__compaction_reset(replica);
             replica__restore_submit(replica, job->install, job->ready_path);
         }

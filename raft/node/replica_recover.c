@@ -233,7 +233,7 @@ static int reset_log(struct recovery *r)
         return 0;
     }
     int error = 0;
-    if (r->ready.log_time_ms > replica->identity.log_time_ms) {
+    if (r->ready.log_time_ms != replica->identity.log_time_ms) {
         replica->identity.log_time_ms = r->ready.log_time_ms;
         error = identity_store(replica->env.vfs, replica->dir, &replica->identity);
     }
@@ -341,7 +341,8 @@ static int recover_log_time(struct recovery *r)
     bool found = newest_time(r->log.tail, r->log.tail_count, &time_ms);
     uint64_t tail_from = r->log.last.index + 1 - r->log.tail_count;
     /* Hardly ever: a log whose newest entries are all Raft's own. */
-    for (uint64_t next = r->log.base.index + 1; !found && next < tail_from;) {
+    bool in_tail = found;
+    for (uint64_t next = r->log.base.index + 1; !in_tail && next < tail_from;) {
         struct raft_entry *entries;
         size_t count;
         int error = wal_read(replica->persist.wal, next, tail_from - 1, REPLICA_APPLY_BYTES_MAX,
@@ -349,12 +350,12 @@ static int recover_log_time(struct recovery *r)
         if (error != 0) {
             return complain(r, error, "cannot read the log", LEFT_ALONE);
         }
-        (void)newest_time(entries, count, &time_ms);
+        found = newest_time(entries, count, &time_ms) || found;
         wal_entries_free(entries, count);
         next += count;
     }
-    replica__log_time_follow(replica, replica->identity.log_time_ms);
-    replica__log_time_seen(replica, time_ms);
+    /* What the identity has was our own reckoning, and may be far ahead of entries that came later. */
+    replica__log_time_follow(replica, found ? time_ms : replica->identity.log_time_ms);
     return 0;
 }
 

@@ -287,6 +287,62 @@ static void test_log_time_survives_the_log_that_carried_it(void **state)
     harness_destroy(harness);
 }
 
+/* Slot 0 counts a thousand seconds without a write, and has cut its log then. The others, started anew, do not. */
+static struct harness *group_with_one_ahead(uint64_t seed)
+{
+    struct harness *harness = group_with_short_log(seed, 3);
+    (void)time_of_a_put(harness);
+    for (uint32_t slot = 1; slot < 3; slot++) {
+        harness_crash(harness, slot, FAKE_CRASH_KEEP);
+    }
+    harness_run_for(harness, 1000 * SIM_S);
+    harness_start_all(harness);
+    push_commands_out(harness);
+    make_leader(harness, 1);
+    return harness;
+}
+
+/* The session that wrote at `before_ms` would be forgotten, and what it sends again would run twice. */
+static void assert_no_leap_at_0(struct harness *harness, uint64_t before_ms)
+{
+    assert_in_range(before_ms, 0, 500 * 1000);
+    make_leader(harness, 0);
+    assert_in_range(time_of_a_put(harness), before_ms, before_ms + 200 * 1000);
+    harness_destroy(harness);
+}
+
+static void test_log_time_does_not_leap_to_what_was_stored_before_newer_entries(void **state)
+{
+    (void)state;
+    for (int entries_are_gone = 0; entries_are_gone < 2; entries_are_gone++) {
+        struct harness *harness = group_with_one_ahead(11);
+        uint64_t before_ms = time_of_a_put(harness);
+        harness_run_for(harness, SIM_S);
+        if (entries_are_gone) {
+            push_commands_out(harness);
+        }
+        harness_crash(harness, 0, FAKE_CRASH_KEEP);
+        harness_start_all(harness);
+        assert_no_leap_at_0(harness, before_ms);
+    }
+}
+
+static void test_log_time_does_not_leap_past_a_snapshot(void **state)
+{
+    (void)state;
+    struct harness *harness = group_with_one_ahead(12);
+    harness_partition(harness, 1u << 0);
+    uint64_t before_ms = time_of_a_put(harness);
+    for (uint32_t i = 0; i < 100; i++) { /* the leaders' empty entries take its place */
+        make_leader(harness, 1 + i % 2);
+    }
+    uint64_t restores = harness_counters(harness)->restores;
+    harness_heal(harness);
+    harness_run_for(harness, 5 * SIM_S);
+    assert_true(harness_counters(harness)->restores > restores);
+    assert_no_leap_at_0(harness, before_ms);
+}
+
 static void test_log_time_travels_with_a_snapshot(void **state)
 {
     (void)state;
@@ -361,6 +417,8 @@ int main(void)
         cmocka_unit_test(test_log_time_goes_on_over_a_change_of_leader),
         cmocka_unit_test(test_log_time_does_not_leap_to_a_followers_reckoning),
         cmocka_unit_test(test_log_time_survives_the_log_that_carried_it),
+        cmocka_unit_test(test_log_time_does_not_leap_to_what_was_stored_before_newer_entries),
+        cmocka_unit_test(test_log_time_does_not_leap_past_a_snapshot),
         cmocka_unit_test(test_log_time_travels_with_a_snapshot),
         cmocka_unit_test(test_recover_leader_with_a_stalled_disk_is_not_ahead_of_its_log),
     };
