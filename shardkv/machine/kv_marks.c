@@ -16,6 +16,8 @@
 
 METRIC(scrub_bytes, COUNTER, "bytes read to compare this replica's rows with the others'");
 
+enum { PIECE_ROWS = 2048 }; /* of those in memory, that one iterator counts */
+
 /* ---- holding a view ---- */
 
 struct store_view *kv__view_of_shards(struct kv_machine *machine)
@@ -240,16 +242,13 @@ static int count_record(struct kv_machine *machine, struct kv_mark *mark)
     return error == ERR_NOT_FOUND ? 0 : error;
 }
 
-/* Rows of the present space, until `bytes_max` or its end. */
-static int count_space(struct kv_machine *machine, struct kv_mark *mark, uint64_t bytes_max,
-                       uint64_t *bytes, bool *end)
+/* Rows in [from, to), until `bytes_max`. */
+static int count_piece(struct kv_machine *machine, struct kv_mark *mark, struct bytes from,
+                       struct bytes to, uint64_t bytes_max, uint64_t *bytes, bool *end)
 {
     const struct store_ops *ops = machine->store.ops;
-    struct store_key from;
-    struct store_key to;
-    kv__mark_next(mark, &from, &to);
-    struct store_iterator *iterator = ops->iterator_create(
-        machine->store.store, mark->view, store_key_view(&from), store_key_view(&to));
+    struct store_iterator *iterator =
+        ops->iterator_create(machine->store.store, mark->view, from, to);
     int error = 0;
     while (error == 0 && *bytes < bytes_max && ops->iterator_valid(iterator)) {
         struct bytes key = ops->iterator_key(iterator);
@@ -265,6 +264,36 @@ static int count_space(struct kv_machine *machine, struct kv_mark *mark, uint64_
     *end = !ops->iterator_valid(iterator);
     error = error != 0 ? error : ops->iterator_error(iterator);
     ops->iterator_destroy(iterator);
+    return error;
+}
+
+/* Rows of the present space, until `bytes_max` or its end. In pieces: an iterator over all the rest would sort all of
+ * it that is in memory, for each slice anew. */
+static int count_space(struct kv_machine *machine, struct kv_mark *mark, uint64_t bytes_max,
+                       uint64_t *bytes, bool *end)
+{
+    const struct store *store = &machine->store;
+    struct store_key from;
+    struct store_key to;
+    struct buf bound = {0};
+    kv__mark_next(mark, &from, &to);
+    int error = 0;
+    bool shorter = true;
+    while (error == 0 && shorter && *bytes < bytes_max) {
+        const struct store_piece rest = {
+            .from = store_key_view(&from), .to = store_key_view(&to), .rows = PIECE_ROWS};
+        shorter = store->ops->shorten != NULL &&
+                  store->ops->shorten(store->store, mark->view, &rest, &bound);
+        error = count_piece(machine, mark, rest.from, shorter ? buf_view(&bound) : rest.to,
+                            bytes_max, bytes, end);
+        if (shorter) {
+            ASSERT_CMP(bound.size, <=, sizeof(from.data));
+            memcpy(from.data, bound.data, bound.size);
+            from.size = bound.size;
+        }
+    }
+    *end = *end && !shorter;
+    buf_deinit(&bound);
     return error;
 }
 

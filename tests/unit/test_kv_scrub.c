@@ -71,6 +71,51 @@ static void random_op(struct kv_single *single, struct rng *rng)
     (void)kv_single_op(single, 1 + rng_below(rng, 3), &op);
 }
 
+static void numbered_op(struct kv_single *single, enum op_kind kind, unsigned number)
+{
+    char key[16];
+    snprintf(key, sizeof(key), "k%05u", number);
+    const struct op op = {.kind = kind,
+                          .sequence = single->log.last_index + 1,
+                          .key = bytes_of_string(key),
+                          .value = kind == OP_PUT ? bytes_of_string(key) : BYTES_EMPTY};
+    (void)kv_single_op(single, 0, &op);
+}
+
+/* Rows in memory are counted some thousand at a time. Here whole pieces hold nothing but deletes, and slices end
+ * everywhere in the others. */
+static void test_kv_scrub_counts_many_rows_that_are_in_memory(void **state)
+{
+    (void)state;
+    enum { ROWS = 10000, DELETED_FROM = 2500, DELETED = 5000 };
+    struct kv_single plain = {0};
+    struct kv_single buffered = {.replica.buffer_bytes = 64 * 1024 * 1024};
+    struct kv_single *const both[] = {&plain, &buffered};
+    for (size_t i = 0; i < 2; i++) {
+        kv_single_open(both[i], GROUP);
+        all_to_us(both[i]);
+        for (unsigned row = 0; row < ROWS; row++) {
+            numbered_op(both[i], OP_PUT, row);
+        }
+        for (unsigned row = 0; row < DELETED; row++) {
+            numbered_op(both[i], OP_DELETE, DELETED_FROM + row);
+        }
+    }
+    static const uint64_t slices[] = {UINT64_MAX, 5000, 1};
+    for (size_t at = 0; at < sizeof(slices) / sizeof(slices[0]); at++) {
+        struct kv_mark_sums sums[2];
+        for (size_t i = 0; i < 2; i++) {
+            assert_int_equal(mark(both[i], 0, 1), 0);
+            sums[i] = count(both[i]->replica.machine, both[i]->log.last_index,
+                            i == 0 ? UINT64_MAX : slices[at]);
+        }
+        assert_int_equal(sums[1].keys.rows, ROWS - DELETED);
+        assert_memory_equal(&sums[0], &sums[1], sizeof(sums[0]));
+    }
+    kv_single_close(&plain);
+    kv_single_close(&buffered);
+}
+
 /* One replica applies command by command, the other in batches cut at random, behind a write buffer,
  * through crashes, and counts in slices of other sizes: at the newest mark both have the same. */
 static void test_kv_scrub_replicas_count_the_same_moment(void **state)
@@ -323,6 +368,7 @@ static void test_kv_scrub_waits_for_who_may_answer(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_kv_scrub_counts_many_rows_that_are_in_memory),
         cmocka_unit_test(test_kv_scrub_replicas_count_the_same_moment),
         cmocka_unit_test(test_kv_scrub_agreed_rows_are_those_that_clients_see),
         cmocka_unit_test(test_kv_scrub_round_goes_through_all_shards_once),
