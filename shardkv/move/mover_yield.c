@@ -8,7 +8,7 @@
 
 enum {
     /* Slower they never get, in bytes a second: a move ends some time also where it is always in somebody's way. */
-    RATE_MIN = 4 * 1024 * 1024,
+    RATE_MIN = 2 * 1024 * 1024,
     GROWS_BY = 16, /* a sixteenth with each look */
     PIECES_A_SECOND = 64,
 };

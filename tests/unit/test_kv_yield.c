@@ -80,7 +80,7 @@ static void test_a_copy_ends_though_it_is_always_in_the_way(void **state)
     (void)state;
     struct world world = {.now_ns = NS_PER_S};
     (void)copy(&world, 5);
-    assert_in_range(copy(&world, 60), 4 * MIB - PIECE, 4 * MIB + PIECE);
+    assert_in_range(copy(&world, 60), 2 * MIB - PIECE / 2, 2 * MIB + PIECE / 2);
 }
 
 static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
@@ -89,7 +89,7 @@ static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
     struct world world = {.now_ns = NS_PER_S, .mover.options.live_chunk_bytes = PIECE};
     assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE);
     (void)copy(&world, 5);
-    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE / 4);
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE / 8);
 }
 
 static void test_at_full_speed_copies_give_way_to_nobody(void **state)
