@@ -186,7 +186,7 @@ const char *words_for_command(const char *name)
         {"nodes", STATUS_HINT},
         {"exists", "shardctl get ends with 4 when there is no such key"},
         {"subscribe", "shardctl watch KEY prints the key's changes"},
-        {"rebalance", "join and leave balance by themselves; shardctl move gives one shard away"},
+        {"rebalance", "shardctl balance evens the groups out; shardctl move gives one shard away"},
     };
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
         if (strcmp(name, hints[i].name) == 0) {
@@ -214,8 +214,7 @@ const char *words_for_flag(const char *command, const char *flag)
         {"join", "keep", KEEP_HINT},
         {"leave", "keep", KEEP_HINT},
         {"balance", "keep", KEEP_HINT},
-        {"put", "lease", "keys do not end by themselves"},
-        {"put", "ttl", "keys do not end by themselves"},
+        {"put", "lease", "a key has a time to live of its own: shardctl put --ttl=60s KEY VALUE"},
     };
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
         if (strcmp(command, hints[i].command) == 0 && strcmp(flag, hints[i].flag) == 0) {
