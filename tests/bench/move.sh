@@ -5,6 +5,9 @@
 #   2. the 99th percentile of operations on other shards while a large one moves, beside that at rest
 #   3. the longest put and get while a third group joins two that have 256 shards
 #
+# All the while a shard of another cluster, on the same cores and disk, gets 50 puts a second and stays where it is. Its
+# longest wait, the column 'aside', is what the machine does to everybody in that time.
+#
 #   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: 15 to 25 minutes)
 #
 # The environment that counts is described in servers.sh; SHARDKV_BENCH_LIMITS (default 'none max') has a move of each
@@ -15,7 +18,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 case "${1:-}" in
 -h | --help)
-    sed -n '2,13s/^# \{0,1\}//p' "$0"
+    sed -n '2,15s/^# \{0,1\}//p' "$0"
     exit 0
     ;;
 esac
@@ -38,6 +41,16 @@ start_anew() { # groups shards
     until_ready kv_ready
 }
 
+start_aside() {
+    local dir=$dir/aside kv_groups=1 kv_shards=1 SHARDKV_CONTROLLERS
+    local -A pids=() kv_address=()
+    mkdir "$dir"
+    kv_start
+    until_ready kv_ready
+    bystanders+=("${pids[@]}")
+    aside=$SHARDKV_CONTROLLERS
+}
+
 make_rows() { # MIB [SHARD SHARDS]
     "$root/tests/bench/move_rows.py" "$@" >"$dir/rows.tsv"
     sync "$dir/rows.tsv" # or the system writes it amid a measurement
@@ -53,8 +66,14 @@ bench() {
     local span=(--duration=10s)
     until_ready servers_rest
     [ $# -eq 0 ] || span=(--event="'$bin/shardctl' $* >&2" --event-at=1ms --until-event --duration=1h)
-    "$bin/shardkv-bench" --json --no-progress --no-preload --keys="$keys" --value-size=$value --mix=put=50,get=50 \
-        --outstanding=4 --warm-up=1s "${span[@]}" 2>"$dir/bench.err" | tee -a "$raw" >"$dir/result"
+    local both=("$bin/shardkv-bench" --json --no-progress --no-preload --value-size=$value --warm-up=1s)
+    "${both[@]}" --keys="$keys" --mix=put=50,get=50 --outstanding=4 "${span[@]}" >"$dir/result" 2>"$dir/bench.err" &
+    local main=$!
+    "${both[@]}" --controllers="$aside" --keys=100 --rate=50 --label=aside --event-at=1ms --until-event --duration=1h \
+        --event="tail --pid=$main --sleep-interval=0.1 -f /dev/null" >"$dir/result.aside" 2>>"$dir/bench.err"
+    wait $main
+    cat "$dir/result.aside" >>"$dir/result"
+    cat "$dir/result" >>"$raw"
 }
 line() { # tables.py's arguments
     "$root/tests/bench/tables.py" "$@" <"$dir/result" || die "$(tail -n 1 "$dir/bench.err")"
@@ -77,7 +96,9 @@ peak_memory() {
     echo $((most / 1024))
 }
 
-heading() { printf '\n%8s %-20s %8s %7s %9s %9s %7s %11s\n' MiB '' seconds MB/s 'put, ms' 'get, ms' failed 'memory, MiB'; }
+heading() {
+    printf '\n%8s %-20s %8s %7s %9s %9s %9s %7s %11s\n' MiB '' seconds MB/s 'put, ms' 'get, ms' 'aside, ms' failed 'memory, MiB'
+}
 other_group() { kv_ctl query --json | python3 -c 'import json, sys; print(3 - json.load(sys.stdin)["owners"][0])'; }
 waits=(--wait --wait-timeout=1h)
 
@@ -127,6 +148,7 @@ measure_join() {
     line move 'a third one gets' $((join_mib / 3)) "$(peak_memory)" "$(move_took 3)"
 }
 
+start_aside
 heading
 for mib in "${sizes[@]}"; do measure_size "$mib"; done
 [ "$beside_mib" = 0 ] || measure_beside

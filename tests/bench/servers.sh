@@ -29,6 +29,7 @@ dir=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-bench-XXXXXX")
 raw=${SHARDKV_BENCH_OUT:-$dir/raw.jsonl}
 : >"$raw"
 declare -A pids=()
+bystanders=() # processes that outlast stop_all
 elsewhere=() # directories that go with $dir
 # A server ends with this script, also when that is killed. (The program takes the place of setpriv: its pid is $!.)
 server=(setpriv --pdeathsig KILL)
@@ -45,7 +46,8 @@ stop_all() {
     pids=()
 }
 clean_up() {
-    local code=$?
+    local code=$? pid
+    for pid in "${bystanders[@]}"; do pids[bystander-$pid]=$pid; done
     stop_all
     if [ $code -ne 0 ] && [ -n "${SHARDKV_BENCH_KEEP:-}" ]; then
         echo "$(basename "$0"): logs and data are kept in $dir" >&2

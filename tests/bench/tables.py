@@ -12,8 +12,8 @@
     tables.py served SINCE LOG...   the seconds from the first job that was begun since that moment until its group, whose
                                     logs these are, served all that it copied
     tables.py move WHAT MIB MEMORY SECONDS
-                                    a line of move.sh, from a result on standard input; 0 seconds: the event's
-    tables.py beside TITLE          a line of its second table, the same way
+                                    a line of move.sh, from two results on standard input; 0 seconds: the event's
+    tables.py beside TITLE          a line of its second table, from the first of them
     tables.py versions BUILD...     the table of versions.sh, from its results on standard input
     tables.py revision              of etcd, from `etcdctl endpoint status -w json` on standard input
 """
@@ -261,13 +261,13 @@ def check_event(result):
     return event
 
 
-def move_line(what, mib, memory, seconds, result):
+def move_line(what, mib, memory, seconds, result, aside):
     """So many MiB were loaded or moved as the event, or stayed."""
     outcomes, event = result["outcomes"], check_event(result)
     seconds = seconds or (event["took_ns"] / 1e9 if event else 0)
     took, rate = (f"{seconds:.2f}", f"{mib * 1.048576 / seconds:.1f}") if event else ("-", "-")
-    longest = [result[kind]["max_ns"] / 1e6 for kind in ("put", "get")]
-    print(f"{mib:8} {what:20} {took:>8} {rate:>7} {longest[0]:9.1f} {longest[1]:9.1f} "
+    longest = [result[kind]["max_ns"] / 1e6 for kind in ("put", "get")] + [aside["latency"]["max_ns"] / 1e6]
+    print(f"{mib:8} {what:20} {took:>8} {rate:>7} {longest[0]:9.1f} {longest[1]:9.1f} {longest[2]:9.1f} "
           f"{outcomes['not_done'] + outcomes['unknown']:7} {memory:11}")
 
 
@@ -306,9 +306,9 @@ def main(arguments):
         case ["served", since, *logs]:
             served(since, logs)
         case ["move", what, mib, memory, seconds]:
-            move_line(what, int(mib), int(memory), float(seconds), json.load(sys.stdin))
+            move_line(what, int(mib), int(memory), float(seconds), *map(json.loads, sys.stdin))
         case ["beside", title]:
-            beside_line(title, json.load(sys.stdin))
+            beside_line(title, json.loads(sys.stdin.readline()))
         case ["table", raw, mode, peer]:
             table(raw, mode, peer)
         case ["scale", raw, mode]:
