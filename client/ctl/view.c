@@ -353,6 +353,7 @@ static void look_at_group(const struct config *config, const struct config_group
     for (uint32_t i = 0; i < status->shard_count; i++) {
         const struct msg_shard_status *shard = &status->shards[i];
         settling->moved_bytes += shard->state == SHARD_PULLING ? shard->moved_bytes : 0;
+        settling->deleting += shard->state == SHARD_DROPPING;
         if (shard->shard < config->shard_count) {
             bool settled = view_shard_is_settled(config, group->id, shard);
             served[shard->shard] = settled && shard->state == SHARD_SERVING;

@@ -62,6 +62,7 @@ struct settling {
     uint32_t shards_moving; /* not yet where the newest config wants them, or leftovers not yet
                                dropped */
     uint64_t moved_bytes;   /* by those that are being pulled */
+    uint32_t deleting;      /* leftovers that groups are deleting */
     uint32_t groups_silent; /* groups without a leader's answer: nothing is known of them. One that
                                has left may be gone. */
     uint32_t groups_behind; /* have not taken the newest config yet */

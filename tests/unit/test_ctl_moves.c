@@ -71,6 +71,22 @@ static void test_move_that_is_delayed_says_by_what(void **state)
                 "handing over");
 }
 
+static void test_who_waits_is_told_of_copies_that_are_deleted(void **state)
+{
+    (void)state;
+    struct msg_shard_status shards[] = {{.shard = 0, .state = SHARD_DROPPING},
+                                        {.shard = 1, .state = SHARD_SERVING}};
+    struct msg_status_response status = {
+        .group_id = 1, .role = "leader", .config_number = 4, .shard_count = 2, .shards = shards};
+    struct view_replica leader = {.group_id = 1, .id = 1, .status = &status};
+    const struct view view = {.config = config_of(2, 1), .replicas = &leader, .count = 1};
+    assert_int_equal(view_settling(&view).shards_moving, 1);
+    assert_int_equal(view_settling(&view).deleting, 1);
+    shards[0].state = SHARD_FROZEN;
+    assert_int_equal(view_settling(&view).deleting, 0);
+    config_free(view.config);
+}
+
 static void look(struct move_pace *pace, uint64_t second, uint64_t copied)
 {
     move_pace_look(pace, &(struct move){.to = 2, .copies = true, .copied = copied},
@@ -141,6 +157,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_move_that_is_delayed_says_by_what),
+        cmocka_unit_test(test_who_waits_is_told_of_copies_that_are_deleted),
         cmocka_unit_test(test_pace_is_of_the_last_looks_at_one_copy),
         cmocka_unit_test(test_estimate_is_of_the_group_that_takes_longest),
     };
