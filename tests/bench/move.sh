@@ -8,7 +8,7 @@
 # All the while a shard of another cluster, on the same cores and disk, gets 50 puts a second and stays where it is. Its
 # longest wait, the column 'aside', is what the machine does to everybody in that time.
 #
-#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: 15 to 25 minutes)
+#   tests/bench/move.sh [MIB ...]   sizes of the shard in 1.; default 1 100 1024 (all of it: 20 to 35 minutes)
 #
 # The environment that counts is described in servers.sh; SHARDKV_BENCH_LIMITS (default 'none max') has a move of each
 # size for each of these `shardctl moves limit`, SHARDKV_BENCH_BESIDE_MIB (default 256; 0: without 2.) is the shard that
@@ -58,7 +58,12 @@ make_rows() { # MIB [SHARD SHARDS]
 fill() {
     make_rows "$@"
     kv_ctl load --timeout=5m "$dir/rows.tsv" >&2 || die "the rows could not be loaded"
+    rm "$dir/rows.tsv"
+    until_ready servers_rest
+    until_ready disk_rests
 }
+# A virtual machine may stand still for a minute after gigabytes went through its memory.
+disk_rests() { "$root/tests/bench/stalls.py" --none "$dir"; }
 
 # bench [WORDS OF SHARDCTL]: two writers and two readers on $keys keys, while that command runs, or for ten seconds.
 # It begins when the servers are done with what came before.

@@ -7,6 +7,7 @@
   host that counts the disk's work against the cores' time stops the whole machine when that is used up. Needs root.
 
     tests/bench/stalls.py DIR
+    tests/bench/stalls.py --none DIR    prints nothing; exit code 0 after half a minute without a slow sync, 1 at the first
 """
 import multiprocessing
 import os
@@ -15,16 +16,22 @@ import tempfile
 import time
 
 SECONDS = 10
+CALM_SECONDS = 30
+SLOW_MS = 60
 
 
-def longest_syncs(file):
-    times, end = [], time.monotonic() + SECONDS
+def syncs(file, seconds):
+    """The milliseconds of each."""
+    end = time.monotonic() + seconds
     while (began := time.monotonic()) < end:
         os.pwrite(file, bytes(4096), 0)
         os.fdatasync(file)
-        times.append((time.monotonic() - began) * 1000)
+        yield (time.monotonic() - began) * 1000
         time.sleep(0.001)
-    return ", ".join(f"{ms:.0f}" for ms in sorted(times)[-3:]) + " ms"
+
+
+def longest_syncs(file):
+    return ", ".join(f"{ms:.0f}" for ms in sorted(syncs(file, SECONDS))[-3:]) + " ms"
 
 
 def spin(end):
@@ -55,10 +62,12 @@ def late_wake_ups(file=None):
 
 
 def main():
-    if len(sys.argv) != 2 or not os.path.isdir(sys.argv[1]):
+    if len(sys.argv) < 2 or sys.argv[1:-1] not in ([], ["--none"]) or not os.path.isdir(sys.argv[-1]):
         sys.exit(__doc__.strip())
     os.sync()
-    with tempfile.TemporaryFile(dir=sys.argv[1]) as file:
+    with tempfile.TemporaryFile(dir=sys.argv[-1]) as file:
+        if sys.argv[1] == "--none":
+            sys.exit(any(ms > SLOW_MS for ms in syncs(file.fileno(), CALM_SECONDS)))
         print("at rest:               ", longest_syncs(file.fileno()))
         memory = b"x" * (3 << 30)
         del memory
