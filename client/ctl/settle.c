@@ -18,8 +18,8 @@ static void show(const struct settling *settling, bool terminal)
             settling->shards_moving, settling->shards_moving == 1 ? "" : "s",
             ctl_size_text(settling->moved_bytes, size),
             settling->groups_behind > 0 ? ", the config is on its way" : "");
-    if (settling->deleting >
-        0) { /* of a large shard that takes minutes, in which nothing is fetched */
+    /* For a large shard that takes minutes, in which nothing is fetched. */
+    if (settling->deleting > 0) {
         fprintf(stderr, ", old copies being deleted: %u", settling->deleting);
     }
     if (settling->groups_silent > 0) {
