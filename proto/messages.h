@@ -182,7 +182,8 @@ struct msg_scan_response {
     bool end;
     uint64_t shard_version;
     struct msg_agreed_rows agreed;
-    bool ranged; /* before_key, prefix and backward were looked at */
+    bool ranged;   /* before_key, prefix and backward were looked at */
+    bool strained; /* of a moment: programs wait for the group longer than usual */
 };
 
 void msg_scan_request_encode(const struct msg_scan_request *message, struct buf *out);

@@ -173,6 +173,7 @@ void msg_scan_response_encode(const struct msg_scan_response *message, struct bu
     pb.end = message->end;
     pb.shard_version = message->shard_version;
     pb.ranged = message->ranged;
+    pb.strained = message->strained;
     put_agreed(&pb.has_agreed, &pb.agreed, &message->agreed);
     wire_encode(shardkv_v1_ScanResponse_fields, &pb, out);
     buf_deinit(&rows);
@@ -298,6 +299,7 @@ int msg_scan_response_decode(struct bytes bytes, struct msg_scan_response *out)
     out->end = pb.end;
     out->shard_version = pb.shard_version;
     out->ranged = pb.ranged;
+    out->strained = pb.strained;
     out->agreed = load_agreed(&pb.agreed);
     return 0;
 }

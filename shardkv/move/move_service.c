@@ -36,20 +36,6 @@ static void leader_address(struct move_service *service, char out[ADDRESS_BYTES_
     snprintf(out, ADDRESS_BYTES_MAX, "%s", status.leader_address);
 }
 
-static bool is_strained(struct move_service *service)
-{
-    const struct move_service_options *options = &service->options;
-    if (options->clock == NULL) {
-        return false;
-    }
-    struct node_waits waits = node_waits(options->node);
-    uint64_t now_ns = clock_now_ns(options->clock);
-    pthread_mutex_lock(&service->mutex);
-    bool strained = strain_look(&service->strain, waits, now_ns);
-    pthread_mutex_unlock(&service->mutex);
-    return strained;
-}
-
 void move__reply_read(struct move_service *service, struct rpc_call *call,
                       struct msg_peer_read_response *response)
 {
@@ -61,7 +47,9 @@ void move__reply_read(struct move_service *service, struct rpc_call *call,
         response->rows = BYTES_EMPTY;
         response->last_row = BYTES_EMPTY;
     }
-    response->strained = is_strained(service);
+    const struct clock *clock = service->options.clock;
+    response->strained =
+        clock != NULL && kv_service_is_strained(service->options.status, clock_now_ns(clock));
     response->rows_crc32c = crc32c_extend(0, response->rows.data, response->rows.size);
     struct buf bytes = {0};
     msg_peer_read_response_encode(response, &bytes);

@@ -10,7 +10,6 @@
 #include "proto/methods.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/move_service.h"
-#include "shardkv/move/strain.h"
 
 #include <pthread.h>
 
@@ -29,7 +28,6 @@ struct totals {
 struct move_service {
     struct move_service_options options;
     pthread_mutex_t mutex; /* guards all below */
-    struct strain strain;
     struct totals totals[MOVE_TOTALS_KEPT];
     uint32_t next_totals; /* the place that is given up next */
 };

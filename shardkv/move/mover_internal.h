@@ -4,6 +4,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/yield.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/mover.h"
 
@@ -121,10 +122,9 @@ struct copy_pace {
 
 /* How copies give way to programs: mover_yield.c. */
 struct copy_yield {
-    struct copy_pace pace; /* what programs leave them; limit 0: nobody has had to wait yet */
-    uint64_t since_ns;     /* of the next two; 0: nothing was copied yet */
-    uint64_t bytes;
-    bool strained;
+    struct yield left;
+    struct copy_pace pace; /* keeps them to that */
+    bool full_speed;       /* the operator wants them to give way to nobody */
 };
 
 /* What is known of a source group: where its leader is and whether it is worth asking. */
@@ -256,6 +256,7 @@ void mover__asked_for_config(struct mover *mover, struct task *task, int error, 
 
 /* mover_yield.c */
 void mover__yield_begin(struct mover *mover);
+void mover__yield_set_full_speed(struct mover *mover, bool full_speed);
 /* Programs wait for the group that is copied from longer than usual, or do not. */
 void mover__source_strained(struct mover *mover, bool strained);
 /* When the next piece may be fetched; 0: now. */

@@ -11,8 +11,8 @@
 #include "proto/methods.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/mover.h"
-#include "shardkv/move/strain.h"
 #include "shardkv/move/txn_settler.h"
+#include "shardkv/service/strain.h"
 
 #include <inttypes.h>
 #include <pthread.h>

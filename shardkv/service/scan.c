@@ -186,6 +186,9 @@ static bool scan_job(void *context, bool stopping)
     error = store_failure_stop(error, "scan");
     if (range.moment != 0) { /* was this group's, whatever became of the shard since */
         place_rows(rows, 0);
+        const struct clock *clock = scan->service->options.clock;
+        rows->response.strained =
+            clock != NULL && kv_service_is_strained(scan->service, clock_now_ns(clock));
         finish(scan, error, &rows->response);
         rows_free(rows);
         return true;

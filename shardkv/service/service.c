@@ -124,6 +124,17 @@ void kv_service_release(struct kv_service *service, uint32_t shard)
     }
 }
 
+bool kv_service_is_strained(struct kv_service *service, uint64_t now_ns)
+{
+    if (service == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&service->mutex);
+    bool strained = strain_look(&service->strain, node_waits(service->options.node), now_ns);
+    pthread_mutex_unlock(&service->mutex);
+    return strained;
+}
+
 void kv_service_keys_changed(struct kv_service *service)
 {
     if (service != NULL) {

@@ -62,6 +62,8 @@ void kv_service_set_delay(struct kv_service *service, uint32_t shard, uint64_t n
  * moment (brakes.h) or until it is released. Any thread. NULL: nobody is. */
 void kv_service_brake(struct kv_service *service, uint32_t shard, uint64_t fetched_bytes);
 void kv_service_release(struct kv_service *service, uint32_t shard);
+/* Programs wait longer than usual (strain.h): whoever copies rows from here is told so. Any thread. NULL: they do not. */
+bool kv_service_is_strained(struct kv_service *service, uint64_t now_ns);
 /* The machine's keys_changed, and the node's role_changed: for those who watch keys. Any thread. NULL: the service is
  * not there yet. */
 void kv_service_keys_changed(struct kv_service *service);

@@ -10,6 +10,7 @@
 #include "shardkv/service/quota.h"
 #include "shardkv/service/service.h"
 #include "shardkv/service/slow_calls.h"
+#include "shardkv/service/strain.h"
 
 #include <pthread.h>
 
@@ -37,6 +38,7 @@ struct kv_service {
     struct scan *scans_first;       /* that wait for the next read: see scan.c */
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
+    struct strain strain;
 };
 
 /* service.c */

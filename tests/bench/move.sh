@@ -32,6 +32,7 @@ beside_mib=${SHARDKV_BENCH_BESIDE_MIB:-256}
 
 value=1000 # as move_rows.py
 row=1024
+rest_span=10s
 
 start_anew() { # groups shards
     stop_all
@@ -65,10 +66,10 @@ fill() {
 # A virtual machine may stand still for a minute after gigabytes went through its memory.
 disk_rests() { "$root/tests/bench/stalls.py" --none "$dir"; }
 
-# bench [WORDS OF SHARDCTL]: two writers and two readers on $keys keys, while that command runs, or for ten seconds.
+# bench [WORDS OF SHARDCTL]: two writers and two readers on $keys keys, while that command runs, or for $rest_span.
 # It begins when the servers are done with what came before.
 bench() {
-    local span=(--duration=10s)
+    local span=(--duration="$rest_span")
     until_ready servers_rest
     [ $# -eq 0 ] || span=(--event="'$bin/shardctl' $* >&2" --event-at=1ms --until-event --duration=1h)
     local both=("$bin/shardkv-bench" --json --no-progress --no-preload --value-size=$value --warm-up=1s)
@@ -126,6 +127,7 @@ measure_size() { # MIB
 }
 
 measure_beside() {
+    local rest_span=60s # about as long as the move: the programs' own rows get into tables in both
     start_anew 2 256
     keys=100000
     "$bin/shardkv-bench" --no-progress --preload-only --keys=$keys --value-size=$value >&2

@@ -286,6 +286,7 @@ static void fill_scan_response(void *message, struct rng *rng)
     response->end = flag(rng);
     response->shard_version = number(rng);
     response->ranged = flag(rng);
+    response->strained = flag(rng);
     fill_agreed(&response->agreed, rng);
 }
 

@@ -421,6 +421,45 @@ static void test_rate_is_what_it_says_and_is_kept(void **state)
     assert_int_equal(rate_next_ns(&rate, 1 << 30, 5), 5);
 }
 
+/* Reads for so long from a group whose programs wait from `left` bytes a second on, and that gives 400 MB at most.
+ * Gives the bytes a second. */
+static uint64_t read_beside(struct rate *rate, uint64_t left, uint64_t seconds, uint64_t *now_ns)
+{
+    uint64_t until_ns = *now_ns + seconds * NS_PER_S;
+    uint64_t all = 0;
+    bool strained = left == 0;
+    while (*now_ns < until_ns) {
+        uint64_t bytes = rate_piece_bytes(rate) != 0 ? rate_piece_bytes(rate) : SCAN_BYTES_MAX;
+        rate_give_way(rate, bytes, strained, *now_ns);
+        uint64_t took_ns = rate_next_ns(rate, bytes, *now_ns) - *now_ns;
+        took_ns = took_ns > bytes * 5 / 2 ? took_ns : bytes * 5 / 2;
+        strained = bytes * NS_PER_S / took_ns >= left;
+        *now_ns += took_ns;
+        all += bytes;
+    }
+    return all / seconds;
+}
+
+static void test_rate_gives_way_to_programs_unless_it_is_none(void **state)
+{
+    (void)state;
+    const uint64_t mb = 1000 * 1000;
+    uint64_t now_ns = NS_PER_S;
+    struct rate rate;
+    assert_int_equal(rate_parse("50MB/s", &rate), 0);
+    assert_in_range(read_beside(&rate, UINT64_MAX, 10, &now_ns), 49 * mb, 51 * mb);
+    assert_in_range(read_beside(&rate, 20 * mb, 60, &now_ns), 10 * mb, 20 * mb);
+    (void)read_beside(&rate, 0, 5, &now_ns);
+    assert_in_range(read_beside(&rate, 0, 10, &now_ns), 5 * mb - mb / 10, 5 * mb + mb / 10);
+    assert_int_equal(rate_piece_bytes(&rate), 5 * mb / 64);
+    (void)read_beside(&rate, UINT64_MAX, 10, &now_ns); /* the programs have ended */
+    assert_in_range(read_beside(&rate, UINT64_MAX, 10, &now_ns), 49 * mb, 51 * mb);
+
+    assert_int_equal(rate_parse("none", &rate), 0);
+    assert_true(read_beside(&rate, 0, 10, &now_ns) >= 399 * mb);
+    assert_int_equal(rate_piece_bytes(&rate), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -434,6 +473,7 @@ int main(void)
         cmocka_unit_test(test_manifest_with_a_parent_tells_what_its_files_have),
         FOLDER_TEST(test_folder_with_other_files_than_the_manifest_names_is_not_whole),
         cmocka_unit_test(test_rate_is_what_it_says_and_is_kept),
+        cmocka_unit_test(test_rate_gives_way_to_programs_unless_it_is_none),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

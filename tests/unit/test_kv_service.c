@@ -697,6 +697,32 @@ static void test_kv_service_moment_is_held_counted_and_let_go(void **state)
     assert_int_equal(held.header.route.group_id, OTHER);
 }
 
+static bool is_told_strain(struct service_fixture *fixture, uint64_t moment)
+{
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_scan_response response;
+    msg_scan_request_encode(&(struct msg_scan_request){.shard = 2, .moment = moment}, &request);
+    service_call(fixture, METHOD_KV_SCAN, &request, &reply);
+    assert_int_equal(msg_scan_response_decode(buf_view(&reply), &response), 0);
+    assert_int_equal(response.header.error, 0);
+    bool strained = response.strained;
+    msg_scan_response_deinit(&response);
+    buf_deinit(&reply);
+    return strained;
+}
+
+static void test_kv_service_who_reads_a_moment_is_told_that_programs_wait(void **state)
+{
+    struct service_fixture *fixture = *state;
+    uint64_t moment = hold(fixture, 2, 0, false).moment;
+    assert_false(is_told_strain(fixture, moment));
+    pthread_mutex_lock(&fixture->service->mutex);
+    fixture->service->strain = (struct strain){.looked_ns = UINT64_MAX / 2, .strained = true};
+    pthread_mutex_unlock(&fixture->service->mutex);
+    assert_true(is_told_strain(fixture, moment));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -718,6 +744,7 @@ int main(void)
         SERVICE_TEST(test_kv_service_scan_keeps_to_its_range_up_and_down),
         SERVICE_TEST(test_kv_service_scan_tells_what_the_replicas_agreed_upon),
         SERVICE_TEST(test_kv_service_moment_is_held_counted_and_let_go),
+        SERVICE_TEST(test_kv_service_who_reads_a_moment_is_told_that_programs_wait),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,5 +1,5 @@
-/* Whether programs wait longer than usual: shardkv/move/strain.h. */
-#include "shardkv/move/strain.h"
+/* Whether programs wait longer than usual: shardkv/service/strain.h. */
+#include "shardkv/service/strain.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -75,6 +75,14 @@ static void test_what_came_while_nobody_looked_is_usual(void **state)
     assert_true(after(&fixture, STRAIN_SPAN_NS, 10, 20 * NS_PER_MS));
 }
 
+static void test_who_read_the_clock_earlier_gets_the_same_answer(void **state)
+{
+    (void)state;
+    struct fixture fixture = begin(2 * NS_PER_MS);
+    assert_true(after(&fixture, STRAIN_SPAN_NS, 10, 6 * NS_PER_MS));
+    assert_true(strain_look(&fixture.strain, fixture.waits, fixture.now_ns - 1));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -83,6 +91,7 @@ int main(void)
         cmocka_unit_test(test_strain_that_lasts_a_minute_is_not_taken_for_usual),
         cmocka_unit_test(test_nobody_who_waits_is_no_strain),
         cmocka_unit_test(test_what_came_while_nobody_looked_is_usual),
+        cmocka_unit_test(test_who_read_the_clock_earlier_gets_the_same_answer),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -89,13 +89,14 @@ static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
     struct world world = {.now_ns = NS_PER_S, .mover.options.live_chunk_bytes = PIECE};
     assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE);
     (void)copy(&world, 5);
-    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE / 8);
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE / 4);
 }
 
 static void test_at_full_speed_copies_give_way_to_nobody(void **state)
 {
     (void)state;
-    struct world world = {.now_ns = NS_PER_S};
+    struct world world = {.now_ns = NS_PER_S,
+                          .mover.options = {.live_chunk_bytes = PIECE, .chunk_bytes = MIB}};
     struct config *config = mem_calloc(1, sizeof(*config));
     struct kv_table table = {.config = config_share_create(config)};
     const struct task task = {.source = 2};
@@ -105,6 +106,10 @@ static void test_at_full_speed_copies_give_way_to_nobody(void **state)
     assert_true(mover__copy_from_ns(&world.mover, &task, world.now_ns) > world.now_ns);
     config->copy_bytes_per_s = CONFIG_COPY_FULL_SPEED;
     assert_int_equal(mover__copy_from_ns(&world.mover, &task, world.now_ns), 0);
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), MIB);
+    config->copy_bytes_per_s = 0;
+    assert_int_equal(mover__copy_from_ns(&world.mover, &task, world.now_ns), 0);
+    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE);
     free(world.mover.peers);
     config_share_unref(table.config);
 }

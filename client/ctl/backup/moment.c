@@ -142,6 +142,7 @@ static int ask_piece(struct moment *moment, struct moment_question *question, st
     const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
                                              .shard = moment->shard,
                                              .after_key = after,
+                                             .bytes_max = moment->piece_bytes,
                                              .before_key = moment->range.before,
                                              .prefix = moment->range.prefix,
                                              .moment = moment->index,

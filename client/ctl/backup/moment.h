@@ -39,6 +39,7 @@ struct moment {
     struct moment_question pieces[2];
     uint32_t piece;         /* the one that is read, or waited for */
     uint64_t known_version; /* rows up to it come without values, unless they expire; 0: none */
+    uint32_t piece_bytes;   /* of those asked for from now on; the caller's to set. 0: the most */
     struct msg_scan_response rows;
     struct moment_question sums;
     char why[RPC_ERROR_TEXT_BYTES_MAX];

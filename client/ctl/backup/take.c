@@ -109,7 +109,9 @@ static bool put_rows(struct taker *taker, struct shard_copy *copy,
     }
     taker->rows += rows->row_count;
     /* Of values that are left out, too: the servers read them all the same. */
-    rate_wait(&taker->rate, copy->sums.bytes - before, taker->ctl->clock);
+    uint64_t bytes = copy->sums.bytes - before;
+    rate_give_way(&taker->rate, bytes, rows->strained, clock_now_ns(taker->ctl->clock));
+    rate_wait(&taker->rate, bytes, taker->ctl->clock);
     return good && (!rows->end || shard_copy_end(copy));
 }
 
@@ -229,6 +231,7 @@ static int end_lane(struct taker *taker, struct lane *lane)
 static int step_lane(struct taker *taker, struct lane *lane)
 {
     struct moment *moment = lane->moment;
+    moment->piece_bytes = rate_piece_bytes(&taker->rate);
     int error = moment_read(moment);
     bool going = error != 0 || put_rows(taker, &lane->copy, &moment->rows);
     bool whole = error == 0 && moment->rows.end;

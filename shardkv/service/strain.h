@@ -1,8 +1,8 @@
 /* Whether programs wait longer for this group than they usually do, so that whoever copies a shard from it, or to it,
  * can give way. It compares the last moments with how long commands took before; on a slow disk that is long, and no
  * sign of anything. One owner at a time. */
-#ifndef SHARDKV_MOVE_STRAIN_H
-#define SHARDKV_MOVE_STRAIN_H
+#ifndef SHARDKV_SERVICE_STRAIN_H
+#define SHARDKV_SERVICE_STRAIN_H
 
 #include "raft/node/node.h"
 
@@ -18,7 +18,8 @@ struct strain {
     bool strained;
 };
 
-/* With what node_waits says now. The answer stays the same for STRAIN_SPAN_NS. */
+/* With what node_waits says now. The answer stays the same for STRAIN_SPAN_NS, and for who read the clock before
+ * the last one who looked. */
 bool strain_look(struct strain *strain, struct node_waits waits, uint64_t now_ns);
 
 #endif

@@ -1,4 +1,4 @@
-#include "shardkv/move/strain.h"
+#include "shardkv/service/strain.h"
 
 enum {
     /* How fast 'usual' follows: much slower upwards, or a copy that lasts would become what is usual. */
@@ -16,8 +16,8 @@ static uint64_t follow(uint64_t usual_ns, uint64_t mean_ns)
 
 bool strain_look(struct strain *strain, struct node_waits waits, uint64_t now_ns)
 {
-    bool rested = strain->looked_ns == 0 || now_ns - strain->looked_ns >= STRAIN_REST_NS;
-    if (!rested && now_ns - strain->looked_ns < STRAIN_SPAN_NS) {
+    bool rested = strain->looked_ns == 0 || now_ns >= strain->looked_ns + STRAIN_REST_NS;
+    if (!rested && now_ns < strain->looked_ns + STRAIN_SPAN_NS) {
         return strain->strained;
     }
     uint64_t count = waits.count - strain->seen.count;
