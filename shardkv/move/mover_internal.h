@@ -124,7 +124,6 @@ struct copy_pace {
 struct copy_yield {
     struct yield left;
     struct copy_pace pace; /* keeps them to that */
-    bool full_speed;       /* the operator wants them to give way to nobody */
 };
 
 /* What is known of a source group: where its leader is and whether it is worth asking. */
@@ -256,7 +255,6 @@ void mover__asked_for_config(struct mover *mover, struct task *task, int error, 
 
 /* mover_yield.c */
 void mover__yield_begin(struct mover *mover);
-void mover__yield_set_full_speed(struct mover *mover, bool full_speed);
 /* Programs wait for the group that is copied from longer than usual, or do not. */
 void mover__source_strained(struct mover *mover, bool strained);
 /* When the next piece may be fetched; 0: now. */

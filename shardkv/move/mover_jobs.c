@@ -101,7 +101,9 @@ uint64_t mover__copy_from_ns(struct mover *mover, const struct task *task, uint6
     uint64_t source_ns = pace_set(&mover__peer_of(mover, task->source)->pace,
                                   source != NULL ? share_of(config, source) : 0);
     next_ns = source_ns > next_ns ? source_ns : next_ns;
-    mover__yield_set_full_speed(mover, config->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED);
+    if (config->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED) {
+        mover__yield_begin(mover); /* whoever has had to wait, it is forgotten */
+    }
     uint64_t yield_ns = mover__yield_until_ns(mover, now_ns);
     next_ns = yield_ns > next_ns ? yield_ns : next_ns;
     if (next_ns <= now_ns) {

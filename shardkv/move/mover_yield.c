@@ -19,14 +19,6 @@ void mover__yield_begin(struct mover *mover)
     mover->yield = (struct copy_yield){0};
 }
 
-void mover__yield_set_full_speed(struct mover *mover, bool full_speed)
-{
-    if (full_speed) {
-        mover__yield_begin(mover); /* whoever has had to wait, it is forgotten */
-    }
-    mover->yield.full_speed = full_speed;
-}
-
 void mover_set_strained(struct mover *mover, bool strained)
 {
     mover->strained = strained;
@@ -50,9 +42,6 @@ uint64_t mover__yield_until_ns(struct mover *mover, uint64_t now_ns)
 
 uint32_t mover__yield_piece_bytes(const struct mover *mover)
 {
-    if (mover->yield.full_speed) {
-        return mover->options.chunk_bytes;
-    }
     uint64_t bytes = mover->yield.pace.limit / PIECES_A_SECOND;
     uint32_t most = mover->options.live_chunk_bytes;
     return bytes != 0 && bytes < most ? (uint32_t)bytes : most;

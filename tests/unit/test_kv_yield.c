@@ -95,8 +95,7 @@ static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
 static void test_at_full_speed_copies_give_way_to_nobody(void **state)
 {
     (void)state;
-    struct world world = {.now_ns = NS_PER_S,
-                          .mover.options = {.live_chunk_bytes = PIECE, .chunk_bytes = MIB}};
+    struct world world = {.now_ns = NS_PER_S};
     struct config *config = mem_calloc(1, sizeof(*config));
     struct kv_table table = {.config = config_share_create(config)};
     const struct task task = {.source = 2};
@@ -106,10 +105,6 @@ static void test_at_full_speed_copies_give_way_to_nobody(void **state)
     assert_true(mover__copy_from_ns(&world.mover, &task, world.now_ns) > world.now_ns);
     config->copy_bytes_per_s = CONFIG_COPY_FULL_SPEED;
     assert_int_equal(mover__copy_from_ns(&world.mover, &task, world.now_ns), 0);
-    assert_int_equal(mover__yield_piece_bytes(&world.mover), MIB);
-    config->copy_bytes_per_s = 0;
-    assert_int_equal(mover__copy_from_ns(&world.mover, &task, world.now_ns), 0);
-    assert_int_equal(mover__yield_piece_bytes(&world.mover), PIECE);
     free(world.mover.peers);
     config_share_unref(table.config);
 }

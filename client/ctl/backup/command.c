@@ -72,8 +72,9 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
     struct flags flags = {.rate = "50MB/s"};
     const struct flag rows[] = {
         {"rate", FLAG_STRING, &flags.rate, 0, 0, false, NULL, "50MB/s",
-         "Let the servers read no faster than that, so that others notice little; none: as fast as "
-         "they can."},
+         "Read no faster than that, and down to a tenth of it while programs have to wait; none: "
+         "as "
+         "fast as it goes."},
         {"endpoint", FLAG_STRING, &flags.endpoint, 0, 0, false, NULL, "URL",
          "Of the server that has the bucket, when DIR is s3://bucket/prefix."},
         {"whole", FLAG_BOOL, &flags.whole, 0, 0, false, NULL, NULL,

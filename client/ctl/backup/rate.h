@@ -1,4 +1,4 @@
-/* --rate: so many bytes a second, on average since the start, and no burst after a pause. One thread. */
+/* --rate: so many bytes a second at most, and no burst after a pause. One thread. */
 #ifndef CLIENT_CTL_BACKUP_RATE_H
 #define CLIENT_CTL_BACKUP_RATE_H
 
