@@ -55,7 +55,7 @@ HEADERS = {
 DOORS = {
     "shardkv/store": {"store.h", "store_failure.h", "write_buffer.h"},
     "shardkv/machine": {"kv_machine.h", "kv_command.h", "change_log.h"},
-    "shardkv/service": {"service.h", "comparison.h", "scrubber.h"},
+    "shardkv/service": {"service.h", "comparison.h", "scrubber.h", "strain.h"},
     "shardkv/move": {"move_service.h", "mover_runtime.h", "founding_guard.h", "quota_exchange.h"},
 }
 
