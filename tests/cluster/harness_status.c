@@ -155,7 +155,7 @@ static bool all_have_settled(void *context)
 {
     struct cluster *cluster = context;
     struct config *config = newest_config(cluster);
-    bool settled = config != NULL;
+    bool settled = config != NULL && config->job_count == 0;
     for (uint32_t i = 0; settled && i < cluster->process_count; i++) {
         const struct process *process = &cluster->processes[i];
         bool first = i == 0 || process[-1].group != process->group;
