@@ -64,6 +64,16 @@ static void marks_drop_to(struct compaction *compaction, uint64_t index)
     }
 }
 
+/* A group's replicas have the same log. If they flushed at the same places in it, no majority would be quick just then.
+ * So each begins earlier by a part of its own: multiples of the golden ratio lie far apart, however many there are. */
+static uint64_t first_flush_bytes(const struct replica *replica)
+{
+    enum { PARTS = 1000, GOLDEN = 618 };
+    uint64_t whole = replica->options.flush_log_bytes;
+    uint64_t part = (replica->options.replica_id - 1) % PARTS * GOLDEN % PARTS;
+    return whole - whole / PARTS * part;
+}
+
 void replica__compaction_init(struct replica *replica)
 {
     struct compaction *compaction = &replica->compaction;
@@ -73,7 +83,7 @@ void replica__compaction_init(struct replica *replica)
     compaction->appended_bytes = held;
     compaction->base_bytes = 0;
     compaction->durable = replica->sm.ops->durable(replica->sm.sm);
-    compaction->flush_at_bytes = replica->options.flush_log_bytes;
+    compaction->flush_at_bytes = first_flush_bytes(replica);
     mark_push(compaction, stats.last.index, held);
 }
 

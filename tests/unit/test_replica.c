@@ -282,10 +282,29 @@ static void test_replica_log_stays_bounded_under_load(void **state)
     for (uint32_t slot = 0; slot < 3; slot++) {
         struct node_status status = status_of(harness, slot);
         assert_true(status.raft.log_start.index > 1000);
-        /* of 1.5 MB written; the first flush comes at 64 KiB */
+        /* of 1.5 MB written; a flush comes every 64 KiB */
         assert_in_range(status.log_bytes, 1, 8 * 64 * 1024);
     }
     assert_int_equal(harness_counters(harness)->restores, 0);
+    harness_destroy(harness);
+}
+
+static void test_replica_three_do_not_flush_together(void **state)
+{
+    (void)state;
+    struct harness *harness = group_of_three(11);
+    assert_true(kv_put_many(harness, "k", 300, 1000, LIMIT_NS));
+    harness_run_for(harness, SIM_S);
+    uint64_t durable[3];
+    for (uint32_t slot = 0; slot < 3; slot++) {
+        const struct state_machine *machine = harness_machine_of(harness, slot);
+        durable[slot] = machine->ops->durable(machine->sm).index;
+        assert_true(durable[slot] > 200);
+    }
+    for (uint32_t slot = 0; slot < 3; slot++) { /* a flush comes every 60 entries or so */
+        uint64_t other = durable[(slot + 1) % 3];
+        assert_true(durable[slot] >= other + 6 || other >= durable[slot] + 6);
+    }
     harness_destroy(harness);
 }
 
@@ -511,6 +530,7 @@ int main(void)
         cmocka_unit_test(test_replica_lagging_follower_is_served_from_the_log),
         cmocka_unit_test(test_replica_follower_behind_compaction_gets_a_snapshot),
         cmocka_unit_test(test_replica_log_stays_bounded_under_load),
+        cmocka_unit_test(test_replica_three_do_not_flush_together),
         cmocka_unit_test(test_replica_failed_sync_ends_it_and_others_go_on),
         cmocka_unit_test(test_replica_full_disk_ends_it_with_advice_and_it_recovers),
         cmocka_unit_test(test_replica_wiped_disk_is_refused),
