@@ -298,6 +298,19 @@ static void spend(struct step_budget *budget, uint64_t row_bytes)
     budget->rows = budget->bytes > 0 ? budget->rows - 1 : 0;
 }
 
+bool kv__not_deleted(const struct shard_record *record, uint32_t shard, enum key_space space,
+                     struct store_key *from, struct store_key *to)
+{
+    key_range(space, shard, from, to);
+    struct bytes cursor = shard_record_last_row(record);
+    if (cursor.size > 0 && cursor.data[0] == (uint8_t)space) {
+        bool valid = key_of_row(shard, cursor, from);
+        ASSERT(valid);
+        from->data[from->size++] = 0; /* the first key that sorts after it */
+    }
+    return cursor.size == 0 || cursor.data[0] <= (uint8_t)space;
+}
+
 /* Deletes rows of one space after the record's cursor, and moves the cursor. */
 static int delete_rows(struct kv_machine *machine, enum key_space space, uint32_t shard,
                        struct step_budget *budget)
@@ -305,16 +318,8 @@ static int delete_rows(struct kv_machine *machine, enum key_space space, uint32_
     const struct store_ops *ops = machine->store.ops;
     struct store_key from;
     struct store_key to;
-    key_range(space, shard, &from, &to);
-    struct bytes cursor = shard_record_last_row(&machine->shards[shard]);
-    if (cursor.size > 0 && cursor.data[0] > (uint8_t)space) {
+    if (!kv__not_deleted(&machine->shards[shard], shard, space, &from, &to)) {
         return 0;
-    }
-    if (cursor.size > 0 && cursor.data[0] == (uint8_t)space) {
-        /* Deleted keys leave tombstones; starting after them keeps a step's cost even. */
-        bool valid = key_of_row(shard, cursor, &from);
-        ASSERT(valid);
-        from.data[from.size++] = 0; /* the first key that sorts after it */
     }
     struct store_iterator *iterator = ops->iterator_create(
         machine->store.store, NULL, store_key_view(&from), store_key_view(&to));

@@ -265,6 +265,10 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
                      int *answer);
 int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command, int *answer);
 int kv__apply_step(struct kv_machine *machine, const struct kv_command *command, int *answer);
+/* Of a shard whose rows are deleted in steps: [from, to) is what is left of that space; false: nothing is. Deleted keys
+ * leave tombstones, and whoever began before `from` would read all of them. */
+bool kv__not_deleted(const struct shard_record *record, uint32_t shard, enum key_space space,
+                     struct store_key *from, struct store_key *to);
 int kv__apply_drop_confirmed(struct kv_machine *machine, const struct kv_command *command,
                              int *answer);
 int kv__apply_expire(struct kv_machine *machine, const struct kv_command *command, uint64_t time_ms,

@@ -299,18 +299,34 @@ bool kv_machine_is_crowded(struct kv_machine *machine)
 
 /* ---- sizes, for status ----------------------------------------------------------------------- */
 
+/* Where the shard's keys are; false: it has none any more. */
+static bool find_keys(struct kv_machine *machine, uint32_t shard, struct store_key *from,
+                      struct store_key *to)
+{
+    key_range(KEY_SPACE_DATA, shard, from, to);
+    struct kv_table *table = kv_machine_table(machine);
+    const struct shard_record *record = shard < table->shard_count ? &table->shards[shard] : NULL;
+    bool deleting = record != NULL && (record->state == SHARD_DROPPING ||
+                                       (record->state == SHARD_PULLING && record->clearing));
+    bool any = !deleting || kv__not_deleted(record, shard, KEY_SPACE_DATA, from, to);
+    kv_table_unref(table);
+    return any;
+}
+
 int kv_machine_shard_size(struct kv_machine *machine, uint32_t shard, uint32_t rows_max,
                           struct kv_shard_size *out)
 {
     const struct store_ops *ops = machine->store.ops;
     *out = (struct kv_shard_size){0};
+    struct store_key from;
+    struct store_key to;
+    if (!find_keys(machine, shard, &from, &to)) {
+        return 0;
+    }
     int error = kv__gate_enter(machine);
     if (error != 0) {
         return error;
     }
-    struct store_key from;
-    struct store_key to;
-    key_range(KEY_SPACE_DATA, shard, &from, &to);
     if (rows_max == 0) {
         out->bytes = ops->approximate_bytes(machine->store.store, store_key_view(&from),
                                             store_key_view(&to));

@@ -4,6 +4,7 @@
 #include "kv_fixture.h"
 
 #include "proto/config.h"
+#include "shardkv/machine/keys.h"
 #include "shardkv/machine/move_rows.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -237,6 +238,31 @@ static void test_shard_drop_of_large_rows_goes_in_short_steps(void **state)
     }
     assert_int_equal(kv_single_state(&fixture->a, 0), SHARD_ABSENT);
     assert_true(fake_store_rows(fixture->a.replica.fake) < 7);
+}
+
+/* Status would read a tombstone for each row that is gone: seconds of a large shard, each time somebody asks. */
+static void test_shard_that_is_dropped_is_sized_behind_what_is_gone(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct store *store = &fixture->a.replica.store;
+    config_both(fixture, 1, 1, 0, 1, 0);
+    for (uint32_t i = 0; i < KV_STEP_ROWS_MAX + 3; i++) {
+        char key[16];
+        snprintf(key, sizeof(key), "k%05u", (unsigned)i);
+        assert_int_equal(kv_single_put(&fixture->a, 0, key, "v").error, 0);
+    }
+    config_both(fixture, 2, 2, 1, 1, 1);
+    assert_int_equal(drop(&fixture->a, 0, 2, 2), 0);
+    assert_int_equal(step(&fixture->a, 0, 2), 0);
+    struct store_key among_the_gone; /* seen by whoever goes through them */
+    key_of_data(0, bytes_of_string("k00000"), &among_the_gone);
+    struct store_batch *batch = store->ops->batch_create(store->store);
+    store->ops->batch_put(batch, store_key_view(&among_the_gone), bytes_of_string("planted"));
+    assert_int_equal(store->ops->write(store->store, batch), 0);
+    store->ops->batch_destroy(batch);
+    struct kv_shard_size size;
+    assert_int_equal(kv_machine_shard_size(fixture->a.replica.machine, 0, UINT32_MAX, &size), 0);
+    assert_int_equal(size.keys, 3);
 }
 
 static void test_shard_config_twice_skipped_or_unsettled_is_refused(void **state)
@@ -612,6 +638,7 @@ int main(void)
         SHARD_TEST(test_shard_source_drops_everything_and_once),
         SHARD_TEST(test_shard_drop_goes_in_bounded_steps),
         SHARD_TEST(test_shard_drop_of_large_rows_goes_in_short_steps),
+        SHARD_TEST(test_shard_that_is_dropped_is_sized_behind_what_is_gone),
         SHARD_TEST(test_shard_config_twice_skipped_or_unsettled_is_refused),
         SHARD_TEST(test_shard_config_that_contradicts_what_is_here_is_refused),
         SHARD_TEST(test_shard_without_owner_is_kept_and_served_again),
