@@ -21,8 +21,9 @@ struct move_service_options {
     const struct clock *clock; /* NULL: nobody is asked to give way to programs */
     struct node *node;
     struct kv_machine *machine;
-    struct worker *worker;  /* reads what is asked for, and counts what programs wait for */
-    struct worker *counter; /* counts shards that are served on; NULL: `worker` does */
+    struct worker *worker; /* reads what is asked for, and counts what programs wait for */
+    struct worker *
+        counter; /* counts shards that are served on, but for `moves limit max`; NULL: `worker` does */
     struct comparer *comparer;
     struct kv_service *status; /* is told what moves wait for, and whom to slow down; may be NULL */
 };

@@ -17,7 +17,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define MOVE_SCAN_BYTES (8ull * 1024 * 1024) /* counted at a mark before others get their turn */
+/* Counted at a mark before others get their turn: in the background, and between the pieces that are read. */
+#define BACKGROUND_SLICE_BYTES (8ull * 1024 * 1024)
+#define HURRIED_SLICE_BYTES    (1024ull * 1024)
 
 static int check_shard(const struct move_call *call)
 {
@@ -157,7 +159,8 @@ static int count_step(struct move_call *call, bool *done)
     if (error != ERR_BUSY) {
         return error;
     }
-    error = kv_live_count(machine, request->shard, request->mark_index, MOVE_SCAN_BYTES);
+    error = kv_live_count(machine, request->shard, request->mark_index,
+                          call->in_background ? BACKGROUND_SLICE_BYTES : HURRIED_SLICE_BYTES);
     return error == ERR_NOT_FOUND ? 0 : error; /* counted meanwhile, or gone: the next step tells */
 }
 
@@ -179,7 +182,17 @@ static bool count_job(void *context, bool stopping)
     return true;
 }
 
-/* Counts in the background, or goes on with what was counted before. */
+/* Under `moves limit max` a count that gave way to programs would take longer than the copy. */
+static bool is_in_a_hurry(const struct move_call *call)
+{
+    struct kv_table *table = kv_machine_table(call->service->options.machine);
+    bool hurry = call->request.to_group != 0 /* not a backup's */ && table->config != NULL &&
+                 config_share_get(table->config)->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED;
+    kv_table_unref(table);
+    return hurry;
+}
+
+/* Has a worker count, or goes on with what was counted before. */
 static void count(struct move_call *call, const struct totals *known)
 {
     if (known->counted) {
@@ -189,8 +202,10 @@ static void count(struct move_call *call, const struct totals *known)
     kv_move_scan_init(&call->scan, call->request.shard, call->request.config_number,
                       call->request.to_group);
     const struct move_service_options *options = &call->service->options;
-    bool served = call->request.mark_index != 0 && options->counter != NULL;
-    int error = worker_add(served ? options->counter : options->worker, count_job, call);
+    call->in_background =
+        call->request.mark_index != 0 && options->counter != NULL && !is_in_a_hurry(call);
+    int error =
+        worker_add(call->in_background ? options->counter : options->worker, count_job, call);
     if (error != 0) {
         totals_counted(call, error);
         if (call->comparison != NULL) {
