@@ -208,10 +208,10 @@ static void view_read_ahead(void *store, struct store_view *view)
     view->readahead_bytes = VIEW_READAHEAD_BYTES;
 }
 
-/* Of every iterator there is. Range deletions are not looked at, as this store never makes any
+/* Range deletions are not looked at, as this store never makes any
  * (tests/structure/check_symbols.sh holds it to that): RocksDB 7.8, looking for them, takes a table
  * of a level that cannot be read for the level's end, and says that all is well. */
-static rocksdb_readoptions_t *make_scan_options(void)
+rocksdb_readoptions_t *store__scan_options(void)
 {
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_ignore_range_deletions(read, 1);
@@ -228,7 +228,7 @@ static struct store_iterator *make_iterator(struct store_rocksdb *db, const stru
     /* For this thread. RocksDB would count several things for every row, which nobody reads. */
     rocksdb_set_perf_level(rocksdb_disable);
     iterator->db = db;
-    iterator->read = make_scan_options();
+    iterator->read = store__scan_options();
     if (view != NULL) {
         rocksdb_readoptions_set_snapshot(iterator->read, view->snapshot);
         rocksdb_readoptions_set_readahead_size(iterator->read, view->readahead_bytes);
@@ -356,7 +356,7 @@ static rocksdb_options_t *make_check_options(void)
 
 static int read_all_rows(const struct store_rocksdb *db, rocksdb_t *copy, const atomic_bool *stop)
 {
-    rocksdb_readoptions_t *read = make_scan_options();
+    rocksdb_readoptions_t *read = store__scan_options();
     rocksdb_iterator_t *iterator = rocksdb_create_iterator(copy, read);
     int error = 0;
     rocksdb_iter_seek_to_first(iterator);
@@ -596,17 +596,27 @@ static int finish_replace(const struct store_rocksdb *db)
     return error != 0 ? error : sync_parent(db->path);
 }
 
+/* False: `dir` is too long. */
+static bool name_files(struct store_rocksdb *db, const char *dir)
+{
+    static const char *const ends[STORE__INGEST_TABLES] = {".ingest", ".ingest2", ".ingest3"};
+    bool fits =
+        (size_t)snprintf(db->path, sizeof(db->path), "%s", dir) < sizeof(db->path) &&
+        (size_t)snprintf(db->old_path, sizeof(db->old_path), "%s.old", dir) < sizeof(db->old_path);
+    for (size_t i = 0; i < STORE__INGEST_TABLES && fits; i++) {
+        fits = (size_t)snprintf(db->ingest_paths[i], VFS_PATH_BYTES_MAX, "%s%s", dir, ends[i]) <
+               VFS_PATH_BYTES_MAX;
+    }
+    return fits;
+}
+
 int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *options,
                        struct store *out, char *why, size_t why_size)
 {
     struct store_rocksdb *db = mem_calloc(1, sizeof(*db));
-    int written = snprintf(db->path, sizeof(db->path), "%s", dir);
-    int old_written = snprintf(db->old_path, sizeof(db->old_path), "%s.old", dir);
-    int ingest_written = snprintf(db->ingest_path, sizeof(db->ingest_path), "%s.ingest", dir);
-    if (written < 0 || old_written < 0 || ingest_written < 0 ||
-        (size_t)ingest_written >= sizeof(db->ingest_path)) {
+    if (!name_files(db, dir)) {
         snprintf(why, why_size, "the path of the store is longer than %d bytes",
-                 VFS_PATH_BYTES_MAX - 8);
+                 (int)(VFS_PATH_BYTES_MAX - sizeof(".ingest3")));
         free(db);
         return ERR_TOO_LARGE;
     }
@@ -636,7 +646,9 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
 
     int error = finish_replace(db);
     /* What a crash left of a table that was not taken in, or a second name of one that was. */
-    error = error != 0 ? error : vfs_system()->remove_tree(vfs_system()->context, db->ingest_path);
+    for (size_t i = 0; i < STORE__INGEST_TABLES && error == 0; i++) {
+        error = vfs_system()->remove_tree(vfs_system()->context, db->ingest_paths[i]);
+    }
     if (error != 0) {
         snprintf(why, why_size, "%s: cannot clear away what a crash broke off: %s", dir,
                  err_text(error));

@@ -16,12 +16,13 @@ enum {
     /* With more tables waiting to be merged, rows go through a memtable: there RocksDB slows the
      * writer down. */
     STORE__INGEST_LEVEL0_MAX = 16,
+    STORE__INGEST_TABLES = 3, /* that are made of one write, at most */
 };
 
 struct store_rocksdb {
     char path[VFS_PATH_BYTES_MAX];
     char old_path[VFS_PATH_BYTES_MAX];
-    char ingest_path[VFS_PATH_BYTES_MAX]; /* the table that is made of many rows */
+    char ingest_paths[STORE__INGEST_TABLES][VFS_PATH_BYTES_MAX];
     /* Held while `db` is another one than before, for those who come past the owner's gate. */
     pthread_mutex_t open_lock;
     rocksdb_t *db;
@@ -45,6 +46,9 @@ int store__failed(const struct store_rocksdb *db, const char *action, char *mess
 /* One of RocksDB's properties that are a number. */
 uint64_t store__property(const struct store_rocksdb *db, const char *name);
 
+/* Of every iterator there is. gives */
+rocksdb_readoptions_t *store__scan_options(void);
+
 /* Merges of what is opened with db->options keep to db->merge_rests_times. */
 void store__let_merges_rest(struct store_rocksdb *db);
 /* What that should be while so many tables wait to be merged. */
@@ -54,5 +58,7 @@ uint32_t store__merge_rests_times(uint64_t level0_tables);
 void store__note_use(void *store);
 /* store_ops.write_rows */
 int store__write_rows(void *store, const struct store_row *const *rows, size_t count);
+/* The same, as tables; count > 0. All that was written before is durable with them. */
+int store__ingest(struct store_rocksdb *db, const struct store_row *const *rows, size_t count);
 
 #endif

@@ -1,69 +1,18 @@
-/* How many rows get into RocksDB at once: as a table made beside it, through a memtable when their
- * values are large or too much waits to be merged, and what becomes of the files of large values. */
+/* How many rows get into RocksDB at once: as tables made beside it (store_rocksdb_ingest.c), through a memtable
+ * when their values are large or too much waits to be merged, and what becomes of the files of large values. */
 #include "base/assert.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
-#include <fcntl.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 enum {
     VALUES_FILES_SPARE = 256,
     INGEST_ROWS_MIN = 4096, /* fewer are not worth a table of their own */
     INGEST_BYTES_MIN = 1024 * 1024,
-    /* of a table that is made: RocksDB would leave all of it to the end, and the syncs of the logs, for which
-     * clients wait, would be behind all of that */
-    INGEST_WRITE_BYTES = 1024 * 1024,
 };
 
 /* With more to merge in the lower levels nobody rests; at eight times as much RocksDB slows the writer down. */
 #define UNMERGED_BYTES_MAX (8ull * 1024 * 1024 * 1024)
-
-/* Has the kernel begin to write what RocksDB has written of the table until now, once it is done with the part before.
- * No error can get lost here: it is told to each descriptor, so to the table's own sync as well. */
-static void write_some(int descriptor, uint64_t *unwritten, const struct store_row *row)
-{
-    *unwritten += row->key.size + row->value.size;
-    if (*unwritten >= INGEST_WRITE_BYTES && descriptor >= 0) {
-        (void)sync_file_range(descriptor, 0, 0,
-                              SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE);
-        *unwritten = 0;
-    }
-}
-
-/* A table beside the store, made and synced whole, then taken in by one edit of the manifest. */
-static int ingest_rows(struct store_rocksdb *db, const struct store_row *const *rows, size_t count)
-{
-    char *message = NULL;
-    rocksdb_sstfilewriter_t *writer = rocksdb_sstfilewriter_create(db->ingest_env, db->options);
-    rocksdb_sstfilewriter_open(writer, db->ingest_path, &message);
-    int descriptor = open(db->ingest_path, O_RDONLY | O_CLOEXEC);
-    uint64_t unwritten = 0;
-    for (size_t i = 0; message == NULL && i < count; i++) {
-        store_rows_expect(rows, count, i);
-        const struct store_row *row = rows[i];
-        const char *key = (const char *)row->key.data;
-        if (row->deleted) {
-            rocksdb_sstfilewriter_delete(writer, key, row->key.size, &message);
-        } else {
-            rocksdb_sstfilewriter_put(writer, key, row->key.size, (const char *)row->value.data,
-                                      row->value.size, &message);
-        }
-        write_some(descriptor, &unwritten, row);
-    }
-    if (descriptor >= 0) {
-        close(descriptor);
-    }
-    if (message == NULL) {
-        rocksdb_sstfilewriter_finish(writer, &message);
-    }
-    rocksdb_sstfilewriter_destroy(writer);
-    if (message == NULL) {
-        const char *const files[] = {db->ingest_path};
-        rocksdb_ingest_external_file(db->db, files, 1, db->ingest, &message);
-    }
-    return store__failed(db, "ingest", message);
-}
 
 static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
                        const struct store_row *const *rows, size_t count)
@@ -176,7 +125,7 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
         db->large_rows = NULL;
     }
     if (are_worth_a_table(db, rows, count) && level0_tables(db) <= STORE__INGEST_LEVEL0_MAX) {
-        return ingest_rows(db, rows, count);
+        return store__ingest(db, rows, count);
     }
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
     int error = write_batch(db, batch, rows, count);

@@ -607,6 +607,69 @@ static void test_store_rocksdb_few_bytes_get_no_table_of_their_own(void **state)
     assert_string_equal(get(fixture, NULL, "row00001"), "after 3");
 }
 
+/* As a shard's copy brings them: the next rows in order, between two that come with every write. */
+static void write_piece(const struct store *store, uint32_t piece)
+{
+    static char keys[MANY_ROWS][16];
+    static struct store_row rows[MANY_ROWS];
+    static const struct store_row *sorted[MANY_ROWS];
+    char value[16];
+    snprintf(value, sizeof(value), "piece %u", piece);
+    for (uint32_t i = 0; i < MANY_ROWS; i++) {
+        snprintf(keys[i], sizeof(keys[i]), "row%02u-%05u", piece % 100, i);
+        const char *key = i == 0 ? "a" : i == MANY_ROWS - 1 ? "z" : keys[i];
+        rows[i] = (struct store_row){.key = bytes_of_string(key), .value = bytes_of_string(value)};
+        sorted[i] = &rows[i];
+    }
+    assert_int_equal(store->ops->write_rows(store->store, sorted, MANY_ROWS), 0);
+}
+
+/* Those that lie at the bottom, where no merge has to take them any more. */
+static uint64_t rows_at_the_bottom(const struct store_rocksdb *db)
+{
+    const rocksdb_livefiles_t *tables = rocksdb_livefiles(db->db);
+    uint64_t rows = 0;
+    for (int i = 0; i < rocksdb_livefiles_count(tables); i++) {
+        rows += rocksdb_livefiles_level(tables, i) == 6 ? rocksdb_livefiles_entries(tables, i) : 0;
+    }
+    rocksdb_livefiles_destroy(tables);
+    return rows;
+}
+
+static void test_store_rocksdb_new_ground_needs_no_merge(void **state)
+{
+    enum { PIECES = 4 };
+    struct fixture *fixture = *state;
+    const struct store *store = &fixture->store;
+    for (uint32_t i = 0; i < PIECES - 1; i++) {
+        write_piece(store, i);
+    }
+    assert_true(rows_at_the_bottom(store->store) >= (PIECES - 1) * (MANY_ROWS - 2));
+    uint64_t tables = count_of(fixture->path, "ls *.sst | wc -l");
+    write_piece(store,
+                2); /* no new ground: one table, or level 0 would be full three times as soon */
+    assert_int_equal(count_of(fixture->path, "ls *.sst | wc -l"), tables + 1);
+    struct store_view *view = store->ops->view_open(store->store);
+    write_piece(store, PIECES - 1);
+    assert_string_equal(scan(fixture, view, "row02-19998", ""), "row02-19998=piece 2 z=piece 2");
+    assert_string_equal(scan(fixture, NULL, "row03-19998", ""), "row03-19998=piece 3 z=piece 3");
+    assert_string_equal(scan(fixture, NULL, "", "row00-00002"), "a=piece 3 row00-00001=piece 0");
+    store->ops->view_close(store->store, view);
+    assert_int_equal(count_of(fixture->dir, "ls | wc -l"), 1);
+}
+
+/* What survives a crash is a prefix of what was written, also when a table overlaps nothing of the memtable. */
+static void test_store_rocksdb_new_ground_is_not_durable_before_older_rows(void **state)
+{
+    struct fixture *fixture = *state;
+    put(fixture, "older", "row");
+    write_piece(&fixture->store, 0);
+    assert_int_equal(store__property(fixture->store.store, "rocksdb.num-entries-active-mem-table"),
+                     0);
+    assert_int_equal(store__property(fixture->store.store, "rocksdb.num-entries-imm-mem-tables"),
+                     0);
+}
+
 static uint64_t merge_rests(void)
 {
     struct buf text = {0};
@@ -742,6 +805,8 @@ int main(void)
         ROCKSDB(test_store_rocksdb_large_values_are_rewritten_for_their_garbage_only),
         ROCKSDB(test_store_rocksdb_tables_that_wait_to_be_merged_are_bounded),
         ROCKSDB(test_store_rocksdb_few_bytes_get_no_table_of_their_own),
+        ROCKSDB(test_store_rocksdb_new_ground_needs_no_merge),
+        ROCKSDB(test_store_rocksdb_new_ground_is_not_durable_before_older_rows),
         ROCKSDB(test_store_rocksdb_merges_rest_for_programs_until_they_fall_behind),
         ROCKSDB(test_store_rocksdb_copy_with_a_changed_large_value_is_found),
         ROCKSDB(test_store_rocksdb_copy_with_a_changed_block_is_found_past_the_cache),
