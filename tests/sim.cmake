@@ -41,7 +41,7 @@ set(sim_tests
     sim.LastGroupLeaves sim.RottenHeader sim.DamagedFrame sim.Swarm sim.SlowClockRead sim.ReadAcrossAMove sim.SourceRestarts sim.DestinationCrashes sim.DelayedDrop sim.OldDriver
     sim.LateSnapshot sim.WipedGroupRejoins sim.MoveFromAReplacedLeader sim.SourceLies sim.PutsGoOnDuringAMove sim.MovingShardIsFound sim.ShardIsFoundBehind sim.LeaseSkew sim.LeasePause sim.LeaseAndADelayedOrder sim.TransferToTheDead
     sim.JobForADeadGroup sim.ControllersBalance sim.DestinationDiesAtHandOver sim.DestinationDiesAndSourceHasLeft sim.ShardIsAskedBack sim.JobCancelledAtEveryStep sim.JobOutlivesLeaders sim.JobIsPaused sim.JobStandsForLong sim.JobIsLimited sim.JobIsLimitedToAGroup sim.JobIsLimitedFromAGroup sim.HandOverIsTimed sim.LeavingGroupServes
-    sim.CopyGoesOn sim.BusyShardArrives sim.WritersAreSlowedDown
+    sim.CopyGoesOn sim.BusyShardArrives sim.WritersAreSlowedDown sim.SilentReplicaHoldsUpNoHandOver
     sim.ChangesAcrossHandOvers sim.ShardsAreSwapped sim.DestinationLeaves sim.ChangesWhileJobsRun
     sim.ScrubStopsOne sim.ScrubNeverStopsTwo sim.ScrubFindsNothing
     sim.NoReadsBeforeReplay sim.MembersDuringAPartition sim.WipedReplicaReturns sim.SessionExpires sim.SessionExpiresInFlight

@@ -1,6 +1,9 @@
 /* See comparison.h. A comparison is an object with a count of who may still add to it: the caller with
  * his own sums, and each call that is out. Who adds last frees it; whoever makes `judge` agree tells
- * `done`. */
+ * `done`.
+ *
+ * Who is not ready is asked again for as long as somebody else's answer is missing. That one may be silent, or have
+ * gigabytes to count, while the first needed another millisecond; and programs wait for a frozen shard. */
 #include "shardkv/service/comparison.h"
 
 #include "base/assert.h"
@@ -13,6 +16,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define AGAIN_MIN_NS NS_PER_MS /* twice as long each time */
+#define AGAIN_MAX_NS (100 * NS_PER_MS)
+
 struct peer_channel {
     char address[RAFT_ADDRESS_BYTES_MAX]; /* "": free */
     struct rpc_channel *channel;
@@ -24,7 +30,9 @@ struct comparer {
     pthread_cond_t ended;
     uint32_t under_way; /* comparisons that are not freed */
     struct peer_channel channels[RAFT_MEMBERS_MAX];
-    uint32_t next_channel; /* the place that is given up next */
+    uint32_t next_channel;    /* the place that is given up next */
+    struct question *resting; /* to be asked again */
+    struct rpc_timer *timer;  /* for the first of them */
     bool stopped;
 };
 
@@ -33,15 +41,21 @@ struct comparison {
     comparison_judge_fn judge;
     comparison_done_fn done;
     void *context;
+    struct compared_rows rows;
+    uint64_t deadline_ns;
     pthread_mutex_t mutex; /* guards the rest */
     struct group_sums group;
     uint32_t left; /* who may still add */
     bool decided;
 };
 
-struct question { /* one call */
+struct question { /* to one replica */
     struct comparison *comparison;
     uint32_t replica; /* its place in the group */
+    char address[RAFT_ADDRESS_BYTES_MAX];
+    uint64_t rest_ns; /* before it is asked the next time */
+    uint64_t again_ns;
+    struct question *next; /* that rests */
 };
 
 /* ---- judging ---------------------------------------------------------------------------------- */
@@ -132,13 +146,14 @@ static void comparison_free(struct comparison *comparison)
     pthread_mutex_unlock(&comparer->mutex);
 }
 
-static void add(struct comparison *comparison, uint32_t replica, int error,
+/* In the place of what that replica said before. True: it is decided, by this or earlier. */
+static bool add(struct comparison *comparison, uint32_t replica, int error,
                 const struct kv_sums *sums)
 {
     struct group_sums group;
     pthread_mutex_lock(&comparison->mutex);
     struct replica_sums *place = &comparison->group.replicas[replica];
-    ASSERT(!place->answered);
+    ASSERT(!has_sums(place));
     place->answered = true;
     place->error = error;
     place->sums = error == 0 ? *sums : (struct kv_sums){0};
@@ -146,18 +161,70 @@ static void add(struct comparison *comparison, uint32_t replica, int error,
     bool tells = !comparison->decided && comparison->group.replicas[0].answered &&
                  (own_failed || comparison->judge(&comparison->group) ||
                   group_sums_complete(&comparison->group));
-    comparison->decided = comparison->decided || tells;
+    bool decided = comparison->decided || tells;
+    comparison->decided = decided;
     group = comparison->group;
     pthread_mutex_unlock(&comparison->mutex);
     if (tells) {
         comparison->done(comparison->context, &group);
     }
+    return decided;
+}
+
+static bool is_decided(struct comparison *comparison)
+{
+    pthread_mutex_lock(&comparison->mutex);
+    bool decided = comparison->decided;
+    pthread_mutex_unlock(&comparison->mutex);
+    return decided;
+}
+
+/* The caller adds nothing more. */
+static void leave(struct comparison *comparison)
+{
     pthread_mutex_lock(&comparison->mutex);
     comparison->left--;
     bool last = comparison->left == 0;
     pthread_mutex_unlock(&comparison->mutex);
     if (last) {
         comparison_free(comparison);
+    }
+}
+
+/* ---- questions -------------------------------------------------------------------------------- */
+
+static void question_end(struct question *question)
+{
+    leave(question->comparison);
+    free(question);
+}
+
+/* With the mutex held. */
+static void set_timer(struct comparer *comparer)
+{
+    uint64_t first_ns = UINT64_MAX;
+    for (const struct question *at = comparer->resting; at != NULL; at = at->next) {
+        first_ns = at->again_ns < first_ns ? at->again_ns : first_ns;
+    }
+    rpc_timer_set(comparer->timer, first_ns);
+}
+
+/* takes `question` */
+static void ask_later(struct question *question)
+{
+    struct comparer *comparer = question->comparison->comparer;
+    question->again_ns = clock_now_ns(comparer->options.clock) + question->rest_ns;
+    question->rest_ns = 2 * question->rest_ns < AGAIN_MAX_NS ? 2 * question->rest_ns : AGAIN_MAX_NS;
+    pthread_mutex_lock(&comparer->mutex);
+    bool rests = !comparer->stopped && question->again_ns < question->comparison->deadline_ns;
+    if (rests) {
+        question->next = comparer->resting;
+        comparer->resting = question;
+        set_timer(comparer);
+    }
+    pthread_mutex_unlock(&comparer->mutex);
+    if (!rests) {
+        question_end(question);
     }
 }
 
@@ -173,8 +240,15 @@ static void answered(void *context, const struct rpc_result *result)
     if (error == 0) {
         sums = (struct kv_sums){response.rows, response.bytes, response.checksum};
     }
-    add(question->comparison, question->replica, error, &sums);
-    free(question);
+    if (error == ERR_TIMEOUT && question->again_ns != 0) { /* he is there, and needs longer */
+        error = ERR_BUSY;
+    }
+    bool decided = add(question->comparison, question->replica, error, &sums);
+    if (!decided && (error == ERR_BUSY || error == ERR_CONFIG_BEHIND)) {
+        ask_later(question);
+    } else {
+        question_end(question);
+    }
 }
 
 /* The channel to an address, kept from one comparison to the next. With the mutex held. */
@@ -202,12 +276,12 @@ static struct rpc_channel *channel_to(struct comparer *comparer, const char *add
     return place->channel;
 }
 
-static void ask(struct comparison *comparison, uint32_t replica, const char *address,
-                const struct compared_rows *rows, uint64_t deadline_ns)
+/* takes `question` */
+static void ask(struct question *question)
 {
+    struct comparison *comparison = question->comparison;
     struct comparer *comparer = comparison->comparer;
-    struct question *question = mem_alloc(sizeof(*question));
-    *question = (struct question){comparison, replica};
+    const struct compared_rows *rows = &comparison->rows;
     struct buf request = {0};
     msg_peer_move_request_encode(
         &(struct msg_peer_move_request){
@@ -220,18 +294,53 @@ static void ask(struct comparison *comparison, uint32_t replica, const char *add
         },
         &request);
     pthread_mutex_lock(&comparer->mutex);
-    struct rpc_channel *channel = channel_to(comparer, address);
+    struct rpc_channel *channel = channel_to(comparer, question->address);
     int error = comparer->stopped ? ERR_BUSY
-                : channel == NULL ? ERR_INVALID
-                                  : rpc_call_start(channel, METHOD_SHARD_MOVE_COUNT, &request,
-                                                   deadline_ns, answered, question, NULL);
+                : channel == NULL
+                    ? ERR_INVALID
+                    : rpc_call_start(channel, METHOD_SHARD_MOVE_COUNT, &request,
+                                     comparison->deadline_ns, answered, question, NULL);
     pthread_mutex_unlock(&comparer->mutex);
     if (error != 0) {
         buf_deinit(&request);
-        free(question);
-        add(comparison, replica, error, NULL);
+        (void)add(comparison, question->replica, error, NULL);
+        question_end(question);
     }
 }
+
+/* One that has rested until `now_ns`; NULL: there is none. gives */
+static struct question *take_rested(struct comparer *comparer, uint64_t now_ns)
+{
+    pthread_mutex_lock(&comparer->mutex);
+    struct question **at = &comparer->resting;
+    while (*at != NULL && (*at)->again_ns > now_ns) {
+        at = &(*at)->next;
+    }
+    struct question *question = *at;
+    if (question != NULL) {
+        *at = question->next;
+    } else {
+        set_timer(comparer);
+    }
+    pthread_mutex_unlock(&comparer->mutex);
+    return question;
+}
+
+static void ask_again(void *context)
+{
+    struct comparer *comparer = context;
+    uint64_t now_ns = clock_now_ns(comparer->options.clock);
+    struct question *question;
+    while ((question = take_rested(comparer, now_ns)) != NULL) {
+        if (is_decided(question->comparison)) {
+            question_end(question);
+        } else {
+            ask(question);
+        }
+    }
+}
+
+/* ---- from its beginning to its end ------------------------------------------------------------ */
 
 struct comparison *comparison_begin(struct comparer *comparer, const struct compared_rows *rows,
                                     uint64_t timeout_ns, comparison_judge_fn judge,
@@ -239,7 +348,12 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
 {
     struct comparison *comparison = mem_calloc(1, sizeof(*comparison));
     *comparison =
-        (struct comparison){.comparer = comparer, .judge = judge, .done = done, .context = context};
+        (struct comparison){.comparer = comparer,
+                            .judge = judge,
+                            .done = done,
+                            .context = context,
+                            .rows = *rows,
+                            .deadline_ns = clock_now_ns(comparer->options.clock) + timeout_ns};
     pthread_mutex_init(&comparison->mutex, NULL);
     struct node_status *status = mem_alloc(sizeof(*status));
     node_status(comparer->options.node, status);
@@ -266,9 +380,12 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
     comparison->left = group->count;
     /* Nobody decides it before the caller's own sums are in, so it is there until then. */
     uint32_t count = group->count;
-    uint64_t deadline_ns = clock_now_ns(comparer->options.clock) + timeout_ns;
     for (uint32_t i = 1; i < count; i++) {
-        ask(comparison, i, addresses[i], rows, deadline_ns);
+        struct question *question = mem_alloc(sizeof(*question));
+        *question =
+            (struct question){.comparison = comparison, .replica = i, .rest_ns = AGAIN_MIN_NS};
+        snprintf(question->address, sizeof(question->address), "%s", addresses[i]);
+        ask(question);
     }
     free(status);
     return comparison;
@@ -276,7 +393,8 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
 
 void comparison_add_own(struct comparison *comparison, int error, const struct kv_sums *sums)
 {
-    add(comparison, 0, error, sums);
+    (void)add(comparison, 0, error, sums);
+    leave(comparison);
 }
 
 /* ---- the comparer ------------------------------------------------------------------------------ */
@@ -287,6 +405,7 @@ struct comparer *comparer_create(const struct comparer_options *options)
     comparer->options = *options;
     pthread_mutex_init(&comparer->mutex, NULL);
     pthread_cond_init(&comparer->ended, NULL);
+    comparer->timer = rpc_timer_create(options->rpc, ask_again, comparer);
     return comparer;
 }
 
@@ -301,6 +420,10 @@ void comparer_stop(struct comparer *comparer)
         }
     }
     pthread_mutex_unlock(&comparer->mutex);
+    struct question *question;
+    while ((question = take_rested(comparer, UINT64_MAX)) != NULL) {
+        question_end(question);
+    }
 }
 
 void comparer_destroy(struct comparer *comparer)
@@ -314,6 +437,7 @@ void comparer_destroy(struct comparer *comparer)
         pthread_cond_wait(&comparer->ended, &comparer->mutex);
     }
     pthread_mutex_unlock(&comparer->mutex);
+    rpc_timer_destroy(comparer->timer);
     pthread_cond_destroy(&comparer->ended);
     pthread_mutex_destroy(&comparer->mutex);
     free(comparer);

@@ -69,7 +69,8 @@ struct comparison;
 typedef bool (*comparison_judge_fn)(const struct group_sums *group);
 typedef void (*comparison_done_fn)(void *context, const struct group_sums *group);
 
-/* Asks every other member. Each must answer within timeout_ns. gives, until comparison_add_own. */
+/* Asks every other member, and again who is not ready while others' answers are missing. Each must answer within
+ * timeout_ns. gives, until comparison_add_own. */
 struct comparison *comparison_begin(struct comparer *comparer, const struct compared_rows *rows,
                                     uint64_t timeout_ns, comparison_judge_fn judge,
                                     comparison_done_fn done, void *context);

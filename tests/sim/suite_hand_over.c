@@ -190,6 +190,44 @@ static void writers_are_slowed_down(void)
     shard_test_close(test);
 }
 
+/* ---- who confirms the totals ---- */
+
+enum { BEHIND_MS = 40, SILENT_S = 30 };
+
+/* Of the source's followers one is silent, as is one that has all of the shard still to count, and the other has not
+ * frozen it yet when it is asked. Programs wait for that one, not for the silent one. */
+static void silent_replica_holds_up_no_hand_over(void)
+{
+    struct shard_test *test = job_test_open();
+    struct group *source = shard_test_group(test, 100);
+    struct owner_wait arrived = {shard_test_group(test, 101), 0};
+    uint32_t leader = (uint32_t)(group_wait_leader(source) - source->servers);
+    struct sim_host *behind = source->servers[(leader + 1) % source->server_count].host;
+    char key[SIM_NAME_BYTES_MAX];
+    clerk_key_in_shard(0, SHARD_TEST_SHARDS, 1 + SHARD_TEST_LARGE_KEYS, key);
+    clerk_put(&test->clerk, key, "the client knows who leads");
+    (void)cluster_change_jobs(test->cluster, MSG_JOB_LIMIT, LIMIT);
+    (void)cluster_move(test->cluster, 0, 101);
+    bool there =
+        sim_run_until(SETTLE_NS, has_rows, &(struct rows_wait){arrived.group, ROWS_BEFORE});
+    SIM_CHECK(there);
+    sim_host_pause(source->servers[(leader + 2) % source->server_count].host, SILENT_S * SIM_S);
+    behind->apply_delay_ns = BEHIND_MS * SIM_MS;
+    (void)cluster_change_jobs(test->cluster, MSG_JOB_LIMIT, 0);
+    uint64_t longest_ns = 0;
+    while (!job_owner_serves(&arrived)) {
+        uint64_t begun_ns = sim_now_ns();
+        clerk_put(&test->clerk, key, "small");
+        longest_ns = sim_now_ns() - begun_ns > longest_ns ? sim_now_ns() - begun_ns : longest_ns;
+        sim_run(2 * BEHIND_MS * SIM_MS);
+    }
+    behind->apply_delay_ns = 0;
+    SIM_CHECK_CMP(longest_ns / SIM_MS, <, 1000);
+    sim_run(SILENT_S * SIM_S);
+    shard_test_check_filled(test);
+    shard_test_close(test);
+}
+
 /* ---- nothing is lost, doubled or back ---- */
 
 /* Clients put, append, delete and compare-and-set on two keys of shard 0 all the time, while it goes back and forth and
@@ -314,6 +352,7 @@ struct suite_list suite_hand_over(void)
         {.name = "sim.CopyGoesOn", .run = copy_goes_on},
         {.name = "sim.BusyShardArrives", .run = busy_shard_arrives},
         {.name = "sim.WritersAreSlowedDown", .run = writers_are_slowed_down},
+        {.name = "sim.SilentReplicaHoldsUpNoHandOver", .run = silent_replica_holds_up_no_hand_over},
         {.name = "sim.ChangesAcrossHandOvers", .run = changes_across_hand_overs},
         {.name = "sim.ShardsAreSwapped", .run = shards_are_swapped},
         {.name = "sim.DestinationLeaves", .run = destination_leaves},
