@@ -10,7 +10,7 @@ skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/
     TESTS ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth ShardIsServedWhileItsNewGroupIsDead
           DryRunShowsWhatTheChangeDoes)
 skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 240
-    TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway)
+    TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
 skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c
     ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
 skv_cluster_suite(watch SOURCES cluster/watch_suite.c USES client rpc proto base TIMEOUT 420 TESTS EachChangeOnce)

@@ -277,6 +277,15 @@ static void start_flush(struct replica *replica)
     replica__submit(replica, &job->base);
 }
 
+/* The log alone would not do: a group that has given its shards away writes no more of it. */
+static bool is_flush_due(const struct replica *replica)
+{
+    const struct state_machine *sm = &replica->sm;
+    return replica->compaction.appended_bytes >= replica->compaction.flush_at_bytes ||
+           (sm->ops->freed_bytes != NULL &&
+            sm->ops->freed_bytes(sm->sm) >= replica->options.flush_log_bytes);
+}
+
 static void check_spares(struct replica *replica)
 {
     struct wal_stats stats;
@@ -298,7 +307,7 @@ void replica__compaction_tick(struct replica *replica)
     struct compaction *compaction = &replica->compaction;
     check_spares(replica);
     if (!compaction->flushing && !compaction->compacting && !replica->install_pending &&
-        compaction->appended_bytes >= compaction->flush_at_bytes) {
+        is_flush_due(replica)) {
         start_flush(replica);
     } else if (replica->tick_count % COMPACT_CHECK_TICKS == 0 &&
                compaction->appended_bytes - compaction->base_bytes >=

@@ -13,6 +13,12 @@ enum { HASH_ROWS_A_LOOK = 4096 }; /* rows between two looks at `replacing` */
 
 void kv__reclaim_later(struct kv_machine *machine, uint32_t shard)
 {
+    struct store_key from;
+    struct store_key to;
+    key_range(KEY_SPACE_DATA, shard, &from, &to);
+    (void)atomic_fetch_add(&machine->reclaim_bytes,
+                           machine->store.ops->approximate_bytes(
+                               machine->store.store, store_key_view(&from), store_key_view(&to)));
     pthread_mutex_lock(&machine->state_mutex);
     if (machine->reclaim_count == machine->reclaim_capacity) {
         machine->reclaim_capacity =
@@ -23,6 +29,12 @@ void kv__reclaim_later(struct kv_machine *machine, uint32_t shard)
     machine->reclaim[machine->reclaim_count] = shard;
     machine->reclaim_count++;
     pthread_mutex_unlock(&machine->state_mutex);
+}
+
+uint64_t kv__freed_bytes(void *sm)
+{
+    struct kv_machine *machine = sm;
+    return atomic_load(&machine->reclaim_bytes);
 }
 
 /* Deleted rows lie on the disk until their tables are compacted, which need not come by itself; and
@@ -55,6 +67,7 @@ int kv__flush(void *sm)
     machine->reclaim = NULL;
     machine->reclaim_count = 0;
     machine->reclaim_capacity = 0;
+    atomic_store(&machine->reclaim_bytes, 0);
     pthread_mutex_unlock(&machine->state_mutex);
     kv__apply_unlock(machine);
     error = error != 0 ? error : machine->store.ops->flush(machine->store.store);

@@ -598,6 +598,7 @@ static const struct state_machine_ops machine_ops = {
     .applied = get_applied,
     .durable = get_durable,
     .flush = kv__flush,
+    .freed_bytes = kv__freed_bytes,
     .snapshot_open = kv__snapshot_open,
     .snapshot_read = kv__snapshot_read,
     .snapshot_close = kv__snapshot_close,

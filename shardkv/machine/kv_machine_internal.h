@@ -145,6 +145,7 @@ struct kv_machine {
     uint32_t *reclaim;                  /* shards dropped since the last flush */
     uint32_t reclaim_count;
     uint32_t reclaim_capacity;
+    _Atomic uint64_t reclaim_bytes; /* that they still have on the disk */
 };
 
 /* kv_machine.c */
@@ -385,6 +386,7 @@ void kv__pieces_drop(struct kv_machine *machine);                     /* all; as
 
 /* kv_flush.c */
 void kv__reclaim_later(struct kv_machine *machine, uint32_t shard);
+uint64_t kv__freed_bytes(void *sm);
 int kv__flush(void *sm);
 int kv__hash(void *sm, uint64_t *hash, struct raft_position *position);
 

@@ -131,7 +131,7 @@ struct store_ops {
     int (*replace)(void *store, const char *dir);
     uint64_t (*approximate_bytes)(void *store, struct bytes from, struct bytes to);
     /* Everything in [from, to) was deleted: gives its disk space back in the background. Does not
-     * wait. */
+     * wait. A store so small that it has never merged keeps it until it does. */
     void (*reclaim)(void *store, struct bytes from, struct bytes to);
 };
 

@@ -1,16 +1,19 @@
 /* Jobs against real processes: a destination that is dead holds up nobody, and an operator sees why its job
  * stands, changes his mind, and waits for the rest. */
+#include "base/rng.h"
 #include "client/shardkv.h"
 #include "cluster/append_load.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
 #include "proto/messages.h"
 #include "proto/shard_hash.h"
+#include <glob.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 
 enum { SHARDS = 16 };
@@ -549,6 +552,74 @@ static void cancelled_halfway(void)
     cluster_destroy(&cluster);
 }
 
+/* ---- the disk of a group that has given a shard away ---- */
+
+enum { HEAVY_KEYS = 3072, HEAVY_BYTES = 4096 };
+
+/* Of the replica of group 1 that has most. */
+static uint64_t bytes_in_tables(void)
+{
+    uint64_t most = 0;
+    for (uint32_t id = 1; id <= CLUSTER_REPLICAS; id++) {
+        char pattern[sizeof(cluster.dir) + 32];
+        glob_t tables = {0};
+        uint64_t bytes = 0;
+        (void)snprintf(pattern, sizeof(pattern), "%s/g1-%u/state/*.sst", cluster.dir, (unsigned)id);
+        bool any = glob(pattern, 0, NULL, &tables) == 0;
+        for (size_t i = 0; any && i < tables.gl_pathc; i++) {
+            struct stat table;
+            bytes += stat(tables.gl_pathv[i], &table) == 0 ? (uint64_t)table.st_size : 0;
+        }
+        globfree(&tables);
+        most = bytes > most ? bytes : most;
+    }
+    return most;
+}
+
+static bool has_room_again(void *context)
+{
+    (void)context;
+    return bytes_in_tables() < HEAVY_KEYS * HEAVY_BYTES / 8;
+}
+
+/* Though nobody writes to it any more. */
+static void source_gets_its_disk_back(void)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    cluster_create(&cluster, "room", 1);
+    cluster.keep = true;
+    cluster_add_group_of(&cluster, 1, CLUSTER_REPLICAS);
+    for (uint32_t id = 1; id <= CLUSTER_REPLICAS; id++) {
+        cluster_find(&cluster, 1, id)->arguments[0] = "--flush-log-size=1MiB";
+    }
+    for (uint64_t group = 1; group <= 2; group++) {
+        cluster_start_group(&cluster, group);
+        join(group);
+    }
+    CHECK_EQ(owner_of(0), 1);
+    struct skv_client *client = NULL;
+    const struct skv_options options = {.controllers = cluster.controllers,
+                                        .cluster = cluster.name};
+    CHECK_EQ(skv_open(&options, &client, why, sizeof(why)), SKV_OK);
+    struct rng rng;
+    rng_init(&rng, 1);
+    for (uint32_t i = 0; i < HEAVY_KEYS; i++) {
+        uint8_t noise[HEAVY_BYTES];
+        struct skv_result result;
+        for (size_t at = 0; at < sizeof(noise); at++) {
+            noise[at] = (uint8_t)rng_below(&rng, 256);
+        }
+        CHECK_EQ(skv_put(client, &i, sizeof(i), noise, sizeof(noise), 60000, &result), SKV_OK);
+    }
+    skv_close(client);
+    CHECK_CMP(bytes_in_tables(), >, HEAVY_KEYS * HEAVY_BYTES / 2);
+    run("move", "0", "2");
+    wait_for_all();
+    CHECK(wait_until(has_room_again, NULL, 60));
+    cluster.keep = false;
+    cluster_destroy(&cluster);
+}
+
 int main(int argc, char **argv)
 {
     const struct suite_test tests[] = {
@@ -556,6 +627,7 @@ int main(int argc, char **argv)
         {"BusyShardArrives", busy_shard_arrives},
         {"CancelledHalfway", cancelled_halfway},
         {"DeadDestinationHoldsUpNobody", dead_destination_holds_up_nobody},
+        {"SourceGetsItsDiskBack", source_gets_its_disk_back},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));
 }
