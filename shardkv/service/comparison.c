@@ -32,7 +32,7 @@ struct comparer {
     struct peer_channel channels[RAFT_MEMBERS_MAX];
     uint32_t next_channel;    /* the place that is given up next */
     struct question *resting; /* to be asked again */
-    struct rpc_timer *timer;  /* for the first of them */
+    struct rpc_timer *timer;  /* for the first of them; NULL: nobody has rested yet */
     bool stopped;
 };
 
@@ -199,9 +199,17 @@ static void question_end(struct question *question)
     free(question);
 }
 
+static void ask_again(void *context);
+
 /* With the mutex held. */
 static void set_timer(struct comparer *comparer)
 {
+    if (comparer->resting == NULL) {
+        return;
+    }
+    if (comparer->timer == NULL) {
+        comparer->timer = rpc_timer_create(comparer->options.rpc, ask_again, comparer);
+    }
     uint64_t first_ns = UINT64_MAX;
     for (const struct question *at = comparer->resting; at != NULL; at = at->next) {
         first_ns = at->again_ns < first_ns ? at->again_ns : first_ns;
@@ -405,7 +413,6 @@ struct comparer *comparer_create(const struct comparer_options *options)
     comparer->options = *options;
     pthread_mutex_init(&comparer->mutex, NULL);
     pthread_cond_init(&comparer->ended, NULL);
-    comparer->timer = rpc_timer_create(options->rpc, ask_again, comparer);
     return comparer;
 }
 
@@ -437,7 +444,9 @@ void comparer_destroy(struct comparer *comparer)
         pthread_cond_wait(&comparer->ended, &comparer->mutex);
     }
     pthread_mutex_unlock(&comparer->mutex);
-    rpc_timer_destroy(comparer->timer);
+    if (comparer->timer != NULL) {
+        rpc_timer_destroy(comparer->timer);
+    }
     pthread_cond_destroy(&comparer->ended);
     pthread_mutex_destroy(&comparer->mutex);
     free(comparer);
