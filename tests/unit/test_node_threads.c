@@ -43,8 +43,8 @@ struct fixture {
     struct rpc *rpc;
     struct node *node;
     struct node_member member;
-    struct clock clock; /* the real one, and what the test adds */
-    _Atomic uint64_t added_ns;
+    struct clock clock; /* moved by the test alone: no job is slow because the machine is busy */
+    _Atomic uint64_t clock_ns;
 
     enum replica_worker worker; /* of the jobs */
     struct test_job jobs[JOBS_MAX];
@@ -73,7 +73,7 @@ static void nap(void)
 static uint64_t fixture_now_ns(void *context)
 {
     struct fixture *fixture = context;
-    return now_ns() + atomic_load(&fixture->added_ns);
+    return atomic_load(&fixture->clock_ns);
 }
 
 static uint64_t fixture_wall_ns(void *context)
@@ -115,6 +115,7 @@ static int setup(void **state)
              base == NULL ? "/tmp" : base);
     assert_non_null(mkdtemp(fixture->root));
     pthread_mutex_init(&fixture->lock, NULL);
+    atomic_init(&fixture->clock_ns, now_ns()); /* the loop sleeps by the real one */
     fixture->clock = (struct clock){fixture_now_ns, fixture_wall_ns, fixture};
     fixture->member = (struct node_member){.id = 1, .address = "127.0.0.1:1"};
     struct rpc_options rpc_options = rpc_options_default();
@@ -368,7 +369,7 @@ static void test_node_jobs_that_are_small_overtake_none(void **state)
 
 static void a_takes_long(struct test_job *job)
 {
-    atomic_fetch_add(&job->fixture->added_ns, NS_PER_S);
+    atomic_fetch_add(&job->fixture->clock_ns, NS_PER_S);
 }
 
 static void submit_slow_a(struct fixture *fixture)
@@ -388,7 +389,7 @@ static void expect_the_workers_for_a_while(struct fixture *fixture)
     take_turn(fixture, submit_small_b);
     wait_idle(fixture);
     assert_false(pthread_equal(fixture->jobs[1].thread, pthread_self()));
-    atomic_fetch_add(&fixture->added_ns, NODE_PASSING_PAUSE * NS_PER_S);
+    atomic_fetch_add(&fixture->clock_ns, NODE_PASSING_PAUSE * NS_PER_S);
     take_turn(fixture, submit_small_c);
     assert_true(pthread_equal(fixture->jobs[2].thread, pthread_self()));
     wait_released(fixture, 3);
@@ -531,8 +532,6 @@ static void test_node_event_that_comes_within_a_turn_waits_for_no_job_in_passing
     struct fixture *fixture = *state;
     for (uint32_t i = 1; i <= 5; i++) { /* from the second on the loop's thread sleeps for sure */
         second_forget(fixture);
-        /* The job before may have taken long on a busy machine. */
-        atomic_store(&fixture->node->in_passing[REPLICA_BACKGROUND].not_before_ns, 0);
         take_turn(fixture, submit_small_a_while_another_comes);
         wait_released(fixture, i);
         assert_true(fixture->was_served);
