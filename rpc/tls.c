@@ -326,12 +326,26 @@ static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files
 
 /* ---- life ---- */
 
+/* Threads of the core may outlast its shutdown, and OpenSSL frees at the exit what they use unless
+ * its first user says otherwise. Looked up as in has_expired. */
+static void keep_openssl_at_exit(void)
+{
+    enum { INIT_NO_ATEXIT = 0x00080000 };
+    int (*init)(uint64_t options, const void *settings);
+    void *symbol = dlsym(RTLD_DEFAULT, "OPENSSL_init_crypto");
+    if (symbol != NULL) {
+        memcpy(&init, &symbol, sizeof(init));
+        (void)init(INIT_NO_ATEXIT, NULL); /* what keeps it from working, the core will tell */
+    }
+}
+
 int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
 {
     const struct rpc_tls *texts = options->tls;
     if (texts->ca_pem == NULL || texts->certificate_pem == NULL || texts->key_pem == NULL) {
         return ERR_INVALID;
     }
+    keep_openssl_at_exit();
     struct rpc__tls *tls = mem_calloc(1, sizeof(*tls));
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);

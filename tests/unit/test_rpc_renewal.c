@@ -4,6 +4,7 @@
 #include "base/vfs.h"
 #include "rpc/certificates.h"
 #include "rpc/world.h"
+#include <dlfcn.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -259,8 +260,23 @@ static void test_client_shows_what_was_renewed(void **state)
     place_deinit(&own);
 }
 
+/* Registered first, so it runs behind all that libraries do at the exit. */
+static void expect_openssl_to_work(void)
+{
+    int (*init)(uint64_t options, const void *settings);
+    void *symbol = dlsym(RTLD_DEFAULT, "OPENSSL_init_crypto");
+    memcpy(&init, &symbol, sizeof(init));
+    if (symbol == NULL || init(0, NULL) != 1) {
+        fprintf(stderr, "OpenSSL is gone while threads of the core may still use it\n");
+        _exit(1);
+    }
+}
+
 int main(void)
 {
+    if (atexit(expect_openssl_to_work) != 0) {
+        return 1;
+    }
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup_server, teardown)
     const struct CMUnitTest tests[] = {
         TEST(test_server_shows_what_a_link_was_switched_to),
