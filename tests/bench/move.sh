@@ -140,7 +140,7 @@ measure_beside() {
 }
 
 measure_join() {
-    local i
+    local i rest_span=150s # a disk that stalls by itself does not in every ten seconds
     start_anew 2 256
     fill "$join_mib"
     keys=$((join_mib * 1048576 / row))
