@@ -165,7 +165,8 @@ void rpc_server_metrics(struct rpc_server *server, struct buf *out);
  * see ERR_UNAVAILABLE: what a stream asks for is this room's secret, so whoever wants its answers
  * out sends them first), gives calls under way `grace_ns`, cancels the rest. Every accepted call
  * must still be answered by its owner (replying to a cancelled call is harmless). Never from a
- * callback. */
+ * callback. A call that arrives in the very moment may reach no handler and get no refusal: it is
+ * among the rest. */
 void rpc_server_shutdown(struct rpc_server *server, uint64_t grace_ns);
 void rpc_server_destroy(struct rpc_server *server); /* takes; shuts down first if need be */
 

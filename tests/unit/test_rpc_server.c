@@ -101,6 +101,18 @@ static void hold_start(struct fixture *fixture, struct outcome *outcome)
     gate_wait(&fixture->arrived, 1);
 }
 
+static bool nobody_listens(void *context)
+{
+    struct fixture *fixture = context;
+    struct sockaddr_in name = {.sin_family = AF_INET,
+                               .sin_port = htons(rpc_server_port(fixture->world.server))};
+    name.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    bool refused = connect(fd, (struct sockaddr *)&name, sizeof(name)) != 0;
+    close(fd);
+    return refused;
+}
+
 static void test_address_in_use_is_exists(void **state)
 {
     struct fixture *fixture = *state;
@@ -201,12 +213,8 @@ static void test_shutdown_with_grace_lets_the_call_finish(void **state)
     /* Meanwhile nobody else gets in: refused as not executed, or not even connected. */
     struct buf reply;
     buf_init(&reply);
-    int error = 0;
-    uint64_t until = soon_ns();
-    while (error == 0 && now_ns() < until) { /* until the shutdown has begun */
-        buf_clear(&reply);
-        error = call_text(fixture->world.channel, "/t.T/Echo", "x", &reply, NULL, 0);
-    }
+    wait_for(nobody_listens, fixture); /* it has begun: see rpc.h for who comes in that moment */
+    int error = call_text(fixture->world.channel, "/t.T/Echo", "x", &reply, NULL, 0);
     assert_true(error == ERR_SHUTDOWN || error == ERR_UNAVAILABLE);
     assert_false(atomic_load(&fixture->down));
     assert_int_equal(gate_count(&outcome.done), 0);
@@ -251,18 +259,6 @@ static void test_calls_over_the_connection_s_bound_wait_at_the_client(void **sta
 static void block_start(struct fixture *fixture, struct outcome *outcome)
 {
     call_start(fixture->world.channel, "/t.T/Block", soon_ns(), outcome);
-}
-
-static bool nobody_listens(void *context)
-{
-    struct fixture *fixture = context;
-    struct sockaddr_in name = {.sin_family = AF_INET,
-                               .sin_port = htons(rpc_server_port(fixture->world.server))};
-    name.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    bool refused = connect(fd, (struct sockaddr *)&name, sizeof(name)) != 0;
-    close(fd);
-    return refused;
 }
 
 /* Of calls that come at once one holds up the others until the shutdown has begun. Gives how many
