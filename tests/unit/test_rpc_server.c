@@ -230,6 +230,31 @@ static void test_shutdown_with_grace_lets_the_call_finish(void **state)
     outcome_deinit(&outcome);
 }
 
+/* Refused, or ended with the grace: none is left to its deadline, which is far behind that. */
+static void test_shutdown_ends_calls_that_race_with_it(void **state)
+{
+    struct fixture *fixture = *state;
+    struct outcome held;
+    struct buf reply;
+    outcome_init(&held);
+    buf_init(&reply);
+    serve(fixture);
+    hold_start(fixture, &held); /* so the grace is used up */
+    shutdown_start(fixture, 20 * NS_PER_MS);
+    int error = 0;
+    uint64_t until = soon_ns();
+    while (error == 0 && now_ns() < until) {
+        buf_clear(&reply);
+        error = call_text(fixture->world.channel, "/t.T/Echo", "x", &reply, NULL, 0);
+    }
+    gate_wait(&held.done, 1);
+    rpc_call_fail(atomic_load(&fixture->call), ERR_SHUTDOWN, NULL);
+    pthread_join(fixture->thread, NULL);
+    assert_true(error == ERR_SHUTDOWN || error == ERR_UNAVAILABLE);
+    buf_deinit(&reply);
+    outcome_deinit(&held);
+}
+
 static void test_calls_over_the_connection_s_bound_wait_at_the_client(void **state)
 {
     struct fixture *fixture = *state;
@@ -396,6 +421,7 @@ int main(void)
         TEST(test_server_never_started_is_destroyed),
         TEST(test_calls_over_the_connection_s_bound_wait_at_the_client),
         TEST(test_shutdown_with_grace_lets_the_call_finish),
+        TEST(test_shutdown_ends_calls_that_race_with_it),
         TEST(test_shutdown_refuses_what_has_not_begun_as_not_executed),
         TEST(test_shutdown_after_grace_cancels_and_waits_for_the_owner),
         TEST(test_server_again_on_the_same_address_is_found),
