@@ -7,7 +7,7 @@ set(fault_tests
     J3 J4 J5     # fault_net.c
     J13          # fault_proxy.c
     J9 J9.Planted J10 J10.Running J10.Sums J11 J12 J12.Lease J12.Planted J14 J14.Room J14.Memory J14.Files J14.Errors J14.Stall J14.Slow J14.Slower
-    J14.Reads) # fault_disk*.c
+    J14.Reads J14.Transfer) # fault_disk*.c
 skv_cluster_suite(fault
     SOURCES fault/fault_suite.c fault/fault_test.c fault/recorder.c fault/direct.c
             fault/fault_kill.c fault/fault_admins.c fault/fault_moves.c fault/ballast.c fault/fault_net.c fault/fault_members.c

@@ -299,7 +299,7 @@ scenario(J12 P Clocks "clock strobe: reads stay linearizable" see:fault.J12 see:
 scenario(J13 P Reset "a client is reset in mid-call: the retry is no second execution" see:fault.J13)
 scenario(J14 P Errors "no space, EIO: stops, no false acknowledgement, restart recovers" see:fault.J14
     see:fault.J14.Room see:fault.J14.Memory see:fault.J14.Files see:fault.J14.Errors see:fault.J14.Stall see:fault.J14.Slow
-    see:fault.J14.Slower see:fault.J14.Reads)
+    see:fault.J14.Slower see:fault.J14.Reads see:fault.J14.Transfer)
 scenario(J15 P Administrators "admin commands while the controllers' leader is killed: configs are totally ordered"
     see:fault.J15)
 

@@ -5,6 +5,7 @@
 #include "proto/methods.h"
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 /* "controllers" or a group's number. */
 static int parse_group_name(const struct ctl *ctl, const char *word, uint64_t *out)
@@ -84,7 +85,6 @@ struct wish {
     const void *wanted;
     reached_fn reached;
     explain_fn explain;
-    bool told_is_done;   /* what the leader tells needs no commit */
     const char *already; /* said when there was nothing to do */
     const char *moved;   /* see take_view */
 };
@@ -130,6 +130,22 @@ int ctl_call_group(struct ctl *ctl, uint64_t group_id, const char *moved, const 
     return code;
 }
 
+/* `already`: why there was nothing to do, or NULL. */
+static int tell_outcome(struct ctl *ctl, int error, const char *why, const char *already)
+{
+    if (error != 0) {
+        return ctl_fail_error(ctl, error, false, why);
+    }
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:s}", "outcome", "done"));
+    } else if (already != NULL) {
+        printf("OK: %s\n", already);
+    } else {
+        printf("OK\n");
+    }
+    return CTL_DONE;
+}
+
 /* takes `request`'s memory. Sends it to the group's leader, again and again until it is answered.
  * These requests have no sequence, so after an answer that was lost the next one may say that there
  * is nothing to do: what counts is whether the group is as it was wanted. That makes them harmless
@@ -144,8 +160,7 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
     if (code == CTL_DONE) {
         /* A leader tells of members that may never be committed. It refuses a change as bad only
          * when the one before is. */
-        bool looks_done = error == ERR_MEMBERSHIP_BAD || error == ERR_TRANSFER_FAILED ||
-                          (err_outcome(error) == OUTCOME_UNKNOWN && wish->told_is_done);
+        bool looks_done = error == ERR_MEMBERSHIP_BAD;
         bool explains = looks_done || error == ERR_BUSY;
         bool already =
             explains && is_reached(ctl, group_id, wish, text, sizeof(text)) && looks_done;
@@ -157,15 +172,7 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
                            "the group's leader runs release 0.1.0, which cannot do this: run the "
                            "newer one first");
         }
-        if (error != 0) {
-            code = ctl_fail_error(ctl, error, false, text);
-        } else if (ctl->json) {
-            ctl_print_json(json_pack("{s:s}", "outcome", "done"));
-        } else if (already) {
-            printf("OK: %s\n", wish->already);
-        } else {
-            printf("OK\n");
-        }
+        code = tell_outcome(ctl, error, text, already ? wish->already : NULL);
     }
     return code;
 }
@@ -238,25 +245,6 @@ static bool membership_reached(const struct msg_status_response *leader, const v
         break;
     }
     return false;
-}
-
-static bool transfer_reached(const struct msg_status_response *leader, const void *wanted)
-{
-    const struct msg_transfer_request *transfer = wanted;
-    return transfer->target_id != 0 && leader->leader_id == transfer->target_id;
-}
-
-static void explain_transfer(const struct msg_status_response *leader, const void *wanted,
-                             char *why, size_t why_size)
-{
-    const struct msg_transfer_request *transfer = wanted;
-    const struct msg_member *member = find_member(leader, transfer->target_id);
-    unsigned long long id = transfer->target_id;
-    if (id != 0 && member == NULL) {
-        (void)snprintf(why, why_size, "--to=%llu: there is no such replica in the group", id);
-    } else if (id != 0 && member->learner) {
-        (void)snprintf(why, why_size, "--to=%llu: that replica is a learner; promote it first", id);
-    }
 }
 
 static int list_members(struct ctl *ctl, uint64_t group_id)
@@ -474,13 +462,9 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
     if (code == CTL_DONE) {
         struct buf request = {0};
         msg_change_member_request_encode(&change, &request);
-        const struct wish wish = {&change,
-                                  membership_reached,
-                                  explain_membership,
-                                  false,
-                                  change.kind == MSG_MEMBER_REMOVE ? "it is no member"
-                                                                   : "it is so already",
-                                  NULL};
+        const struct wish wish = {
+            &change, membership_reached, explain_membership,
+            change.kind == MSG_MEMBER_REMOVE ? "it is no member" : "it is so already", NULL};
         code = call_group(ctl, group_id, METHOD_ADMIN_CHANGE_MEMBER, &request, &wish);
     }
     return code;
@@ -522,11 +506,127 @@ int ctl_member(struct ctl *ctl, int argc, char **argv)
     return code;
 }
 
+/* ---- transfer ----
+ *
+ * A leader holds writes back while it hands over, so it gives up after one election timeout, which one slow sync of its
+ * successor outlasts. It is asked again, with pauses in which the writes go on. */
+
+enum { TRANSFER_ROUNDS = 8, TRANSFER_PAUSE_MS = 200 };
+
+struct transfer {
+    uint64_t group_id;
+    uint64_t wanted; /* 0: anybody else */
+    uint64_t from;   /* who led at first; 0: not seen yet */
+    uint64_t
+        next; /* whom the next try names. A leader that is left to choose may be a new one, and hand it back. */
+};
+
+enum transfer_state {
+    TRANSFER_REACHED,
+    TRANSFER_ASK,  /* the leader hears from a successor */
+    TRANSFER_WAIT, /* not now: to ask would only hold writes back */
+    TRANSFER_HOPELESS,
+};
+
+static const struct msg_member *best_successor(const struct msg_status_response *leader)
+{
+    const struct msg_member *best = NULL;
+    for (uint32_t i = 0; i < leader->member_count; i++) {
+        const struct msg_member *member = &leader->members[i];
+        bool fit = member->id != leader->leader_id && !member->learner && member->active;
+        best = fit && (best == NULL || member->match > best->match) ? member : best;
+    }
+    return best;
+}
+
+static enum transfer_state judge_transfer(struct transfer *transfer,
+                                          const struct msg_status_response *leader, char *why,
+                                          size_t why_size)
+{
+    unsigned long long id = transfer->wanted;
+    transfer->from = transfer->from != 0 ? transfer->from : leader->leader_id;
+    if (id != 0 ? leader->leader_id == id : leader->leader_id != transfer->from) {
+        return TRANSFER_REACHED;
+    }
+    const struct msg_member *member = id != 0 ? find_member(leader, id) : best_successor(leader);
+    if (id != 0 && (member == NULL || member->learner)) {
+        (void)snprintf(why, why_size, "--to=%llu: %s", id,
+                       member == NULL ? "there is no such replica in the group"
+                                      : "that replica is a learner; promote it first");
+        return TRANSFER_HOPELESS;
+    }
+    if (member == NULL || !member->active) {
+        (void)snprintf(why, why_size, "the leader does not hear from %s",
+                       id == 0 ? "another voter" : "the replica that is to lead");
+        return TRANSFER_WAIT;
+    }
+    (void)snprintf(why, why_size,
+                   "replica %llu did not take over in time: it is behind, or its disk is slow",
+                   (unsigned long long)member->id);
+    transfer->next = member->id;
+    return TRANSFER_ASK;
+}
+
+static enum transfer_state look_at_transfer(struct ctl *ctl, struct transfer *transfer, char *why,
+                                            size_t why_size)
+{
+    struct view view;
+    enum transfer_state state = TRANSFER_HOPELESS;
+    ctl->quiet = true;
+    if (take_view(ctl, transfer->group_id, NULL, &view) == CTL_DONE) {
+        const struct view_replica *leader = view_leader(&view, transfer->group_id);
+        state = leader != NULL ? judge_transfer(transfer, leader->status, why, why_size)
+                               : TRANSFER_WAIT; /* they are voting */
+    }
+    ctl->quiet = false;
+    view_deinit(&view);
+    return state;
+}
+
+static int transfer_leadership(struct ctl *ctl, uint64_t group_id, uint64_t wanted)
+{
+    struct transfer transfer = {.group_id = group_id, .wanted = wanted, .next = wanted};
+    const uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    char why[RPC_ERROR_TEXT_BYTES_MAX] = "";
+    enum transfer_state state = TRANSFER_ASK;
+    int error = 0;
+    if (wanted == 0) { /* who leads; the first choice is the leader's, who knows best */
+        (void)look_at_transfer(ctl, &transfer, why, sizeof(why));
+        transfer.next = 0;
+    }
+    for (int round = 1;; round++) {
+        if (state == TRANSFER_ASK) {
+            const struct msg_transfer_request message = {.cluster_id = ctl->cluster_id,
+                                                         .target_id = transfer.next};
+            struct buf request = {0};
+            msg_transfer_request_encode(&message, &request);
+            int code = ctl_call_group(ctl, group_id, NULL, METHOD_ADMIN_TRANSFER, &request, &error,
+                                      why, sizeof(why));
+            if (code != CTL_DONE) {
+                return code;
+            }
+        }
+        if (error != ERR_TRANSFER_FAILED && err_outcome(error) != OUTCOME_UNKNOWN) {
+            return tell_outcome(ctl, error, why, NULL);
+        }
+        state = look_at_transfer(ctl, &transfer, why, sizeof(why));
+        if (state == TRANSFER_REACHED) {
+            return tell_outcome(ctl, 0, NULL,
+                                wanted != 0 && round == 1 ? "it leads already" : NULL);
+        }
+        if (state == TRANSFER_HOPELESS || error != ERR_TRANSFER_FAILED ||
+            round == TRANSFER_ROUNDS || clock_now_ns(ctl->clock) >= deadline_ns) {
+            return tell_outcome(ctl, error, why, NULL);
+        }
+        (void)nanosleep(&(struct timespec){.tv_nsec = TRANSFER_PAUSE_MS * (long)NS_PER_MS}, NULL);
+    }
+}
+
 int ctl_transfer(struct ctl *ctl, int argc, char **argv)
 {
-    struct msg_transfer_request transfer = {0};
+    uint64_t wanted = 0;
     const struct flag rows[] = {
-        {"to", FLAG_UINT, &transfer.target_id, 0, 0, false, NULL, "ID",
+        {"to", FLAG_UINT, &wanted, 0, 0, false, NULL, "ID",
          "The replica that is to lead; without it the most up-to-date one."},
     };
     const struct ctl_spec spec = {
@@ -548,12 +648,7 @@ int ctl_transfer(struct ctl *ctl, int argc, char **argv)
             code = ctl_connect(ctl);
         }
         if (code == CTL_DONE) {
-            struct buf request = {0};
-            transfer.cluster_id = ctl->cluster_id;
-            msg_transfer_request_encode(&transfer, &request);
-            const struct wish wish = {&transfer, transfer_reached,   explain_transfer,
-                                      true,      "it leads already", NULL};
-            code = call_group(ctl, group_id, METHOD_ADMIN_TRANSFER, &request, &wish);
+            code = transfer_leadership(ctl, group_id, wanted);
         }
     }
     free(words);

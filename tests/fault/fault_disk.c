@@ -382,5 +382,6 @@ const struct suite_test fault_disk_tests[] = {
     {"J14.Slow", j14_slow},
     {"J14.Slower", j14_slower},
     {"J14.Reads", j14_reads},
+    {"J14.Transfer", j14_transfer},
     {NULL, NULL},
 };

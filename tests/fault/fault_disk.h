@@ -97,5 +97,6 @@ void j14_stall(void);
 void j14_slow(void);
 void j14_slower(void);
 void j14_reads(void);
+void j14_transfer(void);
 
 #endif

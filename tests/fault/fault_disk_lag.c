@@ -287,3 +287,38 @@ void j14_reads(void)
     disk_abandon(test);
     free(test);
 }
+
+/* ---- the successor's disk stalls while an operator hands leadership over ---- */
+
+enum { SUCCESSOR_STALL_MS = 800 }; /* longer than a leader tries */
+
+/* The command outlasts the stall. For a successor that is dead it does not wait long. */
+void j14_transfer(void)
+{
+    struct disk_test *test = mem_calloc(1, sizeof(*test));
+    disk_begin(test, "J14-transfer", &(struct disk_options){.shims = true});
+    struct cluster *cluster = &test->fault.cluster;
+    char to[32];
+
+    struct process *successor = disk_follower(test);
+    snprintf(to, sizeof(to), "--to=%u", successor->id);
+    shim_arm(disk_shim(test, successor), 0,
+             &(struct shim_order){.classes = SHIM_BIT(SHIM_WAL_SEGMENT),
+                                  .kinds = SHIM_BIT(SHIM_SYNC),
+                                  .action = SHIM_DELAY_ONCE,
+                                  .delay_ms = SUCCESSOR_STALL_MS,
+                                  .nth = 1});
+    CHECK_EQ(cluster_ctl(cluster, 30, NULL, "transfer", "1", to, NULL), 0);
+    CHECK_EQ(shim_hits(disk_shim(test, successor), 0), 1);
+    CHECK(disk_leader(test) == successor);
+    fault_expect_progress(&test->fault, 20, 30);
+
+    fault_kill(&test->fault, successor);
+    fault_expect_progress(&test->fault, 20, 30);
+    CHECK_EQ(cluster_ctl(cluster, 30, NULL, "transfer", "1", to, NULL), 1);
+    process_start(cluster, successor);
+    fault_expect_progress(&test->fault, 20, 30);
+    test->fault.rounds++;
+    disk_end(test);
+    free(test);
+}
