@@ -95,6 +95,10 @@ struct store_ops {
      * wait for the memory several times. NULL in a store that would gain nothing. */
     void (*expect)(void *store, const struct bytes *keys, size_t count);
 
+    /* The first key from `key` on, as of now, in place of what `out` has; empty: there is none. False: it is not
+     * known, as that would take long or has failed. NULL in a store that would gain nothing. */
+    bool (*next_key)(void *store, struct bytes key, struct buf *out);
+
     struct store_view *(*view_open)(void *store);
     void (*view_close)(void *store, struct store_view *view);
     /* Iterators of this view will go through many rows each, so the disk is read in large pieces. NULL in a store that

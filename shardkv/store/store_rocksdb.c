@@ -491,6 +491,7 @@ static const struct store_ops rocksdb_ops = {
     .note_use = store__note_use,
     .get = db_get,
     .value_release = value_release,
+    .next_key = store__next_key,
     .view_open = view_open,
     .view_close = view_close,
     .view_read_ahead = view_read_ahead,

@@ -8,7 +8,7 @@
  *     store    a1 a5   d0000 ... d3999         h3 m
  *     tables   before  new ground              behind
  *
- * The writer's thread. */
+ * The writer's thread; store__next_key, by which gets learn of new ground, on any. */
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <fcntl.h>
@@ -100,6 +100,29 @@ static struct row_span find_new_ground(const struct store_rocksdb *db,
     rocksdb_iter_destroy(iterator);
     rocksdb_readoptions_destroy(read);
     return found ? span : (struct row_span){0};
+}
+
+/* A damaged table is met again by the get that follows. */
+bool store__next_key(void *store, struct bytes key, struct buf *out)
+{
+    const struct store_rocksdb *db = store;
+    rocksdb_readoptions_t *read = store__scan_options();
+    rocksdb_readoptions_set_max_skippable_internal_keys(read, DELETED_ROWS_MAX);
+    rocksdb_iterator_t *iterator = rocksdb_create_iterator(db->db, read);
+    rocksdb_iter_seek(iterator, (const char *)key.data, key.size);
+    buf_clear(out);
+    if (rocksdb_iter_valid(iterator) != 0) {
+        size_t size = 0;
+        const char *found = rocksdb_iter_key(iterator, &size);
+        buf_append(out, found, size);
+    }
+    char *message = NULL;
+    rocksdb_iter_get_error(iterator, &message);
+    bool known = message == NULL;
+    rocksdb_free(message);
+    rocksdb_iter_destroy(iterator);
+    rocksdb_readoptions_destroy(read);
+    return known;
 }
 
 /* ---- tables ---- */

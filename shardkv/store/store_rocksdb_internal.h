@@ -58,6 +58,8 @@ uint32_t store__merge_rests_times(uint64_t level0_tables);
 void store__note_use(void *store);
 /* store_ops.write_rows */
 int store__write_rows(void *store, const struct store_row *const *rows, size_t count);
+/* store_ops.next_key */
+bool store__next_key(void *store, struct bytes key, struct buf *out);
 /* The same, as tables; count > 0. All that was written before is durable with them. */
 int store__ingest(struct store_rocksdb *db, const struct store_row *const *rows, size_t count);
 

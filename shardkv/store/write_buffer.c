@@ -14,6 +14,7 @@
 #include "base/metrics.h"
 #include "base/rng.h"
 #include "base/thread.h"
+#include "shardkv/store/empty_span.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"
 #include "shardkv/store/row_pieces.h"
@@ -38,6 +39,7 @@ struct write_buffer {
     struct write_buffer_options options;
     struct row_cache *cache;   /* of rows that are below; NULL: none */
     struct row_pieces *pieces; /* the same in order, for scans; NULL with `cache` */
+    struct empty_span *span;   /* where no rows are below; NULL with `cache` */
     pthread_mutex_t mutex;
     pthread_cond_t changed; /* a table was closed or is below, or `closing` */
     struct recent_rows *open;
@@ -282,15 +284,20 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
     if (buffer->cache == NULL) {
         return buffer->below.ops->get(buffer->below.store, NULL, key, out);
     }
+    uint64_t epoch = row_cache_epoch(buffer->cache);
+    if (empty_span_has(buffer->span, epoch, key)) {
+        return ERR_NOT_FOUND;
+    }
     struct bytes copy;
     if (row_cache_get(buffer->cache, key, &copy)) {
         *out = (struct store_value){.bytes = copy, .copy = (void *)copy.data};
         return 0;
     }
-    uint64_t epoch = row_cache_epoch(buffer->cache);
     int error = buffer->below.ops->get(buffer->below.store, NULL, key, out);
     if (error == 0) {
         row_cache_add(buffer->cache, epoch, key, out->bytes);
+    } else if (error == ERR_NOT_FOUND) {
+        empty_span_missed(buffer->span, epoch, key);
     }
     return error;
 }
@@ -549,6 +556,7 @@ static void destroy(struct write_buffer *buffer)
     }
     row_cache_destroy(buffer->cache);
     row_pieces_destroy(buffer->pieces);
+    empty_span_destroy(buffer->span);
     pthread_cond_destroy(&buffer->changed);
     pthread_mutex_destroy(&buffer->mutex);
     free(buffer);
@@ -572,6 +580,7 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
     if (buffer->options.row_cache_bytes > 0) {
         buffer->cache = row_cache_create(buffer->options.row_cache_bytes);
         buffer->pieces = row_pieces_create(buffer->options.row_cache_bytes / PIECES_SHARE);
+        buffer->span = empty_span_create(&buffer->below);
     }
     pthread_mutex_init(&buffer->mutex, NULL);
     pthread_cond_init(&buffer->changed, NULL);

@@ -11,6 +11,7 @@
  * atomic write.
  *
  * Rows that are below are kept in a cache (row_cache.h), which a get asks before it searches there.
+ * So is a span of keys without any (empty_span.h).
  *
  * Threads: as store.h says; one thread of its own carries tables down, at a low priority. */
 #ifndef SHARDKV_STORE_WRITE_BUFFER_H
