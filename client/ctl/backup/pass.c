@@ -10,7 +10,11 @@
 #include <string.h>
 #include <time.h>
 
-enum { BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024, ROWS_A_LOOK = 256 };
+enum {
+    BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
+    SCAN_AHEAD_BYTES = 512 * 1024 * 1024, /* at most; so 64 shards come in pieces of a megabyte */
+    ROWS_A_LOOK = 256,
+};
 
 struct runner {
     const struct pass *pass;
@@ -122,16 +126,21 @@ static void wait_a_moment(struct runner *runner)
     (void)pthread_cond_timedwait(&runner->ended, &runner->mutex, &until);
 }
 
-static struct skv_command command_for(const struct pass *pass, const struct shard_row *row)
+static uint32_t timeout_ms_of(const struct pass *pass)
 {
     uint64_t timeout_ms = pass->ctl->timeout_ns / NS_PER_MS;
+    return timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
+}
+
+static struct skv_command command_for(const struct pass *pass, const struct shard_row *row)
+{
     struct skv_command command = {
         .op = pass->kind == PASS_COMPARE ? SKV_GET
               : pass->kind == PASS_ADD   ? SKV_CAS
                                          : SKV_PUT,
         .key = row->key.data,
         .key_size = row->key.size,
-        .timeout_ms = timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms,
+        .timeout_ms = timeout_ms_of(pass),
     };
     if (pass->kind != PASS_COMPARE &&
         row->ttl_ms != 0) { /* no command does that only where a key is absent */
@@ -153,13 +162,14 @@ static void start_row(struct runner *runner, const struct shard_row *row)
         .runner = runner, .bytes = row->key.size + row->value.size, .expires = row->ttl_ms != 0};
     memcpy(context + 1, row->key.data, row->key.size);
     context->key = bytes_of(context + 1, row->key.size);
-    context->sum = runner->pass->kind == PASS_COMPARE ? row_sum(row->key, 0, row->value) : 0;
+    context->sum = row_sum(row->key, 0, row->value);
     pthread_mutex_lock(&runner->mutex);
     while (runner->under_way > 0 &&
            runner->bytes_under_way + context->bytes > BYTES_UNDER_WAY_MAX) {
         wait_a_moment(runner);
     }
     runner->counts.rows++;
+    runner->counts.sum += context->sum;
     runner->under_way++;
     runner->bytes_under_way += context->bytes;
     int error;
@@ -243,4 +253,41 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
         return ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path, rows.why);
     }
     return runner.failed != 0 ? ctl_fail(ctl, runner.failed, "%s", runner.why) : CTL_DONE;
+}
+
+/* ---- the cluster's rows ---- */
+
+int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
+{
+    struct ctl *ctl = pass->ctl;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = pass->prefix.data,
+                                             .prefix_size = pass->prefix.size,
+                                             .limit = of->rows + 1,
+                                             .bytes_max = SCAN_AHEAD_BYTES};
+    struct skv_scan *scan;
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (skv_scan_open(pass->client, &options, &scan, why, sizeof(why)) != SKV_OK) {
+        return ctl_usage(ctl, "--prefix: %s", why);
+    }
+    struct progress progress = progress_start(pass->what, clock_now_ns(ctl->clock));
+    struct rate rate = pass->rate;
+    uint64_t rows = 0;
+    uint64_t sum = 0;
+    const struct skv_row *row;
+    while ((row = skv_scan_next(scan, timeout_ms_of(pass)))->code == SKV_OK) {
+        sum += row_sum(bytes_of(row->key, row->key_size), 0, bytes_of(row->value, row->value_size));
+        rate_wait(&rate, row->key_size + row->value_size, ctl->clock);
+        if (++rows % ROWS_A_LOOK == 0) {
+            progress_show(&progress, rows, rows, of->rows, clock_now_ns(ctl->clock));
+        }
+    }
+    progress_end(&progress);
+    *same = rows == of->rows && sum == of->sum;
+    int code = row->code == SKV_NOT_FOUND
+                   ? CTL_DONE
+                   : ctl_fail(ctl, ctl_exit_of_result(row->outcome, row->code),
+                              "cannot read the cluster's keys: %s", skv_code_text(row->code));
+    skv_scan_close(scan);
+    return code;
 }

@@ -17,6 +17,7 @@ enum { PASS_KEY_SHOWN_MAX = 80 };
 
 struct pass_counts {
     uint64_t rows;                      /* of the backup, with the prefix */
+    uint64_t sum;                       /* of these: row_sum of each, with version 0 */
     uint64_t done;                      /* COMPARE: the cluster has the same; else: they were put */
     uint64_t absent, other;             /* COMPARE */
     uint64_t there;                     /* ADD: the key exists, so nothing was done */
@@ -40,5 +41,9 @@ struct pass {
 /* CTL_DONE when each row was done or counted as one of the others, or an exit code, said already: then the backup
  * cannot be read, or the cluster did not answer. */
 int pass_run(const struct pass *pass, struct pass_counts *out);
+
+/* Goes through the cluster's rows with the prefix instead, which costs a part of what a get for each does. *same: they
+ * are those that `of` counted, and no others. `kind` is not looked at. */
+int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same);
 
 #endif

@@ -4,7 +4,7 @@
  *
  *   compare    only if the cluster has rows: nothing is written when a key has another value there
  *   add        each row whose key is absent
- *   compare    all of them: what is said to be restored was read from the cluster
+ *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none
  *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
  * Thread: main. */
@@ -148,6 +148,21 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
 
 /* ---- the passes ---- */
 
+/* `alone`: the cluster had no rows before. Then one sum over all that it has says enough, if it is right. */
+static int read_back(struct restorer *restorer, bool alone, const struct pass_counts *added,
+                     struct pass_counts *out)
+{
+    bool same = false;
+    restorer->pass.what = "rows read back";
+    int code = alone ? pass_scan(&restorer->pass, added, &same) : CTL_DONE;
+    if (code != CTL_DONE || same) {
+        *out = (struct pass_counts){.rows = added->rows, .done = added->rows};
+        return code;
+    }
+    restorer->pass.expired_is_done = true;
+    return run(restorer, PASS_COMPARE, alone ? "rows read back by key" : "rows read back", out);
+}
+
 static int restore_rows(struct restorer *restorer)
 {
     const struct restore_flags *flags = restorer->flags;
@@ -171,8 +186,7 @@ static int restore_rows(struct restorer *restorer)
         }
     }
     if (code == CTL_DONE) {
-        restorer->pass.expired_is_done = true;
-        code = run(restorer, PASS_COMPARE, "rows read back", &compared);
+        code = read_back(restorer, !found, &added, &compared);
     }
     return code == CTL_DONE ? tell_restored(restorer, &added, &compared) : code;
 }
