@@ -651,6 +651,7 @@ struct msg_peer_move_request {
     bool live;
     bool rows_end;
     bool parts;
+    bool forget;
 };
 struct msg_peer_move_response {
     int error; /* enum err */

@@ -127,6 +127,7 @@ static void put_move(shardkv_peer_v1_MoveRequest *pb, const struct msg_peer_move
     pb->live = message->live;
     pb->rows_end = message->rows_end;
     pb->parts = message->parts;
+    pb->forget = message->forget;
 }
 
 static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move_request *out)
@@ -143,6 +144,7 @@ static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move
     out->live = pb->live;
     out->rows_end = pb->rows_end;
     out->parts = pb->parts;
+    out->forget = pb->forget;
     return 0;
 }
 

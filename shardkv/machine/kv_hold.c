@@ -3,6 +3,7 @@
  *   HOLD is applied     every replica opens a view, and the leader's client learns the entry's index: the moment
  *   the client reads    from the view of the replica that it asks, which keeps it for that
  *   replicas count      each from its own view, and closes it if nobody reads there; who is read from counts meanwhile
+ *                       and who is not needed for that is told to forget it
  *   several shards      may be held by one entry, and share its view until the last of them is done with
  *   the client is done, or nobody has used it for KV_HOLD_UNUSED_MS: the view is closed
  *
@@ -206,17 +207,27 @@ int kv_hold_sums(struct kv_machine *machine, uint32_t shard, uint64_t moment,
     return error;
 }
 
-void kv_hold_release(struct kv_machine *machine, uint32_t shard, uint64_t moment)
+static void let_go(struct kv_machine *machine, uint32_t shard, uint64_t moment, bool if_read)
 {
     if (kv__gate_enter(machine) != 0) {
         return; /* the store is being replaced, and no hold survives that */
     }
     pthread_mutex_lock(&machine->state_mutex);
     struct kv_mark *hold = kv__hold_find(machine, shard, moment);
-    hold = hold != NULL ? take_off(machine, hold) : NULL;
+    hold = hold != NULL && (if_read || !hold->read) ? take_off(machine, hold) : NULL;
     pthread_mutex_unlock(&machine->state_mutex);
     if (hold != NULL) {
         kv__mark_unref(machine, hold);
     }
     kv__gate_leave(machine);
+}
+
+void kv_hold_release(struct kv_machine *machine, uint32_t shard, uint64_t moment)
+{
+    let_go(machine, shard, moment, true);
+}
+
+void kv_hold_forget(struct kv_machine *machine, uint32_t shard, uint64_t moment)
+{
+    let_go(machine, shard, moment, false);
 }

@@ -228,6 +228,8 @@ int kv_hold_sums(struct kv_machine *machine, uint32_t shard, uint64_t moment,
 void kv_hold_keep(struct kv_machine *machine, uint64_t moment);
 /* Nobody reads it any more. */
 void kv_hold_release(struct kv_machine *machine, uint32_t shard, uint64_t moment);
+/* Nobody needs it counted here: it is let go, unless somebody reads it here. */
+void kv_hold_forget(struct kv_machine *machine, uint32_t shard, uint64_t moment);
 
 /* ---- a shard that is copied while it is served (kv_live.c): any thread ---- */
 

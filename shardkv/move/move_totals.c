@@ -322,12 +322,29 @@ static enum counted look_up(const struct move_call *call, struct kv_sums *sums, 
     return *error == 0 ? COUNTED : COUNT_FAILED;
 }
 
+/* There are no sums, so the answer is an error: CONFIG_BEHIND when the hold is yet to come. */
+static int forget(const struct move_call *call)
+{
+    struct kv_machine *machine = call->service->options.machine;
+    const struct msg_peer_move_request *request = &call->request;
+    struct kv_sums sums;
+    if (kv_live_sums(machine, request->shard, request->mark_index, &sums) == ERR_CONFIG_BEHIND) {
+        return ERR_CONFIG_BEHIND;
+    }
+    kv_hold_forget(machine, request->shard, request->mark_index);
+    return ERR_NOT_FOUND;
+}
+
 /* A replica of this group asks: what is here is this disk's, whoever leads. */
 void move__count(void *context, struct rpc_call *rpc_call, struct bytes request, struct blob *owner)
 {
     (void)owner;
     struct move_call *call = move__call_create(context, rpc_call, request, false);
     if (call == NULL) {
+        return;
+    }
+    if (call->request.forget) {
+        move__finish(call, forget(call), NULL);
         return;
     }
     struct kv_sums sums = {0};

@@ -18,6 +18,12 @@
 
 #define AGAIN_MIN_NS NS_PER_MS /* twice as long each time */
 #define AGAIN_MAX_NS (100 * NS_PER_MS)
+#define PATIENCE_NS  NS_PER_S /* with a witness, beyond twice what he has lately needed */
+
+enum {
+    WITNESS_FADES_BY = 8, /* what he needed at most, with each comparison */
+    REMINDERS_MAX = 50,   /* some seconds */
+};
 
 struct peer_channel {
     char address[RAFT_ADDRESS_BYTES_MAX]; /* "": free */
@@ -34,6 +40,8 @@ struct comparer {
     struct question *resting; /* to be asked again */
     struct rpc_timer *timer;  /* for the first of them; NULL: nobody has rested yet */
     bool stopped;
+    uint64_t witness_id; /* who confirmed the last hold; 0: nobody */
+    uint64_t witness_ns;
 };
 
 struct comparison {
@@ -42,11 +50,14 @@ struct comparison {
     comparison_done_fn done;
     void *context;
     struct compared_rows rows;
+    uint64_t begun_ns;
     uint64_t deadline_ns;
+    uint32_t witness;      /* the place of the one who is asked first; 0: all are */
     pthread_mutex_t mutex; /* guards the rest */
     struct group_sums group;
     uint32_t left; /* who may still add */
     bool decided;
+    bool confirmed; /* and another replica has the same as this one */
 };
 
 struct question { /* to one replica */
@@ -55,6 +66,8 @@ struct question { /* to one replica */
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint64_t rest_ns; /* before it is asked the next time */
     uint64_t again_ns;
+    uint32_t reminders;    /* to forget the hold */
+    bool spare;            /* it was not asked yet, and is not if the witness confirms */
     struct question *next; /* that rests */
 };
 
@@ -92,6 +105,18 @@ bool group_sums_complete(const struct group_sums *group)
     return true;
 }
 
+/* The place of one who has the same as the first; 0: there is none. */
+static uint32_t find_confirming(const struct group_sums *group)
+{
+    const struct replica_sums *own = &group->replicas[0];
+    for (uint32_t i = 1; i < group->count && has_sums(own); i++) {
+        if (has_sums(&group->replicas[i]) && kv_sums_equal(&group->replicas[i].sums, &own->sums)) {
+            return i;
+        }
+    }
+    return 0;
+}
+
 enum sums_verdict group_sums_judge(const struct group_sums *group)
 {
     const struct replica_sums *own = &group->replicas[0];
@@ -102,13 +127,13 @@ enum sums_verdict group_sums_judge(const struct group_sums *group)
     if (group_sums_majority(group, &majority)) {
         return kv_sums_equal(&majority, &own->sums) ? SUMS_CONFIRMED : SUMS_REFUTED;
     }
+    if (find_confirming(group) != 0) {
+        return SUMS_CONFIRMED;
+    }
     uint32_t older = 0;
     uint32_t heard = 0; /* of the others: who can count, or will be able to */
     for (uint32_t i = 1; i < group->count; i++) {
         const struct replica_sums *other = &group->replicas[i];
-        if (has_sums(other) && kv_sums_equal(&other->sums, &own->sums)) {
-            return SUMS_CONFIRMED;
-        }
         older += other->answered && other->error == ERR_UNSUPPORTED;
         heard += has_sums(other) || other->error == ERR_BUSY || other->error == ERR_CONFIG_BEHIND;
     }
@@ -116,6 +141,19 @@ enum sums_verdict group_sums_judge(const struct group_sums *group)
         return SUMS_WAIT;
     }
     return older > 0 && heard == 0 ? SUMS_CONFIRMED : SUMS_OPEN;
+}
+
+bool group_sums_lost(const struct group_sums *group)
+{
+    bool lost = false;
+    for (uint32_t i = 1; i < group->count; i++) {
+        const struct replica_sums *other = &group->replicas[i];
+        if (!other->answered || other->error == ERR_BUSY || other->error == ERR_CONFIG_BEHIND) {
+            return false;
+        }
+        lost = lost || other->error == ERR_NOT_FOUND;
+    }
+    return lost;
 }
 
 void group_sums_describe(const struct group_sums *group, char *out, size_t size)
@@ -146,6 +184,35 @@ static void comparison_free(struct comparison *comparison)
     pthread_mutex_unlock(&comparer->mutex);
 }
 
+static void set_timer(struct comparer *comparer);
+
+/* Its spare questions have waited enough. */
+static void wake_spares(const struct comparison *comparison)
+{
+    struct comparer *comparer = comparison->comparer;
+    pthread_mutex_lock(&comparer->mutex);
+    for (struct question *at = comparer->resting; at != NULL; at = at->next) {
+        at->again_ns =
+            at->spare && at->comparison == comparison ? comparison->begun_ns : at->again_ns;
+    }
+    set_timer(comparer);
+    pthread_mutex_unlock(&comparer->mutex);
+}
+
+static void note_witness(const struct comparison *comparison, uint32_t place, uint64_t id)
+{
+    struct comparer *comparer = comparison->comparer;
+    /* One who was asked late would have needed less. */
+    bool asked_first = comparison->witness == 0 || comparison->witness == place;
+    uint64_t took_ns =
+        asked_first ? clock_now_ns(comparer->options.clock) - comparison->begun_ns : 0;
+    pthread_mutex_lock(&comparer->mutex);
+    uint64_t faded_ns = comparer->witness_ns - comparer->witness_ns / WITNESS_FADES_BY;
+    comparer->witness_id = id;
+    comparer->witness_ns = took_ns > faded_ns ? took_ns : faded_ns;
+    pthread_mutex_unlock(&comparer->mutex);
+}
+
 /* In the place of what that replica said before. True: it is decided, by this or earlier. */
 static bool add(struct comparison *comparison, uint32_t replica, int error,
                 const struct kv_sums *sums)
@@ -164,17 +231,28 @@ static bool add(struct comparison *comparison, uint32_t replica, int error,
     bool decided = comparison->decided || tells;
     comparison->decided = decided;
     group = comparison->group;
+    uint32_t confirming = tells ? find_confirming(&group) : 0;
+    comparison->confirmed = comparison->confirmed || confirming != 0;
     pthread_mutex_unlock(&comparison->mutex);
+    if (confirming != 0 && comparison->rows.held) {
+        note_witness(comparison, confirming, group.replicas[confirming].id);
+    }
+    const struct replica_sums *witness = &group.replicas[comparison->witness];
+    bool in_vain = witness->answered && (witness->error != 0 || group.replicas[0].answered);
+    if (comparison->witness != 0 && (decided || in_vain)) {
+        wake_spares(comparison);
+    }
     if (tells) {
         comparison->done(comparison->context, &group);
     }
     return decided;
 }
 
-static bool is_decided(struct comparison *comparison)
+static bool is_decided(struct comparison *comparison, bool *confirmed)
 {
     pthread_mutex_lock(&comparison->mutex);
     bool decided = comparison->decided;
+    *confirmed = comparison->confirmed;
     pthread_mutex_unlock(&comparison->mutex);
     return decided;
 }
@@ -217,12 +295,11 @@ static void set_timer(struct comparer *comparer)
     rpc_timer_set(comparer->timer, first_ns);
 }
 
-/* takes `question` */
-static void ask_later(struct question *question)
+/* False: it is too late for that. takes `question` otherwise */
+static bool let_rest(struct question *question, uint64_t rest_ns)
 {
     struct comparer *comparer = question->comparison->comparer;
-    question->again_ns = clock_now_ns(comparer->options.clock) + question->rest_ns;
-    question->rest_ns = 2 * question->rest_ns < AGAIN_MAX_NS ? 2 * question->rest_ns : AGAIN_MAX_NS;
+    question->again_ns = clock_now_ns(comparer->options.clock) + rest_ns;
     pthread_mutex_lock(&comparer->mutex);
     bool rests = !comparer->stopped && question->again_ns < question->comparison->deadline_ns;
     if (rests) {
@@ -231,7 +308,30 @@ static void ask_later(struct question *question)
         set_timer(comparer);
     }
     pthread_mutex_unlock(&comparer->mutex);
-    if (!rests) {
+    return rests;
+}
+
+/* takes `question` */
+static void ask_later(struct question *question)
+{
+    uint64_t rest_ns = question->rest_ns;
+    question->rest_ns = 2 * rest_ns < AGAIN_MAX_NS ? 2 * rest_ns : AGAIN_MAX_NS;
+    if (!let_rest(question, rest_ns)) {
+        question_end(question);
+    }
+}
+
+/* Who is far behind, or does not answer, lets go of the hold when nobody has used it for long. */
+static void forgotten(void *context, const struct rpc_result *result)
+{
+    struct question *question = context;
+    struct msg_peer_move_response response;
+    bool behind = result->error == 0 &&
+                  msg_peer_move_response_decode(result->reply, &response) == 0 &&
+                  response.error == ERR_CONFIG_BEHIND;
+    if (behind && ++question->reminders < REMINDERS_MAX) {
+        ask_later(question);
+    } else {
         question_end(question);
     }
 }
@@ -252,7 +352,8 @@ static void answered(void *context, const struct rpc_result *result)
         error = ERR_BUSY;
     }
     bool decided = add(question->comparison, question->replica, error, &sums);
-    if (!decided && (error == ERR_BUSY || error == ERR_CONFIG_BEHIND)) {
+    bool is_wanted = !decided || question->comparison->rows.held; /* to count, or to forget */
+    if (is_wanted && (error == ERR_BUSY || error == ERR_CONFIG_BEHIND)) {
         ask_later(question);
     } else {
         question_end(question);
@@ -285,8 +386,12 @@ static struct rpc_channel *channel_to(struct comparer *comparer, const char *add
 }
 
 /* takes `question` */
-static void ask(struct question *question)
+static void ask(struct question *question, bool forget)
 {
+    if (question->spare) {
+        question->spare = false;
+        question->again_ns = 0; /* this is the first time */
+    }
     struct comparison *comparison = question->comparison;
     struct comparer *comparer = comparison->comparer;
     const struct compared_rows *rows = &comparison->rows;
@@ -299,15 +404,16 @@ static void ask(struct question *question)
             .from_group = comparer->options.group_id,
             .to_group = rows->to_group,
             .mark_index = rows->mark_index,
+            .forget = forget,
         },
         &request);
     pthread_mutex_lock(&comparer->mutex);
     struct rpc_channel *channel = channel_to(comparer, question->address);
     int error = comparer->stopped ? ERR_BUSY
-                : channel == NULL
-                    ? ERR_INVALID
-                    : rpc_call_start(channel, METHOD_SHARD_MOVE_COUNT, &request,
-                                     comparison->deadline_ns, answered, question, NULL);
+                : channel == NULL ? ERR_INVALID
+                                  : rpc_call_start(channel, METHOD_SHARD_MOVE_COUNT, &request,
+                                                   comparison->deadline_ns,
+                                                   forget ? forgotten : answered, question, NULL);
     pthread_mutex_unlock(&comparer->mutex);
     if (error != 0) {
         buf_deinit(&request);
@@ -340,28 +446,53 @@ static void ask_again(void *context)
     uint64_t now_ns = clock_now_ns(comparer->options.clock);
     struct question *question;
     while ((question = take_rested(comparer, now_ns)) != NULL) {
-        if (is_decided(question->comparison)) {
-            question_end(question);
+        bool confirmed;
+        if (!is_decided(question->comparison, &confirmed)) {
+            ask(question, false);
+        } else if (confirmed && question->comparison->rows.held) {
+            ask(question, true);
         } else {
-            ask(question);
+            question_end(question);
         }
     }
 }
 
 /* ---- from its beginning to its end ------------------------------------------------------------ */
 
+/* The witness last, so that his answer finds the others resting. Nobody decides it before the caller's own sums are
+ * in, so the comparison is there until then. */
+static void ask_all(struct comparison *comparison, const char *const *addresses,
+                    uint64_t patience_ns)
+{
+    uint32_t others = comparison->group.count - 1;
+    for (uint32_t turn = 0; turn < others; turn++) {
+        uint32_t place = 1 + (comparison->witness + turn) % others;
+        struct question *question = mem_alloc(sizeof(*question));
+        *question =
+            (struct question){.comparison = comparison,
+                              .replica = place,
+                              .rest_ns = AGAIN_MIN_NS,
+                              .spare = comparison->witness != 0 && place != comparison->witness};
+        snprintf(question->address, sizeof(question->address), "%s", addresses[place]);
+        if (!question->spare || !let_rest(question, patience_ns)) {
+            ask(question, false);
+        }
+    }
+}
+
 struct comparison *comparison_begin(struct comparer *comparer, const struct compared_rows *rows,
                                     uint64_t timeout_ns, comparison_judge_fn judge,
                                     comparison_done_fn done, void *context)
 {
     struct comparison *comparison = mem_calloc(1, sizeof(*comparison));
-    *comparison =
-        (struct comparison){.comparer = comparer,
-                            .judge = judge,
-                            .done = done,
-                            .context = context,
-                            .rows = *rows,
-                            .deadline_ns = clock_now_ns(comparer->options.clock) + timeout_ns};
+    uint64_t now_ns = clock_now_ns(comparer->options.clock);
+    *comparison = (struct comparison){.comparer = comparer,
+                                      .judge = judge,
+                                      .done = done,
+                                      .context = context,
+                                      .rows = *rows,
+                                      .begun_ns = now_ns,
+                                      .deadline_ns = now_ns + timeout_ns};
     pthread_mutex_init(&comparison->mutex, NULL);
     struct node_status *status = mem_alloc(sizeof(*status));
     node_status(comparer->options.node, status);
@@ -384,17 +515,14 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
     }
     pthread_mutex_lock(&comparer->mutex);
     comparer->under_way++;
+    for (uint32_t i = 1; i < group->count && rows->held; i++) {
+        comparison->witness =
+            group->replicas[i].id == comparer->witness_id ? i : comparison->witness;
+    }
+    uint64_t patience_ns = PATIENCE_NS + 2 * comparer->witness_ns;
     pthread_mutex_unlock(&comparer->mutex);
     comparison->left = group->count;
-    /* Nobody decides it before the caller's own sums are in, so it is there until then. */
-    uint32_t count = group->count;
-    for (uint32_t i = 1; i < count; i++) {
-        struct question *question = mem_alloc(sizeof(*question));
-        *question =
-            (struct question){.comparison = comparison, .replica = i, .rest_ns = AGAIN_MIN_NS};
-        snprintf(question->address, sizeof(question->address), "%s", addresses[i]);
-        ask(question);
-    }
+    ask_all(comparison, addresses, patience_ns);
     free(status);
     return comparison;
 }
@@ -429,6 +557,9 @@ void comparer_stop(struct comparer *comparer)
     pthread_mutex_unlock(&comparer->mutex);
     struct question *question;
     while ((question = take_rested(comparer, UINT64_MAX)) != NULL) {
+        if (question->spare) { /* or it would never be complete */
+            (void)add(question->comparison, question->replica, ERR_BUSY, NULL);
+        }
         question_end(question);
     }
 }

@@ -39,6 +39,8 @@ enum sums_verdict {
 /* Whether the first replica's own sums may be acted upon. A group whose other replicas are all of an
  * older version, which does not count, is believed as it was by that version. */
 enum sums_verdict group_sums_judge(const struct group_sums *group);
+/* Of one that is OPEN: nobody is still counting, and somebody has lost what was to be counted. */
+bool group_sums_lost(const struct group_sums *group);
 /* Why it is OPEN, for people: "replica 2: rows differ, replica 3: unavailable". */
 void group_sums_describe(const struct group_sums *group, char *out, size_t size);
 
@@ -62,6 +64,10 @@ struct compared_rows {
     uint64_t config_number; /* frozen under it, */
     uint64_t to_group;      /* for this group */
     uint64_t mark_index; /* not 0: as they were at this mark, and the two above are not looked at */
+    /* The mark is a hold, whose reader can wait: at first only the replica that confirmed the last one is asked, as
+     * each reads all the rows for it. The others are when that one differs, fails or is late, and are otherwise told
+     * to forget the hold. */
+    bool held;
 };
 
 struct comparison;

@@ -1,7 +1,7 @@
 /* Kv.Hold: a moment of one shard, for who reads all its rows (shardkv/machine/kv_hold.c).
  *
  *   without a moment   rpc thread -> log -> apply thread, which answers with the entry's index
- *   with one           rpc thread -> the others are asked what they count there, and the worker counts here what was not
+ *   with one           rpc thread -> another is asked what he counts there, and the worker counts here what was not
  *                      counted while it was read, a slice at a time -> whoever is last judges and answers
  *
  * A disk that lies may tell its reader and its counter the same. So sums are told only when another replica has
@@ -114,7 +114,7 @@ static void compared(void *context, const struct group_sums *group)
             break;
         case SUMS_WAIT:
         case SUMS_OPEN:
-            error = ERR_BUSY;
+            error = group_sums_lost(group) ? ERR_NOT_FOUND : ERR_BUSY;
             group_sums_describe(group, text, sizeof(text));
             break;
         }
@@ -142,10 +142,10 @@ static bool count_job(void *context, bool stopping)
 
 static void count(struct hold *hold)
 {
-    hold->comparison =
-        comparison_begin(hold->service->options.comparer,
-                         &(struct compared_rows){.shard = hold->shard, .mark_index = hold->moment},
-                         COUNT_TIMEOUT_NS, is_decided, compared, hold);
+    hold->comparison = comparison_begin(
+        hold->service->options.comparer,
+        &(struct compared_rows){.shard = hold->shard, .mark_index = hold->moment, .held = true},
+        COUNT_TIMEOUT_NS, is_decided, compared, hold);
     int error = worker_add(hold->service->options.worker, count_job, hold);
     if (error != 0) {
         comparison_add_own(hold->comparison, error, &hold->sums.rows);

@@ -28,6 +28,8 @@ static const struct {
     {"rocksdb.block-cache-usage", "shardkv_rocksdb_cache_bytes", "blocks of tables in memory"},
     {"rocksdb.block-cache-capacity", "shardkv_rocksdb_cache_size_bytes",
      "bound of the blocks in memory"},
+    {"rocksdb.num-snapshots", "shardkv_rocksdb_views",
+     "moments that are kept for backups, moves and comparisons, with all rows as they were then"},
     {"rocksdb.background-errors", "shardkv_rocksdb_background_errors",
      "flushes and merges that failed since the store was opened"},
 };

@@ -6,7 +6,7 @@
 #   others     the 99th percentile of puts and gets while a backup runs, and without one       to reach: 1.5 times
 #   follow     the same puts and gets while --follow writes all changes down
 #   restore    beside `shardctl load` of the same rows, each into an empty cluster             to reach: five times as fast
-#              and the disk alone: six copies of the backup's files, as three replicas write each row twice
+#   disk       six plain copies of the backup's files, as three replicas write each row twice: no restore takes less
 #
 #   tests/bench/backup.sh [MIB [ROUNDS [PART...]]]     default: 1024 MiB, one round, all parts: about ten minutes
 #
@@ -19,7 +19,7 @@ mib=${1:-1024} rounds=${2:-1}
     exit 2
 }
 parts=" ${*:3} "
-[ $# -gt 2 ] || parts=" backup others follow restore "
+[ $# -gt 2 ] || parts=" backup others follow restore disk "
 . "$root/tests/bench/servers.sh"
 
 kv_groups=2
@@ -116,10 +116,13 @@ compare_restore() {
     seconds kv_ctl restore "$dir/backup"
     line 'load, restore (s)' "$load" "$took" "$(ratio "$load" "$took")"
     line 'the same, CPU time of all (s)' "$load_cpu" "$cpu" "$(ratio "$load_cpu" "$cpu")"
+}
+compare_disk() {
     stop_all
+    rm -rf "$dir"/kv-*
     seconds copy_six_times
     rm -rf "$dir"/copy?
-    line 'load, the disk alone (s)' "$load" "$took" "$(ratio "$load" "$took")"
+    line 'six plain copies (s)' "$took" '' ''
 }
 # part NAME: as often as rounds are wanted, if it is wanted at all.
 part() {
@@ -131,13 +134,13 @@ part() {
 say "load average $(cut -d' ' -f1 /proc/loadavg); $keys rows"
 line '' this beside ratio
 part backup
-if [[ $parts == *" others "* || $parts == *" follow "* || $parts == *" restore "* ]]; then
-    [ -d "$dir/backup" ] || put_rows
-    rm -rf "$dir/backup"
+if [ ! -d "$dir/backup" ]; then
+    put_rows
     kv_ctl backup "$dir/backup" --rate=none >&2
-    [[ $parts != *" restore "* ]] || kv_ctl export --output "$dir/rows" >&2
 fi
+[[ $parts != *" restore "* ]] || kv_ctl export --output "$dir/rows" >&2
 part others
 part follow
 part restore
+part disk
 say "load average $(cut -d' ' -f1 /proc/loadavg)"

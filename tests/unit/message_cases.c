@@ -718,6 +718,7 @@ static void fill_peer_move_request(void *message, struct rng *rng)
     request->mark_index = number(rng);
     request->live = flag(rng);
     request->rows_end = flag(rng);
+    request->forget = flag(rng);
 }
 
 static void fill_peer_move_response(void *message, struct rng *rng)

@@ -12,7 +12,7 @@
 
 /* A letter a replica, the first is the one that asks: A, B, C: rows that are the same for the same
  * letter; a, b, c: a learner's; ?: has not answered; !: is not there; +: is still counting; o: an older
- * version. */
+ * version; -: has no such mark. */
 static struct group_sums group_of(const char *letters)
 {
     struct group_sums group = {0};
@@ -25,6 +25,7 @@ static struct group_sums group_of(const char *letters)
         group.voter_count += !learner;
         replica->error = rows == '!'   ? ERR_UNAVAILABLE
                          : rows == '+' ? ERR_BUSY
+                         : rows == '-' ? ERR_NOT_FOUND
                          : rows == 'o' ? ERR_UNSUPPORTED
                                        : 0;
         if (replica->answered && replica->error == 0) {
@@ -88,6 +89,22 @@ static void test_comparison_older_versions_do_not_count(void **state)
     expect("AoA", SUMS_CONFIRMED);
 }
 
+/* Of a hold: its reader begins anew, instead of asking until his time is over. */
+static void test_comparison_is_lost_when_nobody_can_count_it_any_more(void **state)
+{
+    (void)state;
+    const char *lost[] = {"A--", "A-!", "AB-"};
+    const char *not_lost[] = {"A!!", "A-+", "A-?", "AB!"};
+    for (size_t i = 0; i < sizeof(lost) / sizeof(lost[0]); i++) {
+        struct group_sums group = group_of(lost[i]);
+        assert_true(group_sums_lost(&group));
+    }
+    for (size_t i = 0; i < sizeof(not_lost) / sizeof(not_lost[0]); i++) {
+        struct group_sums group = group_of(not_lost[i]);
+        assert_false(group_sums_lost(&group));
+    }
+}
+
 static void test_comparison_says_who_is_missing(void **state)
 {
     (void)state;
@@ -107,6 +124,7 @@ int main(void)
         cmocka_unit_test(test_comparison_majority_refutes_one),
         cmocka_unit_test(test_comparison_group_of_one_has_nobody_to_ask),
         cmocka_unit_test(test_comparison_older_versions_do_not_count),
+        cmocka_unit_test(test_comparison_is_lost_when_nobody_can_count_it_any_more),
         cmocka_unit_test(test_comparison_says_who_is_missing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

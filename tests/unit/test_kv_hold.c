@@ -284,6 +284,26 @@ static void test_kv_hold_ends_when_nobody_uses_it(void **state)
     kv_single_close(&single);
 }
 
+static void test_kv_hold_is_not_forgotten_where_it_is_read(void **state)
+{
+    (void)state;
+    struct kv_single single = {0};
+    struct reading reading = {0};
+    kv_single_open(&single, GROUP);
+    take_config(&single, 1, GROUP);
+    (void)kv_single_put(&single, 1, "b", "2");
+    assert_int_equal(
+        kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_HOLD, .number = SHARDS}), 0);
+    uint64_t moment = single.log.last_index;
+    assert_true(read_piece(&single, 1, moment, 9, &reading));
+    kv_hold_forget(single.replica.machine, 0, moment);
+    kv_hold_forget(single.replica.machine, 1, moment);
+    assert_int_equal(scan_error(&single, 0, moment), ERR_NOT_FOUND);
+    assert_int_equal(scan_error(&single, 1, moment), 0);
+    reading_deinit(&reading);
+    kv_single_close(&single);
+}
+
 /* They have one view, which is there until the last of them is done with. */
 static void test_kv_hold_of_several_shards_is_one_moment(void **state)
 {
@@ -322,6 +342,7 @@ int main(void)
         cmocka_unit_test(test_kv_hold_is_one_moment_on_every_replica),
         cmocka_unit_test(test_kv_hold_read_to_its_end_is_counted),
         cmocka_unit_test(test_kv_hold_outlives_the_shard),
+        cmocka_unit_test(test_kv_hold_is_not_forgotten_where_it_is_read),
         cmocka_unit_test(test_kv_hold_of_several_shards_is_one_moment),
         cmocka_unit_test(test_kv_hold_ends_when_nobody_uses_it),
     };
