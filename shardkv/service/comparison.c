@@ -3,7 +3,10 @@
  * `done`.
  *
  * Who is not ready is asked again for as long as somebody else's answer is missing. That one may be silent, or have
- * gigabytes to count, while the first needed another millisecond; and programs wait for a frozen shard. */
+ * gigabytes to count, while the first needed another millisecond; and programs wait for a frozen shard.
+ *
+ * Of a hold one replica is asked first, the witness. The questions to the others are spare: they rest until he is late or
+ * has answered, and are then either asked, or turned into the word to forget the hold. */
 #include "shardkv/service/comparison.h"
 
 #include "base/assert.h"
@@ -18,7 +21,9 @@
 
 #define AGAIN_MIN_NS NS_PER_MS /* twice as long each time */
 #define AGAIN_MAX_NS (100 * NS_PER_MS)
-#define PATIENCE_NS  NS_PER_S /* with a witness, beyond twice what he has lately needed */
+/* With a witness: so long beyond twice what he has lately needed, and well within the time that readers wait. */
+#define PATIENCE_MIN_NS NS_PER_S
+#define PATIENCE_MAX_NS (10 * NS_PER_S)
 
 enum {
     WITNESS_FADES_BY = 8, /* what he needed at most, with each comparison */
@@ -519,10 +524,10 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
         comparison->witness =
             group->replicas[i].id == comparer->witness_id ? i : comparison->witness;
     }
-    uint64_t patience_ns = PATIENCE_NS + 2 * comparer->witness_ns;
+    uint64_t patience_ns = PATIENCE_MIN_NS + 2 * comparer->witness_ns;
     pthread_mutex_unlock(&comparer->mutex);
     comparison->left = group->count;
-    ask_all(comparison, addresses, patience_ns);
+    ask_all(comparison, addresses, patience_ns < PATIENCE_MAX_NS ? patience_ns : PATIENCE_MAX_NS);
     free(status);
     return comparison;
 }
