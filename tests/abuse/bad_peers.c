@@ -78,17 +78,19 @@ static void lie_about_moves(struct stranger *stranger)
                                         METHOD_SHARD_MOVE_CHANGES, METHOD_SHARD_MOVE_HAND_OVER};
     const uint64_t right = stranger->cluster_id;
     const struct msg_peer_move_request lies[] = {
-        {right + 1, 0, 1, 1, 2, 0, false, false, false},   /* another cluster */
-        {0, 0, 1, 1, 2, 0, false, false, false},           /* no cluster */
-        {right, 0, 1, 2, 3, 0, false, false, false},       /* another group's shard */
-        {right, 0, 1, 1, 1, 0, false, false, false},       /* to itself */
-        {right, 0, 1, 1, 0, 0, false, false, false},       /* to nobody */
-        {right, 0, 0, 1, 2, 0, false, false, false},       /* before the first config */
-        {right, 0, 1, 1, 2, 0, false, false, false},       /* never decided */
-        {right, 0, 1000000, 1, 2, 0, false, false, false}, /* a config that is not there yet */
-        {right, 0, UINT64_MAX, 1, UINT64_MAX, 0, false, false, false}, /* nor ever */
-        {right, UINT32_MAX, 1, 1, 2, 0, false, false, false}, /* a shard that is not there */
-        {right, 0, 0, 1, 0, UINT64_MAX, false, false, false}, /* a mark that nobody made */
+        {right + 1, 0, 1, 1, 2, 0, false, false, false, false}, /* another cluster */
+        {0, 0, 1, 1, 2, 0, false, false, false, false},         /* no cluster */
+        {right, 0, 1, 2, 3, 0, false, false, false, false},     /* another group's shard */
+        {right, 0, 1, 1, 1, 0, false, false, false, false},     /* to itself */
+        {right, 0, 1, 1, 0, 0, false, false, false, false},     /* to nobody */
+        {right, 0, 0, 1, 2, 0, false, false, false, false},     /* before the first config */
+        {right, 0, 1, 1, 2, 0, false, false, false, false},     /* never decided */
+        {right, 0, 1000000, 1, 2, 0, false, false, false,
+         false}, /* a config that is not there yet */
+        {right, 0, UINT64_MAX, 1, UINT64_MAX, 0, false, false, false, false}, /* nor ever */
+        {right, UINT32_MAX, 1, 1, 2, 0, false, false, false, false}, /* a shard that is not there */
+        {right, 0, 0, 1, 0, UINT64_MAX, false, false, false, false}, /* a mark that nobody made */
+        {right, 0, 0, 1, 0, UINT64_MAX, false, false, false, true},  /* nor can forget */
     };
     struct buf reply = {0};
     for (size_t verb = 0; verb < sizeof(verbs) / sizeof(verbs[0]); verb++) {
