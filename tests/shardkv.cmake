@@ -12,6 +12,8 @@ skv_test(NAME test_kv_moves SOURCES unit/test_kv_moves.c USES shardkv shardctrle
     LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_damage SOURCES unit/test_store_damage.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 300)
+skv_test(NAME test_store_views SOURCES unit/test_store_views.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
+    LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_failure SOURCES unit/test_store_failure.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 60)
 foreach(unit kv_service kv_service_batch kv_service_quota kv_service_slow kv_service_watch)

@@ -1,5 +1,5 @@
-/* The store over RocksDB 7.8: the whole of it, its batches and its reads. Many rows at once go by
- * store_rocksdb_rows.c.
+/* The store over RocksDB 7.8: the whole of it, its batches and its gets. Many rows at once go by
+ * store_rocksdb_rows.c, views and iterators by store_rocksdb_views.c.
  *
  * One column family and no RocksDB log, so that what is on disk is always a prefix of the batches
  * written (a memtable is flushed whole, in order). The data directory `dir` holds RocksDB's files
@@ -39,28 +39,12 @@ enum {
     CACHE_SHARD_BITS = 4,       /* many threads read */
     TABLE_CACHE_SHARD_BITS = 2, /* it holds some hundred files, and each shard its part of them */
     MERGE_READAHEAD_BYTES = 1024 * 1024, /* of each table that is merged */
-    /* of each that a long iterator goes through; block by block, the calls would cost a quarter of its time */
-    VIEW_READAHEAD_BYTES = 128 * 1024,
-    ROWS_A_LOOK = 4096, /* between two looks at whether to go on */
+    ROWS_A_LOOK = 4096,                  /* between two looks at whether to go on */
     BATCH_BYTES_KEPT_MAX = 1024 * 1024,
 };
 
 struct store_batch {
     rocksdb_writebatch_t *batch;
-};
-
-struct store_view {
-    const rocksdb_snapshot_t *snapshot;
-    rocksdb_readoptions_t *read;
-    size_t readahead_bytes; /* of its iterators; 0: as RocksDB thinks best */
-};
-
-struct store_iterator {
-    const struct store_rocksdb *db;
-    rocksdb_iterator_t *iterator;
-    rocksdb_readoptions_t *read;
-    struct buf from, to; /* the bounds: RocksDB borrows them */
-    bool backward;
 };
 
 /* RocksDB's C API gives only words. A file that it lists and that is gone is no bad moment of the disk:
@@ -136,6 +120,7 @@ static int db_write(void *store, struct store_batch *batch)
 {
     struct store_rocksdb *db = store;
     char *message = NULL;
+    store__end_aside(db);
     rocksdb_write(db->db, db->write, batch->batch, &message);
     int error = store__failed(db, "write", message);
     if (error != 0) {
@@ -179,134 +164,6 @@ static void value_release(void *store, struct store_value *value)
     if (value->owner != NULL) {
         rocksdb_pinnableslice_destroy(value->owner);
         *value = (struct store_value){0};
-    }
-}
-
-static struct store_view *view_open(void *store)
-{
-    struct store_rocksdb *db = store;
-    struct store_view *view = mem_calloc(1, sizeof(*view));
-    view->snapshot = rocksdb_create_snapshot(db->db);
-    view->read = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_snapshot(view->read, view->snapshot);
-    return view;
-}
-
-static void view_close(void *store, struct store_view *view)
-{
-    struct store_rocksdb *db = store;
-    if (view != NULL) {
-        rocksdb_readoptions_destroy(view->read);
-        rocksdb_release_snapshot(db->db, view->snapshot);
-        free(view);
-    }
-}
-
-static void view_read_ahead(void *store, struct store_view *view)
-{
-    (void)store;
-    view->readahead_bytes = VIEW_READAHEAD_BYTES;
-}
-
-/* Range deletions are not looked at, as this store never makes any
- * (tests/structure/check_symbols.sh holds it to that): RocksDB 7.8, looking for them, takes a table
- * of a level that cannot be read for the level's end, and says that all is well. */
-rocksdb_readoptions_t *store__scan_options(void)
-{
-    rocksdb_readoptions_t *read = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_ignore_range_deletions(read, 1);
-    rocksdb_readoptions_set_verify_checksums(read, 1);
-    rocksdb_readoptions_set_fill_cache(read, 0); /* a scan would push out what gets need */
-    return read;
-}
-
-/* Everything but its first place. */
-static struct store_iterator *make_iterator(struct store_rocksdb *db, const struct store_view *view,
-                                            struct bytes from, struct bytes to)
-{
-    struct store_iterator *iterator = mem_calloc(1, sizeof(*iterator));
-    /* For this thread. RocksDB would count several things for every row, which nobody reads. */
-    rocksdb_set_perf_level(rocksdb_disable);
-    iterator->db = db;
-    iterator->read = store__scan_options();
-    if (view != NULL) {
-        rocksdb_readoptions_set_snapshot(iterator->read, view->snapshot);
-        rocksdb_readoptions_set_readahead_size(iterator->read, view->readahead_bytes);
-    }
-    if (to.size > 0) {
-        buf_append_bytes(&iterator->to, to);
-        rocksdb_readoptions_set_iterate_upper_bound(iterator->read, (const char *)iterator->to.data,
-                                                    iterator->to.size);
-    }
-    if (from.size > 0) {
-        buf_append_bytes(&iterator->from, from);
-        rocksdb_readoptions_set_iterate_lower_bound(
-            iterator->read, (const char *)iterator->from.data, iterator->from.size);
-    }
-    iterator->iterator = rocksdb_create_iterator(db->db, iterator->read);
-    return iterator;
-}
-
-static struct store_iterator *iterator_create(void *store, const struct store_view *view,
-                                              struct bytes from, struct bytes to)
-{
-    struct store_iterator *iterator = make_iterator(store, view, from, to);
-    rocksdb_iter_seek(iterator->iterator, from.size == 0 ? "" : (const char *)from.data, from.size);
-    return iterator;
-}
-
-static struct store_iterator *iterator_create_backward(void *store, const struct store_view *view,
-                                                       struct bytes from, struct bytes to)
-{
-    struct store_iterator *iterator = make_iterator(store, view, from, to);
-    iterator->backward = true;
-    rocksdb_iter_seek_to_last(iterator->iterator); /* before `to` */
-    return iterator;
-}
-
-static bool iterator_valid(const struct store_iterator *iterator)
-{
-    return rocksdb_iter_valid(iterator->iterator) != 0;
-}
-
-static struct bytes iterator_key(const struct store_iterator *iterator)
-{
-    size_t size = 0;
-    const char *data = rocksdb_iter_key(iterator->iterator, &size);
-    return bytes_of(data, size);
-}
-
-static struct bytes iterator_value(const struct store_iterator *iterator)
-{
-    size_t size = 0;
-    const char *data = rocksdb_iter_value(iterator->iterator, &size);
-    return bytes_of(data, size);
-}
-
-static void iterator_next(struct store_iterator *iterator)
-{
-    if (iterator->backward) {
-        rocksdb_iter_prev(iterator->iterator);
-    } else {
-        rocksdb_iter_next(iterator->iterator);
-    }
-}
-
-static int iterator_error(const struct store_iterator *iterator)
-{
-    char *message = NULL;
-    rocksdb_iter_get_error(iterator->iterator, &message);
-    return store__failed(iterator->db, "iterate", message);
-}
-
-static void iterator_destroy(struct store_iterator *iterator)
-{
-    if (iterator != NULL) {
-        rocksdb_iter_destroy(iterator->iterator);
-        rocksdb_readoptions_destroy(iterator->read);
-        buf_deinit(&iterator->from);
-        buf_deinit(&iterator->to);
-        free(iterator);
     }
 }
 
@@ -492,17 +349,17 @@ static const struct store_ops rocksdb_ops = {
     .get = db_get,
     .value_release = value_release,
     .next_key = store__next_key,
-    .view_open = view_open,
-    .view_close = view_close,
-    .view_read_ahead = view_read_ahead,
-    .iterator_create = iterator_create,
-    .iterator_create_backward = iterator_create_backward,
-    .iterator_valid = iterator_valid,
-    .iterator_key = iterator_key,
-    .iterator_value = iterator_value,
-    .iterator_next = iterator_next,
-    .iterator_error = iterator_error,
-    .iterator_destroy = iterator_destroy,
+    .view_open = store__view_open,
+    .view_close = store__view_close,
+    .view_read_ahead = store__view_read_ahead,
+    .iterator_create = store__iterator_create,
+    .iterator_create_backward = store__iterator_create_backward,
+    .iterator_valid = store__iterator_valid,
+    .iterator_key = store__iterator_key,
+    .iterator_value = store__iterator_value,
+    .iterator_next = store__iterator_next,
+    .iterator_error = store__iterator_error,
+    .iterator_destroy = store__iterator_destroy,
     .flush = db_flush,
     .checkpoint = db_checkpoint,
     .check_copy = db_check_copy,
@@ -634,6 +491,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
         rocksdb_options_enable_statistics(db->options);
     }
     pthread_mutex_init(&db->open_lock, NULL);
+    pthread_mutex_init(&db->aside.mutex, NULL);
     db->read = rocksdb_readoptions_create();
     db->write = rocksdb_writeoptions_create();
     rocksdb_writeoptions_disable_WAL(db->write, 1);
@@ -689,6 +547,7 @@ void store_rocksdb_close(struct store *store)
     rocksdb_options_destroy(db->options);
     rocksdb_cache_destroy(db->blocks);
     pthread_mutex_destroy(&db->open_lock);
+    pthread_mutex_destroy(&db->aside.mutex);
     free(db);
     *store = (struct store){0};
 }

@@ -17,6 +17,21 @@ enum {
      * writer down. */
     STORE__INGEST_LEVEL0_MAX = 16,
     STORE__INGEST_TABLES = 3, /* that are made of one write, at most */
+    STORE__ASIDE_MAX = 2,     /* iterators; each has a buffer for each table that it is in */
+};
+
+struct store_view {
+    const rocksdb_snapshot_t *snapshot;
+    rocksdb_readoptions_t *read;
+    bool reads_ahead;
+};
+
+/* Iterators that wait for the next piece of their view: see store_rocksdb_views.c. */
+struct store__aside {
+    pthread_mutex_t mutex;
+    struct store_iterator *iterators[STORE__ASIDE_MAX]; /* the oldest first */
+    size_t count;
+    _Atomic uint64_t epoch; /* how often all were ended; one from before is not put here */
 };
 
 struct store_rocksdb {
@@ -38,6 +53,7 @@ struct store_rocksdb {
     uint64_t table_bytes_min;
     _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
     atomic_bool used;                   /* by programs, since a merge has looked */
+    struct store__aside aside;
 };
 
 /* The error that `message` stands for, which is logged; 0 when there is none.
@@ -48,6 +64,24 @@ uint64_t store__property(const struct store_rocksdb *db, const char *name);
 
 /* Of every iterator there is. gives */
 rocksdb_readoptions_t *store__scan_options(void);
+
+/* Before rows are written. */
+void store__end_aside(struct store_rocksdb *db);
+
+/* Of store_ops, by the same names. */
+struct store_view *store__view_open(void *store);
+void store__view_close(void *store, struct store_view *view);
+void store__view_read_ahead(void *store, struct store_view *view);
+struct store_iterator *store__iterator_create(void *store, const struct store_view *view,
+                                              struct bytes from, struct bytes to);
+struct store_iterator *store__iterator_create_backward(void *store, const struct store_view *view,
+                                                       struct bytes from, struct bytes to);
+bool store__iterator_valid(const struct store_iterator *iterator);
+struct bytes store__iterator_key(const struct store_iterator *iterator);
+struct bytes store__iterator_value(const struct store_iterator *iterator);
+void store__iterator_next(struct store_iterator *iterator);
+int store__iterator_error(const struct store_iterator *iterator);
+void store__iterator_destroy(struct store_iterator *iterator);
 
 /* Merges of what is opened with db->options keep to db->merge_rests_times. */
 void store__let_merges_rest(struct store_rocksdb *db);

@@ -110,6 +110,7 @@ static bool are_worth_a_table(const struct store_rocksdb *db, const struct store
 int store__write_rows(void *store, const struct store_row *const *rows, size_t count)
 {
     struct store_rocksdb *db = store;
+    store__end_aside(db);
     tend_values(db);
     bool large = are_large(rows, count);
     bool may_rest =
