@@ -4,11 +4,16 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/metrics.h"
 #include "base/queue.h"
 #include "base/thread.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
+
+METRIC(background_rests_count, COUNTER,
+       "times that long work rested, such as counting a shard's rows, to leave programs the core "
+       "and the disk")
 
 #define REST_MAX_NS (200 * NS_PER_MS) /* and so much later it ends when it is told to */
 
@@ -44,6 +49,7 @@ static void *worker_run(void *context)
             }
         }
         if (worker->gives_way && job == NULL) {
+            metric_add(&background_rests_count, 1);
             thread_rest(WORKER_RESTS_TIMES * (clock_now_ns(clock) - begun_ns), REST_MAX_NS);
         }
         free(job);

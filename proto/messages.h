@@ -198,6 +198,7 @@ struct msg_hold_request {
     uint64_t moment; /* 0: a new one is wanted */
     bool release;
     uint32_t until_shard; /* 0: only `shard` */
+    bool hurry;           /* the count gives way to nobody */
 };
 struct msg_hold_response {
     struct msg_response_header header;
@@ -652,6 +653,7 @@ struct msg_peer_move_request {
     bool rows_end;
     bool parts;
     bool forget;
+    bool hurry;
 };
 struct msg_peer_move_response {
     int error; /* enum err */

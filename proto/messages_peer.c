@@ -128,6 +128,7 @@ static void put_move(shardkv_peer_v1_MoveRequest *pb, const struct msg_peer_move
     pb->rows_end = message->rows_end;
     pb->parts = message->parts;
     pb->forget = message->forget;
+    pb->hurry = message->hurry;
 }
 
 static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move_request *out)
@@ -145,6 +146,7 @@ static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move
     out->rows_end = pb->rows_end;
     out->parts = pb->parts;
     out->forget = pb->forget;
+    out->hurry = pb->hurry;
     return 0;
 }
 

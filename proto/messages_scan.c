@@ -319,6 +319,7 @@ void msg_hold_request_encode(const struct msg_hold_request *message, struct buf 
     pb.moment = message->moment;
     pb.release = message->release;
     pb.until_shard = message->until_shard;
+    pb.hurry = message->hurry;
     wire_encode(shardkv_v1_HoldRequest_fields, &pb, out);
 }
 
@@ -333,6 +334,7 @@ int msg_hold_request_decode(struct bytes bytes, struct msg_hold_request *out)
         out->moment = pb.moment;
         out->release = pb.release;
         out->until_shard = pb.until_shard;
+        out->hurry = pb.hurry;
     }
     return error;
 }

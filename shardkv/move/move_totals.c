@@ -182,11 +182,14 @@ static bool count_job(void *context, bool stopping)
     return true;
 }
 
-/* Under `moves limit max` a count that gave way to programs would take longer than the copy. */
+/* Under `moves limit max`, or `backup --rate=none`, a count that gave way to programs would take longer than the copy. */
 static bool is_in_a_hurry(const struct move_call *call)
 {
+    if (call->request.to_group == 0) { /* of a hold */
+        return call->request.hurry;
+    }
     struct kv_table *table = kv_machine_table(call->service->options.machine);
-    bool hurry = call->request.to_group != 0 /* not a backup's */ && table->config != NULL &&
+    bool hurry = table->config != NULL &&
                  config_share_get(table->config)->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED;
     kv_table_unref(table);
     return hurry;

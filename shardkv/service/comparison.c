@@ -410,6 +410,7 @@ static void ask(struct question *question, bool forget)
             .to_group = rows->to_group,
             .mark_index = rows->mark_index,
             .forget = forget,
+            .hurry = rows->hurry,
         },
         &request);
     pthread_mutex_lock(&comparer->mutex);

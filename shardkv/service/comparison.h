@@ -68,6 +68,7 @@ struct compared_rows {
      * each reads all the rows for it. The others are when that one differs, fails or is late, and are otherwise told
      * to forget the hold. */
     bool held;
+    bool hurry; /* of a hold: they count without rests */
 };
 
 struct comparison;

@@ -140,11 +140,12 @@ static bool count_job(void *context, bool stopping)
     return true;
 }
 
-static void count(struct hold *hold)
+static void count(struct hold *hold, bool hurry)
 {
     hold->comparison = comparison_begin(
         hold->service->options.comparer,
-        &(struct compared_rows){.shard = hold->shard, .mark_index = hold->moment, .held = true},
+        &(struct compared_rows){
+            .shard = hold->shard, .mark_index = hold->moment, .held = true, .hurry = hurry},
         COUNT_TIMEOUT_NS, is_decided, compared, hold);
     int error = worker_add(hold->service->options.worker, count_job, hold);
     if (error != 0) {
@@ -172,7 +173,7 @@ static void handle_hold(void *context, struct rpc_call *call, struct bytes reque
         kv_hold_release(service->options.machine, message.shard, message.moment);
         finish(hold, 0, NULL);
     } else if (error == 0) {
-        count(hold);
+        count(hold, message.hurry);
     }
     if (error != 0) {
         finish(hold, error, text);

@@ -69,6 +69,10 @@ static void ask_status(struct stranger *stranger, struct msg_status_response *ou
     buf_deinit(&reply);
 }
 
+#define MOVE(cluster, which, config, from, to)                                                     \
+    .cluster_id = (cluster), .shard = (which), .config_number = (config), .from_group = (from),    \
+    .to_group = (to)
+
 /* The verbs of a move, each with one thing that is not so. */
 static void lie_about_moves(struct stranger *stranger)
 {
@@ -78,19 +82,19 @@ static void lie_about_moves(struct stranger *stranger)
                                         METHOD_SHARD_MOVE_CHANGES, METHOD_SHARD_MOVE_HAND_OVER};
     const uint64_t right = stranger->cluster_id;
     const struct msg_peer_move_request lies[] = {
-        {right + 1, 0, 1, 1, 2, 0, false, false, false, false}, /* another cluster */
-        {0, 0, 1, 1, 2, 0, false, false, false, false},         /* no cluster */
-        {right, 0, 1, 2, 3, 0, false, false, false, false},     /* another group's shard */
-        {right, 0, 1, 1, 1, 0, false, false, false, false},     /* to itself */
-        {right, 0, 1, 1, 0, 0, false, false, false, false},     /* to nobody */
-        {right, 0, 0, 1, 2, 0, false, false, false, false},     /* before the first config */
-        {right, 0, 1, 1, 2, 0, false, false, false, false},     /* never decided */
-        {right, 0, 1000000, 1, 2, 0, false, false, false,
-         false}, /* a config that is not there yet */
-        {right, 0, UINT64_MAX, 1, UINT64_MAX, 0, false, false, false, false}, /* nor ever */
-        {right, UINT32_MAX, 1, 1, 2, 0, false, false, false, false}, /* a shard that is not there */
-        {right, 0, 0, 1, 0, UINT64_MAX, false, false, false, false}, /* a mark that nobody made */
-        {right, 0, 0, 1, 0, UINT64_MAX, false, false, false, true},  /* nor can forget */
+        {MOVE(right + 1, 0, 1, 1, 2)},                       /* another cluster */
+        {MOVE(0, 0, 1, 1, 2)},                               /* no cluster */
+        {MOVE(right, 0, 1, 2, 3)},                           /* another group's shard */
+        {MOVE(right, 0, 1, 1, 1)},                           /* to itself */
+        {MOVE(right, 0, 1, 1, 0)},                           /* to nobody */
+        {MOVE(right, 0, 0, 1, 2)},                           /* before the first config */
+        {MOVE(right, 0, 1, 1, 2)},                           /* never decided */
+        {MOVE(right, 0, 1000000, 1, 2)},                     /* a config that is not there yet */
+        {MOVE(right, 0, UINT64_MAX, 1, UINT64_MAX)},         /* nor ever */
+        {MOVE(right, UINT32_MAX, 1, 1, 2)},                  /* a shard that is not there */
+        {MOVE(right, 0, 0, 1, 0), .mark_index = UINT64_MAX}, /* a mark that nobody made */
+        {MOVE(right, 0, 0, 1, 0), .mark_index = UINT64_MAX, .forget = true},
+        {MOVE(right, 0, 0, 1, 0), .mark_index = UINT64_MAX, .hurry = true},
     };
     struct buf reply = {0};
     for (size_t verb = 0; verb < sizeof(verbs) / sizeof(verbs[0]); verb++) {

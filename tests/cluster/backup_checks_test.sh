@@ -49,6 +49,13 @@ done
 echo "$all bytes were counted, $most of them by replica ${witness:-none}"
 ((all >= bytes && all < bytes * 7 / 4)) || fail "$all bytes were counted for $bytes"
 
+# ---- he rests for programs' sake, unless the backup is to be as fast as it goes
+
+rests() { for i in 1 2 3; do metric shardkv_background_rests $i; done | awk '{ all += $1 } END { print all + 0 }'; }
+[ "$(rests)" = 0 ] || fail "$(rests) rests under --rate=none"
+json "o['rows'] == $rows" "$ctl" backup "$work/backup" --whole
+[ "$(rests)" -gt 0 ] || fail "no rest at the default rate"
+
 # ---- the other one does when that is silent, and the first again when the other is dead
 
 kill -STOP "${process[r$witness]}"

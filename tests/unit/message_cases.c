@@ -261,6 +261,7 @@ static void fill_hold_request(void *message, struct rng *rng)
     request->moment = number(rng);
     request->release = flag(rng);
     request->until_shard = number_u32(rng);
+    request->hurry = flag(rng);
 }
 
 static void fill_hold_response(void *message, struct rng *rng)
@@ -719,6 +720,7 @@ static void fill_peer_move_request(void *message, struct rng *rng)
     request->live = flag(rng);
     request->rows_end = flag(rng);
     request->forget = flag(rng);
+    request->hurry = flag(rng);
 }
 
 static void fill_peer_move_response(void *message, struct rng *rng)

@@ -58,7 +58,8 @@ static int ask_hold(struct moment *moment, uint32_t until_shard, bool release)
                                              .shard = moment->shard,
                                              .moment = moment->index,
                                              .release = release,
-                                             .until_shard = until_shard};
+                                             .until_shard = until_shard,
+                                             .hurry = moment->hurry};
     msg_hold_request_encode(&message, &request);
     return ask(moment, &moment->sums, METHOD_KV_HOLD, &request);
 }

@@ -40,6 +40,7 @@ struct moment {
     uint32_t piece;         /* the one that is read, or waited for */
     uint64_t known_version; /* rows up to it come without values, unless they expire; 0: none */
     uint32_t piece_bytes;   /* of those asked for from now on; the caller's to set. 0: the most */
+    bool hurry;             /* the replicas count without rests; the caller's to set */
     struct msg_scan_response rows;
     struct moment_question sums;
     char why[RPC_ERROR_TEXT_BYTES_MAX];

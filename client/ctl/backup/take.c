@@ -232,6 +232,7 @@ static int step_lane(struct taker *taker, struct lane *lane)
 {
     struct moment *moment = lane->moment;
     moment->piece_bytes = rate_piece_bytes(&taker->rate);
+    moment->hurry = taker->rate.bytes_a_second == 0;
     int error = moment_read(moment);
     bool going = error != 0 || put_rows(taker, &lane->copy, &moment->rows);
     bool whole = error == 0 && moment->rows.end;
