@@ -28,12 +28,24 @@ static int compare_keys(const void *a, const void *b)
                          view_of(&((const struct place *)b)->key));
 }
 
+/* As those of a restore or a move are, once they are told from the few others. */
+static bool are_in_order(const struct place *places, size_t count)
+{
+    size_t at = 1;
+    while (at < count && places[at - 1].part <= places[at].part) {
+        at++;
+    }
+    return at >= count;
+}
+
 /* Places whose keys share the bytes before `part`. Keys that begin alike (and those of one shard
  * do) are read once for each eight bytes they share, not once for each comparison: the rows lie
  * all over the memory. */
 static void sort_places(struct place *places, size_t count, size_t part)
 {
-    qsort(places, count, sizeof(places[0]), compare_parts);
+    if (!are_in_order(places, count)) {
+        qsort(places, count, sizeof(places[0]), compare_parts);
+    }
     for (size_t from = 0, to = 0; from < count; from = to) {
         bool longer = true; /* all of these keys go on behind this part */
         for (to = from; to < count && places[to].part == places[from].part; to++) {

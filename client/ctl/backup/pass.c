@@ -1,6 +1,7 @@
 /* See pass.h. */
 #include "client/ctl/backup/pass.h"
 
+#include "client/ctl/backup/spread.h"
 #include "client/ctl/progress.h"
 #include "proto/row_sum.h"
 #include <errno.h>
@@ -13,13 +14,16 @@
 enum {
     BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
     SCAN_AHEAD_BYTES = 512 * 1024 * 1024, /* at most; so 64 shards come in pieces of a megabyte */
-    ROWS_A_LOOK = 256,
+    ROWS_A_LOOK = 256,                    /* then it is another shard's turn, */
+    BYTES_A_LOOK = 1024 * 1024,           /* or sooner */
 };
 
 struct runner {
     const struct pass *pass;
     struct progress progress;
     struct rate rate;
+    struct spread spread;
+    bool group_is_free; /* perhaps: it is worth looking for a shard */
 
     pthread_mutex_t mutex; /* guards the rest */
     pthread_cond_t ended;
@@ -196,29 +200,70 @@ static bool has_failed(struct runner *runner)
     return failed;
 }
 
-/* All rows of one shard. False: a file is broken, and rows->why says where. */
-static bool run_shard(struct runner *runner, struct past_rows *rows, uint32_t shard)
+/* ---- shards ---- */
+
+struct lane { /* a shard that is read */
+    bool open;
+    uint32_t shard;
+    struct past_rows rows;
+};
+
+/* Some of its rows. False: a file is broken, and lane->rows.why says where. */
+static bool step_lane(struct runner *runner, struct lane *lane)
 {
     const struct pass *pass = runner->pass;
     struct shard_row row;
-    enum shard_step step = SHARD_FILE_BROKEN;
-    uint64_t looked = 0;
-    if (!past_rows_open(rows, pass->past, pass->catalog, pass->backup, shard)) {
-        return false;
-    }
-    while ((step = past_rows_next(rows, &row)) == SHARD_FILE_ROW) {
+    enum shard_step step = SHARD_FILE_ROW;
+    for (size_t rows = 0, bytes = 0; rows < ROWS_A_LOOK && bytes < BYTES_A_LOOK; rows++) {
+        if ((step = past_rows_next(&lane->rows, &row)) != SHARD_FILE_ROW) {
+            break;
+        }
+        bytes += row.key.size + row.value.size;
         if (bytes_has_prefix(row.key, pass->prefix)) {
             start_row(runner, &row);
             rate_wait(&runner->rate, row.key.size + row.value.size, pass->ctl->clock);
         }
-        if (++looked % ROWS_A_LOOK == 0) {
-            show(runner);
-            if (has_failed(runner)) {
-                return true;
+    }
+    if (step == SHARD_FILE_END) {
+        past_rows_close(&lane->rows);
+        spread_done(&runner->spread, lane->shard);
+        lane->open = false;
+        runner->group_is_free = true;
+    }
+    return step != SHARD_FILE_BROKEN;
+}
+
+/* Gives the one whose file is broken; NULL: there is none. */
+static const struct lane *fill_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
+{
+    const struct pass *pass = runner->pass;
+    for (size_t i = 0; i < SPREAD_MAX && runner->group_is_free; i++) {
+        struct lane *lane = &lanes[i];
+        if (!lane->open) {
+            lane->open = runner->group_is_free = spread_take(&runner->spread, &lane->shard);
+            if (lane->open && !past_rows_open(&lane->rows, pass->past, pass->catalog, pass->backup,
+                                              lane->shard)) {
+                return lane;
             }
         }
     }
-    return step == SHARD_FILE_END;
+    return NULL;
+}
+
+/* Until all rows are under way, or a command has failed. Gives the one whose file is broken; NULL: there is none. */
+static const struct lane *run_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
+{
+    const struct lane *broken = NULL;
+    while (!has_failed(runner) && (broken = fill_lanes(runner, lanes)) == NULL &&
+           runner->spread.busy_count > 0) {
+        for (size_t i = 0; i < SPREAD_MAX; i++) {
+            if (lanes[i].open && !step_lane(runner, &lanes[i])) {
+                return &lanes[i];
+            }
+        }
+        show(runner);
+    }
+    return broken;
 }
 
 int pass_run(const struct pass *pass, struct pass_counts *out)
@@ -226,20 +271,18 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
     struct ctl *ctl = pass->ctl;
     struct runner runner = {.pass = pass,
                             .rate = pass->rate,
+                            .group_is_free = true,
                             .progress = progress_start(pass->what, clock_now_ns(ctl->clock))};
-    struct past_rows rows = {0};
+    struct lane *lanes = mem_calloc(SPREAD_MAX, sizeof(*lanes));
     pthread_condattr_t attributes;
     (void)pthread_mutex_init(&runner.mutex, NULL);
     (void)pthread_condattr_init(&attributes);
     (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
     (void)pthread_cond_init(&runner.ended, &attributes);
     (void)pthread_condattr_destroy(&attributes);
-    bool readable = true;
-    uint32_t shard = 0;
-    while (shard < pass->backup->manifest.shard_count && readable && !has_failed(&runner)) {
-        readable = run_shard(&runner, &rows, shard++);
-        past_rows_close(&rows);
-    }
+    spread_init(&runner.spread, pass->owners, pass->backup->manifest.shard_count);
+    const struct lane *broken = run_lanes(&runner, lanes);
+    spread_deinit(&runner.spread);
     pthread_mutex_lock(&runner.mutex);
     while (runner.under_way > 0) { /* ends: every command has its deadline */
         wait_a_moment(&runner);
@@ -249,10 +292,15 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
     (void)pthread_cond_destroy(&runner.ended);
     (void)pthread_mutex_destroy(&runner.mutex);
     *out = runner.counts;
-    if (!readable) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path, rows.why);
+    int code = broken != NULL ? ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path,
+                                         broken->rows.why)
+               : runner.failed != 0 ? ctl_fail(ctl, runner.failed, "%s", runner.why)
+                                    : CTL_DONE;
+    for (size_t i = 0; i < SPREAD_MAX; i++) {
+        past_rows_close(&lanes[i].rows);
     }
-    return runner.failed != 0 ? ctl_fail(ctl, runner.failed, "%s", runner.why) : CTL_DONE;
+    free(lanes);
+    return code;
 }
 
 /* ---- the cluster's rows ---- */

@@ -32,6 +32,7 @@ struct pass {
     const struct catalog_entry *backup;
     const struct past *past; /* its rows as they were at that moment; NULL: as it has them */
     struct bytes prefix;     /* only keys that begin with it */
+    const uint64_t *owners;  /* see spread_init */
     struct rate rate;
     bool expired_is_done; /* COMPARE: a key with a time to live may be gone again */
     const char *what;     /* for the progress: "rows compared" */

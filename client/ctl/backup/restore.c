@@ -233,13 +233,20 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                                   .backup = backup,
                                   .past = past,
                                   .prefix = bytes_of_string(flags->prefix)};
+    struct config *config = NULL;
     int code = look_at_files(ctl, catalog, backup);
     if (code == CTL_DONE) {
-        code = ctl_open(ctl, 0, &restorer.pass.client);
+        code = ctl_open(ctl, SESSION_OUTSTANDING_MAX, &restorer.pass.client);
     }
     if (code == CTL_DONE) { /* without a group all would only wait */
-        code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : restore_rows(&restorer);
+        code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : ctl_query(ctl, UINT64_MAX, &config);
     }
+    if (code == CTL_DONE) {
+        restorer.pass.owners =
+            config->shard_count == backup->manifest.shard_count ? config->owners : NULL;
+        code = restore_rows(&restorer);
+    }
+    config_free(config);
     skv_close(restorer.pass.client);
     return code;
 }
