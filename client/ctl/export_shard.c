@@ -11,7 +11,6 @@ enum {
     ROWS_A_LOOK = 256,     /* between two looks at the progress */
     TRIES_MAX = 5,         /* moments of one shard */
     DOUBTS_MAX = 2,        /* of them, whose rows no second replica would confirm */
-    COUNT_NS_A_BYTE = 100, /* granted beyond --timeout: a large shard takes long to count */
     LAST_CHANCE_MS = 3000, /* for a scan, when --timeout was spent on waiting for a moment */
 };
 
@@ -186,8 +185,7 @@ static const char *why_of(const struct moment *moment, int error)
 static void judge(struct pass *pass, struct moment *moment)
 {
     struct backup_sums counted = {0};
-    moment->timeout_ns += pass->all.bytes * COUNT_NS_A_BYTE;
-    int error = moment_ask_sums(moment);
+    int error = moment_ask_sums(moment, pass->all.bytes);
     error = error != 0 ? error : moment_take_sums(moment, &counted);
     if (error != 0) {
         conclude(pass, error == ERR_NOT_FOUND ? VERDICT_LOST : VERDICT_DOUBTED,

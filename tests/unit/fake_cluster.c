@@ -182,6 +182,12 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
         response.row_count = scan.rows_max;
         response.end = false;
     }
+    for (size_t i = 0, size = 0; i < response.row_count; size += response.rows[i++].value.size) {
+        if (size >= SCAN_BYTES_MAX) {
+            response.row_count = (uint32_t)i;
+            response.end = false;
+        }
+    }
     if (scan.moment != 0 && cluster->hides > 0 && response.row_count > 0) {
         cluster->hides--;
         response.row_count--;
@@ -427,6 +433,13 @@ static void handle_hold(void *context, struct rpc_call *call, struct bytes reque
     ASSERT(msg_hold_request_decode(request, &hold) == 0);
     pthread_mutex_lock(&cluster->mutex);
     bool now = take_call(server, call, hold.header.cluster_id, &error);
+    if (hold.moment != 0 && !hold.release && hold.shard == cluster->slow_shard &&
+        cluster->count_ns != 0) {
+        uint64_t now_ns = clock_now_ns(clock_system());
+        cluster->counted_ns =
+            cluster->counted_ns != 0 ? cluster->counted_ns : now_ns + cluster->count_ns;
+        error = now_ns < cluster->counted_ns ? ERR_BUSY : error;
+    }
     fill_header(server, error, &response.header);
     for (uint32_t i = 0; i < cluster->row_count && hold.moment != 0; i++) {
         const struct fake_row *row = &cluster->rows[i];

@@ -63,6 +63,9 @@ struct fake_cluster {
     struct fake_watch watches[FAKE_STREAMS_MAX];
     struct fake_row rows[FAKE_ROWS_MAX];
     uint32_t row_count;
+    uint32_t slow_shard; /* whose rows take so long to count, */
+    uint64_t count_ns;
+    uint64_t counted_ns; /* which is until then; 0: nobody has asked yet */
     struct {
         bool executed;
         int error;

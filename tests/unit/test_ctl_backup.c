@@ -120,6 +120,29 @@ static void test_backup_reads_a_shard_again_when_its_moment_is_lost(void **state
     expect_whole(scene);
 }
 
+static void test_backup_waits_longer_for_the_count_of_a_large_shard(void **state)
+{
+    enum { LARGE_ROWS = 64, LARGE_BYTES = 1024 * 1024 };
+    struct scene *scene = *state;
+    struct fake_cluster *cluster = scene->cluster;
+    pthread_mutex_lock(&cluster->mutex);
+    for (uint32_t i = 0; i < LARGE_ROWS; i++) {
+        struct fake_row *row = &cluster->rows[cluster->row_count++];
+        buf_printf(&row->key, "{large}%u", i);
+        memset(buf_reserve(&row->value, LARGE_BYTES), 'v', LARGE_BYTES);
+        row->value.size = LARGE_BYTES;
+        row->version = cluster->row_count;
+    }
+    cluster->slow_shard = shard_of_key(bytes_of_string("{large}"), FAKE_SHARDS);
+    cluster->count_ns = 4 * NS_PER_S;
+    pthread_mutex_unlock(&cluster->mutex);
+    struct run run = RUN("backup", scene->path, "--timeout=3s", "--rate=none");
+    if (run.code != 0) {
+        fail_msg("%s", error_of(&run));
+    }
+    run_deinit(&run);
+}
+
 static void test_backup_of_servers_that_do_not_answer_says_what_is_missing(void **state)
 {
     struct scene *scene = *state;
@@ -179,6 +202,7 @@ int main(int argc, char **argv)
         SCENE_TEST(test_backup_with_a_hole_is_none),
         SCENE_TEST(test_backup_reads_a_shard_again_when_its_leader_was_wrong),
         SCENE_TEST(test_backup_reads_a_shard_again_when_its_moment_is_lost),
+        SCENE_TEST(test_backup_waits_longer_for_the_count_of_a_large_shard),
         SCENE_TEST(test_backup_of_servers_that_do_not_answer_says_what_is_missing),
         SCENE_TEST(test_backup_of_changes_leaves_out_what_is_there),
         SCENE_TEST(test_backup_of_changes_that_do_not_add_up_is_taken_whole),

@@ -8,6 +8,8 @@
 
 #define PAUSE_NS (50 * NS_PER_MS) /* before a shard's owner is looked up again */
 
+enum { COUNT_NS_A_BYTE = 100 }; /* 10 MB a second: a count gives way to programs */
+
 /* ---- questions ---- */
 
 static void question_answered(void *context, int error, const char *text, struct bytes reply)
@@ -195,8 +197,9 @@ void moment_rewind(struct moment *moment, uint64_t known_version)
 
 /* ---- sums ---- */
 
-int moment_ask_sums(struct moment *moment)
+int moment_ask_sums(struct moment *moment, uint64_t bytes)
 {
+    moment->timeout_ns += bytes * COUNT_NS_A_BYTE;
     return ask_hold(moment, 0, false);
 }
 

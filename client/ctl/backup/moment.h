@@ -65,8 +65,9 @@ int moment_open(struct moment *moment, struct skv_client *client,
 int moment_read(struct moment *moment) MUST_USE;
 /* Begins with the first piece again, with another known_version. */
 void moment_rewind(struct moment *moment, uint64_t known_version);
-/* Behind the last piece: has the replicas count, each on its own disk. */
-int moment_ask_sums(struct moment *moment) MUST_USE;
+/* Behind the last piece: has the replicas count, each on its own disk. `bytes`: about so many they may have to go
+ * through before they answer, for which they get more time. */
+int moment_ask_sums(struct moment *moment, uint64_t bytes) MUST_USE;
 /* Waits until two of them agree, and gives what they have. */
 int moment_take_sums(struct moment *moment, struct backup_sums *out) MUST_USE;
 /* Lets go of it; `moment` may be closed twice, or never have been opened after {0}. */

@@ -227,6 +227,16 @@ static int end_lane(struct taker *taker, struct lane *lane)
     return CTL_DONE;
 }
 
+/* Of this shard and those that wait: a replica counts them all at once. */
+static uint64_t bytes_to_count(const struct taker *taker, uint32_t shard)
+{
+    uint64_t bytes = taker->manifest.shards[shard].sums.bytes;
+    for (uint32_t i = 0; i < taker->waiting_count; i++) {
+        bytes += taker->manifest.shards[taker->waiting[i].turn->shard].sums.bytes;
+    }
+    return bytes;
+}
+
 /* One piece of the shard's rows into its file. After the last one the lane is free. */
 static int step_lane(struct taker *taker, struct lane *lane)
 {
@@ -250,7 +260,7 @@ static int step_lane(struct taker *taker, struct lane *lane)
     if (code != CTL_DONE) {
         return code;
     }
-    error = error != 0 ? error : moment_ask_sums(moment);
+    error = error != 0 ? error : moment_ask_sums(moment, bytes_to_count(taker, moment->shard));
     if (error == 0) {
         return end_lane(taker, lane);
     }
