@@ -42,7 +42,6 @@ struct move_call {
     bool brakes;           /* Changes */
     uint32_t bytes_max;
     struct kv_move_scan scan;      /* Totals, Count */
-    bool in_background;            /* the same: it gives way to programs */
     struct comparison *comparison; /* Totals */
 };
 

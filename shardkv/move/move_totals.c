@@ -17,9 +17,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* Counted at a mark before others get their turn: in the background, and between the pieces that are read. */
-#define BACKGROUND_SLICE_BYTES (8ull * 1024 * 1024)
-#define HURRIED_SLICE_BYTES    (1024ull * 1024)
+/* Counted at a mark before others get their turn. Programs wait for the core and the disk meanwhile. */
+#define SLICE_BYTES (512ull * 1024)
 
 static int check_shard(const struct move_call *call)
 {
@@ -159,8 +158,7 @@ static int count_step(struct move_call *call, bool *done)
     if (error != ERR_BUSY) {
         return error;
     }
-    error = kv_live_count(machine, request->shard, request->mark_index,
-                          call->in_background ? BACKGROUND_SLICE_BYTES : HURRIED_SLICE_BYTES);
+    error = kv_live_count(machine, request->shard, request->mark_index, SLICE_BYTES);
     return error == ERR_NOT_FOUND ? 0 : error; /* counted meanwhile, or gone: the next step tells */
 }
 
@@ -205,10 +203,9 @@ static void count(struct move_call *call, const struct totals *known)
     kv_move_scan_init(&call->scan, call->request.shard, call->request.config_number,
                       call->request.to_group);
     const struct move_service_options *options = &call->service->options;
-    call->in_background =
+    bool in_background =
         call->request.mark_index != 0 && options->counter != NULL && !is_in_a_hurry(call);
-    int error =
-        worker_add(call->in_background ? options->counter : options->worker, count_job, call);
+    int error = worker_add(in_background ? options->counter : options->worker, count_job, call);
     if (error != 0) {
         totals_counted(call, error);
         if (call->comparison != NULL) {

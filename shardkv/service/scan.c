@@ -188,7 +188,7 @@ static bool scan_job(void *context, bool stopping)
         place_rows(rows, 0);
         const struct clock *clock = scan->service->options.clock;
         rows->response.strained =
-            clock != NULL && kv_service_is_strained(scan->service, clock_now_ns(clock));
+            clock != NULL && service__is_slowed(scan->service, clock_now_ns(clock));
         finish(scan, error, &rows->response);
         rows_free(rows);
         return true;

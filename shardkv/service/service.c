@@ -135,6 +135,15 @@ bool kv_service_is_strained(struct kv_service *service, uint64_t now_ns)
     return strained;
 }
 
+bool service__is_slowed(struct kv_service *service, uint64_t now_ns)
+{
+    pthread_mutex_lock(&service->mutex);
+    (void)strain_look(&service->strain, node_waits(service->options.node), now_ns);
+    bool slowed = service->strain.slowed;
+    pthread_mutex_unlock(&service->mutex);
+    return slowed;
+}
+
 void kv_service_keys_changed(struct kv_service *service)
 {
     if (service != NULL) {

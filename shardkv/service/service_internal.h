@@ -102,6 +102,9 @@ int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
 int service__add_scrub(struct kv_service *service, struct rpc_server *server);
 int service__add_known_roles(struct kv_service *service, struct rpc_server *server);
+/* As kv_service_is_strained, for who reads a moment: see strain.h. */
+bool service__is_slowed(struct kv_service *service, uint64_t now_ns);
+
 int service__add_scan(struct kv_service *service, struct rpc_server *server);
 int service__add_hold(struct kv_service *service, struct rpc_server *server);
 int service__add_watch(struct kv_service *service, struct rpc_server *server);

@@ -24,13 +24,17 @@ bool strain_look(struct strain *strain, struct node_waits waits, uint64_t now_ns
     uint64_t mean_ns = count != 0 ? (waits.total_ns - strain->seen.total_ns) / count : 0;
     strain->looked_ns = now_ns;
     strain->seen = waits;
+    strain->strained = false;
+    strain->slowed = false;
     if (count < COMMANDS_MIN) {
-        strain->strained = false;
-    } else if (rested || strain->usual_ns == 0) {
-        strain->strained = false;
+        return false;
+    }
+    if (rested || strain->usual_ns == 0) {
         strain->usual_ns = mean_ns;
     } else {
-        strain->strained = mean_ns > strain->usual_ns + strain->usual_ns / 2 + MORE_THAN_USUAL_NS;
+        uint64_t more_ns = strain->usual_ns / 2 + MORE_THAN_USUAL_NS;
+        strain->strained = mean_ns > strain->usual_ns + more_ns;
+        strain->slowed = mean_ns > strain->usual_ns + more_ns / 2;
         strain->usual_ns = follow(strain->usual_ns, mean_ns);
     }
     return strain->strained;

@@ -15,7 +15,8 @@ struct strain {
     uint64_t looked_ns; /* 0: never */
     struct node_waits seen;
     uint64_t usual_ns; /* for a command; 0: not known */
-    bool strained;
+    bool strained;     /* they wait half as long again as usual */
+    bool slowed;       /* a quarter: a backup comes every day, and gives way sooner than a move */
 };
 
 /* With what node_waits says now. The answer stays the same for STRAIN_SPAN_NS, and for who read the clock before

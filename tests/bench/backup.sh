@@ -46,10 +46,11 @@ copy_files() {
     cp -r "$dir/backup" "$dir/copy"
     find "$dir/copy" -exec sync {} +
 }
-# others NAME: puts and gets at a rate that leaves the machine room; their 99th percentile in ms, in $p99.
+# others NAME: puts and gets, one by one, which keep two cores nearly busy; their 99th percentile in ms, in $p99.
+# For so long that a backup gets to the end of several shards, which are then counted.
 others() {
     "$bin/shardkv-bench" --json --no-progress --no-preload --keys="$keys" --value-size=$value --mix=put=50,get=50 \
-        --rate=2000 --outstanding=1000 --duration=40s --label="$1" >"$dir/result" 2>>"$dir/out" ||
+        --rate=2000 --outstanding=1000 --duration=$((40 + mib / 100))s --label="$1" >"$dir/result" 2>>"$dir/out" ||
         die "$(tail -n 1 "$dir/out")"
     cat "$dir/result" >>"$raw"
     p99=$(python3 -c 'import json, sys

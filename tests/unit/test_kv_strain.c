@@ -47,6 +47,18 @@ static void test_longer_than_usual_is_strain_until_it_ends(void **state)
     assert_false(after(&fixture, STRAIN_SPAN_NS / 2, 100, NS_PER_MS));
 }
 
+static void test_a_little_longer_than_usual_slows_a_backup_only(void **state)
+{
+    (void)state;
+    struct fixture fixture = begin(10 * NS_PER_MS);
+    assert_false(after(&fixture, STRAIN_SPAN_NS, 10, 12 * NS_PER_MS));
+    assert_false(fixture.strain.slowed);
+    assert_false(after(&fixture, STRAIN_SPAN_NS, 10, 14 * NS_PER_MS));
+    assert_true(fixture.strain.slowed);
+    assert_false(after(&fixture, STRAIN_SPAN_NS, 0, 0));
+    assert_false(fixture.strain.slowed);
+}
+
 static void test_strain_that_lasts_a_minute_is_not_taken_for_usual(void **state)
 {
     (void)state;
@@ -88,6 +100,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_a_disk_that_is_always_slow_is_no_strain),
         cmocka_unit_test(test_longer_than_usual_is_strain_until_it_ends),
+        cmocka_unit_test(test_a_little_longer_than_usual_slows_a_backup_only),
         cmocka_unit_test(test_strain_that_lasts_a_minute_is_not_taken_for_usual),
         cmocka_unit_test(test_nobody_who_waits_is_no_strain),
         cmocka_unit_test(test_what_came_while_nobody_looked_is_usual),
