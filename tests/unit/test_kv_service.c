@@ -718,7 +718,7 @@ static void test_kv_service_who_reads_a_moment_is_told_that_programs_wait(void *
     uint64_t moment = hold(fixture, 2, 0, false).moment;
     assert_false(is_told_strain(fixture, moment));
     pthread_mutex_lock(&fixture->service->mutex);
-    fixture->service->strain = (struct strain){.looked_ns = UINT64_MAX / 2, .strained = true};
+    fixture->service->strain = (struct strain){.looked_ns = UINT64_MAX / 2, .slowed = true};
     pthread_mutex_unlock(&fixture->service->mutex);
     assert_true(is_told_strain(fixture, moment));
 }
