@@ -373,11 +373,12 @@ static bool log_is_cut(const struct cut *cut)
 static void leave_behind(struct points *points, struct process *away)
 {
     struct msg_status_response *status = mem_calloc(1, sizeof(*status));
-    CHECK(process_status(&points->cluster, away, false, status));
-    struct cut cut = {points, status->log_last + 1};
+    process_kill(away);
+    const struct process *leader = cluster_leader(&points->cluster, 1, SETTLE_SECONDS);
+    CHECK(leader != NULL && process_status(&points->cluster, leader, false, status));
+    struct cut cut = {points, status->log_last + 1}; /* `away` has no more than that */
     msg_status_response_deinit(status);
     free(status);
-    process_kill(away);
     double until = now_seconds() + SETTLE_SECONDS;
     do { /* what holds the log (it may still be needed) does so up to a length */
         CHECK(now_seconds() < until);

@@ -365,8 +365,8 @@ static uint64_t log_first_of(struct disk_test *test, const struct process *proce
 static void stop_with_snapshot(struct disk_test *test, struct process *victim)
 {
     uint64_t last = 0, last_now = 0;
-    (void)log_first_of(test, victim, &last);
     process_kill(victim);
+    (void)log_first_of(test, disk_leader(test), &last); /* the victim has no more than that */
     do {
         disk_fill(test, 1024u * 1024, 30, NULL, NULL);
     } while (log_first_of(test, disk_leader(test), &last_now) <= last + 1);
@@ -534,8 +534,8 @@ static void damage_table_under_sender(struct disk_test *test)
         away = disk_follower(test);
     }
     uint64_t last = 0, last_now = 0;
-    (void)log_first_of(test, away, &last);
     fault_kill(&test->fault, away);
+    (void)log_first_of(test, leader, &last); /* `away` has no more than that */
     while (log_first_of(test, leader, &last_now) <= last + 1) {
         disk_fill(test, 1024u * 1024, 30, NULL, NULL);
     }

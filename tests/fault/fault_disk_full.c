@@ -324,8 +324,9 @@ static void fail_one(struct disk_test *test, const struct failure *failure)
            failure->kinds);
     fflush(stdout);
     if (failure->lags) {
-        uint64_t behind = log_last_of(test, victim) + 1;
         fault_kill(&test->fault, victim);
+        /* The leader's, and only now: the victim has got entries until its last moment. */
+        uint64_t behind = log_last_of(test, disk_leader(test)) + 1;
         do {
             disk_fill(test, 256u * 1024, 30, NULL, NULL);
         } while (!leader_has_cut(test, behind));

@@ -78,7 +78,6 @@ void j11_lag(void)
         }
         bool killed = rng_below(&test->fault.rng, 2) == 0; /* otherwise it only stands still */
         uint64_t last = 0;
-        (void)log_first_of(test, follower, &last);
         uint32_t made = snapshots_made(test);
         if (killed) {
             fault_kill(&test->fault, follower);
@@ -89,8 +88,8 @@ void j11_lag(void)
             /* What the leader has sent ahead of acknowledgements lies in the sockets and will be
              * read: the cut must come behind it. */
             disk_fill(test, IN_FLIGHT_BYTES, 30, NULL, NULL);
-            (void)log_first_of(test, leader, &last);
         }
+        (void)log_first_of(test, leader, &last); /* the follower has no more than that */
         write_until_cut(test, leader, last + 1);
         double from = now_seconds();
         if (killed) {
