@@ -74,6 +74,7 @@ echo "== an empty Debian 12"
 quietly debootstrap --variant=minbase bookworm "$root"
 mkdir "$root/packages"
 cp "$1"/*.deb "$0" "$root/packages"
+rm -f "$root"/packages/*-dbgsym_*.deb # they would bring nothing to test, and keep the others from being purged
 echo "== install"
 quietly "${inside[@]}" chroot "$root" sh -c \
     'apt-get update && apt-get install -y --no-install-recommends systemd iproute2 /packages/*.deb'
