@@ -6,7 +6,7 @@
 #   others     the 99th percentile of puts and gets while a backup runs, and without one       to reach: 1.5 times
 #   follow     the same puts and gets while --follow writes all changes down
 #   restore    beside `shardctl load` of the same rows, each into an empty cluster             to reach: five times as fast
-#   disk       six plain copies of the backup's files, as three replicas write each row twice: no restore takes less
+#   disk       six plain copies of the backup's files, as three replicas write each row twice (once compressed)
 #
 #   tests/bench/backup.sh [MIB [ROUNDS [PART...]]]     default: 1024 MiB, one round, all parts: about ten minutes
 #
