@@ -516,6 +516,11 @@ struct rpc_guard *auth_guard(struct auth *auth)
     return &auth->guard;
 }
 
+bool auth_audits_writes(const struct auth *auth)
+{
+    return auth != NULL && auth->audit != NULL && auth->audit_writes;
+}
+
 bool auth_still_admits(struct auth *auth, const char *method, const struct rpc_caller *caller)
 {
     if (auth == NULL || !auth_is_on(&auth->guard)) {

@@ -67,6 +67,8 @@ void auth_know_config(struct auth *auth, const struct config *config);
 /* The user who calls, "" if it is none, though rights may be switched off. `auth` may be NULL. */
 void auth_user_of(struct auth *auth, const struct rpc_caller *caller,
                   char out[ROLES_NAME_BYTES_MAX]);
+/* The audit log is to name each key that is written. False for NULL. */
+bool auth_audits_writes(const struct auth *auth);
 /* Whether one who was let in to a method may still go on with it: for streams on which only the
  * server speaks. True for NULL. */
 bool auth_still_admits(struct auth *auth, const char *method, const struct rpc_caller *caller);

@@ -119,6 +119,17 @@ int request_claims(const struct request_method *method, struct bytes request, cl
         claim.range = (struct roles_range){
             .prefix = message.prefix, .after = message.after_key, .before = message.before_key};
     }
+    if (strcmp(method->name, METHOD_KV_FILL) == 0) { /* its answer tells what the keys have, too */
+        struct msg_fill_request message = {0};
+        int error = msg_fill_request_decode(request, &message);
+        if (error != 0) {
+            return error;
+        }
+        claim.range.prefix = message.prefix;
+        if (!take(context, &(struct claim){.right = RIGHT_WRITE, .range = claim.range})) {
+            return 0;
+        }
+    }
     /* Any other is about all keys: Hold, and whatever comes. */
     (void)take(context, &claim);
     return 0;

@@ -54,8 +54,7 @@ close:;
     return error;
 }
 
-/* A new file with these bytes, synced and closed. */
-static int vfs_write_synced(const struct vfs *vfs, const char *path, struct bytes bytes)
+int vfs_write_synced(const struct vfs *vfs, const char *path, struct bytes bytes)
 {
     struct vfs_file *file;
     int error = vfs->open(vfs->context, path, VFS_WRITE | VFS_CREATE | VFS_TRUNCATE, &file);

@@ -56,6 +56,8 @@ const struct vfs *vfs_system(void); /* the real one; static storage */
 int vfs_path(char out[VFS_PATH_BYTES_MAX], const char *dir, const char *name) MUST_USE; /* TOO_LARGE */
 /* The file's bytes replace what `out` held; TOO_LARGE above size_max. On an error `out` is empty. */
 int vfs_read_all(const struct vfs *vfs, const char *path, size_t size_max, struct buf *out) MUST_USE;
+/* A file with these bytes, synced and closed; its name is not durable yet. */
+int vfs_write_synced(const struct vfs *vfs, const char *path, struct bytes bytes) MUST_USE;
 /* Whole file, durable and atomic: `name`.tmp, sync, rename, directory sync. One writer of a name at a time. */
 int vfs_write_atomic(const struct vfs *vfs, const char *dir, const char *name,
                      struct bytes bytes) MUST_USE;

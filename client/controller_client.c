@@ -200,8 +200,8 @@ static int expired_error(struct controller_call *call)
         error = ERR_TIMEOUT;
         (void)snprintf(last, sizeof(last), "no answer");
     }
-    const char *what = error == ERR_UNAVAILABLE ? "no server could be reached at"
-                       : error == ERR_TIMEOUT   ? "no answer in time from"
+    const char *what = error == ERR_UNAVAILABLE  ? "no server could be reached at"
+                       : error == ERR_TIMEOUT    ? "no answer in time from"
                        : error == ERR_NOT_LEADER ? "nobody leads at"
                        : error == ERR_NO_QUORUM  ? "refused by the leader of"
                                                  : "nobody could take it at";
@@ -363,7 +363,8 @@ static void call_attempt(struct controller_call *call, uint64_t now_ns)
         uint32_t doublings = call->timeouts / client->endpoint_count;
         doublings =
             doublings < CONTROLLER_ATTEMPT_DOUBLINGS ? doublings : CONTROLLER_ATTEMPT_DOUBLINGS;
-        uint64_t attempt_ns = now_ns + (CONTROLLER_ATTEMPT_NS << doublings);
+        uint64_t attempt_ns = now_ns + (CONTROLLER_ATTEMPT_NS << doublings) +
+                              call->request.size * CONTROLLER_ATTEMPT_NS_A_BYTE;
         struct buf copy;
         buf_init(&copy);
         buf_append_bytes(&copy, buf_view(&call->request));

@@ -17,6 +17,7 @@ enum {
  * stands ready. But when all were waited for in vain, the answer may be long and the way to it
  * slow: then they are given twice as much. */
 #define CONTROLLER_ATTEMPT_NS        (1500 * NS_PER_MS)
+#define CONTROLLER_ATTEMPT_NS_A_BYTE 1000 /* more, for each of the request */
 #define CONTROLLER_ATTEMPT_DOUBLINGS 6
 #define CONTROLLER_BACKOFF_MIN_NS    (20 * NS_PER_MS)
 #define CONTROLLER_BACKOFF_MAX_NS    (500 * NS_PER_MS)

@@ -211,6 +211,25 @@ int msg_hold_request_decode(struct bytes bytes, struct msg_hold_request *out) MU
 void msg_hold_response_encode(const struct msg_hold_response *message, struct buf *out);
 int msg_hold_response_decode(struct bytes bytes, struct msg_hold_response *out) MUST_USE;
 
+/* ---- many rows at once (Kv.Fill) ---- */
+
+struct msg_fill_request {
+    struct msg_request_header header;
+    uint32_t shard;
+    struct bytes prefix;
+    struct bytes rows; /* fill_rows.h */
+    uint32_t rows_crc32c;
+};
+struct msg_fill_response {
+    struct msg_response_header header;
+    bool same;
+};
+
+void msg_fill_request_encode(const struct msg_fill_request *message, struct buf *out);
+int msg_fill_request_decode(struct bytes bytes, struct msg_fill_request *out) MUST_USE;
+void msg_fill_response_encode(const struct msg_fill_response *message, struct buf *out);
+int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out) MUST_USE;
+
 /* ---- watching keys (Kv.Watch) ---- */
 
 enum watch_what { WATCH_KEY = 0, WATCH_PREFIX = 1, WATCH_TAG = 2 };

@@ -160,6 +160,27 @@ static void answer(struct apply_job *job, const struct raft_entry *entries, size
     }
 }
 
+/* The state machine's `apply`, with the files of those commands that have one. */
+static int apply_with_attachments(struct replica *replica, const struct raft_entry *entries,
+                                  size_t command_count, struct raft_position last)
+{
+    const struct attached_log log = replica__log(replica);
+    struct sm_command *commands = replica->apply.commands;
+    for (size_t i = 0; i < command_count; i++) {
+        uint64_t index = commands[i].position.index;
+        if (i == 0 || commands[i - 1].position.index != index) {
+            commands[i].attachment =
+                attached_log_path(&log, &entries[index - entries[0].position.index]);
+        }
+    }
+    const struct sm_batch batch = {.commands = commands, .count = command_count, .last = last};
+    int error = replica->sm.ops->apply(replica->sm.sm, &batch);
+    for (size_t i = 0; i < command_count; i++) {
+        free(commands[i].attachment);
+    }
+    return error;
+}
+
 /* One call of the state machine. False: the process is ending. */
 static bool apply_batch(struct apply_job *job, const struct raft_entry *entries, size_t count,
                         size_t command_count)
@@ -182,14 +203,13 @@ static bool apply_batch(struct apply_job *job, const struct raft_entry *entries,
         filled += (size_t)more;
     }
     ASSERT_CMP(filled, ==, command_count);
-    struct sm_batch batch = {
-        .commands = worker->commands, .count = filled, .last = entries[count - 1].position};
-    int error = replica->sm.ops->apply(replica->sm.sm, &batch);
+    struct raft_position last = entries[count - 1].position;
+    int error = apply_with_attachments(replica, entries, filled, last);
     if (error != 0) {
-        replica__disk_failed(replica, error, "applying entries up to %" PRIu64, batch.last.index);
+        replica__disk_failed(replica, error, "applying entries up to %" PRIu64, last.index);
         return false;
     }
-    worker->applied = batch.last.index;
+    worker->applied = last.index;
     answer(job, entries, count);
     trim_results(worker, filled);
     return true;
@@ -219,13 +239,14 @@ static bool apply_entries(struct apply_job *job, const struct raft_entry *entrie
 static void apply_from_log(struct apply_job *job)
 {
     struct replica *replica = job->base.replica;
+    const struct attached_log log = replica__log(replica);
     uint64_t next = job->from;
     bool fine = true;
     while (fine && next <= job->to) {
         struct raft_entry *entries;
         size_t count;
-        int error = wal_read(replica->persist.wal, next, job->to, REPLICA_APPLY_BYTES_MAX, &entries,
-                             &count);
+        int error =
+            attached_log_read(&log, next, job->to, REPLICA_APPLY_BYTES_MAX, &entries, &count);
         if (error == ERR_NOT_FOUND) {
             job->log_gone = true;
             return;
@@ -449,8 +470,9 @@ static void load_run(struct replica_job *base)
 {
     struct load_job *job = (struct load_job *)base;
     struct replica *replica = base->replica;
-    int error = wal_read(replica->persist.wal, job->load.index, job->to_max, job->load.bytes_max,
-                         &job->entries, &job->count);
+    const struct attached_log log = replica__log(replica);
+    int error = attached_log_read(&log, job->load.index, job->to_max, job->load.bytes_max,
+                                  &job->entries, &job->count);
     if (error != 0) {
         job->entries = NULL;
         job->count = 0;

@@ -8,6 +8,7 @@
 #define RAFT_NODE_REPLICA_INTERNAL_H
 
 #include "base/rng.h"
+#include "raft/node/attachment.h"
 #include "raft/node/identity.h"
 #include "raft/node/outbox.h"
 #include "raft/node/replica.h"
@@ -250,6 +251,13 @@ struct replica {
     struct persist_worker persist;
     struct apply_worker apply;
 };
+
+/* Entries are written and read through this, never by the wal itself. */
+static inline struct attached_log replica__log(const struct replica *replica)
+{
+    return (struct attached_log){replica->persist.wal, replica->env.vfs, replica->wal_dir,
+                                 &replica->sm};
+}
 
 /* replica.c */
 void replica__submit(struct replica *replica, struct replica_job *job);

@@ -238,7 +238,8 @@ static int run_install(struct replica *replica, struct persist_job *job)
         error = wal_reset(worker->wal, snapshot->position, &snapshot->membership, false);
         worker->unsynced = false; /* a reset is durable and nothing older is left */
     }
-    return error;
+    const struct attached_log log = replica__log(replica);
+    return error != 0 ? error : attached_log_sweep(&log);
 }
 
 static bool run_write(struct replica *replica, struct persist_job *job)
@@ -269,7 +270,8 @@ static bool run_write(struct replica *replica, struct persist_job *job)
         .entry_count = write->entry_count,
         .hard_state = write->hard_state_changed ? &write->hard_state : NULL,
     };
-    error = wal_write(worker->wal, &append);
+    const struct attached_log log = replica__log(replica);
+    error = attached_log_write(&log, &append);
     if (error != 0) {
         replica__disk_failed(replica, error, "writing the log");
         return false;
@@ -315,6 +317,8 @@ static bool run_compact(struct replica *replica, struct persist_job *job)
     if (error == 0) {
         error = wal_compact(replica->persist.wal, job->compact_base, &job->compact_membership);
     }
+    const struct attached_log log = replica__log(replica);
+    error = error != 0 ? error : attached_log_sweep(&log);
     if (error != 0) {
         replica__disk_failed(replica, error, "compacting the log");
     }

@@ -125,6 +125,9 @@ static int open_log(struct recovery *r)
                          replica->options.cache_bytes_max, &replica->persist.wal, &r->log, r->why,
                          r->why_size);
     r->log_open = error == 0;
+    if (r->log_open) {
+        attached_log_cut_tail(&r->log);
+    }
     return error;
 }
 
@@ -318,6 +321,15 @@ static int compare_applied(struct recovery *r)
     return 0;
 }
 
+static int sweep_attachments(struct recovery *r)
+{
+    const struct attached_log log = replica__log(r->replica);
+    int error = attached_log_sweep(&log);
+    return error == 0 ? 0
+                      : complain(r, error, "cannot remove files of entries that are gone",
+                                 err_text(error));
+}
+
 /* ---- log time -------------------------------------------------------------------------------- */
 
 /* Time of the newest command among `entries`; false when there is none. */
@@ -342,11 +354,12 @@ static int recover_log_time(struct recovery *r)
     uint64_t tail_from = r->log.last.index + 1 - r->log.tail_count;
     /* Hardly ever: a log whose newest entries are all Raft's own. */
     bool in_tail = found;
+    const struct attached_log log = replica__log(replica);
     for (uint64_t next = r->log.base.index + 1; !in_tail && next < tail_from;) {
         struct raft_entry *entries;
         size_t count;
-        int error = wal_read(replica->persist.wal, next, tail_from - 1, REPLICA_APPLY_BYTES_MAX,
-                             &entries, &count);
+        int error =
+            attached_log_read(&log, next, tail_from - 1, REPLICA_APPLY_BYTES_MAX, &entries, &count);
         if (error != 0) {
             return complain(r, error, "cannot read the log", LEFT_ALONE);
         }
@@ -460,6 +473,7 @@ int replica__recover(struct replica *replica, const struct replica_options *opti
     error = error != 0 ? error : settle_snapshot(r);
     error = error != 0 ? error : compare_applied(r);
     error = error != 0 ? error : recover_log_time(r);
+    error = error != 0 ? error : sweep_attachments(r);
     error = error != 0 ? error : start_core(r);
     if (error == 0) {
         start_workers(r);

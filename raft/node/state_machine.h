@@ -16,6 +16,9 @@ struct sm_command {
     uint64_t time_ms;
     struct bytes payload; /* as proposed */
     struct buf *result;   /* append the answer here; NULL when nobody waits on this replica */
+    /* The path of a durable file with the payload's attached_bytes, not to be changed or removed; NULL: there is none. It
+     * may be gone by now, if a snapshot is about to replace the state. */
+    char *attachment;
 };
 
 /* Commands of consecutive entries, to be applied as one atomic batch together with `last`. There
@@ -36,6 +39,9 @@ struct state_machine_ops {
     /* A hint: `apply` might wait for a disk or a lock just now, and then should not run on a thread
      * that others need. Any thread; must not wait itself. May be NULL: it never does. */
     bool (*apply_waits)(void *sm);
+    /* So many of a command's last bytes are better kept in a file of their own than in the log; mostly 0. A pure function,
+     * for any thread. May be NULL. */
+    size_t (*attached_bytes)(struct bytes payload);
     /* The last of the reads that are served at one moment has had its callback. On the apply
      * thread, which has done nothing but reads since the first of them. May be NULL. */
     void (*reads_end)(void *sm);

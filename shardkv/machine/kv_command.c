@@ -36,7 +36,7 @@ static bool has_group(enum kv_command_kind kind)
 static bool has_until(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_TAKE_BACK || kind == KV_COMMAND_FORGET ||
-           kind == KV_COMMAND_PULL_BEHIND;
+           kind == KV_COMMAND_PULL_BEHIND || kind == KV_COMMAND_FILL;
 }
 
 static void put_sums(struct buf *out, const struct kv_sums *sums)
@@ -126,6 +126,10 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
     if (has_until(command->kind)) {
         put_varint(out, command->until);
     }
+    if (command->kind == KV_COMMAND_FILL) {
+        put_varint(out, command->row_count);
+        buf_append_bytes(out, command->rows);
+    }
 }
 
 static bool is_known(uint8_t kind)
@@ -135,7 +139,7 @@ static bool is_known(uint8_t kind)
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
-           kind == KV_COMMAND_SHORT_STEP ||
+           kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }
 
@@ -182,6 +186,10 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
     }
     out->until = has_until(out->kind) ? get_varint(&reader) : out->until;
+    if (kind == KV_COMMAND_FILL) {
+        out->row_count = get_varint(&reader);
+        out->rows = get_bytes(&reader, reader_left(&reader));
+    }
     return reader_done(&reader) ? 0 : ERR_PROTOCOL;
 }
 

@@ -70,6 +70,8 @@ enum kv_command_kind {
     KV_COMMAND_CONFIG_ON = 0xa8,
     /* From level 8 on: as STEP, with no further row after KV_STEP_BYTES_MAX. */
     KV_COMMAND_SHORT_STEP = 0xb0,
+    /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
+    KV_COMMAND_FILL = 0xc0,
 };
 
 enum {
@@ -107,7 +109,7 @@ struct kv_command {
     uint64_t number;
     uint64_t generation;
     uint64_t group;
-    /* TAKE_BACK: a config. FORGET, PULL_BEHIND: a change. CHANGES: these are all up to this one, */
+    /* TAKE_BACK: a config. FORGET, PULL_BEHIND, FILL: a change. CHANGES: these are all up to this one, */
     uint64_t until;
     uint64_t noted_to; /* behind this one */
     struct bytes config;
@@ -115,7 +117,7 @@ struct kv_command {
     struct bytes last_row;
     struct bytes rows;
     bool end;
-    uint64_t row_count; /* INSTALL: what the source says it has */
+    uint64_t row_count; /* INSTALL: what the source says it has. FILL: in the table */
     uint64_t row_bytes;
     uint64_t checksum;
 };

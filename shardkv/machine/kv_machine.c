@@ -357,6 +357,8 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_NOTE:
     case KV_COMMAND_HOLD:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
+    case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
+        return true;
     case KV_COMMAND_HAND_OVER_PARTS:
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
@@ -443,6 +445,8 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_judge(machine, command, answer);
     case KV_COMMAND_HOLD:
         return kv__apply_hold(machine, command, of, answer);
+    case KV_COMMAND_FILL:
+        return kv__apply_fill(machine, command, of, answer);
     case KV_COMMAND_BLOCK:
         break;
     }
@@ -594,6 +598,7 @@ void kv_machine_destroy(struct kv_machine *machine)
 static const struct state_machine_ops machine_ops = {
     .apply = apply,
     .apply_waits = apply_waits,
+    .attached_bytes = kv__attached_bytes,
     .reads_end = kv__reads_end,
     .applied = get_applied,
     .durable = get_durable,

@@ -8,7 +8,7 @@
  * Invariants.
  *   1. The store holds the effect of a prefix of the log: up to `applied`, and then perhaps the
  *      first commands and operations of later entries (`partial`), which are skipped when they come
- *      again after a crash.
+ *      again after a crash. And perhaps the rows of the very next command, if that is a FILL.
  *   2. Between two calls of apply, the data rows are written. Sessions and shard records, which
  *      nearly every batch changes, may be kept back (store.h, write_part) until the store wants
  *      them, or somebody a view or a flush.
@@ -25,6 +25,7 @@
 #include "shardkv/store/store.h"
 
 struct change_log; /* change_log.h */
+struct fill_rows;  /* proto/fill_rows.h */
 struct kv_machine;
 struct row_readers_options; /* row_readers.h */
 
@@ -127,6 +128,18 @@ int kv_machine_served_version(struct kv_machine *machine, uint32_t shard,
                               uint64_t *version) MUST_USE;
 /* Sessions of clients, in all shards. False while an apply is under way: it does not wait. */
 bool kv_machine_session_count(struct kv_machine *machine, uint64_t *count);
+
+/* ---- many rows at once (kv_fill.c): any thread ----
+ *
+ * `rows` have passed fill_rows_check. ERR_BUSY while the store is being replaced; an error of the store is final. */
+
+/* Appends the command that puts them, unless the shard is written to before it is applied: that answers
+ * ERR_VERSION_MISMATCH. Errors of kv_machine_serves; ERR_EXISTS: the shard has a row from their first key to their last;
+ * ERR_UNSUPPORTED: somebody needs to hear of each change. */
+int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows,
+                 struct buf *command) MUST_USE;
+/* *same: from their first key to their last the store has these rows and no others, and none expires. */
+int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same) MUST_USE;
 
 /* ---- transactions over several shards: any thread ----
  *

@@ -217,6 +217,11 @@ int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
                            int *answer);
 
+/* kv_fill.c */
+int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
+                   const struct sm_command *of, int *answer);
+size_t kv__attached_bytes(struct bytes payload); /* of state_machine_ops */
+
 /* kv_watch.c */
 /* `row` as the change has left it. */
 void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *change,

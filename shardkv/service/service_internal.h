@@ -31,6 +31,7 @@ struct kv_service {
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
+    atomic_uint fill_count;         /* under way: fill.c */
     pthread_mutex_t mutex;          /* guards the rest */
     char attention[TEXT_BYTES_MAX]; /* see kv_service_set_attention */
     struct move_delays *delays;     /* [SHARD_COUNT_MAX]; NULL: there never was one */
@@ -95,8 +96,8 @@ bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes
                              struct buf *out, char message[TEXT_BYTES_MAX]);
 void service__refusals_free(struct refusals *refusals); /* NULL is fine */
 
-/* Each in the file of its methods: service_unary.c, service_batch.c, service_admin.c, service_scrub.c, scan.c, hold.c;
- * that of Kv.Watch in service.c. */
+/* Each in the file of its methods: service_unary.c, service_batch.c, service_admin.c, service_scrub.c, scan.c, hold.c,
+ * fill.c; that of Kv.Watch in service.c. */
 int service__add_operations(struct kv_service *service, struct rpc_server *server);
 int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
@@ -107,6 +108,7 @@ bool service__is_slowed(struct kv_service *service, uint64_t now_ns);
 
 int service__add_scan(struct kv_service *service, struct rpc_server *server);
 int service__add_hold(struct kv_service *service, struct rpc_server *server);
+int service__add_fill(struct kv_service *service, struct rpc_server *server);
 int service__add_watch(struct kv_service *service, struct rpc_server *server);
 
 #endif

@@ -43,7 +43,7 @@ void row_piece_list_deinit(struct row_piece_list *list);
 /* These rows, by ascending keys, have just been written to the store below. */
 void row_pieces_written(struct row_pieces *pieces, const struct store_row *const *rows,
                         size_t count);
-/* The store below was replaced. Nobody reads meanwhile. */
+/* The store below was replaced, or has rows that nobody can name. In place of row_pieces_written. */
 void row_pieces_clear(struct row_pieces *pieces);
 
 #endif

@@ -54,6 +54,15 @@ static inline void store_rows_expect(const struct store_row *const *rows, size_t
 
 enum { STORE_EXPECTED_MAX = 16 };
 
+/* Rows in the form in which a store keeps them. */
+struct store_table {
+    struct bytes bytes; /* of table_make, perhaps another store's */
+    /* A durable file of the same bytes, which the store may give a second name, and never changes. NULL: none. */
+    const char *file;
+};
+/* The next row, none of them deleted, by strictly ascending keys; good until the next call. False: no more. */
+typedef bool (*store_next_row_fn)(void *context, struct store_row *row);
+
 struct store_ops {
     struct store_batch *(*batch_create)(void *store); /* reusable: write clears it */
     void (*batch_destroy)(struct store_batch *batch);
@@ -66,6 +75,13 @@ struct store_ops {
     int (*write)(void *store, struct store_batch *batch);
     /* The same for many rows at once, by strictly ascending keys. */
     int (*write_rows)(void *store, const struct store_row *const *rows, size_t count);
+
+    /* Appends a table of these rows, one at least. The store stays as it is. Any thread. ERR_UNSUPPORTED: this machine
+     * does not let it be made just now, and the log says why. */
+    int (*table_make)(void *store, store_next_row_fn next, void *context, struct buf *out);
+    /* Writes a table's rows, all or nothing. Of their keys the store has no row, or the very same. All that was written
+     * before is durable first, and they are when it returns. The writer's; an error is final. */
+    int (*table_take)(void *store, const struct store_table *table);
 
     /* The writer may keep back rows that change with nearly every batch. It leaves them out of
      * write_part and hands them over with a later `write`, after which the store is as if each had

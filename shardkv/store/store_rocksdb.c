@@ -345,6 +345,8 @@ static const struct store_ops rocksdb_ops = {
     .batch_delete = batch_delete,
     .write = db_write,
     .write_rows = store__write_rows,
+    .table_make = store__table_make,
+    .table_take = store__table_take,
     .note_use = store__note_use,
     .get = db_get,
     .value_release = value_release,
@@ -458,9 +460,11 @@ static int finish_replace(const struct store_rocksdb *db)
 static bool name_files(struct store_rocksdb *db, const char *dir)
 {
     static const char *const ends[STORE__INGEST_TABLES] = {".ingest", ".ingest2", ".ingest3"};
-    bool fits =
-        (size_t)snprintf(db->path, sizeof(db->path), "%s", dir) < sizeof(db->path) &&
-        (size_t)snprintf(db->old_path, sizeof(db->old_path), "%s.old", dir) < sizeof(db->old_path);
+    bool fits = (size_t)snprintf(db->path, sizeof(db->path), "%s", dir) < sizeof(db->path) &&
+                (size_t)snprintf(db->old_path, sizeof(db->old_path), "%s.old", dir) <
+                    sizeof(db->old_path) &&
+                (size_t)snprintf(db->table_path, sizeof(db->table_path), "%s.table", dir) <
+                    sizeof(db->table_path);
     for (size_t i = 0; i < STORE__INGEST_TABLES && fits; i++) {
         fits = (size_t)snprintf(db->ingest_paths[i], VFS_PATH_BYTES_MAX, "%s%s", dir, ends[i]) <
                VFS_PATH_BYTES_MAX;
@@ -508,6 +512,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     for (size_t i = 0; i < STORE__INGEST_TABLES && error == 0; i++) {
         error = vfs_system()->remove_tree(vfs_system()->context, db->ingest_paths[i]);
     }
+    error = error != 0 ? error : vfs_system()->remove_tree(vfs_system()->context, db->table_path);
     if (error != 0) {
         snprintf(why, why_size, "%s: cannot clear away what a crash broke off: %s", dir,
                  err_text(error));

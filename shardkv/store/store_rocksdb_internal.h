@@ -38,6 +38,7 @@ struct store_rocksdb {
     char path[VFS_PATH_BYTES_MAX];
     char old_path[VFS_PATH_BYTES_MAX];
     char ingest_paths[STORE__INGEST_TABLES][VFS_PATH_BYTES_MAX];
+    char table_path[VFS_PATH_BYTES_MAX]; /* of another store's, on its way in */
     /* Held while `db` is another one than before, for those who come past the owner's gate. */
     pthread_mutex_t open_lock;
     rocksdb_t *db;
@@ -88,6 +89,9 @@ void store__let_merges_rest(struct store_rocksdb *db);
 /* What that should be while so many tables wait to be merged. */
 uint32_t store__merge_rests_times(uint64_t level0_tables);
 
+/* store_ops.table_make, table_take */
+int store__table_make(void *store, store_next_row_fn next, void *context, struct buf *out);
+int store__table_take(void *store, const struct store_table *table);
 /* store_ops.note_use */
 void store__note_use(void *store);
 /* store_ops.write_rows */

@@ -268,6 +268,25 @@ static int buffer_write_rows(void *store, const struct store_row *const *rows, s
     return error != 0 ? error : write_below(buffer, rows, count);
 }
 
+static int buffer_table_make(void *store, store_next_row_fn next, void *context, struct buf *out)
+{
+    struct write_buffer *buffer = store;
+    return buffer->below.ops->table_make(buffer->below.store, next, context, out);
+}
+
+static int buffer_table_take(void *store, const struct store_table *table)
+{
+    struct write_buffer *buffer = store;
+    ASSERT(!buffer->open_is_part);
+    int error = settle(buffer);
+    error = error != 0 ? error : buffer->below.ops->table_take(buffer->below.store, table);
+    if (buffer->cache != NULL) { /* its rows are still right; what is known to be absent is not */
+        row_cache_written(buffer->cache, NULL, 0);
+        row_pieces_clear(buffer->pieces);
+    }
+    return error;
+}
+
 /* ---- reading ---- */
 
 static int found(const struct store_row *row, struct recent_rows *table, struct store_value *out)
@@ -519,6 +538,8 @@ static const struct store_ops buffer_ops = {
     .batch_delete = write_buffer_batch_delete,
     .write = buffer_write,
     .write_rows = buffer_write_rows,
+    .table_make = buffer_table_make,
+    .table_take = buffer_table_take,
     .write_part = buffer_write_part,
     .wants_rest = buffer_wants_rest,
     .write_waits = buffer_write_waits,

@@ -71,6 +71,9 @@ static bool is_allowed(const struct row *row, uint32_t rights)
     if (strcmp(row->name, METHOD_KV_HOLD) == 0) {
         return admin; /* all keys */
     }
+    if (strcmp(row->name, METHOD_KV_FILL) == 0) {
+        return admin || ((rights & RIGHT_READ) != 0 && (rights & RIGHT_WRITE) != 0);
+    }
     bool reads = row->kind == 0 || op_reads(row->kind);
     return admin || (rights & (uint32_t)(reads ? RIGHT_READ : RIGHT_WRITE)) != 0;
 }
@@ -80,6 +83,8 @@ static void fill(const struct row *row, struct buf *out)
     struct bytes key = bytes_of_string("k/1");
     if (strcmp(row->name, METHOD_KV_SCAN) == 0) {
         msg_scan_request_encode(&(struct msg_scan_request){.prefix = bytes_of_string("k/")}, out);
+    } else if (strcmp(row->name, METHOD_KV_FILL) == 0) {
+        msg_fill_request_encode(&(struct msg_fill_request){.prefix = bytes_of_string("k/")}, out);
     } else if (row->kind == OP_TXN) {
         struct buf steps = {0};
         txn_put(&steps, &(struct txn_step){.kind = TXN_DELETE, .key = key}, 1);

@@ -8,6 +8,7 @@
  * and nothing keeps what was ended. */
 #include "fuzz/fuzz.h"
 
+#include "base/crc32c.h"
 #include "fuzz/service_host.h"
 #include "lib/fake_store.h"
 #include "lib/fake_vfs.h"
@@ -221,6 +222,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(scan_response);
     } else if (IS(METHOD_KV_HOLD)) {
         CHECK_ANSWER(hold_response);
+    } else if (IS(METHOD_KV_FILL)) {
+        CHECK_ANSWER(fill_response);
     } else if (IS(METHOD_KV_WATCH)) {
         CHECK_ANSWER_DEINIT(watch_keys_response);
     } else if (IS(METHOD_KV_BATCH)) {
@@ -317,6 +320,14 @@ static void seed_kv(const char *method, struct buf *out)
         msg_scan_request_encode(&(struct msg_scan_request){.header = header, .shard = 1}, out);
     } else if (IS(METHOD_KV_HOLD)) {
         msg_hold_request_encode(&(struct msg_hold_request){.header = header, .shard = 1}, out);
+    } else if (IS(METHOD_KV_FILL)) {
+        struct bytes rows = bytes_of_string("\1k\1v");
+        msg_fill_request_encode(
+            &(struct msg_fill_request){.header = header,
+                                       .shard = 1,
+                                       .rows = rows,
+                                       .rows_crc32c = crc32c_extend(0, rows.data, rows.size)},
+            out);
     } else if (IS(METHOD_KV_WATCH)) {
         msg_watch_keys_request_encode(
             &(struct msg_watch_keys_request){

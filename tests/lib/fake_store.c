@@ -506,7 +506,50 @@ static void reclaim(void *store, struct bytes from, struct bytes to)
     (void)to;
 }
 
+/* ---- tables: (sized key, sized value)... ---- */
+
+static int fake_table_make(void *store, store_next_row_fn next, void *context, struct buf *out)
+{
+    (void)store;
+    struct store_row row;
+    while (next(context, &row)) {
+        put_sized(out, row.key);
+        put_sized(out, row.value);
+    }
+    return 0;
+}
+
+/* Of the file as well, if there is one: the real store would have its bytes. It may have gone with its log. */
+static int check_table_file(const struct fake_store *fake, const struct store_table *table)
+{
+    struct buf file = {0};
+    int error = vfs_read_all(fake->vfs, table->file, table->bytes.size, &file);
+    ASSERT(error != 0 || bytes_equal(buf_view(&file), table->bytes));
+    buf_deinit(&file);
+    return error == ERR_NOT_FOUND ? 0 : error;
+}
+
+static int fake_table_take(void *store, const struct store_table *table)
+{
+    const struct fake_store *fake = store;
+    struct store_batch *batch = batch_create(store);
+    for (struct reader reader = reader_of(table->bytes); reader_left(&reader) > 0;) {
+        struct bytes key = get_sized(&reader, SIZE_MAX);
+        struct bytes value = get_sized(&reader, SIZE_MAX);
+        size_t at = map_lower_bound(fake->live, key);
+        ASSERT(!map_has_at(fake->live, at, key) ||
+               bytes_equal(blob_view(fake->live->rows[at].value), value));
+        batch_put(batch, key, value);
+    }
+    int error = table->file != NULL ? check_table_file(fake, table) : 0;
+    error = error != 0 ? error : fake_write(store, batch);
+    batch_destroy(batch);
+    return error != 0 ? error : fake_flush(store);
+}
+
 static const struct store_ops fake_ops = {
+    .table_make = fake_table_make,
+    .table_take = fake_table_take,
     .batch_create = batch_create,
     .batch_destroy = batch_destroy,
     .batch_put = batch_put,

@@ -32,6 +32,7 @@ struct suite_list suite_controllers(void);
 struct suite_list suite_rare(void);
 struct suite_list suite_expiry(void);
 struct suite_list suite_across(void);
+struct suite_list suite_fill(void);
 struct suite_list suite_scrub(void);
 struct suite_list suite_watch(void);
 struct suite_list suite_swarm(void);

@@ -272,6 +272,23 @@ static void fill_hold_response(void *message, struct rng *rng)
     fill_agreed(&response->rows, rng);
 }
 
+static void fill_fill_request(void *message, struct rng *rng)
+{
+    struct msg_fill_request *request = message;
+    fill_request_header(&request->header, rng);
+    request->shard = number_u32(rng);
+    request->prefix = some_bytes(rng, 0);
+    request->rows = some_bytes(rng, 0);
+    request->rows_crc32c = number_u32(rng);
+}
+
+static void fill_fill_response(void *message, struct rng *rng)
+{
+    struct msg_fill_response *response = message;
+    fill_response_header(&response->header, rng);
+    response->same = flag(rng);
+}
+
 static void fill_scan_response(void *message, struct rng *rng)
 {
     struct msg_scan_response *response = message;
@@ -791,6 +808,8 @@ static void fill_peer_read_response(void *message, struct rng *rng)
     X(scan_request, "shardkv.v1.ScanRequest", "shardkv.proto")                                     \
     X(hold_request, "shardkv.v1.HoldRequest", "shardkv.proto")                                     \
     X(hold_response, "shardkv.v1.HoldResponse", "shardkv.proto")                                   \
+    X(fill_request, "shardkv.v1.FillRequest", "shardkv.proto")                                     \
+    X(fill_response, "shardkv.v1.FillResponse", "shardkv.proto")                                   \
     X(watch_keys_request, "shardkv.v1.WatchKeysRequest", "shardkv.proto")                          \
     X(leave_request, "shardkv.v1.LeaveRequest", "shardkv.proto")                                   \
     X(move_request, "shardkv.v1.MoveRequest", "shardkv.proto")                                     \

@@ -1,8 +1,11 @@
 /* See pass.h. */
 #include "client/ctl/backup/pass.h"
 
+#include "client/ctl/backup/class_rows.h"
+#include "client/ctl/backup/filler.h"
 #include "client/ctl/backup/spread.h"
 #include "client/ctl/progress.h"
+#include "proto/fill_rows.h"
 #include "proto/row_sum.h"
 #include <errno.h>
 #include <inttypes.h>
@@ -23,7 +26,9 @@ struct runner {
     struct progress progress;
     struct rate rate;
     struct spread spread;
-    bool group_is_free; /* perhaps: it is worth looking for a shard */
+    bool group_is_free;    /* perhaps: it is worth looking for a class */
+    struct filler *filler; /* NULL: all rows go one by one */
+    uint64_t rows, sum;    /* for `counts`, at the end */
 
     pthread_mutex_t mutex; /* guards the rest */
     pthread_cond_t ended;
@@ -113,8 +118,12 @@ static void show(struct runner *runner)
 {
     const struct pass *pass = runner->pass;
     pthread_mutex_lock(&runner->mutex);
-    uint64_t ended = runner->counts.rows - runner->under_way;
+    const struct pass_counts *counts = &runner->counts;
+    uint64_t ended = counts->done + counts->there + counts->absent + counts->other;
     pthread_mutex_unlock(&runner->mutex);
+    if (runner->filler != NULL) {
+        ended += filler_counts(runner->filler).put + filler_counts(runner->filler).there;
+    }
     /* With a prefix, or at a moment, nobody knows how many there will be. */
     bool known = pass->prefix.size == 0 && pass->past == NULL;
     uint64_t total = known ? pass->backup->manifest.total.rows : 0;
@@ -166,14 +175,12 @@ static void start_row(struct runner *runner, const struct shard_row *row)
         .runner = runner, .bytes = row->key.size + row->value.size, .expires = row->ttl_ms != 0};
     memcpy(context + 1, row->key.data, row->key.size);
     context->key = bytes_of(context + 1, row->key.size);
-    context->sum = row_sum(row->key, 0, row->value);
+    context->sum = runner->pass->kind == PASS_COMPARE ? row_sum(row->key, 0, row->value) : 0;
     pthread_mutex_lock(&runner->mutex);
     while (runner->under_way > 0 &&
            runner->bytes_under_way + context->bytes > BYTES_UNDER_WAY_MAX) {
         wait_a_moment(runner);
     }
-    runner->counts.rows++;
-    runner->counts.sum += context->sum;
     runner->under_way++;
     runner->bytes_under_way += context->bytes;
     int error;
@@ -200,49 +207,88 @@ static bool has_failed(struct runner *runner)
     return failed;
 }
 
-/* ---- shards ---- */
+/* Ends: every command has its deadline. */
+static void wait_for_rows(void *context)
+{
+    struct runner *runner = context;
+    pthread_mutex_lock(&runner->mutex);
+    while (runner->under_way > 0) {
+        wait_a_moment(runner);
+    }
+    pthread_mutex_unlock(&runner->mutex);
+}
 
-struct lane { /* a shard that is read */
+/* filler_options.put. After a failure each further row would wait for its deadline. */
+static void put_row(void *context, const struct shard_row *row)
+{
+    if (!has_failed(context)) {
+        start_row(context, row);
+    }
+}
+
+/* ---- classes of shards ---- */
+
+struct lane { /* one that is read */
     bool open;
-    uint32_t shard;
-    struct past_rows rows;
+    uint32_t class;
+    struct class_rows rows;
 };
+
+static void take_row(struct runner *runner, const struct shard_row *row)
+{
+    runner->rows++;
+    runner->sum += row_sum(row->key, 0, row->value);
+    if (runner->filler != NULL) {
+        filler_add(runner->filler, row);
+    } else {
+        start_row(runner, row);
+    }
+    rate_wait(&runner->rate, row->key.size + row->value.size, runner->pass->ctl->clock);
+}
+
+static void end_lane(struct runner *runner, struct lane *lane)
+{
+    uint32_t filled = runner->filler != NULL ? runner->pass->config->shard_count : 0;
+    for (uint32_t shard = lane->class; shard < filled; shard += runner->spread.plan.classes) {
+        filler_end_shard(runner->filler, shard);
+    }
+    class_rows_close(&lane->rows);
+    spread_done(&runner->spread, lane->class);
+    lane->open = false;
+    runner->group_is_free = true;
+}
 
 /* Some of its rows. False: a file is broken, and lane->rows.why says where. */
 static bool step_lane(struct runner *runner, struct lane *lane)
 {
-    const struct pass *pass = runner->pass;
     struct shard_row row;
     enum shard_step step = SHARD_FILE_ROW;
     for (size_t rows = 0, bytes = 0; rows < ROWS_A_LOOK && bytes < BYTES_A_LOOK; rows++) {
-        if ((step = past_rows_next(&lane->rows, &row)) != SHARD_FILE_ROW) {
+        if ((step = class_rows_next(&lane->rows, &row)) != SHARD_FILE_ROW) {
             break;
         }
         bytes += row.key.size + row.value.size;
-        if (bytes_has_prefix(row.key, pass->prefix)) {
-            start_row(runner, &row);
-            rate_wait(&runner->rate, row.key.size + row.value.size, pass->ctl->clock);
+        if (bytes_has_prefix(row.key, runner->pass->prefix)) {
+            take_row(runner, &row);
         }
     }
     if (step == SHARD_FILE_END) {
-        past_rows_close(&lane->rows);
-        spread_done(&runner->spread, lane->shard);
-        lane->open = false;
-        runner->group_is_free = true;
+        end_lane(runner, lane);
     }
     return step != SHARD_FILE_BROKEN;
 }
 
 /* Gives the one whose file is broken; NULL: there is none. */
-static const struct lane *fill_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
+static const struct lane *open_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
 {
     const struct pass *pass = runner->pass;
+    const struct class_source source = {pass->past, pass->catalog, pass->backup,
+                                        runner->spread.plan.classes};
     for (size_t i = 0; i < SPREAD_MAX && runner->group_is_free; i++) {
         struct lane *lane = &lanes[i];
         if (!lane->open) {
-            lane->open = runner->group_is_free = spread_take(&runner->spread, &lane->shard);
-            if (lane->open && !past_rows_open(&lane->rows, pass->past, pass->catalog, pass->backup,
-                                              lane->shard)) {
+            lane->open = runner->group_is_free = spread_take(&runner->spread, &lane->class);
+            if (lane->open && !class_rows_open(&lane->rows, &source, lane->class)) {
                 return lane;
             }
         }
@@ -254,7 +300,7 @@ static const struct lane *fill_lanes(struct runner *runner, struct lane lanes[SP
 static const struct lane *run_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
 {
     const struct lane *broken = NULL;
-    while (!has_failed(runner) && (broken = fill_lanes(runner, lanes)) == NULL &&
+    while (!has_failed(runner) && (broken = open_lanes(runner, lanes)) == NULL &&
            runner->spread.busy_count > 0) {
         for (size_t i = 0; i < SPREAD_MAX; i++) {
             if (lanes[i].open && !step_lane(runner, &lanes[i])) {
@@ -266,40 +312,81 @@ static const struct lane *run_lanes(struct runner *runner, struct lane lanes[SPR
     return broken;
 }
 
+/* ---- the whole ---- */
+
+static void runner_init(struct runner *runner, const struct pass *pass)
+{
+    const struct backup_sums *total = &pass->backup->manifest.total;
+    *runner =
+        (struct runner){.pass = pass,
+                        .rate = pass->rate,
+                        .group_is_free = true,
+                        .progress = progress_start(pass->what, clock_now_ns(pass->ctl->clock))};
+    pthread_condattr_t attributes;
+    (void)pthread_mutex_init(&runner->mutex, NULL);
+    (void)pthread_condattr_init(&attributes);
+    (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    (void)pthread_cond_init(&runner->ended, &attributes);
+    (void)pthread_condattr_destroy(&attributes);
+    const struct spread_plan plan = spread_plan(&(struct spread_task){
+        .backup_shards = pass->backup->manifest.shard_count,
+        .cluster_shards = pass->config->shard_count,
+        .chain = pass->chain,
+        .bytes =
+            pass->kind == PASS_COMPARE ? 0 : total->bytes + total->rows * FILL_ROW_OVERHEAD_BYTES,
+        .bytes_a_second = pass->rate.bytes_a_second});
+    spread_init(&runner->spread, &plan, pass->config->owners);
+    if (plan.piece_bytes > 0) {
+        runner->filler =
+            filler_create(&(struct filler_options){.client = pass->client,
+                                                   .config = pass->config,
+                                                   .prefix = pass->prefix,
+                                                   .piece_bytes = plan.piece_bytes,
+                                                   .timeout_ns = pass->ctl->timeout_ns,
+                                                   .overwrite = pass->kind == PASS_OVERWRITE,
+                                                   .put = put_row,
+                                                   .wait = wait_for_rows,
+                                                   .context = runner});
+    }
+}
+
+/* Waits for what is under way. `failed` and `why` stay. */
+static void runner_end(struct runner *runner, struct pass_counts *out)
+{
+    struct filler_counts filled = {0};
+    if (runner->filler != NULL) {
+        filler_settle(runner->filler);
+        filled = filler_counts(runner->filler);
+    }
+    wait_for_rows(runner);
+    *out = runner->counts;
+    out->rows = runner->rows;
+    out->sum = runner->sum;
+    out->done += filled.put;
+    out->there += filled.there;
+    out->read_back = filled.read_back;
+    progress_end(&runner->progress);
+    filler_destroy(runner->filler);
+    spread_deinit(&runner->spread);
+    (void)pthread_cond_destroy(&runner->ended);
+    (void)pthread_mutex_destroy(&runner->mutex);
+}
+
 int pass_run(const struct pass *pass, struct pass_counts *out)
 {
     struct ctl *ctl = pass->ctl;
-    struct runner runner = {.pass = pass,
-                            .rate = pass->rate,
-                            .group_is_free = true,
-                            .progress = progress_start(pass->what, clock_now_ns(ctl->clock))};
-    struct lane *lanes = mem_calloc(SPREAD_MAX, sizeof(*lanes));
-    pthread_condattr_t attributes;
-    (void)pthread_mutex_init(&runner.mutex, NULL);
-    (void)pthread_condattr_init(&attributes);
-    (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&runner.ended, &attributes);
-    (void)pthread_condattr_destroy(&attributes);
-    spread_init(&runner.spread, pass->owners, pass->backup->manifest.shard_count);
+    struct runner runner;
+    struct lane lanes[SPREAD_MAX] = {0};
+    runner_init(&runner, pass);
     const struct lane *broken = run_lanes(&runner, lanes);
-    spread_deinit(&runner.spread);
-    pthread_mutex_lock(&runner.mutex);
-    while (runner.under_way > 0) { /* ends: every command has its deadline */
-        wait_a_moment(&runner);
-    }
-    pthread_mutex_unlock(&runner.mutex);
-    progress_end(&runner.progress);
-    (void)pthread_cond_destroy(&runner.ended);
-    (void)pthread_mutex_destroy(&runner.mutex);
-    *out = runner.counts;
+    runner_end(&runner, out);
     int code = broken != NULL ? ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path,
                                          broken->rows.why)
                : runner.failed != 0 ? ctl_fail(ctl, runner.failed, "%s", runner.why)
                                     : CTL_DONE;
     for (size_t i = 0; i < SPREAD_MAX; i++) {
-        past_rows_close(&lanes[i].rows);
+        class_rows_close(&lanes[i].rows);
     }
-    free(lanes);
     return code;
 }
 

@@ -16,11 +16,13 @@ enum pass_kind {
 enum { PASS_KEY_SHOWN_MAX = 80 };
 
 struct pass_counts {
-    uint64_t rows;                      /* of the backup, with the prefix */
-    uint64_t sum;                       /* of these: row_sum of each, with version 0 */
-    uint64_t done;                      /* COMPARE: the cluster has the same; else: they were put */
-    uint64_t absent, other;             /* COMPARE */
-    uint64_t there;                     /* ADD: the key exists, so nothing was done */
+    uint64_t rows;          /* of the backup, with the prefix */
+    uint64_t sum;           /* of these: row_sum of each, with version 0 */
+    uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
+    uint64_t absent, other; /* COMPARE */
+    uint64_t there;         /* ADD: the key exists, so nothing was done */
+    uint64_t
+        read_back; /* ADD, OVERWRITE: they went as tables, and the leaders have read them from their stores */
     char other_key[PASS_KEY_SHOWN_MAX]; /* one of those with another value, for people */
     char absent_key[PASS_KEY_SHOWN_MAX];
 };
@@ -30,9 +32,10 @@ struct pass {
     struct skv_client *client;
     const struct catalog *catalog;
     const struct catalog_entry *backup;
-    const struct past *past; /* its rows as they were at that moment; NULL: as it has them */
-    struct bytes prefix;     /* only keys that begin with it */
-    const uint64_t *owners;  /* see spread_init */
+    const struct past *past;     /* its rows as they were at that moment; NULL: as it has them */
+    struct bytes prefix;         /* only keys that begin with it */
+    const struct config *config; /* the cluster's */
+    uint32_t chain;              /* files of one shard of the backup, at most */
     struct rate rate;
     bool expired_is_done; /* COMPARE: a key with a time to live may be gone again */
     const char *what;     /* for the progress: "rows compared" */

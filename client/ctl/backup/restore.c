@@ -3,8 +3,9 @@
  * Up to three times through the backup (pass.h):
  *
  *   compare    only if the cluster has rows: nothing is written when a key has another value there
- *   add        each row whose key is absent
- *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none
+ *   add        each row whose key is absent; as whole tables, where that can be (filler.h)
+ *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none; not once
+ *              more, if each came in a table that was read back
  *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
  * Thread: main. */
@@ -152,9 +153,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
 static int read_back(struct restorer *restorer, bool alone, const struct pass_counts *added,
                      struct pass_counts *out)
 {
-    bool same = false;
+    bool same = added->rows > 0 && added->read_back == added->rows;
     restorer->pass.what = "rows read back";
-    int code = alone ? pass_scan(&restorer->pass, added, &same) : CTL_DONE;
+    int code = alone && !same ? pass_scan(&restorer->pass, added, &same) : CTL_DONE;
     if (code != CTL_DONE || same) {
         *out = (struct pass_counts){.rows = added->rows, .done = added->rows};
         return code;
@@ -196,9 +197,9 @@ static void tell_fault(void *context, const char *file, const char *what)
     (void)fprintf(stderr, "%s/%s: %s\n", (const char *)context, file, what);
 }
 
-/* Before anything is written: files that are missing, cut, or another backup's. */
+/* Before anything is written: files that are missing, cut, or another backup's. *longest: of the shards' chains. */
 static int look_at_files(struct ctl *ctl, const struct catalog *catalog,
-                         const struct catalog_entry *backup)
+                         const struct catalog_entry *backup, uint32_t *longest)
 {
     const char *path = catalog->place->path;
     const struct backup_watcher watcher = {.fault = tell_fault, .context = (void *)(uintptr_t)path};
@@ -210,6 +211,7 @@ static int look_at_files(struct ctl *ctl, const struct catalog *catalog,
         if (count == 0) {
             return ctl_fail(ctl, CTL_NOT_DONE, "%s: %s. Nothing was written", path, why);
         }
+        *longest = count > *longest ? (uint32_t)count : *longest;
         for (size_t j = 0; j < count; j++) {
             good = backup_look_at_shard(catalog->place, chain[j]->folder, &chain[j]->manifest, i,
                                         &watcher) &&
@@ -234,7 +236,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                                   .past = past,
                                   .prefix = bytes_of_string(flags->prefix)};
     struct config *config = NULL;
-    int code = look_at_files(ctl, catalog, backup);
+    int code = look_at_files(ctl, catalog, backup, &restorer.pass.chain);
     if (code == CTL_DONE) {
         code = ctl_open(ctl, SESSION_OUTSTANDING_MAX, &restorer.pass.client);
     }
@@ -242,8 +244,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
         code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : ctl_query(ctl, UINT64_MAX, &config);
     }
     if (code == CTL_DONE) {
-        restorer.pass.owners =
-            config->shard_count == backup->manifest.shard_count ? config->owners : NULL;
+        restorer.pass.config = config;
         code = restore_rows(&restorer);
     }
     config_free(config);

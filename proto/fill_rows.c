@@ -1,0 +1,65 @@
+/* See fill_rows.h. */
+#include "proto/fill_rows.h"
+
+#include "proto/limits.h"
+#include "proto/shard_hash.h"
+
+#include <assert.h>
+
+static_assert(KEY_BYTES_MAX + VALUE_BYTES_MAX + FILL_ROW_OVERHEAD_BYTES <= FILL_BYTES_MAX,
+              "the largest row fits");
+
+void fill_rows_put(struct buf *rows, struct fill_row row)
+{
+    put_sized(rows, row.key);
+    put_sized(rows, row.value);
+}
+
+bool fill_rows_next(struct reader *reader, struct fill_row *out)
+{
+    if (reader_left(reader) == 0) {
+        return false;
+    }
+    out->key = get_sized(reader, KEY_BYTES_MAX);
+    out->value = get_sized(reader, VALUE_BYTES_MAX);
+    return !reader->failed;
+}
+
+/* NULL: nothing. */
+static const char *wrong_with(const struct fill_rows *rows, struct bytes key, uint32_t shard_count,
+                              struct bytes prefix)
+{
+    if (bytes_compare(key, rows->last_key) <= 0) {
+        return "keys must ascend, and none may be empty";
+    }
+    if (!bytes_has_prefix(key, prefix)) {
+        return "all keys must begin with the prefix";
+    }
+    return shard_of_key(key, shard_count) != rows->shard ? "all keys must be of the shard" : NULL;
+}
+
+int fill_rows_check(struct fill_rows *rows, uint32_t shard_count, struct bytes prefix,
+                    const char **why)
+{
+    struct reader reader = reader_of(rows->packed);
+    struct fill_row row;
+    size_t bytes = 0;
+    *rows = (struct fill_rows){.packed = rows->packed, .shard = rows->shard};
+    while (fill_rows_next(&reader, &row)) {
+        if ((*why = wrong_with(rows, row.key, shard_count, prefix)) != NULL) {
+            return ERR_INVALID;
+        }
+        rows->first_key = rows->count++ == 0 ? row.key : rows->first_key;
+        rows->last_key = row.key;
+        bytes += fill_row_bytes(row);
+    }
+    if (reader.failed) {
+        *why = "want rows as a sized key of up to 4096 bytes and a sized value of up to 8 MiB";
+        return ERR_PROTOCOL;
+    }
+    if (rows->count == 0 || bytes > FILL_BYTES_MAX) {
+        *why = "want one row at least, and 10 MiB at most, each counted with 32 bytes more";
+        return rows->count == 0 ? ERR_INVALID : ERR_TOO_LARGE;
+    }
+    return 0;
+}

@@ -1,0 +1,228 @@
+/* See attachment.h. */
+#include "raft/node/attachment.h"
+
+#include "base/assert.h"
+#include "base/crc32c.h"
+#include "base/log.h"
+#include "raft/node/log_entry.h"
+#include "raft/node/node.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SUFFIX ".attached"
+
+enum {
+    STUB_VERSION = 2,
+    NUMBER_DIGITS = 16,
+    SUFFIX_AT = 2 * NUMBER_DIGITS + 1,
+    NAME_BYTES = SUFFIX_AT + sizeof(SUFFIX),
+};
+
+static void name_of(struct raft_position position, char out[NAME_BYTES])
+{
+    snprintf(out, NAME_BYTES, "%016" PRIx64 "-%016" PRIx64 SUFFIX, position.index, position.term);
+}
+
+static int path_of(const struct attached_log *log, struct raft_position position,
+                   char out[VFS_PATH_BYTES_MAX])
+{
+    char name[NAME_BYTES];
+    name_of(position, name);
+    return vfs_path(out, log->dir, name);
+}
+
+/* Of a whole entry; 0: it has none. Only a command that is alone in its entry, as all large ones are, can have one. */
+static size_t attached_bytes(const struct attached_log *log, const struct raft_entry *entry)
+{
+    struct log_entry_reader reader;
+    struct bytes command;
+    if (log->sm->ops->attached_bytes == NULL || entry->kind != RAFT_ENTRY_COMMAND ||
+        log_entry_open(entry->data, &reader) != 0 || reader.count != 1 ||
+        log_entry_next(&reader, &command) != 0 || !reader_done(&reader.reader)) {
+        return 0;
+    }
+    size_t size = log->sm->ops->attached_bytes(command);
+    ASSERT_CMP(size, <=, command.size);
+    return size;
+}
+
+static bool is_stub(const struct raft_entry *entry)
+{
+    return entry->kind == RAFT_ENTRY_COMMAND && entry->data.size > 0 &&
+           entry->data.data[0] == STUB_VERSION;
+}
+
+char *attached_log_path(const struct attached_log *log, const struct raft_entry *entry)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    bool has = attached_bytes(log, entry) > 0 && path_of(log, entry->position, path) == 0;
+    return has ? mem_strdup(path) : NULL;
+}
+
+/* ---- writing ---- */
+
+/* Writes the file, and makes *entry its stub, with an owner that is the caller's also after an error. */
+static int detach(const struct attached_log *log, struct raft_entry *entry, size_t size)
+{
+    char name[NAME_BYTES];
+    struct bytes head = bytes_of(entry->data.data, entry->data.size - size);
+    struct bytes attached = bytes_of(head.data + head.size, size);
+    struct buf stub = {0};
+    put_u8(&stub, STUB_VERSION);
+    put_u32(&stub, crc32c_extend(0, attached.data, attached.size));
+    put_varint(&stub, size);
+    buf_append_bytes(&stub, head);
+    entry->owner = blob_take_buf(&stub);
+    entry->data = blob_view(entry->owner);
+    name_of(entry->position, name);
+    return vfs_write_atomic(log->vfs, log->dir, name, attached);
+}
+
+int attached_log_write(const struct attached_log *log, const struct wal_append *append)
+{
+    struct wal_append stored = *append;
+    struct raft_entry *entries = NULL; /* made for the first attachment */
+    int error = 0;
+    for (size_t i = 0; i < append->entry_count && error == 0; i++) {
+        size_t size = attached_bytes(log, &append->entries[i]);
+        if (size > 0 && entries == NULL) {
+            entries = mem_dup(append->entries, append->entry_count * sizeof(*entries));
+            stored.entries = entries;
+        }
+        error = size > 0 ? detach(log, &entries[i], size) : 0;
+    }
+    error = error != 0 ? error : wal_write(log->wal, &stored);
+    for (size_t i = 0; entries != NULL && i < append->entry_count; i++) {
+        if (entries[i].owner != append->entries[i].owner) {
+            blob_unref(entries[i].owner);
+        }
+    }
+    free(entries);
+    return error;
+}
+
+/* ---- reading ---- */
+
+/* A file that is gone is damage, unless its entry went meanwhile, too. */
+static int read_file(const struct attached_log *log, struct raft_position position, uint32_t crc,
+                     size_t size, struct buf *out)
+{
+    char path[VFS_PATH_BYTES_MAX] = "";
+    struct wal_stats stats;
+    int error = path_of(log, position, path);
+    error = error != 0 ? error : vfs_read_all(log->vfs, path, size, out);
+    wal_stats(log->wal, &stats);
+    if (error == ERR_NOT_FOUND && position.index <= stats.base.index) {
+        return ERR_NOT_FOUND;
+    }
+    if (error == ERR_NOT_FOUND || error == ERR_TOO_LARGE ||
+        (error == 0 && (out->size != size || crc32c_extend(0, out->data, size) != crc))) {
+        log_event(LOG_ERROR, "log.attachment_damaged", "path=%s reason=%s", path,
+                  error == ERR_NOT_FOUND ? "missing" : "checksum");
+        return ERR_CORRUPT;
+    }
+    return error;
+}
+
+/* Makes a stub the entry that it stands for. */
+static int attach(const struct attached_log *log, struct raft_entry *entry)
+{
+    struct reader reader = reader_of(entry->data);
+    (void)get_u8(&reader);
+    uint32_t crc = get_u32(&reader);
+    uint64_t size = get_varint(&reader);
+    struct bytes head = get_bytes(&reader, reader_left(&reader));
+    struct buf attached = {0};
+    int error = reader.failed || size > NODE_COMMAND_BYTES_MAX
+                    ? ERR_CORRUPT
+                    : read_file(log, entry->position, crc, (size_t)size, &attached);
+    if (error == 0) {
+        struct buf whole = {0};
+        (void)buf_reserve(&whole, head.size + attached.size);
+        buf_append_bytes(&whole, head);
+        buf_append_bytes(&whole, buf_view(&attached));
+        blob_unref(entry->owner);
+        entry->owner = blob_take_buf(&whole);
+        entry->data = blob_view(entry->owner);
+    }
+    buf_deinit(&attached);
+    return error;
+}
+
+int attached_log_read(const struct attached_log *log, uint64_t from, uint64_t to_max,
+                      uint64_t bytes_max, struct raft_entry **entries, size_t *count)
+{
+    int error = wal_read(log->wal, from, to_max, bytes_max, entries, count);
+    if (error != 0) {
+        return error;
+    }
+    /* The log has counted stubs: thousands of them would fit. So one comes alone. */
+    size_t kept = 1;
+    while (kept < *count && !is_stub(&(*entries)[0]) && !is_stub(&(*entries)[kept])) {
+        kept++;
+    }
+    while (*count > kept) {
+        blob_unref((*entries)[--*count].owner);
+    }
+    error = is_stub(&(*entries)[0]) ? attach(log, &(*entries)[0]) : 0;
+    if (error != 0) {
+        wal_entries_free(*entries, *count);
+    }
+    return error;
+}
+
+void attached_log_cut_tail(struct wal_recovery *recovery)
+{
+    size_t cut = recovery->tail_count;
+    while (cut > 0 && !is_stub(&recovery->tail[cut - 1])) {
+        cut--;
+    }
+    for (size_t i = 0; i < cut; i++) {
+        blob_unref(recovery->tail[i].owner);
+    }
+    recovery->tail_count -= cut;
+    for (size_t i = 0; i < recovery->tail_count; i++) {
+        recovery->tail[i] = recovery->tail[cut + i];
+    }
+}
+
+/* ---- sweeping ---- */
+
+struct sweep {
+    uint64_t base_index;
+    struct buf names; /* each with its NUL */
+};
+
+/* Also a file that a crash left under the name that it is written under, which begins the same. */
+static void note_name(void *context, const char *name)
+{
+    struct sweep *sweep = context;
+    if (strlen(name) > SUFFIX_AT && strncmp(name + SUFFIX_AT, SUFFIX, strlen(SUFFIX)) == 0 &&
+        strtoull(name, NULL, 16) <= sweep->base_index) {
+        buf_append(&sweep->names, name, strlen(name) + 1);
+    }
+}
+
+/* Not synced: what comes back after a crash is swept at the start. */
+int attached_log_sweep(const struct attached_log *log)
+{
+    if (log->sm->ops->attached_bytes == NULL) {
+        return 0;
+    }
+    struct wal_stats stats;
+    wal_stats(log->wal, &stats);
+    struct sweep sweep = {.base_index = stats.base.index};
+    int error = log->vfs->list(log->vfs->context, log->dir, note_name, &sweep);
+    for (size_t at = 0; at < sweep.names.size && error == 0;) {
+        char path[VFS_PATH_BYTES_MAX];
+        const char *name = (const char *)sweep.names.data + at;
+        error = vfs_path(path, log->dir, name);
+        error = error != 0 ? error : log->vfs->remove(log->vfs->context, path);
+        at += strlen(name) + 1;
+    }
+    buf_deinit(&sweep.names);
+    return error;
+}

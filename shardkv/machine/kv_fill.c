@@ -1,0 +1,172 @@
+/* Many rows at once, for a span of a shard's keys in which there is none: the leader makes a table of them, which goes
+ * through the log, and which every store takes in as it is.
+ *
+ *   kv_fill_make    at the shard's version V: the span is empty; the rows get the versions V+1, V+2, ...
+ *   kv__apply_fill  the shard is still at V, so the span is still empty: the table is taken in
+ *
+ * What is decided from the shard's record alone comes out the same after a crash. That matters, as the table and the
+ * record are two writes: between them the store has the rows of a committed command, and nothing of what follows. That
+ * command is the first to be applied again, and puts the same rows once more. */
+#include "shardkv/machine/kv_machine_internal.h"
+
+#include "base/metrics.h"
+#include "proto/fill_rows.h"
+
+METRIC(fill_row_count, COUNTER, "rows that were restored as parts of whole tables")
+
+/* Nobody may need to hear of each change: who watches, who copies the shard, who has locked a key. */
+static int check_shard(struct kv_machine *machine, uint32_t shard)
+{
+    const struct shard_record *record = kv__shard(machine, shard);
+    int error = record == NULL ? ERR_WRONG_GROUP : kv__serves(machine, record);
+    if (error != 0) {
+        return error;
+    }
+    bool locks = shard < machine->txns.shard_count && machine->txns.shards[shard].prepared != NULL;
+    return machine->keeps_changes || record->noted_from != 0 || locks ? ERR_UNSUPPORTED : 0;
+}
+
+/* ---- the log's side ---- */
+
+size_t kv__attached_bytes(struct bytes payload)
+{
+    struct kv_command command;
+    bool fills = payload.size > 0 && payload.data[0] == KV_COMMAND_FILL &&
+                 kv_command_decode(payload, &command) == 0;
+    return fills ? command.rows.size : 0;
+}
+
+int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
+                   const struct sm_command *of, int *answer)
+{
+    *answer = check_shard(machine, command->shard);
+    if (*answer != 0) {
+        return 0;
+    }
+    struct shard_record *record = kv__shard(machine, command->shard);
+    if (record->number != command->number || record->version != command->until) {
+        *answer = ERR_VERSION_MISMATCH;
+        return 0;
+    }
+    const struct store_table table = {.bytes = command->rows, .file = of->attachment};
+    int error = machine->store.ops->table_take(machine->store.store, &table);
+    record->version += command->row_count;
+    kv__shard_touch(machine, command->shard);
+    metric_add(&fill_row_count, command->row_count);
+    return error;
+}
+
+/* ---- the leader's side ---- */
+
+/* Also rows that have expired: their ends are filed, and would take the new ones along. */
+static struct store_iterator *open_span(struct kv_machine *machine, const struct fill_rows *rows)
+{
+    struct store_key from;
+    struct store_key to;
+    key_of_data(rows->shard, rows->first_key, &from);
+    key_of_data(rows->shard, rows->last_key, &to);
+    to.data[to.size++] = 0;
+    return machine->store.ops->iterator_create(machine->store.store, NULL, store_key_view(&from),
+                                               store_key_view(&to));
+}
+
+static int check_empty(struct kv_machine *machine, const struct fill_rows *rows)
+{
+    const struct store_ops *ops = machine->store.ops;
+    struct store_iterator *iterator = open_span(machine, rows);
+    int error = ops->iterator_valid(iterator) ? ERR_EXISTS : ops->iterator_error(iterator);
+    ops->iterator_destroy(iterator);
+    return error;
+}
+
+struct table_rows {
+    struct reader reader;
+    uint32_t shard;
+    uint64_t version; /* of the row before */
+    struct store_key key;
+    struct buf value;
+};
+
+/* store_next_row_fn */
+static bool next_row(void *context, struct store_row *out)
+{
+    struct table_rows *rows = context;
+    struct fill_row row;
+    if (!fill_rows_next(&rows->reader, &row)) {
+        return false;
+    }
+    key_of_data(rows->shard, row.key, &rows->key);
+    buf_clear(&rows->value);
+    data_row_encode((struct data_row){.version = ++rows->version, .value = row.value},
+                    &rows->value);
+    *out = (struct store_row){.key = store_key_view(&rows->key), .value = buf_view(&rows->value)};
+    return true;
+}
+
+/* With the gate entered. */
+static int make_command(struct kv_machine *machine, const struct fill_rows *rows, struct buf *out)
+{
+    struct kv_command command = {
+        .kind = KV_COMMAND_FILL, .shard = rows->shard, .row_count = rows->count};
+    kv__apply_lock(machine);
+    int error = check_shard(machine, rows->shard);
+    if (error == 0) {
+        command.number = kv__shard(machine, rows->shard)->number;
+        command.until = kv__shard(machine, rows->shard)->version;
+    }
+    kv__apply_unlock(machine);
+    error = error != 0 ? error : check_empty(machine, rows);
+    if (error != 0) {
+        return error;
+    }
+    struct table_rows table = {
+        .reader = reader_of(rows->packed), .shard = rows->shard, .version = command.until};
+    kv_command_encode(&command, out); /* the table is its end */
+    error = machine->store.ops->table_make(machine->store.store, next_row, &table, out);
+    buf_deinit(&table.value);
+    return error;
+}
+
+int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command)
+{
+    int error = kv__gate_enter(machine);
+    if (error == 0) {
+        error = make_command(machine, rows, command);
+        kv__gate_leave(machine);
+    }
+    return error;
+}
+
+static bool is_row(const struct store_ops *ops, const struct store_iterator *iterator,
+                   struct fill_row wanted)
+{
+    struct bytes key = ops->iterator_key(iterator);
+    struct data_row row;
+    return bytes_equal(bytes_of(key.data + KEY_PREFIX_BYTES, key.size - KEY_PREFIX_BYTES),
+                       wanted.key) &&
+           data_row_decode(ops->iterator_value(iterator), &row) == 0 && row.end_ms == 0 &&
+           bytes_equal(row.value, wanted.value);
+}
+
+int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same)
+{
+    const struct store_ops *ops = machine->store.ops;
+    int error = kv__gate_enter(machine);
+    if (error != 0) {
+        return error;
+    }
+    struct store_iterator *iterator = open_span(machine, rows);
+    struct reader reader = reader_of(rows->packed);
+    struct fill_row row;
+    *same = true;
+    while (*same && fill_rows_next(&reader, &row)) {
+        *same = ops->iterator_valid(iterator) && is_row(ops, iterator, row);
+        if (*same) {
+            ops->iterator_next(iterator);
+        }
+    }
+    error = ops->iterator_error(iterator);
+    ops->iterator_destroy(iterator);
+    kv__gate_leave(machine);
+    return error;
+}

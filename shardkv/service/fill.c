@@ -1,0 +1,178 @@
+/* Kv.Fill: many rows at once, as one table (shardkv/machine/kv_fill.c).
+ *
+ *   rpc thread -> a read, so that this is the leader -> worker: checks the rows, makes the table -> log
+ *              -> worker: reads the rows back, and answers
+ *
+ * Whatever has to look at each write (quotas, the audit log) has the call refused: the caller then puts his rows one by
+ * one. Nothing is kept between two calls; one that comes twice finds its rows. */
+#include "auth/auth.h"
+#include "shardkv/service/service_internal.h"
+#include "shardkv/store/store_failure.h"
+
+#include "base/crc32c.h"
+#include "proto/fill_rows.h"
+#include "proto/methods.h"
+
+#include <stdlib.h>
+
+enum { FILLS_MAX = 4 }; /* under way; each is in memory several times */
+
+struct fill {
+    struct kv_service *service;
+    struct rpc_call *call;
+    struct blob *owner; /* of the request's bytes */
+    struct msg_fill_request request;
+    struct fill_rows rows;
+    int outcome; /* until they are read back: 0, or ERR_EXISTS */
+    bool same;
+};
+
+/* takes `fill` */
+static void finish(struct fill *fill, int error, const char *text)
+{
+    struct buf bytes = {0};
+    struct msg_fill_response *response = mem_calloc(1, sizeof(*response));
+    service__fill_header(fill->service, fill->request.shard, error, text, &response->header);
+    response->same = fill->same;
+    msg_fill_response_encode(response, &bytes);
+    (void)atomic_fetch_sub(&fill->service->fill_count, 1);
+    rpc_call_outcome(fill->call, error);
+    rpc_call_reply(fill->call, &bytes);
+    buf_deinit(&bytes);
+    free(response);
+    blob_unref(fill->owner);
+    free(fill);
+}
+
+static void refuse(struct fill *fill, int error)
+{
+    finish(fill, error,
+           error == ERR_UNSUPPORTED ? "keys are watched or locked, or the shard is being copied: "
+                                      "put the rows one by one"
+           : error == ERR_VERSION_MISMATCH ? "the shard was written to meanwhile"
+                                           : NULL);
+}
+
+/* ---- reading back: what is done stays done, whatever comes of this ---- */
+
+static bool compare_job(void *context, bool stopping)
+{
+    struct fill *fill = context;
+    struct kv_machine *machine = fill->service->options.machine;
+    int error = stopping ? ERR_SHUTDOWN : kv_fill_compare(machine, &fill->rows, &fill->same);
+    fill->same = store_failure_stop(error, "fill") == 0 && fill->same;
+    finish(fill, fill->outcome,
+           fill->outcome != 0 ? "the shard has rows from the first of these keys to the last"
+                              : NULL);
+    return true;
+}
+
+static void applied(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)position;
+    struct fill *fill = context;
+    error = error != 0 ? error : kv_command_result(result);
+    if (error != 0) {
+        refuse(fill, error);
+    } else if (worker_add(fill->service->options.worker, compare_job, fill) != 0) {
+        finish(fill, 0, NULL);
+    }
+}
+
+/* ---- the table ---- */
+
+static int check_rows(struct fill *fill, const char **why)
+{
+    const struct msg_fill_request *request = &fill->request;
+    struct kv_table *table = kv_machine_table(fill->service->options.machine);
+    int error = kv_table_serves(table, request->shard);
+    uint32_t shard_count = table->shard_count;
+    kv_table_unref(table);
+    if (error == 0 &&
+        crc32c_extend(0, request->rows.data, request->rows.size) != request->rows_crc32c) {
+        *why = "rows_crc32c is not that of the rows";
+        error = ERR_INVALID;
+    }
+    fill->rows = (struct fill_rows){.packed = request->rows, .shard = request->shard};
+    return error != 0 ? error : fill_rows_check(&fill->rows, shard_count, request->prefix, why);
+}
+
+static bool make_job(void *context, bool stopping)
+{
+    struct fill *fill = context;
+    const struct kv_service_options *options = &fill->service->options;
+    const char *why = NULL;
+    int error = stopping ? ERR_SHUTDOWN : check_rows(fill, &why);
+    if (error != 0) {
+        finish(fill, error, why);
+        return true;
+    }
+    struct buf command = {0};
+    error = store_failure_stop(kv_fill_make(options->machine, &fill->rows, &command), "fill");
+    struct blob *blob = blob_take_buf(&command);
+    error = error != 0 ? error : node_propose(options->node, blob_view(blob), blob, applied, fill);
+    blob_unref(blob);
+    if (error == ERR_EXISTS) {
+        fill->outcome = error;
+        return compare_job(fill, false);
+    }
+    if (error != 0) {
+        refuse(fill, error);
+    }
+    return true;
+}
+
+static void leads(void *context, int error)
+{
+    struct fill *fill = context;
+    error = error != 0 ? error : worker_add(fill->service->options.worker, make_job, fill);
+    if (error != 0) {
+        finish(fill, error, NULL);
+    }
+}
+
+/* ---- requests ---- */
+
+static int check_group(struct kv_service *service, const char **why)
+{
+    if (!node_is_leader(service->options.node)) {
+        return ERR_NOT_LEADER;
+    }
+    if (service__check_level(service, NODE_LEVEL_FILL) != 0) {
+        *why = "the group's upgrade is not finished: put the rows one by one";
+        return ERR_UNSUPPORTED;
+    }
+    if (quota_gate_is_on(service->quotas) || auth_audits_writes(service->options.auth)) {
+        *why = "there are quotas, or writes are audited: put the rows one by one";
+        return ERR_UNSUPPORTED;
+    }
+    if (!node_stores_more(service->options.node)) {
+        *why = service_no_room_text;
+        return ERR_NO_SPACE;
+    }
+    return 0;
+}
+
+static void handle_fill(void *context, struct rpc_call *call, struct bytes request,
+                        struct blob *owner)
+{
+    struct kv_service *service = context;
+    struct fill *fill = mem_calloc(1, sizeof(*fill));
+    *fill = (struct fill){.service = service, .call = call, .owner = blob_ref(owner)};
+    bool too_many = atomic_fetch_add(&service->fill_count, 1) >= FILLS_MAX;
+    const char *why = NULL;
+    int error = msg_fill_request_decode(request, &fill->request);
+    error = error != 0 ? error : service__check_cluster(service, fill->request.header.cluster_id);
+    error = error != 0 ? error : check_group(service, &why);
+    error = error != 0 ? error
+            : too_many ? ERR_BUSY
+                       : node_read(service->options.node, leads, fill);
+    if (error != 0) {
+        finish(fill, error, why);
+    }
+}
+
+int service__add_fill(struct kv_service *service, struct rpc_server *server)
+{
+    return rpc_server_add_unary(server, METHOD_KV_FILL, handle_fill, service);
+}
