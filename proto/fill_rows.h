@@ -10,6 +10,8 @@ enum {
     FILL_ROW_OVERHEAD_BYTES = 32,
     /* Counted so. A table of them, with its index and filter, fits an entry of the log, unless their keys are huge. */
     FILL_BYTES_MAX = 10 * 1024 * 1024,
+    FILL_CALLS_MAX =
+        4, /* at one leader at a time, who has each in memory several times; over it ERR_BUSY */
 };
 
 struct fill_row {

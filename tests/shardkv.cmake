@@ -20,3 +20,4 @@ foreach(unit kv_service kv_service_batch kv_service_fill kv_service_quota kv_ser
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c unit/kv_service_fixture.c USES shardkv
         LIBRARIES test-kv-harness LABELS unit shardkv TIMEOUT 120)
 endforeach()
+target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)

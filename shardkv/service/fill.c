@@ -15,8 +15,6 @@
 
 #include <stdlib.h>
 
-enum { FILLS_MAX = 4 }; /* under way; each is in memory several times */
-
 struct fill {
     struct kv_service *service;
     struct rpc_call *call;
@@ -159,7 +157,7 @@ static void handle_fill(void *context, struct rpc_call *call, struct bytes reque
     struct kv_service *service = context;
     struct fill *fill = mem_calloc(1, sizeof(*fill));
     *fill = (struct fill){.service = service, .call = call, .owner = blob_ref(owner)};
-    bool too_many = atomic_fetch_add(&service->fill_count, 1) >= FILLS_MAX;
+    bool too_many = atomic_fetch_add(&service->fill_count, 1) >= FILL_CALLS_MAX;
     const char *why = NULL;
     int error = msg_fill_request_decode(request, &fill->request);
     error = error != 0 ? error : service__check_cluster(service, fill->request.header.cluster_id);

@@ -12,7 +12,7 @@ rows=36000
 
 start_replica() { # ID
     start "g$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$three")" --controllers "$(at 0)" \
-        --metrics "$(at $((4 + $1)))"
+        --flush-log-size=1GiB --metrics "$(at $((4 + $1)))"
 }
 new_cluster() { # SHARDS
     local name i

@@ -91,20 +91,20 @@ static void test_spread_over_other_shards_goes_one_by_one(void **state)
 static void test_tables_keep_a_group_busy_with_several_shards(void **state)
 {
     (void)state;
-    const uint64_t owners[] = {1, 1, 1, 1, 2};
-    const struct spread_plan plan = plan_of(10, 5, MUCH);
+    const uint64_t owners[] = {1, 1, 1, 1, 1, 2};
+    const struct spread_plan plan = plan_of(12, 6, MUCH);
     struct spread spread;
     uint32_t class;
     assert_int_equal(plan.piece_bytes, FILL_BYTES_MAX);
     spread_init(&spread, &plan, owners);
-    for (const char *wanted = "0124"; *wanted != '\0'; wanted++) {
+    for (const char *wanted = "01235"; *wanted != '\0'; wanted++) {
         assert_true(spread_take(&spread, &class));
         assert_int_equal(class, *wanted - '0');
     }
     assert_false(spread_take(&spread, &class));
     spread_done(&spread, 1);
     assert_true(spread_take(&spread, &class));
-    assert_int_equal(class, 3);
+    assert_int_equal(class, 4);
     spread_deinit(&spread);
 }
 

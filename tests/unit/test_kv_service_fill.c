@@ -12,6 +12,15 @@
 #include <stdlib.h>
 #include <string.h>
 
+static uint32_t level = NODE_LEVEL_NEWEST; /* of the group, as the service is told it */
+
+uint32_t __wrap_node_members_level(struct node *node);
+uint32_t __wrap_node_members_level(struct node *node)
+{
+    (void)node;
+    return level;
+}
+
 /* All keys with this tag lie in one shard. */
 static uint32_t shard_of_tag(char tag[8], bool ours)
 {
@@ -136,6 +145,14 @@ static void test_the_most_that_may_come_fits_the_log(void **state)
     free(value);
 }
 
+static void test_no_table_is_logged_that_a_member_could_not_read(void **state)
+{
+    level = NODE_LEVEL_FILL - 1;
+    struct msg_fill_response response = fill_letters(*state, "ab", BYTES_EMPTY);
+    level = NODE_LEVEL_NEWEST;
+    assert_refused(response, ERR_UNSUPPORTED, "upgrade is not finished");
+}
+
 /* With a service of its own, under these. */
 static void assert_one_by_one(bool audit_writes, bool quota)
 {
@@ -185,6 +202,7 @@ int main(void)
         SERVICE_TEST(test_rows_are_put_and_a_second_call_finds_them),
         SERVICE_TEST(test_wrong_rows_are_refused_with_what_would_be_right),
         SERVICE_TEST(test_the_most_that_may_come_fits_the_log),
+        SERVICE_TEST(test_no_table_is_logged_that_a_member_could_not_read),
         cmocka_unit_test(test_no_row_gets_past_a_quota_or_the_audit_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -2,6 +2,7 @@
  * caller's file stays as it is. */
 #include "unit/vfs_test.h"
 
+#include "base/rng.h"
 #include "shardkv/store/write_buffer.h"
 
 #include <string.h>
@@ -205,6 +206,68 @@ static void test_table_is_taken_again_after_a_crash_with_or_without_its_file(voi
     end(&fixture);
 }
 
+/* ---- among other writes, which RocksDB merges meanwhile ---- */
+
+enum { SPANS = 60, ROUNDS = 150 };
+
+struct span_rows {
+    uint32_t span, next;
+    char key[16];
+};
+
+static const char *key_in_span(uint32_t span, uint32_t row, char out[16])
+{
+    snprintf(out, 16, "s%02uk%04u", span % 100, row % 10000);
+    return out;
+}
+
+static bool next_row_of_span(void *context, struct store_row *row)
+{
+    struct span_rows *rows = context;
+    struct bytes key = bytes_of_string(key_in_span(rows->span, rows->next, rows->key));
+    *row = (struct store_row){key, key, false};
+    return rows->next++ < ROWS;
+}
+
+static void fill_span(struct fixture *fixture, uint32_t span)
+{
+    buf_clear(&fixture->bytes);
+    assert_int_equal(fixture->store.ops->table_make(fixture->store.store, next_row_of_span,
+                                                    &(struct span_rows){.span = span},
+                                                    &fixture->bytes),
+                     0);
+    assert_int_equal(
+        vfs_write_atomic(vfs_system(), fixture->place->dir, "table", buf_view(&fixture->bytes)), 0);
+    take(fixture, fixture->file);
+}
+
+static void test_tables_among_writes_and_merges_keep_their_order(void **state)
+{
+    struct fixture fixture;
+    struct rng rng;
+    bool filled[SPANS] = {0};
+    char key[16];
+    begin(&fixture, *state);
+    rng_init(&rng, 19);
+    for (uint32_t round = 0; round < ROUNDS; round++) {
+        uint32_t span = (uint32_t)rng_below(&rng, SPANS);
+        write_row(&fixture, key_in_span((uint32_t)rng_below(&rng, SPANS), ROWS, key),
+                  "between the spans");
+        for (uint32_t i = 0; i < ROWS && filled[span]; i++) {
+            write_row(&fixture, key_in_span(span, i, key), NULL);
+        }
+        filled[span] = !filled[span];
+        if (filled[span]) {
+            fill_span(&fixture, span);
+        }
+        for (uint32_t i = 0; i < SPANS; i++) {
+            assert_int_equal(has(&fixture, NULL, bytes_of_string(key_in_span(i, round, key))),
+                             filled[i]);
+        }
+    }
+    end(&fixture);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
 
 int main(void)
@@ -215,6 +278,7 @@ int main(void)
         TEST(test_view_from_before_does_not_see_the_table),
         TEST(test_table_is_newer_than_a_delete),
         TEST(test_table_is_taken_again_after_a_crash_with_or_without_its_file),
+        TEST(test_tables_among_writes_and_merges_keep_their_order),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

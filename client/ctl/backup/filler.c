@@ -108,7 +108,8 @@ static bool count_answer(struct filler *filler, const struct call *call)
     struct target *target = &filler->targets[call->shard];
     bool there = call->error == ERR_EXISTS && call->response.same && !filler->options.overwrite;
     if (call->error == 0 || there) {
-        *(there ? &filler->counts.there : &filler->counts.put) += call->piece.count;
+        bool before = there && !filler->options.was_empty;
+        *(before ? &filler->counts.there : &filler->counts.put) += call->piece.count;
         filler->counts.read_back += call->response.same ? call->piece.count : 0;
         target->refusals = 0;
         target->has_table = true;

@@ -17,6 +17,8 @@ struct filler_options { /* all borrowed */
     size_t piece_bytes;  /* SPREAD_PIECE_BYTES_MIN .. FILL_BYTES_MAX */
     uint64_t timeout_ns; /* for a piece */
     bool overwrite;      /* rows that are there already are handed back, too */
+    bool
+        was_empty; /* so rows that are there came by an attempt whose answer was lost, and count as put */
     void (*put)(void *context, const struct shard_row *row);
     void (*wait)(void *context); /* until those that were put have ended */
     void *context;

@@ -344,6 +344,7 @@ static void runner_init(struct runner *runner, const struct pass *pass)
                                                    .piece_bytes = plan.piece_bytes,
                                                    .timeout_ns = pass->ctl->timeout_ns,
                                                    .overwrite = pass->kind == PASS_OVERWRITE,
+                                                   .was_empty = pass->was_empty,
                                                    .put = put_row,
                                                    .wait = wait_for_rows,
                                                    .context = runner});

@@ -37,6 +37,7 @@ struct pass {
     const struct config *config; /* the cluster's */
     uint32_t chain;              /* files of one shard of the backup, at most */
     struct rate rate;
+    bool was_empty;       /* the cluster had no key with the prefix */
     bool expired_is_done; /* COMPARE: a key with a time to live may be gone again */
     const char *what;     /* for the progress: "rows compared" */
     enum pass_kind kind;

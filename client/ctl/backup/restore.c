@@ -149,10 +149,11 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
 
 /* ---- the passes ---- */
 
-/* `alone`: the cluster had no rows before. Then one sum over all that it has says enough, if it is right. */
-static int read_back(struct restorer *restorer, bool alone, const struct pass_counts *added,
+/* Where the cluster had no rows before, one sum over all that it has says enough, if it is right. */
+static int read_back(struct restorer *restorer, const struct pass_counts *added,
                      struct pass_counts *out)
 {
+    bool alone = restorer->pass.was_empty;
     bool same = added->rows > 0 && added->read_back == added->rows;
     restorer->pass.what = "rows read back";
     int code = alone && !same ? pass_scan(&restorer->pass, added, &same) : CTL_DONE;
@@ -171,6 +172,7 @@ static int restore_rows(struct restorer *restorer)
     struct pass_counts added = {0};
     bool found = false;
     int code = look_for_rows(restorer, &found);
+    restorer->pass.was_empty = !found;
     if (code == CTL_DONE && (flags->dry_run || (found && !flags->overwrite))) {
         code = run(restorer, PASS_COMPARE, "rows compared", &compared);
         if (code == CTL_DONE && flags->dry_run) {
@@ -187,7 +189,7 @@ static int restore_rows(struct restorer *restorer)
         }
     }
     if (code == CTL_DONE) {
-        code = read_back(restorer, !found, &added, &compared);
+        code = read_back(restorer, &added, &compared);
     }
     return code == CTL_DONE ? tell_restored(restorer, &added, &compared) : code;
 }
@@ -345,9 +347,10 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         .details =
             "The cluster may have other groups and another number of shards than the one that was "
             "saved. When a key of\nthe backup has another value there, nothing is written; what "
-            "else the cluster has stays as it is. At the\nend all rows are read back and compared: "
-            "exit code 0 only when the cluster has each. After an interruption\nthe same command "
-            "goes on.",
+            "else the cluster has stays as it is. All\nrows are read back and compared: "
+            "exit code 0 only when the cluster has each. After an interruption the same\ncommand "
+            "goes on.\n\nIt is several times as fast while nobody writes or watches and no quota "
+            "is set: then rows go as whole tables.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

@@ -3,7 +3,6 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
-#include "proto/fill_rows.h"
 #include <stdlib.h>
 
 enum { PIECES_A_SECOND = 4 }; /* under --rate, so that it is not kept in bursts */

@@ -11,14 +11,12 @@
 #ifndef CLIENT_CTL_BACKUP_SPREAD_H
 #define CLIENT_CTL_BACKUP_SPREAD_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include "proto/fill_rows.h"
 
 enum {
     SPREAD_MAX = 8, /* classes at a time; one thread reads them, and has no rows for more */
-    /* Pieces under way to one group: its leader makes a table, the log takes one, the stores take one in. */
-    SPREAD_PIECES_A_GROUP = 3,
+    /* Pieces under way to one group: a table is made, logged, taken in and read back at the same time. */
+    SPREAD_PIECES_A_GROUP = FILL_CALLS_MAX,
     SPREAD_PIECE_BYTES_MIN = 1024 * 1024, /* fewer are not worth a table */
     SPREAD_SHARDS_OPEN_MAX = 128,         /* of the backup; each needs some megabytes */
     SPREAD_FILES_OPEN_MAX = 512,
