@@ -223,6 +223,7 @@ struct msg_fill_request {
 struct msg_fill_response {
     struct msg_response_header header;
     bool same;
+    uint64_t shard_version;
 };
 
 void msg_fill_request_encode(const struct msg_fill_request *message, struct buf *out);

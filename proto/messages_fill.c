@@ -37,6 +37,7 @@ void msg_fill_response_encode(const struct msg_fill_response *message, struct bu
     struct msg__response_out header;
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     pb.same = message->same;
+    pb.shard_version = message->shard_version;
     wire_encode(shardkv_v1_FillResponse_fields, &pb, out);
 }
 
@@ -50,6 +51,7 @@ int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out)
     if (error == 0) {
         msg__load_response_header(&pb.header, &out->header);
         out->same = pb.same;
+        out->shard_version = pb.shard_version;
     }
     return error;
 }

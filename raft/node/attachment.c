@@ -78,6 +78,7 @@ static int detach(const struct attached_log *log, struct raft_entry *entry, size
     entry->owner = blob_take_buf(&stub);
     entry->data = blob_view(entry->owner);
     name_of(entry->position, name);
+    (void)atomic_fetch_add(log->file_bytes, size);
     return vfs_write_atomic(log->vfs, log->dir, name, attached);
 }
 
@@ -127,22 +128,40 @@ static int read_file(const struct attached_log *log, struct raft_position positi
     return error;
 }
 
+struct stub {
+    uint32_t crc;
+    uint64_t size;
+    struct bytes head; /* empty: it is none */
+};
+
+static struct stub stub_of(const struct raft_entry *entry)
+{
+    struct reader reader = reader_of(entry->data);
+    struct stub stub;
+    (void)get_u8(&reader);
+    stub.crc = get_u32(&reader);
+    stub.size = get_varint(&reader);
+    stub.head = get_bytes(&reader, reader_left(&reader));
+    return stub;
+}
+
+struct bytes attached_log_head(const struct raft_entry *entry)
+{
+    return is_stub(entry) ? stub_of(entry).head : entry->data;
+}
+
 /* Makes a stub the entry that it stands for. */
 static int attach(const struct attached_log *log, struct raft_entry *entry)
 {
-    struct reader reader = reader_of(entry->data);
-    (void)get_u8(&reader);
-    uint32_t crc = get_u32(&reader);
-    uint64_t size = get_varint(&reader);
-    struct bytes head = get_bytes(&reader, reader_left(&reader));
+    const struct stub stub = stub_of(entry);
     struct buf attached = {0};
-    int error = reader.failed || size > NODE_COMMAND_BYTES_MAX
+    int error = stub.head.size == 0 || stub.size > NODE_COMMAND_BYTES_MAX
                     ? ERR_CORRUPT
-                    : read_file(log, entry->position, crc, (size_t)size, &attached);
+                    : read_file(log, entry->position, stub.crc, (size_t)stub.size, &attached);
     if (error == 0) {
         struct buf whole = {0};
-        (void)buf_reserve(&whole, head.size + attached.size);
-        buf_append_bytes(&whole, head);
+        (void)buf_reserve(&whole, stub.head.size + attached.size);
+        buf_append_bytes(&whole, stub.head);
         buf_append_bytes(&whole, buf_view(&attached));
         blob_unref(entry->owner);
         entry->owner = blob_take_buf(&whole);
@@ -191,19 +210,27 @@ void attached_log_cut_tail(struct wal_recovery *recovery)
 
 /* ---- sweeping ---- */
 
-struct sweep {
-    uint64_t base_index;
-    struct buf names; /* each with its NUL */
-};
-
-/* Also a file that a crash left under the name that it is written under, which begins the same. */
+/* `context`: a buf of names, each with its NUL. Also of a file that a crash left under the name that it is written under,
+ * which begins the same. */
 static void note_name(void *context, const char *name)
 {
-    struct sweep *sweep = context;
-    if (strlen(name) > SUFFIX_AT && strncmp(name + SUFFIX_AT, SUFFIX, strlen(SUFFIX)) == 0 &&
-        strtoull(name, NULL, 16) <= sweep->base_index) {
-        buf_append(&sweep->names, name, strlen(name) + 1);
+    if (strlen(name) > SUFFIX_AT && strncmp(name + SUFFIX_AT, SUFFIX, strlen(SUFFIX)) == 0) {
+        buf_append(context, name, strlen(name) + 1);
     }
+}
+
+static int add_size(const struct vfs *vfs, const char *path, uint64_t *bytes)
+{
+    struct vfs_file *file;
+    uint64_t size = 0;
+    int error = vfs->open(vfs->context, path, VFS_READ, &file);
+    if (error != 0) {
+        return error;
+    }
+    error = vfs->size(vfs->context, file, &size);
+    *bytes += size;
+    int close_error = vfs->close(vfs->context, file);
+    return error != 0 ? error : close_error;
 }
 
 /* Not synced: what comes back after a crash is swept at the start. */
@@ -213,16 +240,21 @@ int attached_log_sweep(const struct attached_log *log)
         return 0;
     }
     struct wal_stats stats;
+    struct buf names = {0};
+    uint64_t kept_bytes = 0;
     wal_stats(log->wal, &stats);
-    struct sweep sweep = {.base_index = stats.base.index};
-    int error = log->vfs->list(log->vfs->context, log->dir, note_name, &sweep);
-    for (size_t at = 0; at < sweep.names.size && error == 0;) {
+    int error = log->vfs->list(log->vfs->context, log->dir, note_name, &names);
+    for (size_t at = 0; at < names.size && error == 0;) {
         char path[VFS_PATH_BYTES_MAX];
-        const char *name = (const char *)sweep.names.data + at;
+        const char *name = (const char *)names.data + at;
+        bool needed = strtoull(name, NULL, 16) > stats.base.index;
         error = vfs_path(path, log->dir, name);
-        error = error != 0 ? error : log->vfs->remove(log->vfs->context, path);
+        error = error != 0 ? error
+                : needed   ? add_size(log->vfs, path, &kept_bytes)
+                           : log->vfs->remove(log->vfs->context, path);
         at += strlen(name) + 1;
     }
-    buf_deinit(&sweep.names);
+    atomic_store(log->file_bytes, kept_bytes);
+    buf_deinit(&names);
     return error;
 }

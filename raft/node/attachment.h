@@ -19,12 +19,14 @@
 
 #include "raft/node/state_machine.h"
 #include "raft/wal/wal.h"
+#include <stdatomic.h>
 
 struct attached_log { /* all borrowed */
     struct wal *wal;
     const struct vfs *vfs;
     const char *dir; /* the log's */
     const struct state_machine *sm;
+    _Atomic uint64_t *file_bytes; /* about what all files have; known after the first sweep */
 };
 
 /* As wal_write. */
@@ -32,6 +34,8 @@ int attached_log_write(const struct attached_log *log, const struct wal_append *
 /* As wal_read. ERR_CORRUPT also for a file that is missing, or not the one that was written. */
 int attached_log_read(const struct attached_log *log, uint64_t from, uint64_t to_max,
                       uint64_t bytes_max, struct raft_entry **entries, size_t *count) MUST_USE;
+/* Of an entry as the wal itself gives it: the beginning of its payload, with its time. */
+struct bytes attached_log_head(const struct raft_entry *entry);
 /* After wal_open: leaves of the tail what is behind the last entry with an attachment. */
 void attached_log_cut_tail(struct wal_recovery *recovery);
 /* After wal_open, wal_compact and wal_reset: removes the files that no entry can need any more. */

@@ -79,7 +79,9 @@ void replica__compaction_init(struct replica *replica)
     struct compaction *compaction = &replica->compaction;
     struct wal_stats stats;
     wal_stats(replica->persist.wal, &stats);
-    uint64_t held = stats.last.index > stats.base.index ? stats.log_bytes : 0;
+    uint64_t held = stats.last.index > stats.base.index
+                        ? stats.log_bytes + atomic_load(&replica->attached_bytes)
+                        : 0;
     compaction->appended_bytes = held;
     compaction->base_bytes = 0;
     compaction->durable = replica->sm.ops->durable(replica->sm.sm);

@@ -234,6 +234,7 @@ struct replica {
     /* made, but ahead of what the core knows to be applied */
     struct outgoing_snapshot *snapshot_unoffered;
     struct compaction compaction;
+    _Atomic uint64_t attached_bytes; /* beside the log's segments; written by the persist worker */
     bool spares_making;
     uint64_t spares_at_tick; /* when to look again */
     uint32_t spare_segments; /* as the log wants them */
@@ -252,11 +253,11 @@ struct replica {
     struct apply_worker apply;
 };
 
-/* Entries are written and read through this, never by the wal itself. */
-static inline struct attached_log replica__log(const struct replica *replica)
+/* Whole entries are written and read through this. */
+static inline struct attached_log replica__log(struct replica *replica)
 {
     return (struct attached_log){replica->persist.wal, replica->env.vfs, replica->wal_dir,
-                                 &replica->sm};
+                                 &replica->sm, &replica->attached_bytes};
 }
 
 /* replica.c */

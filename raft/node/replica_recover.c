@@ -125,9 +125,6 @@ static int open_log(struct recovery *r)
                          replica->options.cache_bytes_max, &replica->persist.wal, &r->log, r->why,
                          r->why_size);
     r->log_open = error == 0;
-    if (r->log_open) {
-        attached_log_cut_tail(&r->log);
-    }
     return error;
 }
 
@@ -338,7 +335,7 @@ static bool newest_time(const struct raft_entry *entries, size_t count, uint64_t
     for (size_t i = count; i > 0; i--) {
         struct log_entry_reader reader;
         if (entries[i - 1].kind == RAFT_ENTRY_COMMAND &&
-            log_entry_open(entries[i - 1].data, &reader) == 0) {
+            log_entry_open(attached_log_head(&entries[i - 1]), &reader) == 0) {
             *time_ms = reader.time_ms;
             return true;
         }
@@ -354,12 +351,11 @@ static int recover_log_time(struct recovery *r)
     uint64_t tail_from = r->log.last.index + 1 - r->log.tail_count;
     /* Hardly ever: a log whose newest entries are all Raft's own. */
     bool in_tail = found;
-    const struct attached_log log = replica__log(replica);
     for (uint64_t next = r->log.base.index + 1; !in_tail && next < tail_from;) {
         struct raft_entry *entries;
         size_t count;
-        int error =
-            attached_log_read(&log, next, tail_from - 1, REPLICA_APPLY_BYTES_MAX, &entries, &count);
+        int error = wal_read(replica->persist.wal, next, tail_from - 1, REPLICA_APPLY_BYTES_MAX,
+                             &entries, &count);
         if (error != 0) {
             return complain(r, error, "cannot read the log", LEFT_ALONE);
         }
@@ -396,6 +392,7 @@ static int start_core(struct recovery *r)
 {
     struct replica *replica = r->replica;
     struct raft_core_options options = core_options(replica);
+    attached_log_cut_tail(&r->log);
     struct raft_core_state *state = &(struct raft_core_state){
         .hard_state = r->log.hard_state,
         .snapshot = {.position = r->log.base, .membership = r->log.membership},

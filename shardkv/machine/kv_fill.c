@@ -104,7 +104,8 @@ static bool next_row(void *context, struct store_row *out)
 }
 
 /* With the gate entered. */
-static int make_command(struct kv_machine *machine, const struct fill_rows *rows, struct buf *out)
+static int make_command(struct kv_machine *machine, const struct fill_rows *rows, struct buf *out,
+                        uint64_t *version)
 {
     struct kv_command command = {
         .kind = KV_COMMAND_FILL, .shard = rows->shard, .row_count = rows->count};
@@ -115,6 +116,7 @@ static int make_command(struct kv_machine *machine, const struct fill_rows *rows
         command.until = kv__shard(machine, rows->shard)->version;
     }
     kv__apply_unlock(machine);
+    *version = command.until;
     error = error != 0 ? error : check_empty(machine, rows);
     if (error != 0) {
         return error;
@@ -127,11 +129,12 @@ static int make_command(struct kv_machine *machine, const struct fill_rows *rows
     return error;
 }
 
-int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command)
+int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command,
+                 uint64_t *version)
 {
     int error = kv__gate_enter(machine);
     if (error == 0) {
-        error = make_command(machine, rows, command);
+        error = make_command(machine, rows, command, version);
         kv__gate_leave(machine);
     }
     return error;

@@ -135,9 +135,9 @@ bool kv_machine_session_count(struct kv_machine *machine, uint64_t *count);
 
 /* Appends the command that puts them, unless the shard is written to before it is applied: that answers
  * ERR_VERSION_MISMATCH. Errors of kv_machine_serves; ERR_EXISTS: the shard has a row from their first key to their last;
- * ERR_UNSUPPORTED: somebody needs to hear of each change. */
-int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows,
-                 struct buf *command) MUST_USE;
+ * ERR_UNSUPPORTED: somebody needs to hear of each change. *version: the shard's, before its rows were looked at. */
+int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command,
+                 uint64_t *version) MUST_USE;
 /* *same: from their first key to their last the store has these rows and no others, and none expires. */
 int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same) MUST_USE;
 

@@ -27,9 +27,10 @@ enum {
     SNAPSHOT_MAGIC = 0x736b7673,
     SNAPSHOT_VERSION = 1,
     SNAPSHOT_BLOCK_BYTES = 64 * 1024,
-    SNAPSHOT_FILES_MAX = 16384,
+    /* Terabytes, also in the small tables of a restore. The first release takes 16384. */
+    SNAPSHOT_FILES_MAX = 1024 * 1024,
     SNAPSHOT_NAME_BYTES_MAX = 128,
-    SNAPSHOT_HEADER_BYTES_MAX = 4 * 1024 * 1024,
+    SNAPSHOT_HEADER_BYTES_MAX = 160 * 1024 * 1024,
     CRC_BYTES = 4,
 };
 static_assert((int)SNAPSHOT_FILES_MAX * ((int)SNAPSHOT_NAME_BYTES_MAX + 16) <

@@ -23,6 +23,7 @@ struct fill {
     struct fill_rows rows;
     int outcome; /* until they are read back: 0, or ERR_EXISTS */
     bool same;
+    uint64_t shard_version;
 };
 
 /* takes `fill` */
@@ -32,6 +33,7 @@ static void finish(struct fill *fill, int error, const char *text)
     struct msg_fill_response *response = mem_calloc(1, sizeof(*response));
     service__fill_header(fill->service, fill->request.shard, error, text, &response->header);
     response->same = fill->same;
+    response->shard_version = fill->same ? fill->shard_version : 0;
     msg_fill_response_encode(response, &bytes);
     (void)atomic_fetch_sub(&fill->service->fill_count, 1);
     rpc_call_outcome(fill->call, error);
@@ -106,7 +108,8 @@ static bool make_job(void *context, bool stopping)
         return true;
     }
     struct buf command = {0};
-    error = store_failure_stop(kv_fill_make(options->machine, &fill->rows, &command), "fill");
+    error = store_failure_stop(
+        kv_fill_make(options->machine, &fill->rows, &command, &fill->shard_version), "fill");
     struct blob *blob = blob_take_buf(&command);
     error = error != 0 ? error : node_propose(options->node, blob_view(blob), blob, applied, fill);
     blob_unref(blob);

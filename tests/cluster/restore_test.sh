@@ -87,18 +87,31 @@ expect 0 "" "$ctl" put a/1 another
 json "$all_put" "$ctl" restore "$work/backup" --overwrite
 has_the_rows "overwritten"
 
-# ---- the leader dies in the middle
+# ---- in the middle the leader dies, or a program deletes a row that was read back already
 
-new_cluster 2
-leader=$(member True)
-"$ctl" restore "$work/backup" --rate=8MB/s >"$work/restore.out" 2>&1 &
-process[restore]=$!
-until_true 30 filled_at_least "$leader" 1 || fail "no table comes"
-end "g$leader" KILL
-wait "${process[restore]}" || fail "the restore: $(cat "$work/restore.out")"
-unset "process[restore]"
+restore_around() { # CODE TEXT command...: which runs once the first table is there
+    local code
+    new_cluster 2
+    leader=$(member True)
+    "$ctl" restore "$work/backup" --prefix=a/ --rate=16MiB/s >"$work/restore.out" 2>&1 &
+    process[restore]=$!
+    until_true 30 has_a_row || fail "no table comes"
+    kill -STOP "${process[restore]}"
+    "${@:3}"
+    kill -CONT "${process[restore]}"
+    wait "${process[restore]}"
+    code=$?
+    unset "process[restore]"
+    if [ $code -ne "$1" ] || ! grep -qF "$2" "$work/restore.out"; then
+        fail "exit $code instead of $1 with '$2': $(tail -n 1 "$work/restore.out")"
+    fi
+}
+has_a_row() { "$ctl" get a/1; }
+kill_leader() { end "g$leader" KILL; }
+restore_around 0 "$((rows * 3 / 4)) rows put" kill_leader
 filled_at_least "$(member True)" $((rows / 2)) || fail "the next leader got no tables"
-has_the_rows "after the leader died"
+expect 0 "$((rows * 3 / 4))" "$ctl" count
+restore_around 1 "1 keys are absent and 0 have another value, one is a/1" expect 0 "" "$ctl" delete a/1
 
 # ---- who watches hears of each row
 

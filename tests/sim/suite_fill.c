@@ -92,10 +92,9 @@ static struct rpc_channel *start_fill(struct test *test, const struct server *se
 }
 
 /* Around the moment at which the table is on its way. */
-static void disturb(struct test *test, struct group *group, struct attempt *attempt)
+static void disturb(struct test *test, struct group *group)
 {
     struct server *server = &group->servers[sim_between(0, 2)];
-    char key[KEY_TEXT_BYTES];
     sim_run(sim_between(0, 8000) * (SIM_MS / 1000));
     switch (sim_between(0, 9)) {
     case 0:
@@ -113,10 +112,6 @@ static void disturb(struct test *test, struct group *group, struct attempt *atte
     case 4:
         (void)cluster_move(test->shards->cluster, SHARD, group->id == 100 ? 101 : 100);
         break;
-    case 5:
-        clerk_put(&test->shards->clerk, key_of(test, attempt->number, 0, key), "a program's");
-        attempt->written_to = true;
-        break;
     default:
         break;
     }
@@ -128,9 +123,19 @@ static void run_attempt(struct test *test, struct attempt *attempt)
     struct group *group = shard_test_group(test->shards, config->owners[SHARD]);
     config_free(config);
     const struct server *leader = group_wait_leader(group);
+    struct clerk_pending put = {.ended = true};
+    char key[KEY_TEXT_BYTES];
+    attempt->written_to = sim_between(0, 4) == 0;
+    if (attempt->written_to) { /* gets into the log before the table is made, or after */
+        clerk_begin(&test->shards->clerk, SKV_PUT, key_of(test, attempt->number, 0, key),
+                    "a program's", &put);
+        sim_run(sim_between(0, 500) * (SIM_MS / 1000));
+    }
     struct rpc_channel *channel = start_fill(test, leader, attempt);
-    disturb(test, group, attempt);
-    bool ended = sim_run_until(SETTLE_NS, has_ended, attempt);
+    disturb(test, group);
+    bool ended = sim_run_until(SETTLE_NS, has_ended, attempt) && clerk_wait(&put, SETTLE_NS);
+    SIM_CHECK_EQ(put.result.code, SKV_OK);
+    clerk_pending_deinit(&put);
     SIM_CHECK(ended);
     struct sim_host *former = sim_enter(test->host);
     rpc_channel_destroy(channel);

@@ -287,6 +287,7 @@ static void fill_fill_response(void *message, struct rng *rng)
     struct msg_fill_response *response = message;
     fill_response_header(&response->header, rng);
     response->same = flag(rng);
+    response->shard_version = number(rng);
 }
 
 static void fill_scan_response(void *message, struct rng *rng)

@@ -29,6 +29,7 @@ struct fixture {
     struct attached_log log;
     struct wal_recovery found;
     uint64_t opened;
+    _Atomic uint64_t file_bytes;
 };
 
 /* Of three entries two have an attachment. */
@@ -62,8 +63,10 @@ static void open_log(struct fixture *fixture)
     options.segment_bytes = 64 * 1024;
     options.prewrite = false;
     options.seed = ++fixture->opened;
-    fixture->log =
-        (struct attached_log){.vfs = fake_vfs_vfs(fixture->disk), .dir = DIR, .sm = &machine};
+    fixture->log = (struct attached_log){.vfs = fake_vfs_vfs(fixture->disk),
+                                         .dir = DIR,
+                                         .sm = &machine,
+                                         .file_bytes = &fixture->file_bytes};
     assert_int_equal(vfs_make_dirs(fixture->log.vfs, DIR), 0);
     assert_int_equal(wal_open(fixture->log.vfs, DIR, &options, NULL, 1 << 20, &fixture->log.wal,
                               &fixture->found, why, sizeof(why)),
@@ -170,6 +173,7 @@ static void test_attached_bytes_are_on_the_disk_once_and_come_back(void **state)
     begin(&fixture, 1);
     assert_int_equal(write_entries(&fixture, (struct raft_position){1, 1}, ENTRIES), 0);
     assert_int_equal(file_count(&fixture), 8);
+    assert_int_equal(fixture.file_bytes, 8 * ATTACHED_BYTES);
     assert_in_range(fake_vfs_space_used(fixture.disk), 8 * ATTACHED_BYTES, 12 * ATTACHED_BYTES);
     assert_int_equal(read_entries(&fixture, 1, ENTRIES), 0);
     assert_null(path_at(&fixture, 3));
@@ -188,6 +192,25 @@ static void test_attached_bytes_are_on_the_disk_once_and_come_back(void **state)
     end(&fixture);
 }
 
+static void test_time_of_an_entry_is_known_without_its_file(void **state)
+{
+    (void)state;
+    struct fixture fixture;
+    struct raft_entry *entries;
+    size_t count;
+    begin(&fixture, 1);
+    assert_int_equal(write_entries(&fixture, (struct raft_position){1, 1}, 3), 0);
+    assert_int_equal(wal_read(fixture.log.wal, 1, 3, UINT64_MAX, &entries, &count), 0);
+    assert_int_equal(count, 3);
+    for (size_t i = 0; i < count; i++) {
+        struct log_entry_reader reader;
+        assert_int_equal(log_entry_open(attached_log_head(&entries[i]), &reader), 0);
+        assert_int_equal(reader.time_ms, i + 1);
+    }
+    wal_entries_free(entries, count);
+    end(&fixture);
+}
+
 static void test_files_go_with_the_beginning_of_the_log(void **state)
 {
     (void)state;
@@ -198,6 +221,7 @@ static void test_files_go_with_the_beginning_of_the_log(void **state)
     assert_int_equal(file_count(&fixture), 7); /* two of them are of entries that were cut off */
     assert_int_equal(compact(&fixture, (struct raft_position){4, 2}), 0);
     assert_int_equal(file_count(&fixture), 3);
+    assert_int_equal(fixture.file_bytes, 3 * ATTACHED_BYTES);
     assert_int_equal(read_entries(&fixture, 4, 7), ERR_NOT_FOUND);
     assert_int_equal(read_entries(&fixture, 5, 7), 0);
     assert_int_equal(compact(&fixture, (struct raft_position){7, 2}), 0);
@@ -278,6 +302,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_attached_bytes_are_on_the_disk_once_and_come_back),
+        cmocka_unit_test(test_time_of_an_entry_is_known_without_its_file),
         cmocka_unit_test(test_files_go_with_the_beginning_of_the_log),
         cmocka_unit_test(test_file_that_is_changed_cut_or_gone_is_damage),
         cmocka_unit_test(test_power_loss_at_any_step_leaves_a_whole_log),

@@ -144,9 +144,9 @@ static void test_few_rows_or_a_low_rate_need_no_tables(void **state)
 {
     (void)state;
     assert_int_equal(plan_of(64, 64, 63 << 20).piece_bytes, 0);
-    assert_int_equal(spread_plan(&(struct spread_task){64, 64, 1, MUCH, 1 << 20}).piece_bytes, 0);
-    assert_int_equal(spread_plan(&(struct spread_task){64, 64, 1, MUCH, 8 << 20}).piece_bytes,
-                     2 << 20);
+    assert_int_equal(spread_plan(&(struct spread_task){64, 64, 1, MUCH, 15 << 20}).piece_bytes, 0);
+    assert_int_equal(spread_plan(&(struct spread_task){64, 64, 1, MUCH, 20 << 20}).piece_bytes,
+                     5 << 20);
 }
 
 int main(void)

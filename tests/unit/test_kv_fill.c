@@ -58,7 +58,8 @@ static int tear_down(void **state)
 static int make(struct fixture *fixture)
 {
     buf_clear(&fixture->command);
-    return kv_fill_make(fixture->single.replica.machine, &fixture->rows, &fixture->command);
+    return kv_fill_make(fixture->single.replica.machine, &fixture->rows, &fixture->command,
+                        &(uint64_t){0});
 }
 
 static struct kv_command made(const struct fixture *fixture)
@@ -105,8 +106,9 @@ static void assert_refused(struct fixture *fixture, int error)
 {
     struct buf another = {0};
     assert_int_equal(apply(fixture), error);
-    assert_int_equal(kv_fill_make(fixture->single.replica.machine, &fixture->rows, &another),
-                     error);
+    assert_int_equal(
+        kv_fill_make(fixture->single.replica.machine, &fixture->rows, &another, &(uint64_t){0}),
+        error);
     buf_deinit(&another);
     assert_false(is_same(fixture));
 }

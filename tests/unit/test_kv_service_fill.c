@@ -89,6 +89,8 @@ static void test_rows_are_put_and_a_second_call_finds_them(void **state)
     response = fill_letters(*state, "ace", bytes_of_string("one"));
     assert_int_equal(response.header.error, ERR_EXISTS);
     assert_true(response.same);
+    assert_int_equal(response.shard_version, 3);
+    assert_int_equal(fill_letters(*state, "xy", BYTES_EMPTY).shard_version, 3);
     assert_refused(fill_letters(*state, "ace", bytes_of_string("two")), ERR_EXISTS, "has rows");
     (void)shard_of_tag(key, true);
     memcpy(key + strlen(key), "e", 2);

@@ -6,6 +6,7 @@
 #include "base/crc32c.h"
 #include "lib/fake_vfs.h"
 
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -224,6 +225,46 @@ static void test_kv_snapshot_arrives_whole_and_the_receiver_goes_on(void **state
     buf_deinit(&stream);
 }
 
+enum { MANY_FILES = 17000 }; /* a restore of 170 GiB leaves so many */
+
+static int checkpoint_of_many_files(void *store, const char *dir)
+{
+    assert_int_equal(fake_store_as_store(store).ops->checkpoint(store, dir), 0);
+    for (unsigned i = 0; i < MANY_FILES; i++) {
+        char path[160];
+        snprintf(path, sizeof(path), "%s/%06u.sst", dir, i);
+        assert_int_equal(close(creat(path, 0600)), 0);
+    }
+    return 0;
+}
+
+static void test_kv_snapshot_of_very_many_tables_is_made_and_taken(void **state)
+{
+    struct fixture *fixture = *state;
+    struct store_ops ops = *fixture->store.ops;
+    struct sm_snapshot_reader *reader = NULL;
+    struct sm_snapshot_writer *writer = NULL;
+    struct kv_machine *machine = NULL;
+    struct raft_position position;
+    uint64_t size = 0;
+    uint8_t beginning[1000];
+    char dir[128];
+    ops.checkpoint = checkpoint_of_many_files;
+    const struct kv_machine_options options = {
+        .group_id = 1, .store = &(struct store){&ops, fixture->store.store}, .vfs = vfs_system()};
+    assert_int_equal(kv_machine_create(&options, &machine, dir, sizeof(dir)), 0);
+    const struct state_machine sm = kv_machine_ops(machine);
+    make_dir(fixture, "out", dir);
+    assert_int_equal(sm.ops->snapshot_open(sm.sm, dir, &position, &size, &reader), 0);
+    assert_int_equal(sm.ops->snapshot_read(reader, 0, beginning, sizeof(beginning)), 0);
+    make_dir(fixture, "in", dir);
+    assert_int_equal(sm.ops->receive_open(sm.sm, dir, &writer), 0);
+    assert_int_equal(sm.ops->receive_write(writer, bytes_of(beginning, sizeof(beginning))), 0);
+    sm.ops->receive_close(writer);
+    sm.ops->snapshot_close(reader);
+    kv_machine_destroy(machine);
+}
+
 static void test_kv_snapshot_damage_anywhere_is_found(void **state)
 {
     struct fixture *fixture = *state;
@@ -407,6 +448,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_kv_snapshot_damage_anywhere_is_found, set_up_fake,
                                         tear_down),
         cmocka_unit_test_setup_teardown(test_kv_snapshot_blocks_that_changed_places_are_found,
+                                        set_up_fake, tear_down),
+        cmocka_unit_test_setup_teardown(test_kv_snapshot_of_very_many_tables_is_made_and_taken,
                                         set_up_fake, tear_down),
         BOTH(test_kv_snapshot_replaces_sessions_in_memory),
         cmocka_unit_test_setup_teardown(test_kv_snapshot_received_is_durable, set_up_fake,

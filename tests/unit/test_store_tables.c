@@ -137,6 +137,29 @@ static uint32_t count_rows(struct fixture *fixture, const struct store_view *vie
     return found;
 }
 
+static void copy_file(void *context, const char *name)
+{
+    const struct fixture *fixture = context;
+    char path[VFS_PATH_BYTES_MAX];
+    struct buf content = {0};
+    assert_int_equal(vfs_path(path, path_in(fixture->place, "taker"), name), 0);
+    assert_int_equal(vfs_read_all(vfs_system(), path, SIZE_MAX / 2, &content), 0);
+    assert_int_equal(
+        vfs_write_atomic(vfs_system(), path_in(fixture->place, "killed"), name, buf_view(&content)),
+        0);
+    buf_deinit(&content);
+}
+
+/* Goes on with the files as they are now: a store that is closed would write what it has in memory. */
+static void kill_store(struct fixture *fixture)
+{
+    assert_int_equal(vfs_make_dirs(vfs_system(), path_in(fixture->place, "killed")), 0);
+    assert_int_equal(vfs_system()->list(NULL, path_in(fixture->place, "taker"), copy_file, fixture),
+                     0);
+    close_store(fixture);
+    open_store(fixture, "killed");
+}
+
 static void test_table_on_new_ground_shares_the_file(void **state)
 {
     struct fixture fixture;
@@ -146,8 +169,7 @@ static void test_table_on_new_ground_shares_the_file(void **state)
     take(&fixture, fixture.file);
     assert_int_equal(names_of_file(&fixture), 2);
     assert_int_equal(vfs_system()->remove(NULL, fixture.file), 0);
-    close_store(&fixture);
-    open_store(&fixture, "taker");
+    kill_store(&fixture);
     assert_int_equal(count_rows(&fixture, NULL), ROWS);
     assert_true(has(&fixture, NULL, bytes_of_string("z"))); /* nobody has flushed it */
     end(&fixture);

@@ -31,7 +31,7 @@ struct piece {
 struct target { /* a shard of the cluster */
     struct piece gathered;
     uint32_t refusals;
-    bool has_table;
+    uint64_t version;     /* that it has behind its last table; 0: it has none */
     bool had_single_rows; /* since its last piece left */
 };
 
@@ -50,6 +50,7 @@ struct filler {
     struct call *calls[CALLS_MAX]; /* under way, the oldest first */
     size_t call_count;
     bool given_up; /* no piece would fare better than the last one */
+    bool in_doubt; /* a piece was not read back, or its shard had changed since the one before */
     struct filler_counts counts;
 };
 
@@ -110,9 +111,11 @@ static bool count_answer(struct filler *filler, const struct call *call)
     if (call->error == 0 || there) {
         bool before = there && !filler->options.was_empty;
         *(before ? &filler->counts.there : &filler->counts.put) += call->piece.count;
-        filler->counts.read_back += call->response.same ? call->piece.count : 0;
+        filler->in_doubt |=
+            !call->response.same ||
+            (target->version != 0 && target->version != call->response.shard_version);
+        target->version = call->response.shard_version + (there ? 0 : call->piece.count);
         target->refusals = 0;
-        target->has_table = true;
         return true;
     }
     if (is_refusal(call->error)) {
@@ -193,8 +196,8 @@ static bool is_worth_a_table(const struct target *target)
 {
     const struct piece *piece = &target->gathered;
     size_t bytes = piece->rows.size + piece->count * FILL_ROW_OVERHEAD_BYTES;
-    return bytes >= SPREAD_PIECE_BYTES_MIN / 2 ||
-           (piece->count > 0 && piece->expiring.size == 0 && target->has_table);
+    return bytes >= SPREAD_SHARD_BYTES_MIN / 2 ||
+           (piece->count > 0 && piece->expiring.size == 0 && target->version != 0);
 }
 
 static void send_piece(struct filler *filler, uint32_t shard)
@@ -270,6 +273,46 @@ void filler_settle(struct filler *filler)
     while (filler->call_count > 0) {
         settle_call(filler, 0);
     }
+}
+
+/* 0: it is not known. */
+static uint64_t ask_version(const struct filler *filler, uint32_t shard)
+{
+    const struct filler_options *options = &filler->options;
+    struct skv_client *client = options->client;
+    struct asked_group *group;
+    if (client__group_use(client, shard, options->config->shard_count, &group) != 0) {
+        return 0;
+    }
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_scan_response response = {0};
+    msg_scan_request_encode(&(struct msg_scan_request){.header = {.cluster_id = client->cluster_id},
+                                                       .shard = shard,
+                                                       .prefix = options->prefix,
+                                                       .rows_max = 1,
+                                                       .keys_only = true},
+                            &request);
+    int error = controller_client_call_wait(group->calls, METHOD_KV_SCAN, &request,
+                                            clock_now_ns(client->clock) + options->timeout_ns,
+                                            &reply, NULL, 0);
+    client__group_release(client, group, shard, error, NULL);
+    error = error != 0 ? error : msg_scan_response_decode(buf_view(&reply), &response);
+    uint64_t version = error == 0 ? response.shard_version : 0;
+    msg_scan_response_deinit(&response);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    return version;
+}
+
+/* A piece may have been read hours ago. Since then programs may have written, or its group gone back to an older disk. */
+bool filler_is_confirmed(struct filler *filler)
+{
+    for (uint32_t i = 0; i < filler->options.config->shard_count && !filler->in_doubt; i++) {
+        uint64_t version = filler->targets[i].version;
+        filler->in_doubt = version != 0 && ask_version(filler, i) != version;
+    }
+    return !filler->in_doubt;
 }
 
 struct filler_counts filler_counts(const struct filler *filler)

@@ -26,8 +26,7 @@ struct filler_options { /* all borrowed */
 
 struct filler_counts { /* of the rows that were not handed back */
     uint64_t put;
-    uint64_t there;     /* the cluster had them */
-    uint64_t read_back; /* of both: the leader has read them from its store */
+    uint64_t there; /* the cluster had them */
 };
 
 struct filler;
@@ -38,6 +37,9 @@ void filler_add(struct filler *filler, const struct shard_row *row);
 void filler_end_shard(struct filler *filler, uint32_t shard); /* no more of its rows come */
 /* Waits for what is under way. Rows of shards that were not ended are dropped. */
 void filler_settle(struct filler *filler);
+/* After that; asks the shards. True: the leaders have read back all rows that were not handed back, and none of their
+ * shards has changed in any other way since its first piece. */
+bool filler_is_confirmed(struct filler *filler);
 struct filler_counts filler_counts(const struct filler *filler);
 void filler_destroy(struct filler *filler); /* settled; NULL is fine */
 

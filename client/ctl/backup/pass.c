@@ -365,7 +365,8 @@ static void runner_end(struct runner *runner, struct pass_counts *out)
     out->sum = runner->sum;
     out->done += filled.put;
     out->there += filled.there;
-    out->read_back = filled.read_back;
+    out->confirmed = out->rows > 0 && filled.put + filled.there == out->rows &&
+                     filler_is_confirmed(runner->filler);
     progress_end(&runner->progress);
     filler_destroy(runner->filler);
     spread_deinit(&runner->spread);

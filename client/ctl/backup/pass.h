@@ -21,8 +21,8 @@ struct pass_counts {
     uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
     uint64_t absent, other; /* COMPARE */
     uint64_t there;         /* ADD: the key exists, so nothing was done */
-    uint64_t
-        read_back; /* ADD, OVERWRITE: they went as tables, and the leaders have read them from their stores */
+    /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
+    bool confirmed;
     char other_key[PASS_KEY_SHOWN_MAX]; /* one of those with another value, for people */
     char absent_key[PASS_KEY_SHOWN_MAX];
 };

@@ -5,7 +5,7 @@
  *   compare    only if the cluster has rows: nothing is written when a key has another value there
  *   add        each row whose key is absent; as whole tables, where that can be (filler.h)
  *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none; not once
- *              more, if each came in a table that was read back
+ *              more, if each came in a table that was read back, and nothing else was written
  *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
  * Thread: main. */
@@ -154,7 +154,7 @@ static int read_back(struct restorer *restorer, const struct pass_counts *added,
                      struct pass_counts *out)
 {
     bool alone = restorer->pass.was_empty;
-    bool same = added->rows > 0 && added->read_back == added->rows;
+    bool same = added->confirmed;
     restorer->pass.what = "rows read back";
     int code = alone && !same ? pass_scan(&restorer->pass, added, &same) : CTL_DONE;
     if (code != CTL_DONE || same) {

@@ -42,7 +42,7 @@ struct spread_plan spread_plan(const struct spread_task *task)
     uint64_t at_once =
         least(SPREAD_SHARDS_OPEN_MAX / read, SPREAD_FILES_OPEN_MAX / (read * task->chain));
     at_once = least(at_once, (SPREAD_MAX + filled - 1) / filled);
-    if (at_once == 0 || task->bytes / task->cluster_shards < SPREAD_PIECE_BYTES_MIN) {
+    if (at_once == 0 || task->bytes / task->cluster_shards < SPREAD_SHARD_BYTES_MIN) {
         return one_by_one(task);
     }
     uint64_t bytes = least(FILL_BYTES_MAX, SPREAD_GATHERED_BYTES_MAX / (at_once * filled));

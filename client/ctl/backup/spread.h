@@ -17,8 +17,9 @@ enum {
     SPREAD_MAX = 8, /* classes at a time; one thread reads them, and has no rows for more */
     /* Pieces under way to one group: a table is made, logged, taken in and read back at the same time. */
     SPREAD_PIECES_A_GROUP = FILL_CALLS_MAX,
-    SPREAD_PIECE_BYTES_MIN = 1024 * 1024, /* fewer are not worth a table */
-    SPREAD_SHARDS_OPEN_MAX = 128,         /* of the backup; each needs some megabytes */
+    SPREAD_SHARD_BYTES_MIN = 1024 * 1024,     /* fewer are not worth a table */
+    SPREAD_PIECE_BYTES_MIN = 4 * 1024 * 1024, /* each stays a file of the store, perhaps for good */
+    SPREAD_SHARDS_OPEN_MAX = 128,             /* of the backup; each needs some megabytes */
     SPREAD_FILES_OPEN_MAX = 512,
     SPREAD_GATHERED_BYTES_MAX = 512 * 1024 * 1024, /* of all pieces that are not full yet */
 };
