@@ -6,7 +6,6 @@
 #   others     the 99th percentile of puts and gets while a backup runs, and without one       to reach: 1.5 times
 #   follow     the same puts and gets while --follow writes all changes down
 #   restore    beside `shardctl load` of the same rows, each into an empty cluster             to reach: five times as fast
-#   disk       six plain copies of the backup's files, as three replicas write each row twice (once compressed)
 #
 #   tests/bench/backup.sh [MIB [ROUNDS [PART...]]]     default: 1024 MiB, one round, all parts: about ten minutes
 #
@@ -15,11 +14,11 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 mib=${1:-1024} rounds=${2:-1}
 [[ $mib =~ ^[1-9][0-9]*$ && $rounds =~ ^[1-9][0-9]*$ ]] || {
-    sed -n '2,14s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,12s/^# \{0,1\}//p' "$0" >&2
     exit 2
 }
 parts=" ${*:3} "
-[ $# -gt 2 ] || parts=" backup others follow restore disk "
+[ $# -gt 2 ] || parts=" backup others follow restore "
 . "$root/tests/bench/servers.sh"
 
 kv_groups=2
@@ -104,11 +103,6 @@ compare_follow() {
     stop_server follow
     line 'p99 of others during --follow, without (ms)' "$p99" "$alone" "$(ratio "$p99" "$alone")"
 }
-copy_six_times() {
-    local i
-    for i in 1 2 3 4 5 6; do cp -r "$dir/backup" "$dir/copy$i"; done
-    find "$dir"/copy? -exec sync {} +
-}
 compare_restore() {
     empty_cluster
     seconds kv_ctl load "$dir/rows"
@@ -117,13 +111,6 @@ compare_restore() {
     seconds kv_ctl restore "$dir/backup"
     line 'load, restore (s)' "$load" "$took" "$(ratio "$load" "$took")"
     line 'the same, CPU time of all (s)' "$load_cpu" "$cpu" "$(ratio "$load_cpu" "$cpu")"
-}
-compare_disk() {
-    stop_all
-    rm -rf "$dir"/kv-*
-    seconds copy_six_times
-    rm -rf "$dir"/copy?
-    line 'six plain copies (s)' "$took" '' ''
 }
 # part NAME: as often as rounds are wanted, if it is wanted at all.
 part() {
@@ -143,5 +130,4 @@ fi
 part others
 part follow
 part restore
-part disk
 say "load average $(cut -d' ' -f1 /proc/loadavg)"

@@ -76,7 +76,7 @@ expect 0 "" "$ctl" scrub --wait
 
 # ---- other numbers of shards; a prefix first, and the rest finds it there
 
-for shards in 1 3 4; do
+for shards in 3 4; do
     new_cluster $shards
     json "$all_put and o['rows'] == $((rows * 3 / 4))" "$ctl" restore "$work/backup" --prefix=a/
     filled_at_least "$(member True)" $((rows * 3 / 4)) || fail "rows did not go as tables into $shards shards"

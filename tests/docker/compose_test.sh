@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # The image and the compose files on a real engine, as docs/OPERATIONS.md tells people to use them: build, up, kill, stop
-# and up again, a new version server by server, three machines. Skipped (exit 77) where no engine runs; none is started,
-# since that changes the machine's firewall and routes. Whatever else runs there is left alone: the test has names,
-# loopback addresses and an image of its own.
+# and up again, the profile `watch`, a new version server by server, three machines. Skipped (exit 77) where no engine
+# runs; none is started, since that changes the machine's firewall and routes. Whatever else runs there is left alone: the
+# test has names, loopback addresses and images of its own.
 #
 #   compose_test.sh SOURCE_DIR BIN_DIR
 set -euo pipefail
@@ -154,6 +154,38 @@ check_rows
 
 mounts=$(docker inspect -f '{{range .Mounts}}{{.Type}} {{.Name}} {{end}}' "$(docker-compose -f "$file" ps -a -q join)")
 [[ "$mounts" != *volume* ]] || fail "the container 'join' leaves a volume behind: $mounts"
+
+# No image is pulled: Prometheus is Debian's. Debian has no Grafana, so in its place a shell reads what it would be given.
+echo "== the profile watch"
+images+=("$SHARDKV_IMAGE-prometheus")
+docker build -q --network host -t "$SHARDKV_IMAGE-prometheus" - <<END
+FROM $base
+RUN apt-get update && apt-get install -y --no-install-recommends prometheus && install -d -o nobody /prometheus
+USER nobody
+WORKDIR /prometheus
+ENTRYPOINT ["prometheus", "--storage.tsdb.path=/prometheus"]
+END
+cat >"$work/watch.yml" <<END
+services:
+  prometheus: {image: $SHARDKV_IMAGE-prometheus}
+  grafana:
+    image: $base
+    user: "472"
+    command: sh -c 'cat /etc/grafana/provisioning/*/shardkv.yml /etc/shardkv/dashboard.json'
+END
+watched=(docker-compose -f "$file" -f "$work/watch.yml" --profile watch)
+"${watched[@]}" up -d 2>&1 | tail -n 1
+mapfile -t containers < <("${watched[@]}" ps -a -q prometheus grafana)
+[ ${#containers[@]} -eq 2 ] || fail "the profile has not brought Prometheus and Grafana"
+[ "$(docker wait "$("${watched[@]}" ps -a -q grafana)")" = 0 ] || fail "Grafana's user cannot read its files"
+shows_all() {
+    ctl put watched yes >/dev/null && ! ctl get absent 2>/dev/null &&
+        "$source_dir/tests/docker/watch_check.py" "$source_dir/deploy/watch" >"$work/watched" 2>&1
+}
+(wait_for 180 "Prometheus has all that is shown" shows_all) || fail "$(tail "$work/watched")"
+cat "$work/watched"
+docker rm -f -v "${containers[@]}" >/dev/null
+containers=()
 
 echo "== a new version, one server after the other"
 first=$(docker-compose -f "$file" ps -a -q group1-1)
