@@ -120,8 +120,7 @@ static bool count_answer(struct filler *filler, const struct call *call)
     }
     if (is_refusal(call->error)) {
         target->refusals++;
-    } else if (call->error !=
-               ERR_EXISTS) { /* behind what an earlier restore has put it may be empty */
+    } else if (call->error != ERR_EXISTS) { /* the next span may be empty */
         filler->given_up = true;
     }
     return false;
