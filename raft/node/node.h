@@ -50,7 +50,8 @@ enum node_level {
     NODE_LEVEL_MOVED = 7,
     NODE_LEVEL_SHORT_STEPS = 8, /* kv: a step of deleting a shard is bounded in bytes */
     NODE_LEVEL_FILL = 9, /* kv: whole tables of rows, which lie beside the log (attachment.h) */
-    NODE_LEVEL_NEWEST = NODE_LEVEL_FILL,
+    NODE_LEVEL_V0_3 = 10, /* all log commands and stored formats that version 0.3 adds */
+    NODE_LEVEL_NEWEST = NODE_LEVEL_V0_3,
 };
 
 /* May a new group be founded under this cluster's name and this group's id? 0: nobody who would

@@ -1,0 +1,72 @@
+/* A cluster snapshot: one position in the log of each group, such that together they form a
+ * consistent cut. docs/SNAPSHOTS.md has the protocol and its proof.
+ *
+ *   1. It contains every write that was acknowledged before cluster_snapshot_take was called.
+ *   2. It contains each transaction whole or not at all.
+ *   3. Of each shard it contains exactly the changes up to that shard's `version`.
+ *
+ * A pinned snapshot can be read: every replica of each group keeps a view of its store, which
+ * Kv.Scan and Kv.Hold address by `index`. The view stays with that group when the shard migrates
+ * and when the leader changes. A replica loses it by a restart, and after ten minutes without a
+ * read or a renewal; it then answers ERR_NOT_FOUND. The caller must then discard what it has read
+ * and take a new snapshot, or fail: shards of two snapshots do not fit together.
+ *
+ * All functions block. Call them on an application thread, never on a thread of the library. */
+#ifndef CLIENT_CLUSTER_SNAPSHOT_H
+#define CLIENT_CLUSTER_SNAPSHOT_H
+
+#include "client/client_internal.h"
+
+struct snapshot_shard {
+    uint64_t group;   /* that served it; 0: the shard is not part of the snapshot */
+    uint64_t index;   /* of the pinned view in that group's log; 0: not pinned */
+    uint64_t version; /* the shard's newest change number in the snapshot */
+};
+
+struct snapshot_group {
+    uint64_t id;
+    uint64_t index;  /* as snapshot_shard.index */
+    char *addresses; /* of its replicas when the snapshot was taken, separated by commas */
+};
+
+struct cluster_snapshot {
+    uint32_t shard_count;          /* of the cluster */
+    struct snapshot_shard *shards; /* [shard_count] */
+    uint32_t group_count;
+    struct snapshot_group *groups; /* those that `shards` names */
+    /* Unix time by the caller's clock. The snapshot contains all that was acknowledged before
+     * `began_ms`, and nothing that was sent after `ended_ms`. */
+    uint64_t began_ms;
+    uint64_t ended_ms;
+};
+
+struct cluster_snapshot_options {
+    const bool *wanted;  /* [shard count of the cluster]; NULL: all shards */
+    bool pin;            /* false: only the versions are wanted */
+    uint64_t timeout_ns; /* retries through failovers and migrations for this long */
+};
+
+/* gives *out, to be freed by cluster_snapshot_free. On an error *out is empty and `why` explains.
+ * ERR_UNSUPPORTED: a group's leader runs a version before 0.3, or the group has not finished its
+ * upgrade from 0.1. ERR_DENIED. ERR_TIMEOUT, ERR_UNAVAILABLE: a group that is needed did not
+ * answer, or a committed transaction could not be completed in time. */
+int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,
+                          struct cluster_snapshot *out, char *why, size_t why_size) MUST_USE;
+
+/* Keeps a pinned snapshot for another ten minutes on all replicas. Call it about once a minute.
+ * Best effort: a view that is lost shows when it is read. */
+void cluster_snapshot_renew(struct skv_client *client, const struct cluster_snapshot *snapshot);
+
+/* Releases the views on all replicas, within about a second. Best effort: they expire otherwise. */
+void cluster_snapshot_unpin(struct skv_client *client, const struct cluster_snapshot *snapshot);
+
+/* Frees the memory only, and leaves *snapshot empty. An empty one ({0}) is fine. */
+void cluster_snapshot_free(struct cluster_snapshot *snapshot);
+
+/* The group that holds the view of `shard`, wherever the shard is served now; gives a use of it,
+ * for client__group_release. Does not block. Needs only `shards` and `groups`, so it also works
+ * with a snapshot that another process took and passed on. */
+int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                               uint32_t shard, struct asked_group **out) MUST_USE;
+
+#endif
