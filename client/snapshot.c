@@ -262,7 +262,11 @@ static void release(struct snapshot *snapshot)
 static int read_locked(struct snapshot *snapshot)
 {
     int code = lock_others(snapshot);
-    code = code == SKV_OK ? get_all(snapshot) : code;
+    if (code != SKV_OK) { /* a refused PREPARE leaves keys unlocked: read all of them again */
+        release(snapshot);
+        return code;
+    }
+    code = get_all(snapshot);
     code = code == SKV_OK ? decide(snapshot) : code;
     while (code == SKV_VERSION_MISMATCH && left_ms(snapshot) > 0) {
         code = get_part(snapshot, home_of(snapshot));
