@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "proto/messages.h"
+#include "proto/messages_snapshot.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
 #include <stdarg.h>
@@ -102,12 +103,37 @@ static int operation_claims(enum op_kind kind, struct bytes request, claim_fn ta
     return error != 0 ? error : request_op_claims(&op, take, context);
 }
 
+static int snapshot_claims(struct bytes request, claim_fn take, void *context)
+{
+    struct msg_snapshot_request message;
+    int error = msg_snapshot_request_decode(request, &message);
+    if (error != 0) {
+        return error;
+    }
+    struct claim claim = {.right = RIGHT_READ};
+    if (message.keys.count == 0) {
+        claim.range = (struct roles_range){
+            .prefix = message.prefix, .after = message.after_key, .before = message.before_key};
+        (void)take(context, &claim);
+    }
+    bool more = true;
+    for (uint32_t i = 0; i < message.keys.count && more; i++) {
+        claim.range.prefix = message.keys.items[i];
+        more = take(context, &claim);
+    }
+    msg_snapshot_request_deinit(&message);
+    return 0;
+}
+
 int request_claims(const struct request_method *method, struct bytes request, claim_fn take,
                    void *context)
 {
     ASSERT(method->whom == METHOD_FOR_KEYS);
     if (method->kind != 0) {
         return operation_claims(method->kind, request, take, context);
+    }
+    if (strcmp(method->name, METHOD_KV_SNAPSHOT) == 0) {
+        return snapshot_claims(request, take, context);
     }
     struct claim claim = {.right = RIGHT_READ};
     if (strcmp(method->name, METHOD_KV_SCAN) == 0) {

@@ -66,6 +66,7 @@ int client__code(int error)
     case ERR_UNSUPPORTED:
     case ERR_DENIED:
     case ERR_SLOW_DOWN:
+    case ERR_SNAPSHOT_LOST:
     case ERR_WRONG_CLUSTER:
     case ERR_SESSION_EXPIRED:
     case ERR_VERSION_MISMATCH:
@@ -435,6 +436,8 @@ const char *skv_code_text(int code)
         return "too much in flight";
     case SKV_TIMEOUT:
         return "deadline passed";
+    case SKV_SNAPSHOT_LOST:
+        return "the servers no longer have the snapshot: start the scan again";
     case SKV_CANCELED:
         return "cancelled";
     case SKV_UNAVAILABLE:

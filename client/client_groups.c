@@ -61,30 +61,46 @@ static int find_or_make(struct skv_client *client, uint64_t id, const char *addr
     return 0;
 }
 
-int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
-                      struct asked_group **out)
+/* Mutex held; it is released. */
+static int use_and_unlock(struct skv_client *client, uint64_t id, const char *addresses,
+                          struct asked_group **out)
 {
-    struct buf addresses = {0};
     struct asked_group *stale = NULL;
-    int error = ERR_UNAVAILABLE;
-    pthread_mutex_lock(&client->mutex);
-    uint64_t id = router_shard_count(client->router) == shard_count
-                      ? router_server(client->router, shard, &addresses)
-                      : 0;
-    if (id != 0) {
-        error = find_or_make(client, id, (const char *)addresses.data, out);
-    }
+    int error = id != 0 ? find_or_make(client, id, addresses, out) : ERR_UNAVAILABLE;
     if (error == 0) {
         (*out)->users++;
         stale = take_stale(client, *out);
     }
     pthread_mutex_unlock(&client->mutex);
-    buf_deinit(&addresses);
     while (stale != NULL) {
         struct asked_group *next = stale->next;
         group_destroy(stale);
         stale = next;
     }
+    return error;
+}
+
+int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
+                      struct asked_group **out)
+{
+    struct buf addresses = {0};
+    pthread_mutex_lock(&client->mutex);
+    uint64_t id = router_shard_count(client->router) == shard_count
+                      ? router_server(client->router, shard, &addresses)
+                      : 0;
+    int error = use_and_unlock(client, id, (const char *)addresses.data, out);
+    buf_deinit(&addresses);
+    return error;
+}
+
+int client__group_use_by_id(struct skv_client *client, uint64_t id, const char *addresses,
+                            struct asked_group **out)
+{
+    struct buf listed = {0};
+    pthread_mutex_lock(&client->mutex);
+    bool is_listed = router_group(client->router, id, &listed);
+    int error = use_and_unlock(client, id, is_listed ? (const char *)listed.data : addresses, out);
+    buf_deinit(&listed);
     return error;
 }
 

@@ -79,6 +79,9 @@ void client__connections_close_idle(struct skv_client *client, uint64_t now_ns);
  * `shard_count` shards any more. */
 int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
                       struct asked_group **out) MUST_USE;
+/* A group that need not serve anything: at its addresses in the config, or else at these. */
+int client__group_use_by_id(struct skv_client *client, uint64_t id, const char *addresses,
+                            struct asked_group **out) MUST_USE;
 /* takes the use; `error`: what it has answered about the shard */
 void client__group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
                            int error, const struct msg_route *route);

@@ -16,6 +16,7 @@
 #define CLIENT_CLUSTER_SNAPSHOT_H
 
 #include "client/client_internal.h"
+#include "proto/roles.h"
 
 struct snapshot_shard {
     uint64_t group;   /* that served it; 0: the shard is not part of the snapshot */
@@ -30,6 +31,8 @@ struct snapshot_group {
 };
 
 struct cluster_snapshot {
+    uint64_t id;                   /* names its pins; keep it to renew or unpin */
+    struct roles_range range;      /* that of the options */
     uint32_t shard_count;          /* of the cluster */
     struct snapshot_shard *shards; /* [shard_count] */
     uint32_t group_count;
@@ -41,13 +44,16 @@ struct cluster_snapshot {
 };
 
 struct cluster_snapshot_options {
-    const bool *wanted;  /* [shard count of the cluster]; NULL: all shards */
+    const bool *wanted; /* [shard count of the cluster]; NULL: all shards */
+    /* The keys that the caller will read; it needs permission for these only. {0}: all keys. The
+     * bytes must outlive the snapshot. */
+    struct roles_range range;
     bool pin;            /* false: only the versions are wanted */
     uint64_t timeout_ns; /* retries through failovers and migrations for this long */
 };
 
 /* gives *out, to be freed by cluster_snapshot_free. On an error *out is empty and `why` explains.
- * ERR_UNSUPPORTED: a group's leader runs a version before 0.3, or the group has not finished its
+ * ERR_UNSUPPORTED: a server runs a version before 0.3, or the group has not finished its
  * upgrade from 0.1. ERR_DENIED. ERR_TIMEOUT, ERR_UNAVAILABLE: a group that is needed did not
  * answer, or a committed transaction could not be completed in time. */
 int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,

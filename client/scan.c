@@ -5,10 +5,12 @@
  * under way has a reference, so that closing need not wait for it. */
 #include "client/client_internal.h"
 #include "client/scan_merge.h"
+#include "client/scan_pin.h"
 
 #include "base/assert.h"
 #include "proto/methods.h"
 
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,6 +27,9 @@ struct skv_scan {
     uint32_t shard_count; /* of the cluster, when it was opened */
     struct buf cursor;
     struct skv_row row;
+    bool consistent;
+    bool *wanted;         /* [shard_count] of a consistent scan over one shard; else NULL */
+    struct scan_pin *pin; /* of a consistent scan */
 
     pthread_mutex_t mutex; /* guards all below */
     pthread_cond_t changed;
@@ -35,6 +40,9 @@ struct skv_scan {
     int last_error;    /* of what was asked since a row was given; 0: nothing has failed */
     char last_text[RPC_ERROR_TEXT_BYTES_MAX];
     int refusal; /* an error that does not pass, not yet told */
+    /* Of a consistent scan: */
+    const struct cluster_snapshot *snapshot; /* NULL: not taken yet */
+    int failure;                             /* that ends the scan */
 };
 
 struct question {
@@ -52,6 +60,7 @@ static void unlock_and_unref(struct skv_scan *scan)
         scan_merge_destroy(scan->merge);
         scan_range_deinit(&scan->range);
         buf_deinit(&scan->cursor);
+        free(scan->wanted);
         pthread_cond_destroy(&scan->changed);
         pthread_mutex_destroy(&scan->mutex);
         free(scan);
@@ -121,6 +130,9 @@ static void answered(void *context, int error, const char *text, struct bytes re
             scan_merge_failed(scan->merge, question->shard, now_ns);
         }
         note_error(scan, error, text);
+        if (scan->consistent && error == ERR_NOT_FOUND) {
+            scan->failure = ERR_SNAPSHOT_LOST;
+        }
         pthread_cond_signal(&scan->changed);
     }
     unlock_and_unref(scan);
@@ -134,10 +146,14 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
 {
     struct skv_client *client = scan->client;
     struct asked_group *group;
-    int error = client__group_use(client, fetch->shard, scan->shard_count, &group);
+    const struct cluster_snapshot *snapshot = scan->snapshot;
+    int error = snapshot != NULL
+                    ? cluster_snapshot_group_use(client, snapshot, fetch->shard, &group)
+                    : client__group_use(client, fetch->shard, scan->shard_count, &group);
     if (error != 0) {
         return error;
     }
+    uint64_t moment = snapshot != NULL ? snapshot->shards[fetch->shard].index : 0;
     const struct msg_scan_request message = {.header = {.cluster_id = client->cluster_id},
                                              .shard = fetch->shard,
                                              .after_key = fetch->after,
@@ -145,7 +161,8 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
                                              .rows_max = fetch->rows_max,
                                              .bytes_max = fetch->bytes_max,
                                              .keys_only = fetch->keys_only,
-                                             .backward = scan->range.backward};
+                                             .backward = scan->range.backward,
+                                             .moment = moment};
     struct buf request = {0};
     msg_scan_request_encode(&message, &request);
     struct question *question = mem_alloc(sizeof(*question));
@@ -166,6 +183,9 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
 static void ask_all(struct skv_scan *scan, uint64_t now_ns)
 {
     struct scan_fetch fetch;
+    if (scan->consistent && (scan->snapshot == NULL || scan->failure != 0)) {
+        return;
+    }
     while (scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
         int error = ask(scan, &fetch, now_ns);
         if (error != 0) {
@@ -173,6 +193,20 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
             note_error(scan, error, "");
         }
     }
+}
+
+/* scan_pin_options.taken */
+static bool snapshot_taken(void *context, const struct cluster_snapshot *snapshot, int error,
+                           const char *why)
+{
+    struct skv_scan *scan = context;
+    pthread_mutex_lock(&scan->mutex);
+    scan->snapshot = snapshot;
+    note_error(scan, error, why);
+    scan->failure = is_final(error) ? error : 0;
+    pthread_cond_signal(&scan->changed);
+    pthread_mutex_unlock(&scan->mutex);
+    return !is_final(error);
 }
 
 /* ---- rows ---- */
@@ -194,7 +228,8 @@ static int code_of_failure(int error)
 
 static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
 {
-    uint64_t wake_ns = scan_merge_wake_ns(scan->merge);
+    bool asks = !scan->consistent || scan->snapshot != NULL;
+    uint64_t wake_ns = asks ? scan_merge_wake_ns(scan->merge) : until_ns;
     wake_ns = wake_ns < until_ns ? wake_ns : until_ns;
     const struct timespec until = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
                                    .tv_nsec = (long)(wake_ns % NS_PER_S)};
@@ -209,7 +244,7 @@ const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
     pthread_mutex_lock(&scan->mutex);
     enum scan_step step = scan_merge_next_row(scan->merge, &row);
     ask_all(scan, now_ns);
-    while (step == SCAN_WAIT && scan->refusal == 0 && now_ns < deadline_ns) {
+    while (step == SCAN_WAIT && scan->refusal == 0 && scan->failure == 0 && now_ns < deadline_ns) {
         wait_for_answer(scan, deadline_ns);
         now_ns = clock_now_ns(scan->client->clock);
         step = scan_merge_next_row(scan->merge, &row);
@@ -229,6 +264,7 @@ const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
         scan->row = (struct skv_row){.code = SKV_NOT_FOUND};
         break;
     case SCAN_WAIT:
+        scan->refusal = scan->failure != 0 ? scan->failure : scan->refusal;
         scan->row = (struct skv_row){
             .outcome = SKV_NOT_DONE,
             .code = code_of_failure(scan->refusal != 0 ? scan->refusal : scan->last_error)};
@@ -251,7 +287,7 @@ const void *skv_scan_cursor(struct skv_scan *scan, size_t *size)
 uint32_t skv_scan_changed(struct skv_scan *scan)
 {
     pthread_mutex_lock(&scan->mutex);
-    uint32_t changed = scan_merge_changed(scan->merge);
+    uint32_t changed = scan->consistent ? 0 : scan_merge_changed(scan->merge);
     pthread_mutex_unlock(&scan->mutex);
     return changed;
 }
@@ -266,7 +302,7 @@ static int take_options(const struct skv_scan_options *given, struct skv_scan_op
     if (given == NULL) {
         return 0;
     }
-    if (given->size < sizeof(*out)) { /* those of the first version with scans */
+    if (given->size < offsetof(struct skv_scan_options, consistent)) { /* the first with scans */
         (void)snprintf(why, why_size, "options.size is %zu, want sizeof(struct skv_scan_options)",
                        given->size);
         return ERR_INVALID;
@@ -279,7 +315,7 @@ static int take_options(const struct skv_scan_options *given, struct skv_scan_op
             return ERR_INVALID;
         }
     }
-    *out = *given;
+    memcpy(out, given, given->size < sizeof(*out) ? given->size : sizeof(*out));
     return 0;
 }
 
@@ -303,6 +339,24 @@ static void create_merge(struct skv_scan *scan, const struct skv_scan_options *o
         .bytes_max = options->bytes_max != 0 ? options->bytes_max : BYTES_MAX_DEFAULT,
         .keys_only = options->keys_only != 0};
     scan->merge = scan_merge_create(&merge);
+    scan->consistent = options->consistent != 0;
+    if (scan->consistent && one && shard < scan->shard_count) {
+        scan->wanted = mem_calloc(scan->shard_count, sizeof(*scan->wanted));
+        scan->wanted[shard] = true;
+    }
+}
+
+static int start_pin(struct skv_scan *scan)
+{
+    const struct scan_pin_options options = {
+        .snapshot = {.wanted = scan->wanted,
+                     .range = {.after = buf_view(&scan->range.after),
+                               .before = buf_view(&scan->range.before)},
+                     .pin = true,
+                     .timeout_ns = QUESTION_NS},
+        .taken = snapshot_taken,
+        .context = scan};
+    return scan_pin_create(scan->client, &options, &scan->pin);
 }
 
 static int open_scan(struct skv_client *client, const struct skv_scan_options *given, int64_t only,
@@ -343,6 +397,11 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     pthread_condattr_destroy(&attributes);
     scan->references = 1;
     create_merge(scan, &options, last, only);
+    if (scan->consistent && (error = start_pin(scan)) != 0) {
+        (void)snprintf(why, why_size, "no thread could be started for the scan's snapshot");
+        skv_scan_close(scan);
+        return client__code(error);
+    }
     *out = scan;
     return 0;
 }
@@ -372,6 +431,7 @@ int client__scan_error(struct skv_scan *scan, char *text, size_t text_size)
 void skv_scan_close(struct skv_scan *scan)
 {
     if (scan != NULL) {
+        scan_pin_destroy(scan->pin);
         pthread_mutex_lock(&scan->mutex);
         scan->closed = true;
         unlock_and_unref(scan);

@@ -86,6 +86,7 @@ struct scan_options {
     std::uint64_t bytes_max = 0;
     bool keys_only = false;
     bool backward = false;
+    bool consistent = false;
 };
 
 /* As struct skv_watch_options: a key, a prefix or a tag, or none of them for all keys. */
@@ -547,6 +548,7 @@ class client
         raw.bytes_max = given.bytes_max;
         raw.keys_only = given.keys_only;
         raw.backward = given.backward;
+        raw.consistent = given.consistent;
         char why[SKV_ERROR_TEXT_BYTES] = "";
         skv_scan *opened = nullptr;
         int code = skv_scan_open(client_.get(), &raw, &opened, why, sizeof(why));

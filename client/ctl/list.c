@@ -70,7 +70,7 @@ static int tell_failure(const struct list *list, struct skv_client *client,
     struct ctl *ctl = list->ctl;
     int code = ctl_exit_of_result(row->outcome, row->code);
     if (row->code == SKV_UNSUPPORTED) {
-        return ctl_fail(ctl, code, "a server of this cluster is too old to read backward");
+        return ctl_fail(ctl, code, "a server of this cluster is too old to read backward or consistently");
     }
     if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return code;
@@ -135,6 +135,12 @@ static void note_values(const struct list *list, const struct list_flags *flags,
     }
 }
 
+static struct flag consistent_flag(struct list_flags *flags)
+{
+    return (struct flag){"consistent", FLAG_BOOL, &flags->consistent, 0, 0, false, NULL, NULL,
+                         "Read one snapshot of the cluster, in which no transaction is split."};
+}
+
 /* ---- get ---- */
 
 void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUNT])
@@ -148,6 +154,7 @@ void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUN
         {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N", "Of these, the first N."},
         {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
          "Of these, the last key first."},
+        consistent_flag(flags),
     };
     memcpy(rows, all, sizeof(all));
 }
@@ -172,7 +179,8 @@ int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding enco
     struct skv_scan_options options = {.size = sizeof(options),
                                        .limit = flags->limit,
                                        .keys_only = flags->keys_only,
-                                       .backward = flags->reverse};
+                                       .backward = flags->reverse,
+                                       .consistent = flags->consistent};
     *(flags->prefix ? &options.prefix : &options.from) = key.data;
     *(flags->prefix ? &options.prefix_size : &options.from_size) = key.size;
     return run(&list, &options);
@@ -242,7 +250,8 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
                                                  .prefix_size = prefix.size,
                                                  .limit = flags->limit,
                                                  .keys_only = 1,
-                                                 .backward = flags->reverse};
+                                                 .backward = flags->reverse,
+                                                 .consistent = flags->consistent};
         code = run(list, &options);
         note_pattern(list, buf_view(&prefix));
         if (code == CTL_DONE) {
@@ -260,6 +269,7 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
     const struct flag rows[] = {
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "The first N keys."},
         {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL, "The last key first."},
+        consistent_flag(&flags),
         {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
          "As always; without a note that export gives values too."},
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
@@ -285,6 +295,7 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
     struct list_flags flags = {0};
     const struct flag rows[] = {
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Count no further than N."},
+        consistent_flag(&flags),
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
          "Keys and PREFIX are base64."},

@@ -18,11 +18,16 @@ static bool has_fence(enum kv_command_kind kind)
            kind != KV_COMMAND_TIME && kind != KV_COMMAND_REMOVE_ENDED;
 }
 
+static bool is_of_pin(uint8_t kind)
+{
+    return kind >= KV_COMMAND_PIN && kind <= KV_COMMAND_UNPIN;
+}
+
 static bool has_generation(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_CHUNK || kind == KV_COMMAND_INSTALL || kind == KV_COMMAND_PULL_LIVE ||
            kind == KV_COMMAND_CHANGES || kind == KV_COMMAND_PULL_BEHIND ||
-           kind == KV_COMMAND_PULL_ANEW;
+           kind == KV_COMMAND_PULL_ANEW || is_of_pin((uint8_t)kind);
 }
 
 /* The group that the shard goes to. */
@@ -134,7 +139,7 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
 
 static bool is_known(uint8_t kind)
 {
-    return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) ||
+    return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) || is_of_pin(kind) ||
            (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||

@@ -72,6 +72,10 @@ enum kv_command_kind {
     KV_COMMAND_SHORT_STEP = 0xb0,
     /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
+    /* From NODE_LEVEL_V0_3 on: kv_hold.c. `generation` is the id of a cluster snapshot. */
+    KV_COMMAND_PIN = 0xd0,   /* shard, number, generation: as HOLD, owned by that snapshot */
+    KV_COMMAND_RENEW = 0xd1, /* shard 0, number 0, generation: its holds last another period */
+    KV_COMMAND_UNPIN = 0xd2, /* shard 0, number 0, generation: its holds are released */
 };
 
 enum {

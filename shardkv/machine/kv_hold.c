@@ -8,7 +8,7 @@
  *   the client is done, or nobody has used it for KV_HOLD_UNUSED_MS: the view is closed
  *
  * Nothing of it is replicated state: a replica that has lost a hold, by a restart or a snapshot, says so, and the
- * client begins the shard anew. What is forgotten goes by log time, since a view costs nothing while nothing is
+ * client starts over. What is forgotten goes by log time, since a view costs nothing while nothing is
  * written. The command and expiring run on the apply thread, the rest on any. */
 #include "shardkv/machine/kv_machine_internal.h"
 
@@ -57,7 +57,8 @@ void kv__holds_expire(struct kv_machine *machine, uint64_t time_ms)
     while (atomic_load(&machine->hold_count) > 0) {
         pthread_mutex_lock(&machine->state_mutex);
         machine->holds_ms = time_ms;
-        struct kv_mark *hold = oldest(machine);
+        struct kv_mark *hold = time_ms > machine->holds_due_ms ? oldest(machine) : NULL;
+        machine->holds_due_ms = hold != NULL ? hold->until_ms : machine->holds_due_ms;
         hold = hold != NULL && hold->until_ms < time_ms ? take_off(machine, hold) : NULL;
         pthread_mutex_unlock(&machine->state_mutex);
         if (hold == NULL) {
@@ -160,6 +161,7 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
     struct held_view *shared = mem_calloc(1, sizeof(*shared));
     pthread_mutex_lock(&machine->state_mutex);
     machine->holds_ms = of->time_ms;
+    machine->holds_due_ms = 0;
     hold_shard(machine, command->shard, of, view, shared);
     for (uint32_t i = command->shard + 1; i < machine->shard_count && i < command->number; i++) {
         if (kv__serves(machine, &machine->shards[i]) == 0) {
@@ -167,6 +169,9 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
         }
     }
     pthread_mutex_unlock(&machine->state_mutex);
+    if (command->kind == KV_COMMAND_PIN) {
+        kv_pin_adopt(machine, (struct kv_pin){command->generation, of->position.index});
+    }
     return 0;
 }
 
@@ -230,4 +235,62 @@ void kv_hold_release(struct kv_machine *machine, uint32_t shard, uint64_t moment
 void kv_hold_forget(struct kv_machine *machine, uint32_t shard, uint64_t moment)
 {
     let_go(machine, shard, moment, false);
+}
+
+int kv_hold_version(struct kv_machine *machine, uint32_t shard, uint64_t moment, uint64_t *version)
+{
+    pthread_mutex_lock(&machine->state_mutex);
+    const struct kv_mark *hold = kv__hold_find(machine, shard, moment);
+    *version = hold != NULL ? hold->version : 0;
+    pthread_mutex_unlock(&machine->state_mutex);
+    return hold != NULL ? 0 : ERR_NOT_FOUND;
+}
+
+/* ---- pins: any thread ---- */
+
+/* Every replica keeps the view also after it has counted a shard: it may be the next leader. */
+void kv_pin_adopt(struct kv_machine *machine, struct kv_pin pin)
+{
+    pthread_mutex_lock(&machine->state_mutex);
+    for (struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
+        if (hold->index == pin.moment) {
+            hold->owner = pin.id;
+            hold->read = true;
+        }
+    }
+    pthread_mutex_unlock(&machine->state_mutex);
+}
+
+void kv_pin_renew(struct kv_machine *machine, uint64_t id, uint64_t time_ms)
+{
+    pthread_mutex_lock(&machine->state_mutex);
+    for (struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
+        if (hold->owner == id && id != 0) {
+            hold->until_ms = time_ms + KV_HOLD_UNUSED_MS;
+        }
+    }
+    pthread_mutex_unlock(&machine->state_mutex);
+}
+
+void kv__pin_drop(struct kv_machine *machine, uint64_t id)
+{
+    for (bool found = id != 0; found;) { /* a request that was sent twice may have pinned twice */
+        pthread_mutex_lock(&machine->state_mutex);
+        const struct kv_mark *hold = machine->holds;
+        while (hold != NULL && hold->owner != id) {
+            hold = hold->next;
+        }
+        found = hold != NULL;
+        uint64_t moment = found ? hold->index : 0;
+        pthread_mutex_unlock(&machine->state_mutex);
+        drop_moment(machine, moment);
+    }
+}
+
+void kv_pin_release(struct kv_machine *machine, uint64_t id)
+{
+    if (kv__gate_enter(machine) == 0) { /* else the store is replaced, and no hold survives that */
+        kv__pin_drop(machine, id);
+        kv__gate_leave(machine);
+    }
 }

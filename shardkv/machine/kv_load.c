@@ -156,6 +156,7 @@ void kv__unload(struct kv_machine *machine)
 {
     kv__marks_drop(machine);
     kv__pieces_drop(machine);
+    kv__barriers_expire(machine, UINT64_MAX);
     change_log_clear(machine->changes);
     machine->note_count = 0;
     overlay_clear(&machine->overlay);

@@ -356,6 +356,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_MARK: /* open a view of all that came before them */
     case KV_COMMAND_NOTE:
     case KV_COMMAND_HOLD:
+    case KV_COMMAND_PIN:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return true;
@@ -377,6 +378,8 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_GIVE_UP:
     case KV_COMMAND_NUMBER_DELETES:
     case KV_COMMAND_TIME:
+    case KV_COMMAND_RENEW:
+    case KV_COMMAND_UNPIN:
     case KV_COMMAND_KEEP:
     case KV_COMMAND_DROP_CONFIRMED: /* records in memory only */
     case KV_COMMAND_JUDGE:
@@ -444,7 +447,14 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_JUDGE:
         return kv__apply_judge(machine, command, answer);
     case KV_COMMAND_HOLD:
+    case KV_COMMAND_PIN:
         return kv__apply_hold(machine, command, of, answer);
+    case KV_COMMAND_RENEW:
+        kv_pin_renew(machine, command->generation, time_ms);
+        return 0;
+    case KV_COMMAND_UNPIN:
+        kv__pin_drop(machine, command->generation);
+        return 0;
     case KV_COMMAND_FILL:
         return kv__apply_fill(machine, command, of, answer);
     case KV_COMMAND_BLOCK:
@@ -507,6 +517,7 @@ static int apply(void *sm, const struct sm_batch *batch)
     }
     if (batch->count > 0) {
         kv__holds_expire(machine, batch->commands[batch->count - 1].time_ms);
+        kv__barriers_expire(machine, batch->commands[batch->count - 1].time_ms);
         kv__pieces_expire(machine, batch->commands[batch->count - 1].time_ms);
     }
     if (error == 0 && machine->ended.capacity > SCRATCH_BYTES_KEPT_MAX) {
@@ -552,6 +563,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
     pthread_mutex_init(&machine->apply_mutex, NULL);
     pthread_mutex_init(&machine->turn_mutex, NULL);
     pthread_mutex_init(&machine->state_mutex, NULL);
+    pthread_mutex_init(&machine->barriers.mutex, NULL);
     pthread_rwlock_init(&machine->gate, NULL);
     atomic_init(&machine->replacing, false);
     session_cache_init(&machine->sessions, options->session_cache_bytes > 0
@@ -589,6 +601,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     free(machine->reclaim);
     free(machine->notes);
     pthread_rwlock_destroy(&machine->gate);
+    pthread_mutex_destroy(&machine->barriers.mutex);
     pthread_mutex_destroy(&machine->state_mutex);
     pthread_mutex_destroy(&machine->turn_mutex);
     pthread_mutex_destroy(&machine->apply_mutex);

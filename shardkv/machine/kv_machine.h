@@ -225,7 +225,7 @@ int kv_machine_agreed(struct kv_machine *machine, uint32_t shard, struct agreed_
  * entry's index, at which the group served the shard. Whoever reads it need not care what becomes of the shard
  * meanwhile. Each replica can count it, so that a reader need not believe one disk. */
 enum {
-    KV_HOLDS_MAX = 16, /* moments; for one more, that which was not used for longest is let go */
+    KV_HOLDS_MAX = 64, /* moments; for one more, that which was not used for longest is let go */
     KV_HOLD_UNUSED_MS = 10 * 60 * 1000 /* of log time, after which it is let go, too */
 };
 struct kv_hold_sums {
@@ -243,6 +243,21 @@ void kv_hold_keep(struct kv_machine *machine, uint64_t moment);
 void kv_hold_release(struct kv_machine *machine, uint32_t shard, uint64_t moment);
 /* Nobody needs it counted here: it is let go, unless somebody reads it here. */
 void kv_hold_forget(struct kv_machine *machine, uint32_t shard, uint64_t moment);
+
+/* The shard's newest change number in a hold. ERR_NOT_FOUND. */
+int kv_hold_version(struct kv_machine *machine, uint32_t shard, uint64_t moment,
+                    uint64_t *version) MUST_USE;
+
+/* A pin is the holds of one entry that belong to a cluster snapshot. PIN, RENEW and UNPIN act on all
+ * replicas. Below NODE_LEVEL_V0_3 the leader adopts a HOLD instead, and only its own holds are
+ * renewed and released; those of the followers expire. */
+struct kv_pin {
+    uint64_t id; /* of the snapshot; not 0 */
+    uint64_t moment;
+};
+void kv_pin_adopt(struct kv_machine *machine, struct kv_pin pin);
+void kv_pin_renew(struct kv_machine *machine, uint64_t id, uint64_t time_ms);
+void kv_pin_release(struct kv_machine *machine, uint64_t id);
 
 /* ---- a shard that is copied while it is served (kv_live.c): any thread ---- */
 

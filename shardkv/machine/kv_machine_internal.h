@@ -52,6 +52,7 @@ struct kv_mark {
     uint64_t until_ms;        /* log time at which nobody is taken to want it any more */
     uint64_t version;         /* the shard's newest there */
     uint64_t shard_ms;        /* the shard's time there */
+    uint64_t owner;           /* the id of the cluster snapshot that pinned it; 0: none */
     struct held_view *shared; /* with those of the same entry; NULL: `view` is its own */
     struct kv_mark_sums sums;
     /* who counts only: */
@@ -64,6 +65,16 @@ struct noted_change {
     uint32_t shard;
     uint64_t number;
     struct bytes key;
+};
+
+/* Barriers of snapshots that are being taken: kv_barrier.c. */
+struct barrier_set {
+    atomic_uint count;               /* 0: writers need not take the mutex */
+    _Atomic uint64_t pause_until_ms; /* no barrier pauses writes from this log time on */
+    pthread_mutex_t mutex;           /* guards the rest; no other lock is taken under it */
+    struct barrier *first;
+    size_t bytes;
+    uint16_t observations;
 };
 
 struct kv_machine {
@@ -129,6 +140,8 @@ struct kv_machine {
     pthread_rwlock_t gate;
     atomic_bool replacing; /* long scans look at it and give up */
 
+    struct barrier_set barriers;
+
     pthread_mutex_t state_mutex; /* guards what is below */
     struct raft_position applied;
     struct raft_position durable;
@@ -137,6 +150,7 @@ struct kv_machine {
     struct kv_mark *live_marks; /* only the apply thread changes the list */
     struct kv_mark *holds;
     uint64_t holds_ms;      /* log time when one was made or looked for */
+    uint64_t holds_due_ms;  /* no hold expires before this log time */
     atomic_uint hold_count; /* in the list: the apply thread need not take the mutex for none */
     struct heard *heard;    /* [shard_count] kv_notes.c; NULL: nobody copies */
     struct piece_reader *piece_readers; /* kv_pieces.c */
@@ -371,10 +385,19 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
 /* Apply thread: lets go of what nobody has asked for since long before this log time. */
 void kv__holds_expire(struct kv_machine *machine, uint64_t time_ms);
 void kv__holds_drop(struct kv_machine *machine); /* all; as kv__marks_drop */
+void kv__pin_drop(struct kv_machine *machine, uint64_t id); /* apply thread, or gate entered */
 /* With state_mutex held; NULL: there is none (any more). */
 struct kv_mark *kv__hold_find(struct kv_machine *machine, uint32_t shard, uint64_t moment);
 /* With the gate entered: a reference to one whose view can be read, and from now on stays; NULL: there is none. */
 struct kv_mark *kv__hold_read(struct kv_machine *machine, uint32_t shard, uint64_t moment);
+
+/* kv_barrier.c: the apply thread reports what may conflict with a snapshot. */
+void kv__barriers_note_key(struct kv_machine *machine, struct bytes key);
+/* `entry` has been prepared, decided or finished, as `verb` says. */
+void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *entry,
+                           enum txn_verb verb);
+/* Removes those that their clients have abandoned; with UINT64_MAX, all. */
+void kv__barriers_expire(struct kv_machine *machine, uint64_t time_ms);
 
 /* kv_notes.c */
 int kv__apply_forget(struct kv_machine *machine, const struct kv_command *command, int *answer);

@@ -83,6 +83,7 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
     result->error = entry == NULL ? ERR_BUSY : 0;
     if (entry != NULL) {
         put_entry(machine, entry);
+        kv__barriers_note_txn(machine, entry, TXN_PREPARE);
         metric_add(&txn_part_prepared_count, 1);
     }
     return 0;
@@ -119,6 +120,7 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
     int error = kv__txn_judge(machine, op->shard, part->steps, true, result);
     if (error == 0 && result->error == 0) {
         put_entry(machine, entry);
+        kv__barriers_note_txn(machine, entry, TXN_DECIDE);
     } else {
         txn_table_remove(&machine->txns, entry); /* it has no row yet */
     }
@@ -139,6 +141,7 @@ static int run_finish(struct kv_machine *machine, const struct op *op, const str
         machine->judged_ms = entry->number;
         error = kv__txn_make(machine, entry, result);
         machine->judged_ms = 0;
+        kv__barriers_note_txn(machine, entry, TXN_FINISH);
     }
     if (error == 0) {
         remove_entry(machine, entry);

@@ -16,6 +16,9 @@ const char service_no_room_text[] = "the group's disks are nearly full: make roo
 const char service_braked_text[] = "the shard moves, and is written faster than it is copied: "
                                    "not executed, try again in some milliseconds";
 
+const char service_paused_text[] = "a snapshot is being taken: not executed, try again in a few "
+                                   "milliseconds";
+
 struct refusals {
     uint32_t count; /* of all operations */
     uint32_t rest;  /* of those that are not refused */
@@ -90,6 +93,33 @@ static uint32_t judge_each(struct kv_service *service, struct bytes block,
     return refused;
 }
 
+bool service__pauses_writes(struct kv_service *service)
+{
+    uint64_t until_ms = kv_barriers_pause_until(service->options.machine);
+    return until_ms != 0 && node_log_time(service->options.node) < until_ms;
+}
+
+/* Refuses the writes that a snapshot's barrier pauses; returns how many. */
+static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
+                              struct refusals *refusals)
+{
+    struct block_reader reader;
+    struct op op;
+    uint32_t refused = 0;
+    int error = block_open(block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    const struct kv_write_time time = {.now_ms = node_log_time(service->options.node),
+                                       .age_ms = reader.header.age_ms};
+    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
+        if (refusals->refused[i].error == 0 &&
+            kv_barriers_pause(service->options.machine, &op, time)) {
+            refusals->refused[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
+            refused++;
+        }
+    }
+    return refused;
+}
+
 struct refusals *service__refuse(struct kv_service *service, const struct rpc_caller *caller,
                                  struct bytes *block, struct blob **owner, uint32_t *rest)
 {
@@ -108,6 +138,12 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
             snprintf(refusals->text, sizeof(refusals->text), "%s", service_no_room_text);
         }
         refused += roomless;
+    }
+    if (service__pauses_writes(service)) {
+        if (refused == 0) {
+            snprintf(refusals->text, sizeof(refusals->text), "%s", service_paused_text);
+        }
+        refused += refuse_paused(service, *block, refusals);
     }
     if (brakes_are_on(service->brakes)) {
         if (refused == 0) {

@@ -79,14 +79,11 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
                 "with this version, then `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
-    struct buf payload = {0};
-    kv_command_encode(
+    service__propose_hold(
+        hold->service,
         &(struct kv_command){.kind = KV_COMMAND_HOLD, .shard = hold->shard, .number = until_shard},
-        &payload);
-    struct blob *blob = blob_take_buf(&payload);
-    int error = node_propose(node, blob_view(blob), blob, held, hold);
-    blob_unref(blob);
-    return error;
+        held, hold);
+    return 0;
 }
 
 /* ---- what the replicas count there ---- */
@@ -102,7 +99,7 @@ static void compared(void *context, const struct group_sums *group)
     struct hold *hold = context;
     const struct replica_sums *own = &group->replicas[0];
     char text[TEXT_BYTES_MAX] = "";
-    int error = own->error;
+    int error = service__view_error(hold->service, own->error);
     if (error == 0) {
         switch (group_sums_judge(group)) {
         case SUMS_CONFIRMED:

@@ -189,7 +189,7 @@ static bool scan_job(void *context, bool stopping)
         const struct clock *clock = scan->service->options.clock;
         rows->response.strained =
             clock != NULL && service__is_slowed(scan->service, clock_now_ns(clock));
-        finish(scan, error, &rows->response);
+        finish(scan, service__view_error(scan->service, error), &rows->response);
         rows_free(rows);
         return true;
     }

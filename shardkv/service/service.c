@@ -242,6 +242,11 @@ int service__check_level(const struct kv_service *service, uint32_t level)
     return level == 0 || node_members_level(service->options.node) >= level ? 0 : ERR_UNSUPPORTED;
 }
 
+int service__view_error(const struct kv_service *service, int error)
+{
+    return error == ERR_NOT_FOUND && !node_is_leader(service->options.node) ? ERR_NOT_LEADER : error;
+}
+
 /* ---- time ---- */
 
 struct time_passing {
@@ -265,15 +270,23 @@ static void time_passed(void *context, int error, struct raft_position position,
     free(passing);
 }
 
-void service__let_time_pass(struct kv_service *service, service_again_fn again, void *context)
+int service__propose(struct kv_service *service, const struct kv_command *command,
+                     node_done_fn done, void *context)
 {
     struct buf payload = {0};
-    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_TIME}, &payload);
+    kv_command_encode(command, &payload);
     struct blob *blob = blob_take_buf(&payload);
+    int error = node_propose(service->options.node, blob_view(blob), blob, done, context);
+    blob_unref(blob);
+    return error;
+}
+
+void service__let_time_pass(struct kv_service *service, service_again_fn again, void *context)
+{
     struct time_passing *passing = mem_alloc(sizeof(*passing));
     *passing = (struct time_passing){.again = again, .context = context};
-    int error = node_propose(service->options.node, blob_view(blob), blob, time_passed, passing);
-    blob_unref(blob);
+    int error = service__propose(service, &(struct kv_command){.kind = KV_COMMAND_TIME},
+                                 time_passed, passing);
     if (error != 0) {
         free(passing);
         again(context, error);

@@ -427,7 +427,8 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
     int error = check_block(service, table, request);
     if (error == 0 &&
         (auth_is_on(service->guard) || quota_gate_is_on(service->quotas) ||
-         !node_stores_more(service->options.node) || brakes_are_on(service->brakes)) &&
+         !node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
+         (!call->reads && service__pauses_writes(service))) &&
         !take_out_refused(call)) {
         kv_table_unref(table);
         return;

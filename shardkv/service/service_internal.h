@@ -4,6 +4,7 @@
 
 #include "proto/command.h"
 #include "proto/messages.h"
+#include "shardkv/machine/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/brakes.h"
 #include "shardkv/service/op_metrics.h"
@@ -39,6 +40,7 @@ struct kv_service {
     struct scan *scans_first;       /* that wait for the next read: see scan.c */
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
+    struct queued_hold *holds;      /* hold_queue.c: the first one is in flight */
     struct strain strain;
 };
 
@@ -61,6 +63,12 @@ int service__check_level(const struct kv_service *service, uint32_t level);
 typedef void (*service_again_fn)(void *context, int error);
 bool service__is_over(const struct kv_service *service, uint64_t until_ms);
 void service__let_time_pass(struct kv_service *service, service_again_fn again, void *context);
+/* `error` of reading a view. A follower may lack one that the leader has, after a restart or
+ * because it lags: its ERR_NOT_FOUND becomes ERR_NOT_LEADER. */
+int service__view_error(const struct kv_service *service, int error);
+/* As node_propose. */
+int service__propose(struct kv_service *service, const struct kv_command *command,
+                     node_done_fn done, void *context) MUST_USE;
 /* The newest config anyone here knows; gives a reference, NULL: none. */
 struct config_share *service__newest_config(struct kv_service *service,
                                             const struct kv_table *table);
@@ -85,6 +93,9 @@ extern const char service_no_room_text[];
 extern const char service_braked_text[];
 /* True: it is to be refused, with ERR_BUSY. Else it has been counted. */
 bool service__is_braked(struct kv_service *service, const struct op *op);
+extern const char service_paused_text[];
+/* Whether a snapshot's barrier pauses some writes. One atomic load while there is no barrier. */
+bool service__pauses_writes(struct kv_service *service);
 struct refusals;
 /* NULL: there are none. Else `block` becomes one without them, and `owner`, a reference, its
  * owner. *rest: so many are left, and with 0 the block stays as it is. gives */
@@ -95,6 +106,10 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,
                              struct buf *out, char message[TEXT_BYTES_MAX]);
 void service__refusals_free(struct refusals *refusals); /* NULL is fine */
+
+/* hold_queue.c. Proposes a HOLD or a PIN. `done` runs exactly once, perhaps before this returns. */
+void service__propose_hold(struct kv_service *service, const struct kv_command *command,
+                           node_done_fn done, void *context);
 
 /* Each in the file of its methods: service_unary.c, service_batch.c, service_admin.c, service_scrub.c, scan.c, hold.c,
  * fill.c; that of Kv.Watch in service.c. */
@@ -108,6 +123,7 @@ bool service__is_slowed(struct kv_service *service, uint64_t now_ns);
 
 int service__add_scan(struct kv_service *service, struct rpc_server *server);
 int service__add_hold(struct kv_service *service, struct rpc_server *server);
+int service__add_snapshot(struct kv_service *service, struct rpc_server *server);
 int service__add_fill(struct kv_service *service, struct rpc_server *server);
 int service__add_watch(struct kv_service *service, struct rpc_server *server);
 

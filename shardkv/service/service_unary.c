@@ -241,6 +241,13 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
         refuse(asked, ERR_NO_SPACE, service_no_room_text);
         return;
     }
+    if (service__pauses_writes(service) &&
+        kv_barriers_pause(service->options.machine, op,
+                          (struct kv_write_time){.now_ms = node_log_time(service->options.node),
+                                                 .age_ms = header->age_ms})) {
+        refuse(asked, ERR_BUSY, service_paused_text);
+        return;
+    }
     if (service__is_braked(service, op)) {
         refuse(asked, ERR_BUSY, service_braked_text);
         return;

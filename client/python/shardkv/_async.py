@@ -224,6 +224,7 @@ class AsyncClient:
         to: Text | None = None,
         tag: Text | None = None,
         backward: bool = False,
+        consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: bytes | None = None,
@@ -235,7 +236,7 @@ class AsyncClient:
         async for row in db.scan(prefix="user:"):
             print(row.key, row.value)
         """
-        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward)
+        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
         timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
         return AsyncScan(Scan(self._opened(), self, options, timeout_s), timeout_s, self._threads)
 

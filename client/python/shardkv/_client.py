@@ -222,6 +222,7 @@ class Client:
         to: Text | None = None,
         tag: Text | None = None,
         backward: bool = False,
+        consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: bytes | None = None,
@@ -236,9 +237,10 @@ class Client:
         for row in db.scan(tag="user1", keys_only=True): ...                    # keys with {user1} in them; values are b""
 
         `timeout` is for each row. `cursor` goes on where another scan was: see Scan.cursor. `bytes_max` bounds the memory for
-        rows that are read ahead; 0 is 64 MiB.
+        rows that are read ahead; 0 is 64 MiB. With `consistent`, all rows come from one snapshot of the cluster, which has
+        each transaction whole or not at all.
         """
-        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward)
+        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
         timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
         return Scan(self._connection, self, options, timeout_s)
 

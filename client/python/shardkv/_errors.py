@@ -21,6 +21,7 @@ class Code(enum.IntEnum):
     UNSUPPORTED = 14
     DENIED = 15
     SLOW_DOWN = 16
+    SNAPSHOT_LOST = 19
     WRONG_CLUSTER = 24
     SESSION_EXPIRED = 30
     VERSION_MISMATCH = 40
@@ -47,6 +48,7 @@ REASONS = {
     "bytes is full: see 'shardctl quota list'",
     Code.SLOW_DOWN: "a quota of operations a second is used up: ask less often, or with a longer timeout; see "
     "'shardctl quota list'",
+    Code.SNAPSHOT_LOST: "the servers no longer have the snapshot of this scan, as after restarts: start the scan again",
     Code.WRONG_CLUSTER: "these are the servers of another cluster: check the addresses and cluster=",
     Code.SESSION_EXPIRED: "the client's session has expired: try again",
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 import ctypes
 import os
 import threading
-from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint32, c_uint64, c_void_p
+from ctypes import POINTER, c_char_p, c_int, c_int64, c_size_t, c_uint32, c_uint64, c_void_p
 
 from ._errors import LibraryError
 
@@ -80,6 +80,7 @@ class ScanOptions(ctypes.Structure):
         ("bytes_max", c_uint64),
         ("keys_only", c_int),
         ("backward", c_int),
+        ("consistent", c_int64),
     ]
 
 

@@ -17,7 +17,7 @@ from ._words import Row, Text, not_done, to_bytes, to_count, to_ms
 # Ctrl-C and close are seen after so long at the latest, while no row comes.
 SLICE_S = 0.1
 # What asking again does not mend.
-FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER}
+FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST}
 
 
 def to_scan_options(
@@ -30,6 +30,7 @@ def to_scan_options(
     bytes_max: int,
     keys_only: bool,
     backward: bool,
+    consistent: bool,
 ) -> ScanOptions:
     options = ScanOptions(
         size=ctypes.sizeof(ScanOptions),
@@ -37,6 +38,7 @@ def to_scan_options(
         bytes_max=to_count("bytes_max", bytes_max),
         keys_only=bool(keys_only),
         backward=bool(backward),
+        consistent=bool(consistent),
     )
     if cursor is not None and not isinstance(cursor, bytes):
         raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes that scan.cursor gave")

@@ -1,0 +1,123 @@
+/* See cluster_snapshot.h. */
+#include "client/cluster_snapshot.h"
+
+#include "client/snapshot_protocol.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define PIN_CALL_NS (1 * NS_PER_S)
+
+static void take_shards(void *context, const struct snapshot_part *part)
+{
+    struct cluster_snapshot *snapshot = context;
+    const struct msg_numbers *shards = &part->request.shards;
+    snapshot->id = part->request.id;
+    if (shards->count == 0) {
+        return; /* it only coordinates */
+    }
+    for (uint32_t i = 0; i < shards->count; i++) {
+        snapshot->shards[shards->items[i]] =
+            (struct snapshot_shard){.group = part->group->id,
+                                    .index = part->response.moment,
+                                    .version = part->response.versions.items[i]};
+    }
+    snapshot->groups =
+        mem_realloc(snapshot->groups, (snapshot->group_count + 1) * sizeof(*snapshot->groups));
+    snapshot->groups[snapshot->group_count++] =
+        (struct snapshot_group){.id = part->group->id,
+                                .index = part->response.moment,
+                                .addresses = mem_strdup(part->group->addresses)};
+}
+
+int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,
+                          struct cluster_snapshot *out, char *why, size_t why_size)
+{
+    pthread_mutex_lock(&client->mutex);
+    uint32_t shard_count = router_shard_count(client->router);
+    pthread_mutex_unlock(&client->mutex);
+    *out = (struct cluster_snapshot){0};
+    if (shard_count == 0) {
+        (void)snprintf(why, why_size, "no controller has told the shard map yet");
+        return ERR_UNAVAILABLE;
+    }
+    *out = (struct cluster_snapshot){.shard_count = shard_count,
+                                     .shards = mem_calloc(shard_count, sizeof(*out->shards)),
+                                     .range = options->range,
+                                     .began_ms = clock_wall_ns(client->clock) / NS_PER_MS};
+    const struct snapshot_wanted wanted = {
+        .shard_count = shard_count,
+        .shards = options->wanted,
+        .range = options->range,
+        .pin = options->pin,
+        .take_shards = take_shards,
+        .context = out,
+        .deadline_ns = clock_now_ns(client->clock) + options->timeout_ns,
+    };
+    int error = snapshot__take(client, &wanted, why, why_size);
+    out->ended_ms = clock_wall_ns(client->clock) / NS_PER_MS;
+    if (error != 0) {
+        cluster_snapshot_free(out);
+    }
+    return error;
+}
+
+static void tell_groups(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                        enum snapshot_step step)
+{
+    struct snapshot_part *parts = mem_calloc(snapshot->group_count + 1, sizeof(*parts));
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < snapshot->group_count; i++) {
+        const struct snapshot_group *group = &snapshot->groups[i];
+        struct snapshot_part *part = &parts[count];
+        if (group->index != 0 &&
+            client__group_use_by_id(client, group->id, group->addresses, &part->group) == 0) {
+            part->request =
+                (struct msg_snapshot_request){.header = {.cluster_id = client->cluster_id},
+                                              .step = step,
+                                              .id = snapshot->id,
+                                              .prefix = snapshot->range.prefix,
+                                              .after_key = snapshot->range.after,
+                                              .before_key = snapshot->range.before};
+            part->pending = true;
+            count++;
+        }
+    }
+    (void)snapshot__call_all(parts, count, clock_now_ns(client->clock) + PIN_CALL_NS);
+    for (uint32_t i = 0; i < count; i++) {
+        snapshot__part_deinit(client, &parts[i]);
+    }
+    free(parts);
+}
+
+void cluster_snapshot_renew(struct skv_client *client, const struct cluster_snapshot *snapshot)
+{
+    tell_groups(client, snapshot, SNAPSHOT_RENEW);
+}
+
+void cluster_snapshot_unpin(struct skv_client *client, const struct cluster_snapshot *snapshot)
+{
+    tell_groups(client, snapshot, SNAPSHOT_UNPIN);
+}
+
+void cluster_snapshot_free(struct cluster_snapshot *snapshot)
+{
+    for (uint32_t i = 0; i < snapshot->group_count; i++) {
+        free(snapshot->groups[i].addresses);
+    }
+    free(snapshot->groups);
+    free(snapshot->shards);
+    *snapshot = (struct cluster_snapshot){0};
+}
+
+int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                               uint32_t shard, struct asked_group **out)
+{
+    for (uint32_t i = 0; shard < snapshot->shard_count && i < snapshot->group_count; i++) {
+        const struct snapshot_group *group = &snapshot->groups[i];
+        if (group->id == snapshot->shards[shard].group) {
+            return client__group_use_by_id(client, group->id, group->addresses, out);
+        }
+    }
+    return ERR_INVALID;
+}

@@ -1,0 +1,492 @@
+/* See snapshot_protocol.h. One attempt:
+ *
+ *   OBSERVE at all groups --> VALIDATE at all groups --> valid
+ *     ^        |                    | a conflict
+ *     '--------'                    v
+ *   a coordinator was missing,    the next attempt, which pauses conflicting writes
+ *   or a committed transaction is still prepared */
+#include "client/snapshot_protocol.h"
+
+#include "base/assert.h"
+#include "base/rng.h"
+#include "base/thread.h"
+#include "proto/methods.h"
+#include "proto/shard_hash.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    OBSERVE_ROUNDS_MAX = 5, /* of one attempt */
+    /* A pause lasts as long as the attempt, a few log commits. It is limited to this, or to
+     * PAUSE_COMMITS commits where those are slow, in case the client or another group stalls. */
+    PAUSE_MS_MIN = 10,
+    PAUSE_COMMITS = 4,
+    CONFLICTS_PER_DOUBLING = 2,
+};
+#define ROUND_NS       (5 * NS_PER_S) /* then the shards are looked up again */
+#define CLEAN_UP_NS    (500 * NS_PER_MS)
+#define BACKOFF_MAX_NS (50 * NS_PER_MS)
+
+enum outcome { OUTCOME_VALID, OUTCOME_CONFLICT, OUTCOME_UNFINISHED_TXN, OUTCOME_ERROR };
+
+struct run {
+    struct skv_client *client;
+    const struct snapshot_wanted *wanted;
+    uint32_t *key_shards; /* [key_count] */
+    bool *read;           /* [shard_count] */
+    uint32_t conflicts;   /* attempts that ended with one */
+    uint64_t round_ns;    /* how long the last round took */
+    int error;
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+    /* Of the current attempt: */
+    uint64_t id;
+    bool pause;
+    bool *coordinators; /* [shard_count] */
+    uint32_t *part_of;  /* [shard_count] 1 + index in `parts`; 0: none */
+    struct snapshot_part *parts;
+    uint32_t part_count;
+};
+
+/* ---- calls ---- */
+
+static void answered(void *context, int error, const char *text, struct bytes reply)
+{
+    struct snapshot_part *part = context;
+    part->error = error;
+    (void)snprintf(part->text, sizeof(part->text), "%s", text);
+    buf_append_bytes(&part->reply, reply);
+    ASSERT(sem_post(part->answered) == 0);
+}
+
+struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, uint32_t count,
+                                         uint64_t deadline_ns)
+{
+    sem_t done;
+    uint32_t started = 0;
+    ASSERT(sem_init(&done, 0, 0) == 0);
+    for (struct snapshot_part *part = parts; part < parts + count; part++) {
+        if (!part->pending) {
+            continue;
+        }
+        struct buf request = {0};
+        msg_snapshot_request_encode(&part->request, &request);
+        msg_snapshot_response_deinit(&part->response);
+        buf_clear(&part->reply);
+        part->answered = &done;
+        part->text[0] = '\0';
+        int error = controller_client_call(part->group->calls, METHOD_KV_SNAPSHOT, &request,
+                                           deadline_ns, answered, part);
+        if (error != 0) {
+            part->error = error;
+        }
+        started += error == 0;
+        buf_deinit(&request);
+    }
+    while (started > 0) {
+        started -= sem_wait(&done) == 0; /* else a signal; every call ends by its deadline */
+    }
+    (void)sem_destroy(&done);
+    struct snapshot_part *failed = NULL;
+    for (struct snapshot_part *part = parts; part < parts + count; part++) {
+        if (part->pending) {
+            int error = msg_snapshot_response_decode(buf_view(&part->reply), &part->response);
+            part->error = part->error != 0 ? part->error : error;
+            failed = failed == NULL && part->error != 0 ? part : failed;
+        }
+    }
+    return failed;
+}
+
+void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part)
+{
+    client__group_release(client, part->group, 0, 0, NULL);
+    msg_snapshot_request_deinit(&part->request);
+    msg_snapshot_response_deinit(&part->response);
+    free(part->key_indexes.items);
+    buf_deinit(&part->reply);
+}
+
+/* Tells the router, so that the next attempt asks another group where one is known. */
+static void reroute(struct run *run, const struct snapshot_part *part)
+{
+    const struct msg_response_header *header = &part->response.header;
+    bool moved = part->error == ERR_WRONG_GROUP || part->error == ERR_SHARD_MOVING;
+    bool silent = part->error == ERR_UNAVAILABLE || part->error == ERR_TIMEOUT;
+    pthread_mutex_lock(&run->client->mutex);
+    if (moved && header->has_route) {
+        router_server_declined(run->client->router, header->route.shard, part->group->id,
+                               part->error, &header->route);
+    } else if (part->error == ERR_DENIED) {
+        router_note_denied(run->client->router, part->text);
+    }
+    for (uint32_t shard = 0; silent && shard < run->wanted->shard_count; shard++) {
+        if (run->part_of[shard] == (uint32_t)(part - run->parts) + 1) {
+            router_server_declined(run->client->router, shard, part->group->id, part->error, NULL);
+        }
+    }
+    pthread_mutex_unlock(&run->client->mutex);
+}
+
+/* False: a call has failed, and run->error says how. */
+static bool call_round(struct run *run)
+{
+    uint64_t began_ns = clock_now_ns(run->client->clock);
+    uint64_t deadline_ns = began_ns + ROUND_NS;
+    deadline_ns = deadline_ns < run->wanted->deadline_ns ? deadline_ns : run->wanted->deadline_ns;
+    const struct snapshot_part *failed =
+        snapshot__call_all(run->parts, run->part_count, deadline_ns);
+    run->round_ns = clock_now_ns(run->client->clock) - began_ns;
+    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+        if (part->pending) {
+            part->has_barrier = part->error == 0 && !part->response.conflict;
+        }
+        if (part->pending && part->error != 0) {
+            reroute(run, part);
+        }
+    }
+    if (failed != NULL) {
+        const char *text = failed->text[0] != '\0' ? failed->text : err_text(failed->error);
+        run->error = failed->error;
+        (void)snprintf(run->why, sizeof(run->why), "group %" PRIu64 "%s: %s", failed->group->id,
+                       failed->error == ERR_UNSUPPORTED ? " cannot take snapshots yet" : "", text);
+    }
+    return failed == NULL;
+}
+
+static bool any_conflict(const struct run *run)
+{
+    for (uint32_t i = 0; i < run->part_count; i++) {
+        if (run->parts[i].response.conflict) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- who is asked ---- */
+
+static bool place_shard(struct run *run, uint32_t shard)
+{
+    struct asked_group *group;
+    run->error = client__group_use(run->client, shard, run->wanted->shard_count, &group);
+    if (run->error != 0) {
+        (void)snprintf(run->why, sizeof(run->why),
+                       "shard %u is not assigned to a group; add one with 'shardctl join'", shard);
+        return false;
+    }
+    uint32_t index = 0;
+    while (index < run->part_count && run->parts[index].group->id != group->id) {
+        index++;
+    }
+    if (index == run->part_count) {
+        run->parts = mem_realloc(run->parts, ++run->part_count * sizeof(*run->parts));
+        run->parts[index] = (struct snapshot_part){.group = group};
+    } else {
+        client__group_release(run->client, group, shard, 0, NULL);
+    }
+    run->part_of[shard] = index + 1;
+    return true;
+}
+
+static uint32_t pause_ms(const struct run *run)
+{
+    uint64_t limit_ms = PAUSE_COMMITS * run->round_ns / NS_PER_MS;
+    limit_ms = limit_ms > PAUSE_MS_MIN ? limit_ms : PAUSE_MS_MIN;
+    uint32_t doublings = run->conflicts / CONFLICTS_PER_DOUBLING;
+    limit_ms <<= doublings < 8 ? doublings : 8;
+    return limit_ms < SNAPSHOT_PAUSE_MS_MAX ? (uint32_t)limit_ms : SNAPSHOT_PAUSE_MS_MAX;
+}
+
+static bool prepare_observe(struct run *run)
+{
+    const struct snapshot_wanted *wanted = run->wanted;
+    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
+        if ((run->read[shard] || run->coordinators[shard]) && run->part_of[shard] == 0 &&
+            !place_shard(run, shard)) {
+            return false;
+        }
+    }
+    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+        msg_snapshot_request_deinit(&part->request);
+        part->request =
+            (struct msg_snapshot_request){.header = {.cluster_id = run->client->cluster_id},
+                                          .step = SNAPSHOT_OBSERVE,
+                                          .id = run->id,
+                                          .pause_ms = run->pause ? pause_ms(run) : 0,
+                                          .prefix = wanted->range.prefix,
+                                          .after_key = wanted->range.after,
+                                          .before_key = wanted->range.before};
+        part->key_indexes.count = 0;
+        part->pending = true;
+    }
+    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
+        if (run->read[shard]) {
+            msg_numbers_add(&run->parts[run->part_of[shard] - 1].request.shards, shard);
+        }
+        if (run->coordinators[shard]) {
+            msg_numbers_add(&run->parts[run->part_of[shard] - 1].request.coordinators, shard);
+        }
+    }
+    for (uint32_t i = 0; i < wanted->key_count; i++) {
+        struct snapshot_part *part = &run->parts[run->part_of[run->key_shards[i]] - 1];
+        msg_views_add(&part->request.keys, bytes_of(wanted->keys[i].key, wanted->keys[i].size));
+        msg_numbers_add(&part->key_indexes, i);
+    }
+    return true;
+}
+
+/* ---- what the groups have observed ---- */
+
+struct observed {
+    bool txns;              /* transactions are in progress */
+    bool more_coordinators; /* were added to the attempt */
+    bool unfinished;        /* a committed transaction is still prepared */
+};
+
+static int compare_ids(const void *a, const void *b)
+{
+    return memcmp(a, b, SNAPSHOT_DECIDED_WIDTH * sizeof(uint64_t));
+}
+
+static struct observed examine(struct run *run)
+{
+    const size_t id_bytes = SNAPSHOT_DECIDED_WIDTH * sizeof(uint64_t);
+    struct buf decided = {0};
+    for (uint32_t i = 0; i < run->part_count; i++) {
+        const struct msg_numbers *list = &run->parts[i].response.decided;
+        buf_append(&decided, list->items, list->count * sizeof(uint64_t));
+    }
+    size_t decided_count = decided.size / id_bytes;
+    if (decided_count > 0) {
+        qsort(decided.data, decided_count, id_bytes, compare_ids);
+    }
+    struct observed observed = {.txns = decided_count > 0};
+    for (uint32_t i = 0; i < run->part_count; i++) {
+        const struct msg_numbers *list = &run->parts[i].response.prepared;
+        for (uint32_t at = 0; at < list->count; at += SNAPSHOT_PREPARED_WIDTH) {
+            uint64_t coordinator = list->items[at + 2] % run->wanted->shard_count;
+            observed.txns = true;
+            observed.more_coordinators |= !run->coordinators[coordinator];
+            run->coordinators[coordinator] = true;
+            observed.unfinished |=
+                decided_count > 0 && bsearch(&list->items[at], decided.data, decided_count,
+                                             id_bytes, compare_ids) != NULL;
+        }
+    }
+    buf_deinit(&decided);
+    return observed;
+}
+
+static enum outcome observe(struct run *run)
+{
+    for (uint32_t round = 0; round < OBSERVE_ROUNDS_MAX; round++) {
+        if (!prepare_observe(run) || !call_round(run)) {
+            return OUTCOME_ERROR;
+        }
+        if (any_conflict(run)) {
+            return OUTCOME_CONFLICT;
+        }
+        struct observed observed = examine(run);
+        if (observed.txns && !run->pause) {
+            run->pause = true; /* without it, validation would almost surely fail */
+        } else if (!observed.more_coordinators && !observed.unfinished) {
+            return OUTCOME_VALID;
+        }
+    }
+    return OUTCOME_UNFINISHED_TXN;
+}
+
+/* ---- validation ---- */
+
+static void take_row(struct skv_result *row, uint64_t version, struct bytes value)
+{
+    if (version != row->version) {
+        skv_result_free(row);
+        void *copy = value.size > 0 ? mem_dup(value.data, value.size) : NULL;
+        *row = (struct skv_result){.outcome = SKV_DONE,
+                                   .code = version != 0 ? SKV_OK : SKV_NOT_FOUND,
+                                   .version = version,
+                                   .value = copy,
+                                   .value_size = value.size,
+                                   .owner = copy};
+    }
+}
+
+/* Takes the keys that were answered off the request. False: the answer does not fit it. */
+static bool take_answer(const struct run *run, struct snapshot_part *part)
+{
+    const struct msg_snapshot_response *response = &part->response;
+    struct msg_snapshot_request *request = &part->request;
+    uint32_t count = response->versions.count;
+    if (request->keys.count == 0) {
+        return count == request->shards.count && (response->moment != 0) == request->pin;
+    }
+    if (count == 0 || count > request->keys.count || count != response->values.count) {
+        return false;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        take_row(&run->wanted->rows[part->key_indexes.items[i]], response->versions.items[i],
+                 response->values.items[i]);
+    }
+    uint32_t left = request->keys.count - count;
+    memmove(request->keys.items, request->keys.items + count, left * sizeof(struct bytes));
+    memmove(part->key_indexes.items, part->key_indexes.items + count, left * sizeof(uint64_t));
+    request->keys.count = left;
+    part->key_indexes.count = left;
+    return true;
+}
+
+static enum outcome validate(struct run *run)
+{
+    struct snapshot_part *end = run->parts + run->part_count;
+    for (struct snapshot_part *part = run->parts; part < end; part++) {
+        part->request.step = SNAPSHOT_VALIDATE;
+        part->request.observation = part->response.observation;
+        part->request.pin = run->wanted->pin && part->request.shards.count > 0;
+        part->has_pin = part->request.pin;
+    }
+    for (bool more = true; more;) {
+        for (struct snapshot_part *part = run->parts; part < end; part++) {
+            part->request.known_versions.count = 0;
+            for (uint32_t i = 0; i < part->key_indexes.count; i++) {
+                msg_numbers_add(&part->request.known_versions,
+                                run->wanted->rows[part->key_indexes.items[i]].version);
+            }
+        }
+        bool answered_all = call_round(run);
+        more = false;
+        for (struct snapshot_part *part = run->parts; part < end; part++) {
+            if (part->pending && part->has_barrier && !take_answer(run, part)) {
+                run->error = ERR_PROTOCOL;
+                (void)snprintf(run->why, sizeof(run->why), "a group's answer is malformed");
+                return OUTCOME_ERROR;
+            }
+            part->has_barrier = part->has_barrier && part->request.keys.count > 0;
+            part->pending = part->has_barrier;
+            more = more || part->pending;
+        }
+        if (!answered_all || any_conflict(run)) {
+            return answered_all ? OUTCOME_CONFLICT : OUTCOME_ERROR;
+        }
+    }
+    return OUTCOME_VALID;
+}
+
+/* ---- attempts ---- */
+
+/* Best effort: barriers and pins also expire. */
+static void undo(struct run *run)
+{
+    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+        part->pending = part->has_barrier || part->has_pin;
+        part->request.step = part->has_pin ? SNAPSHOT_UNPIN : SNAPSHOT_CANCEL;
+        part->request.keys.count = 0;
+    }
+    (void)snapshot__call_all(run->parts, run->part_count,
+                             clock_now_ns(run->client->clock) + CLEAN_UP_NS);
+}
+
+static enum outcome attempt(struct run *run)
+{
+    const struct snapshot_wanted *wanted = run->wanted;
+    uint32_t read_count = 0;
+    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
+        read_count += run->read[shard];
+    }
+    /* A barrier over shards does not watch PREPAREs, so any coordinator could finish a transaction
+     * in one of the shards and not in another. */
+    bool all = wanted->key_count == 0 && read_count > 1;
+    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
+        run->coordinators[shard] = all;
+        run->part_of[shard] = 0;
+    }
+    run->id = rng_seed_from_system() | 1;
+    enum outcome outcome = observe(run);
+    outcome = outcome == OUTCOME_VALID ? validate(run) : outcome;
+    if (outcome != OUTCOME_VALID) {
+        undo(run);
+    }
+    for (uint32_t i = 0; i < run->part_count; i++) {
+        if (outcome == OUTCOME_VALID && wanted->take_shards != NULL) {
+            wanted->take_shards(wanted->context, &run->parts[i]);
+        }
+        snapshot__part_deinit(run->client, &run->parts[i]);
+    }
+    run->part_count = 0;
+    return outcome;
+}
+
+static bool is_final(int error)
+{
+    return error == ERR_UNSUPPORTED || error == ERR_DENIED || error == ERR_INVALID ||
+           error == ERR_TOO_LARGE || error == ERR_PROTOCOL || error == ERR_SHARD_RANGE ||
+           error == ERR_NO_SPACE || error == ERR_CANCELED;
+}
+
+static void note_failure(struct run *run, enum outcome outcome)
+{
+    /* Only a conflict shows that all groups answer. No write is paused for one that does not. */
+    run->pause = outcome == OUTCOME_CONFLICT;
+    run->conflicts += outcome == OUTCOME_CONFLICT;
+    if (outcome != OUTCOME_ERROR) {
+        run->error = ERR_TIMEOUT;
+        (void)snprintf(run->why, sizeof(run->why), "%s",
+                       outcome == OUTCOME_CONFLICT
+                           ? "every attempt met a conflicting write or a migration; try again, or "
+                             "with a longer timeout"
+                           : "a committed transaction is not complete in all its shards yet; see "
+                             "'shardctl health'");
+    }
+}
+
+static int take(struct run *run)
+{
+    for (uint32_t failures = 0;; failures++) {
+        enum outcome outcome = attempt(run);
+        if (outcome == OUTCOME_VALID) {
+            return 0;
+        }
+        note_failure(run, outcome);
+        /* The writes that were paused get their turn. */
+        uint64_t backoff_ns = failures == 0 ? 0 : NS_PER_MS << (failures < 8 ? failures : 8);
+        backoff_ns = backoff_ns < BACKOFF_MAX_NS ? backoff_ns : BACKOFF_MAX_NS;
+        if (is_final(run->error) ||
+            clock_now_ns(run->client->clock) + backoff_ns >= run->wanted->deadline_ns) {
+            return run->error;
+        }
+        thread_rest(backoff_ns, BACKOFF_MAX_NS);
+    }
+}
+
+int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted, char *why,
+                   size_t why_size)
+{
+    uint32_t shard_count = wanted->shard_count;
+    struct snapshot_wanted own = *wanted;
+    struct run run = {.client = client,
+                      .wanted = &own,
+                      .key_shards = mem_calloc(wanted->key_count + 1, sizeof(*run.key_shards)),
+                      .read = mem_calloc(shard_count, sizeof(*run.read)),
+                      .coordinators = mem_calloc(shard_count, sizeof(*run.coordinators)),
+                      .part_of = mem_calloc(shard_count, sizeof(*run.part_of))};
+    for (uint32_t shard = 0; shard < shard_count && wanted->key_count == 0; shard++) {
+        run.read[shard] = wanted->shards == NULL || wanted->shards[shard];
+    }
+    for (uint32_t i = 0; i < wanted->key_count; i++) {
+        /* A request without keys, as to a coordinator, shows its permission by one of them. */
+        own.range.prefix = bytes_of(wanted->keys[i].key, wanted->keys[i].size);
+        run.key_shards[i] = shard_of_key(own.range.prefix, shard_count);
+        run.read[run.key_shards[i]] = true;
+    }
+    int error = take(&run);
+    (void)snprintf(why, why_size, "%s", error != 0 ? run.why : "");
+    free(run.parts);
+    free(run.part_of);
+    free(run.coordinators);
+    free(run.read);
+    free(run.key_shards);
+    return error;
+}

@@ -1,0 +1,549 @@
+/* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex. */
+#include "shardkv/machine/kv_barrier.h"
+
+#include "proto/shard_hash.h"
+#include "shardkv/machine/kv_machine_internal.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+struct barrier_shard {
+    uint32_t shard;
+    bool read;
+    bool coordinator;
+    /* When it was observed: */
+    uint64_t config_number;
+    uint64_t version;
+    uint64_t time_ms;
+};
+
+struct barrier {
+    struct barrier *next;
+    uint64_t id;
+    uint64_t raised_ms;
+    uint32_t pause_ms;
+    uint64_t pause_until_ms; /* 0: it has not been asked to pause */
+    uint64_t observation;    /* 0: not observed with this scope */
+    bool conflict;
+    struct barrier_shard *shards; /* ascending */
+    uint32_t shard_count;
+    struct bytes *keys; /* sorted; in `key_bytes` */
+    uint32_t key_count;
+    struct buf key_bytes;
+};
+
+/* ---- one barrier's scope ---- */
+
+static int compare_keys(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+static int compare_shards(const void *a, const void *b)
+{
+    uint32_t left = ((const struct barrier_shard *)a)->shard;
+    uint32_t right = ((const struct barrier_shard *)b)->shard;
+    return left < right ? -1 : left > right;
+}
+
+static const struct barrier_shard *find_shard(const struct barrier *barrier, uint64_t shard)
+{
+    const struct barrier_shard wanted = {.shard = (uint32_t)shard};
+    return shard >= SHARD_COUNT_MAX ? NULL
+                                    : bsearch(&wanted, barrier->shards, barrier->shard_count,
+                                              sizeof(wanted), compare_shards);
+}
+
+static bool reads_shard(const struct barrier *barrier, uint64_t shard)
+{
+    const struct barrier_shard *found = find_shard(barrier, shard);
+    return found != NULL && found->read;
+}
+
+static bool has_coordinator(const struct barrier *barrier, uint32_t shard)
+{
+    const struct barrier_shard *found = find_shard(barrier, shard);
+    return found != NULL && found->coordinator;
+}
+
+static bool has_key(const struct barrier *barrier, struct bytes key)
+{
+    return bsearch(&key, barrier->keys, barrier->key_count, sizeof(key), compare_keys) != NULL;
+}
+
+static bool writes_key(const struct barrier *barrier, const struct txn_step *steps, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        if (txn_step_writes(&steps[i]) && has_key(barrier, steps[i].key)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static size_t barrier_bytes(const struct barrier *barrier)
+{
+    return barrier->shard_count * sizeof(*barrier->shards) +
+           barrier->key_count * sizeof(*barrier->keys) + barrier->key_bytes.size;
+}
+
+static void barrier_destroy(struct barrier *barrier)
+{
+    if (barrier != NULL) {
+        free(barrier->shards);
+        free(barrier->keys);
+        buf_deinit(&barrier->key_bytes);
+        free(barrier);
+    }
+}
+
+static int check_shards(const struct kv_table *table, const struct msg_numbers *list,
+                        uint32_t *shard)
+{
+    for (uint32_t i = 0; i < list->count; i++) {
+        if (i > 0 && list->items[i] <= list->items[i - 1]) {
+            return ERR_INVALID;
+        }
+        if (list->items[i] >= (table->shard_count > 0 ? table->shard_count : SHARD_COUNT_MAX)) {
+            return ERR_SHARD_RANGE;
+        }
+        *shard = (uint32_t)list->items[i];
+        int error = kv_table_serves(table, *shard);
+        if (error != 0) {
+            return error;
+        }
+    }
+    return 0;
+}
+
+/* gives. The request's lists have passed check_shards. */
+static struct barrier *barrier_create(const struct msg_snapshot_request *request)
+{
+    const struct msg_numbers *read = &request->shards;
+    const struct msg_numbers *coordinators = &request->coordinators;
+    struct barrier *barrier = mem_calloc(1, sizeof(*barrier));
+    barrier->id = request->id;
+    barrier->shards = mem_calloc(read->count + coordinators->count + 1, sizeof(*barrier->shards));
+    for (uint32_t r = 0, c = 0; r < read->count || c < coordinators->count;) {
+        uint64_t next_read = r < read->count ? read->items[r] : UINT64_MAX;
+        uint64_t next_coordinator = c < coordinators->count ? coordinators->items[c] : UINT64_MAX;
+        uint64_t shard = next_read < next_coordinator ? next_read : next_coordinator;
+        barrier->shards[barrier->shard_count++] =
+            (struct barrier_shard){.shard = (uint32_t)shard,
+                                   .read = shard == next_read,
+                                   .coordinator = shard == next_coordinator};
+        r += shard == next_read;
+        c += shard == next_coordinator;
+    }
+    barrier->key_count = request->keys.count;
+    barrier->keys = mem_calloc(barrier->key_count + 1, sizeof(*barrier->keys));
+    for (uint32_t i = 0; i < barrier->key_count; i++) {
+        buf_append_bytes(&barrier->key_bytes, request->keys.items[i]);
+    }
+    size_t offset = 0;
+    for (uint32_t i = 0; i < barrier->key_count; i++) {
+        barrier->keys[i] = bytes_of(barrier->key_bytes.data + offset, request->keys.items[i].size);
+        offset += barrier->keys[i].size;
+    }
+    qsort(barrier->keys, barrier->key_count, sizeof(*barrier->keys), compare_keys);
+    return barrier;
+}
+
+/* ---- the set; with its mutex held ---- */
+
+static struct barrier *find(const struct barrier_set *set, uint64_t id)
+{
+    struct barrier *barrier = set->first;
+    while (barrier != NULL && barrier->id != id) {
+        barrier = barrier->next;
+    }
+    return barrier;
+}
+
+static void publish(struct barrier_set *set)
+{
+    uint64_t until_ms = 0;
+    uint32_t count = 0;
+    set->bytes = 0;
+    for (const struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        until_ms = barrier->pause_until_ms > until_ms ? barrier->pause_until_ms : until_ms;
+        set->bytes += barrier_bytes(barrier);
+        count++;
+    }
+    atomic_store(&set->pause_until_ms, until_ms);
+    atomic_store(&set->count, count);
+}
+
+/* gives; NULL: there is none */
+static struct barrier *take_out(struct barrier_set *set, uint64_t id)
+{
+    struct barrier **link = &set->first;
+    while (*link != NULL && (*link)->id != id) {
+        link = &(*link)->next;
+    }
+    struct barrier *barrier = *link;
+    if (barrier != NULL) {
+        *link = barrier->next;
+        publish(set);
+    }
+    return barrier;
+}
+
+static void put_in(struct barrier_set *set, struct barrier *barrier)
+{
+    barrier->next = set->first;
+    set->first = barrier;
+    publish(set);
+}
+
+/* ---- raising and removing ---- */
+
+static int check_scope(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                       uint32_t *shard, struct barrier **out)
+{
+    struct kv_table *table = kv_machine_table(machine);
+    int error = check_shards(table, &request->shards, shard);
+    error = error != 0 ? error : check_shards(table, &request->coordinators, shard);
+    uint32_t shard_count = table->shard_count;
+    kv_table_unref(table);
+    if (error != 0 || request->shards.count + request->coordinators.count == 0) {
+        return error != 0 ? error : ERR_INVALID;
+    }
+    struct barrier *barrier = barrier_create(request);
+    for (uint32_t i = 0; i < barrier->key_count; i++) {
+        if (!reads_shard(barrier, shard_of_key(barrier->keys[i], shard_count))) {
+            barrier_destroy(barrier);
+            return ERR_INVALID;
+        }
+    }
+    *out = barrier;
+    return 0;
+}
+
+int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                     uint64_t now_ms, uint32_t *shard)
+{
+    struct barrier_set *set = &machine->barriers;
+    struct barrier *barrier = NULL;
+    int error = check_scope(machine, request, shard, &barrier);
+    if (error != 0) {
+        kv_barrier_remove(machine, request->id);
+        return error;
+    }
+    kv__barriers_expire(machine, now_ms);
+    pthread_mutex_lock(&set->mutex);
+    struct barrier *former = take_out(set, request->id);
+    barrier->raised_ms = now_ms;
+    if (former != NULL && former->pause_until_ms != 0) {
+        barrier->pause_ms = former->pause_ms;
+        barrier->pause_until_ms = former->pause_until_ms;
+    } else if (request->pause_ms > 0) {
+        barrier->pause_ms = request->pause_ms;
+        barrier->pause_until_ms = now_ms + request->pause_ms;
+    }
+    bool fits = atomic_load(&set->count) < KV_BARRIERS_MAX &&
+                set->bytes + barrier_bytes(barrier) <= KV_BARRIERS_BYTES_MAX;
+    if (fits) {
+        put_in(set, barrier);
+    }
+    pthread_mutex_unlock(&set->mutex);
+    barrier_destroy(former);
+    barrier_destroy(fits ? NULL : barrier);
+    return fits ? 0 : ERR_BUSY;
+}
+
+void kv_barrier_remove(struct kv_machine *machine, uint64_t id)
+{
+    pthread_mutex_lock(&machine->barriers.mutex);
+    struct barrier *barrier = take_out(&machine->barriers, id);
+    pthread_mutex_unlock(&machine->barriers.mutex);
+    barrier_destroy(barrier);
+}
+
+void kv__barriers_expire(struct kv_machine *machine, uint64_t time_ms)
+{
+    struct barrier_set *set = &machine->barriers;
+    if (atomic_load(&set->count) == 0) {
+        return;
+    }
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier **link = &set->first; *link != NULL;) {
+        struct barrier *barrier = *link;
+        if (barrier->raised_ms + KV_BARRIER_ABANDONED_MS < time_ms) {
+            *link = barrier->next;
+            barrier_destroy(barrier);
+        } else {
+            link = &barrier->next;
+        }
+    }
+    publish(set);
+    pthread_mutex_unlock(&set->mutex);
+}
+
+/* ---- observing; with both locks held ---- */
+
+static void add_id(struct msg_numbers *list, struct txn_id id)
+{
+    msg_numbers_add(list, id.part[0]);
+    msg_numbers_add(list, id.part[1]);
+}
+
+static void list_txns(const struct kv_machine *machine, const struct barrier *barrier,
+                      const struct barrier_shard *shard, struct msg_snapshot_response *out)
+{
+    if (shard->shard >= machine->txns.shard_count) {
+        return;
+    }
+    const struct txn_shard *txns = &machine->txns.shards[shard->shard];
+    const struct txn_entry *entry = shard->read ? txns->prepared : NULL;
+    for (; entry != NULL; entry = entry->next) {
+        if (barrier->key_count == 0 || writes_key(barrier, entry->steps, entry->step_count)) {
+            add_id(&out->prepared, entry->id);
+            msg_numbers_add(&out->prepared, shard_of_key(entry->part.home, machine->shard_count));
+        }
+    }
+    for (entry = shard->coordinator ? txns->decided : NULL; entry != NULL; entry = entry->next) {
+        add_id(&out->decided, entry->id);
+    }
+}
+
+/* False: one of its shards is not served here. */
+static bool observe(struct kv_machine *machine, struct barrier *barrier,
+                    struct msg_snapshot_response *out)
+{
+    for (uint32_t i = 0; i < barrier->shard_count; i++) {
+        struct barrier_shard *shard = &barrier->shards[i];
+        const struct shard_record *record = kv__shard(machine, shard->shard);
+        if (record == NULL || kv__serves(machine, record) != 0) {
+            return false;
+        }
+        shard->config_number = record->number;
+        shard->version = record->version;
+        shard->time_ms = kv__shard_time(machine, shard->shard);
+        list_txns(machine, barrier, shard, out);
+    }
+    return true;
+}
+
+int kv_barrier_observe(struct kv_machine *machine, uint64_t id, uint64_t index,
+                       struct msg_snapshot_response *out)
+{
+    struct barrier_set *set = &machine->barriers;
+    kv__apply_lock(machine);
+    pthread_mutex_lock(&set->mutex);
+    struct barrier *barrier = find(set, id);
+    out->conflict = barrier == NULL || !observe(machine, barrier, out);
+    if (barrier != NULL) {
+        /* A delayed duplicate of the request observes again. The number tells the two apart, also
+         * across restarts and leaders, so that no client validates what it has not seen. */
+        barrier->observation = index << 16 | ++set->observations;
+        barrier->conflict = out->conflict;
+        out->observation = barrier->observation;
+    }
+    pthread_mutex_unlock(&set->mutex);
+    kv__apply_unlock(machine);
+    bool fits = out->prepared.count <= SNAPSHOT_TXNS_MAX * SNAPSHOT_PREPARED_WIDTH &&
+                out->decided.count <= SNAPSHOT_TXNS_MAX * SNAPSHOT_DECIDED_WIDTH;
+    return fits ? 0 : ERR_BUSY;
+}
+
+/* ---- validating; with the apply lock held ---- */
+
+static bool is_intact(const struct barrier *barrier, const struct msg_snapshot_request *request)
+{
+    return barrier != NULL && !barrier->conflict && barrier->observation != 0 &&
+           barrier->observation == request->observation;
+}
+
+/* A shard that was away and came back has another config number. */
+static bool is_served_throughout(struct kv_machine *machine, const struct barrier *barrier)
+{
+    for (uint32_t i = 0; i < barrier->shard_count; i++) {
+        const struct shard_record *record = kv__shard(machine, barrier->shards[i].shard);
+        if (record == NULL || kv__serves(machine, record) != 0 ||
+            record->number != barrier->shards[i].config_number) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Changes that kv__barriers_note_key does not see: an ingested row, and an expiry. An expired key
+ * that a prepared transaction has locked is not gone yet: the transaction may rely on it. */
+static bool has_changed(const struct kv_machine *machine, const struct barrier_shard *shard,
+                        struct bytes key, const struct kv_row_view *row)
+{
+    if (row->found) {
+        return row->row.version > shard->version;
+    }
+    return row->filed_ms > shard->time_ms ||
+           (row->filed_ms != 0 && txn_table_lock(&machine->txns, shard->shard, key) != TXN_FREE);
+}
+
+/* Reads past the locks of prepared transactions: the client has seen that those are undecided. */
+static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
+                     const struct msg_snapshot_request *request, struct msg_snapshot_response *out,
+                     struct buf *values)
+{
+    bool fits = true;
+    for (uint32_t i = 0; i < request->keys.count && fits && !out->conflict; i++) {
+        struct bytes key = request->keys.items[i];
+        if (!has_key(barrier, key)) {
+            return ERR_INVALID;
+        }
+        const struct barrier_shard *shard =
+            find_shard(barrier, shard_of_key(key, machine->shard_count));
+        struct kv_row_view row;
+        int error = kv__row_get(machine, shard->shard, key, &row);
+        if (error != 0) {
+            return error;
+        }
+        bool known = row.row.version == request->known_versions.items[i];
+        struct bytes value = known ? BYTES_EMPTY : row.row.value;
+        out->conflict = has_changed(machine, shard, key, &row);
+        fits = values->size + value.size <= VALUE_BYTES_MAX;
+        if (fits) {
+            msg_numbers_add(&out->versions, row.row.version);
+            msg_views_add(&out->values, bytes_of(NULL, value.size));
+            buf_append_bytes(values, value);
+        }
+        kv__row_release(machine, &row);
+    }
+    size_t offset = 0; /* the buffer has stopped growing */
+    for (uint32_t i = 0; i < out->values.count && values->size > 0; i++) {
+        out->values.items[i].data = values->data + offset;
+        offset += out->values.items[i].size;
+    }
+    return 0;
+}
+
+static int read_versions(const struct kv_machine *machine, const struct barrier *barrier,
+                         const struct msg_snapshot_request *request,
+                         struct msg_snapshot_response *out)
+{
+    for (uint32_t i = 0; i < request->shards.count; i++) {
+        if (barrier->key_count > 0 || !reads_shard(barrier, request->shards.items[i])) {
+            return ERR_INVALID;
+        }
+        msg_numbers_add(&out->versions, machine->shards[request->shards.items[i]].version);
+    }
+    return 0;
+}
+
+bool kv_barrier_has_conflict(struct kv_machine *machine, const struct msg_snapshot_request *request)
+{
+    pthread_mutex_lock(&machine->barriers.mutex);
+    bool intact = is_intact(find(&machine->barriers, request->id), request);
+    pthread_mutex_unlock(&machine->barriers.mutex);
+    return !intact;
+}
+
+int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                        struct msg_snapshot_response *out, struct buf *values)
+{
+    struct barrier_set *set = &machine->barriers;
+    /* Nothing is applied while the barrier is out of the set, so it misses nothing. */
+    kv__apply_lock(machine);
+    pthread_mutex_lock(&set->mutex);
+    struct barrier *barrier = take_out(set, request->id);
+    pthread_mutex_unlock(&set->mutex);
+    int error = 0;
+    out->conflict = !is_intact(barrier, request) || !is_served_throughout(machine, barrier);
+    if (!out->conflict) {
+        error = request->keys.count > 0 ? read_keys(machine, barrier, request, out, values)
+                                        : read_versions(machine, barrier, request, out);
+    }
+    if (error == 0 && !out->conflict && out->versions.count < request->keys.count) {
+        pthread_mutex_lock(&set->mutex);
+        put_in(set, barrier);
+        pthread_mutex_unlock(&set->mutex);
+    } else {
+        barrier_destroy(barrier);
+    }
+    kv__apply_unlock(machine);
+    return error;
+}
+
+/* ---- conflicts: the apply thread ---- */
+
+void kv__barriers_note_key(struct kv_machine *machine, struct bytes key)
+{
+    struct barrier_set *set = &machine->barriers;
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        barrier->conflict = barrier->conflict || has_key(barrier, key);
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
+static bool conflicts(const struct barrier *barrier, const struct txn_entry *entry,
+                      enum txn_verb verb)
+{
+    if (verb == TXN_DECIDE) {
+        return has_coordinator(barrier, entry->shard);
+    }
+    if (verb == TXN_PREPARE) {
+        return writes_key(barrier, entry->steps, entry->step_count);
+    }
+    return barrier->key_count == 0 && reads_shard(barrier, entry->shard);
+}
+
+void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *entry,
+                           enum txn_verb verb)
+{
+    struct barrier_set *set = &machine->barriers;
+    if (atomic_load(&set->count) == 0) {
+        return;
+    }
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        barrier->conflict = barrier->conflict || conflicts(barrier, entry, verb);
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
+/* ---- pausing ---- */
+
+uint64_t kv_barriers_pause_until(struct kv_machine *machine)
+{
+    return atomic_load_explicit(&machine->barriers.pause_until_ms, memory_order_relaxed);
+}
+
+static bool any_pauses(struct barrier_set *set, const struct txn_step *steps, uint32_t count,
+                       const uint32_t *deciding_shard, struct kv_write_time time)
+{
+    bool paused = false;
+    pthread_mutex_lock(&set->mutex);
+    for (const struct barrier *barrier = set->first; barrier != NULL && !paused;
+         barrier = barrier->next) {
+        paused = time.now_ms < barrier->pause_until_ms &&
+                 time.age_ms < (uint64_t)barrier->pause_ms + KV_BARRIER_OVERTAKE_MS &&
+                 ((deciding_shard != NULL && has_coordinator(barrier, *deciding_shard)) ||
+                  writes_key(barrier, steps, count));
+    }
+    pthread_mutex_unlock(&set->mutex);
+    return paused;
+}
+
+bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time)
+{
+    if (op_reads(op->kind)) {
+        return false;
+    }
+    if (op->kind != OP_TXN && op->kind != OP_TXN_PART) {
+        const struct txn_step write = {.kind = TXN_PUT, .key = op->key};
+        return any_pauses(&machine->barriers, &write, 1, NULL, time);
+    }
+    struct txn_part part = {.verb = TXN_PREPARE, .steps = op->value};
+    if (op->kind == OP_TXN_PART && (txn_part_read(op->value, &part) != 0 ||
+                                    (part.verb != TXN_PREPARE && part.verb != TXN_DECIDE))) {
+        return false; /* what ends a transaction must pass: the snapshot waits for it */
+    }
+    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
+    uint32_t count = 0;
+    bool paused = txn_read(part.steps, steps, &count) == 0 &&
+                  any_pauses(&machine->barriers, steps, count,
+                             part.verb == TXN_DECIDE ? &op->shard : NULL, time);
+    free(steps);
+    return paused;
+}

@@ -1,0 +1,224 @@
+/* Kv.Snapshot: one group's part in a consistent snapshot (docs/SNAPSHOTS.md, kv_barrier.h).
+ *
+ * OBSERVE and VALIDATE each put an entry into the log and answer when it is applied. The entry
+ * proves that this replica still leads without relying on a lease, and the writes that were in
+ * flight are applied before it. */
+#include "shardkv/service/service_internal.h"
+#include "shardkv/store/store_failure.h"
+
+#include "proto/methods.h"
+
+#include <stdlib.h>
+
+struct snapshot_call {
+    struct kv_service *service;
+    struct rpc_call *call;
+    struct blob *owner; /* of the request's bytes */
+    struct msg_snapshot_request request;
+    struct msg_snapshot_response response;
+    struct buf values;
+    uint32_t shard; /* that a refusal is about */
+};
+
+/* takes `call` */
+static void finish(struct snapshot_call *call, int error, const char *text)
+{
+    struct kv_service *service = call->service;
+    struct msg_snapshot_response *response = &call->response;
+    if (error != 0 || response->conflict) {
+        kv_barrier_remove(service->options.machine, call->request.id);
+        msg_snapshot_response_deinit(response);
+        response->conflict = error == 0;
+    }
+    service__fill_header(service, call->shard, error, text, &response->header);
+    if (error == ERR_SHARD_MOVING || error == ERR_WRONG_GROUP) {
+        struct kv_table *table = kv_machine_table(service->options.machine);
+        (void)service__fill_source(service, table, call->shard, &response->header.route);
+        kv_table_unref(table);
+    }
+    struct buf bytes = {0};
+    msg_snapshot_response_encode(response, &bytes);
+    rpc_call_outcome(call->call, error);
+    rpc_call_reply(call->call, &bytes);
+    buf_deinit(&bytes);
+    buf_deinit(&call->values);
+    msg_snapshot_response_deinit(response);
+    msg_snapshot_request_deinit(&call->request);
+    blob_unref(call->owner);
+    free(call);
+}
+
+static bool replicates_pins(const struct snapshot_call *call)
+{
+    return service__check_level(call->service, NODE_LEVEL_V0_3) == 0;
+}
+
+/* ---- OBSERVE ---- */
+
+static void observed(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)result;
+    struct snapshot_call *call = context;
+    if (error == 0) {
+        error = kv_barrier_observe(call->service->options.machine, call->request.id, position.index,
+                                   &call->response);
+    }
+    finish(call, error, NULL);
+}
+
+static int observe(struct snapshot_call *call)
+{
+    struct kv_service *service = call->service;
+    int error = kv_barrier_raise(service->options.machine, &call->request,
+                                 node_log_time(service->options.node), &call->shard);
+    return error != 0 ? error
+                      : service__propose(service, &(struct kv_command){.kind = KV_COMMAND_TIME},
+                                         observed, call);
+}
+
+/* ---- VALIDATE ---- */
+
+/* Writes that do not conflict may have been applied since the view was opened. */
+static void take_pinned_versions(struct snapshot_call *call, uint64_t moment)
+{
+    struct msg_snapshot_response *response = &call->response;
+    response->moment = moment;
+    for (uint32_t i = 0; i < response->versions.count && !response->conflict; i++) {
+        response->conflict =
+            kv_hold_version(call->service->options.machine, (uint32_t)call->request.shards.items[i],
+                            moment, &response->versions.items[i]) != 0;
+    }
+}
+
+static void validated(void *context, int error, struct raft_position position, struct bytes result)
+{
+    struct snapshot_call *call = context;
+    struct kv_machine *machine = call->service->options.machine;
+    if (error == 0 && kv_command_result(result) != 0) {
+        call->response.conflict = true; /* the first shard has left */
+    } else if (error == 0) {
+        error = kv_barrier_validate(machine, &call->request, &call->response, &call->values);
+        error = error == ERR_INVALID ? error : store_failure_stop(error, "snapshot");
+        if (call->request.pin) {
+            kv_pin_adopt(machine, (struct kv_pin){call->request.id, position.index});
+            take_pinned_versions(call, position.index);
+        }
+    }
+    finish(call, error, NULL);
+}
+
+static int validate(struct snapshot_call *call)
+{
+    const struct msg_snapshot_request *request = &call->request;
+    const struct msg_numbers *shards = &request->shards;
+    if (request->known_versions.count != request->keys.count ||
+        (request->pin && (shards->count == 0 || request->keys.count > 0))) {
+        return ERR_INVALID;
+    }
+    if (kv_barrier_has_conflict(call->service->options.machine, request)) {
+        call->response.conflict = true;
+        finish(call, 0, NULL);
+        return 0;
+    }
+    if (!request->pin) {
+        return service__propose(call->service, &(struct kv_command){.kind = KV_COMMAND_TIME},
+                                validated, call);
+    }
+    const struct kv_command pin = {.kind = replicates_pins(call) ? KV_COMMAND_PIN : KV_COMMAND_HOLD,
+                                   .shard = (uint32_t)shards->items[0],
+                                   .number = shards->items[shards->count - 1] + 1,
+                                   .generation = request->id};
+    service__propose_hold(call->service, &pin, validated, call);
+    return 0;
+}
+
+/* ---- RENEW and UNPIN ---- */
+
+static void pin_changed(void *context, int error, struct raft_position position,
+                        struct bytes result)
+{
+    (void)position;
+    (void)result;
+    finish(context, error, NULL);
+}
+
+static int change_pin(struct snapshot_call *call, enum kv_command_kind kind)
+{
+    struct kv_service *service = call->service;
+    uint64_t id = call->request.id;
+    if (replicates_pins(call)) {
+        return service__propose(service, &(struct kv_command){.kind = kind, .generation = id},
+                                pin_changed, call);
+    }
+    if (kind == KV_COMMAND_RENEW) {
+        kv_pin_renew(service->options.machine, id, node_log_time(service->options.node));
+    } else {
+        kv_pin_release(service->options.machine, id);
+    }
+    finish(call, 0, NULL);
+    return 0;
+}
+
+/* ---- requests ---- */
+
+static int check_request(const struct snapshot_call *call, const char **text)
+{
+    int error = service__check_cluster(call->service, call->request.header.cluster_id);
+    if (error != 0) {
+        return error;
+    }
+    if (call->request.id == 0 || call->request.pause_ms > SNAPSHOT_PAUSE_MS_MAX) {
+        *text = "a snapshot needs an id other than 0, and a pause of at most 500 ms";
+        return ERR_INVALID;
+    }
+    if (!node_is_leader(call->service->options.node)) {
+        return ERR_NOT_LEADER;
+    }
+    if (service__check_level(call->service, NODE_LEVEL_EXPIRY) != 0) {
+        *text = "the group cannot take a snapshot before its upgrade is finished: start all "
+                "servers with this version, then run `shardctl upgrade finish`";
+        return ERR_UNSUPPORTED;
+    }
+    return 0;
+}
+
+/* takes `call` if it returns 0 */
+static int start(struct snapshot_call *call)
+{
+    switch (call->request.step) {
+    case SNAPSHOT_OBSERVE:
+        return observe(call);
+    case SNAPSHOT_VALIDATE:
+        return validate(call);
+    case SNAPSHOT_CANCEL:
+        kv_barrier_remove(call->service->options.machine, call->request.id);
+        finish(call, 0, NULL);
+        return 0;
+    case SNAPSHOT_RENEW:
+        return change_pin(call, KV_COMMAND_RENEW);
+    case SNAPSHOT_UNPIN:
+        return change_pin(call, KV_COMMAND_UNPIN);
+    }
+    return ERR_INVALID;
+}
+
+static void handle_snapshot(void *context, struct rpc_call *rpc_call, struct bytes request,
+                            struct blob *owner)
+{
+    struct snapshot_call *call = mem_calloc(1, sizeof(*call));
+    call->service = context;
+    call->call = rpc_call;
+    call->owner = blob_ref(owner);
+    const char *text = NULL;
+    int error = msg_snapshot_request_decode(request, &call->request);
+    error = error != 0 ? error : check_request(call, &text);
+    error = error != 0 ? error : start(call);
+    if (error != 0) {
+        finish(call, error, text);
+    }
+}
+
+int service__add_snapshot(struct kv_service *service, struct rpc_server *server)
+{
+    return rpc_server_add_unary(server, METHOD_KV_SNAPSHOT, handle_snapshot, service);
+}
