@@ -7,7 +7,9 @@ if(SHARDKV_PYTHON AND Python3_Interpreter_FOUND AND (NOT SHARDKV_SANITIZE OR NOT
         ${SHARDKV_RELEASE_DIR}/bin ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
     add_test(NAME python.Install COMMAND Python3::Interpreter ${python_tests}/test_install.py
         ${SHARDKV_RELEASE_DIR} ${CMAKE_SOURCE_DIR}/client/python)
-    set_tests_properties(python.Package python.Install PROPERTIES LABELS python TIMEOUT 180)
+    add_test(NAME python.Snapshots COMMAND Python3::Interpreter ${python_tests}/test_snapshots.py
+        ${SHARDKV_RELEASE_DIR}/bin ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
+    set_tests_properties(python.Package python.Install python.Snapshots PROPERTIES LABELS python TIMEOUT 180)
     find_program(MYPY mypy)
     if(MYPY)
         add_test(NAME python.Types COMMAND ${MYPY} --strict --cache-dir ${CMAKE_CURRENT_BINARY_DIR}/mypy

@@ -8,6 +8,8 @@ foreach(unit change_log comparison empty_span kv_expiry kv_fill kv_hold kv_machi
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c USES shardkv LIBRARIES test-kv-harness
         LABELS unit shardkv TIMEOUT 120)
 endforeach()
+skv_test(NAME test_kv_barrier SOURCES unit/test_kv_barrier.c USES shardkv LIBRARIES test-kv-harness
+    LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_kv_moves SOURCES unit/test_kv_moves.c USES shardkv shardctrler LIBRARIES test-kv-harness
     LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_damage SOURCES unit/test_store_damage.c USES shardkv LIBRARIES RocksDB::rocksdb-shared

@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/vfs.h"
 #include "proto/messages.h"
+#include "proto/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/transaction.h"
 #include "rpc/rpc.h"
@@ -83,6 +84,10 @@ static void fill(const struct row *row, struct buf *out)
     struct bytes key = bytes_of_string("k/1");
     if (strcmp(row->name, METHOD_KV_SCAN) == 0) {
         msg_scan_request_encode(&(struct msg_scan_request){.prefix = bytes_of_string("k/")}, out);
+    } else if (strcmp(row->name, METHOD_KV_SNAPSHOT) == 0) {
+        const struct msg_views keys = {.items = (struct bytes[]){key}, .count = 1};
+        msg_snapshot_request_encode(
+            &(struct msg_snapshot_request){.step = SNAPSHOT_CANCEL, .id = 1, .keys = keys}, out);
     } else if (strcmp(row->name, METHOD_KV_FILL) == 0) {
         msg_fill_request_encode(&(struct msg_fill_request){.prefix = bytes_of_string("k/")}, out);
     } else if (row->kind == OP_TXN) {

@@ -14,6 +14,7 @@
 #include "lib/fake_vfs.h"
 #include "proto/command.h"
 #include "proto/messages.h"
+#include "proto/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "shardctrler/service.h"
@@ -222,6 +223,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(scan_response);
     } else if (IS(METHOD_KV_HOLD)) {
         CHECK_ANSWER(hold_response);
+    } else if (IS(METHOD_KV_SNAPSHOT)) {
+        CHECK_ANSWER_DEINIT(snapshot_response);
     } else if (IS(METHOD_KV_FILL)) {
         CHECK_ANSWER(fill_response);
     } else if (IS(METHOD_KV_WATCH)) {
@@ -320,6 +323,14 @@ static void seed_kv(const char *method, struct buf *out)
         msg_scan_request_encode(&(struct msg_scan_request){.header = header, .shard = 1}, out);
     } else if (IS(METHOD_KV_HOLD)) {
         msg_hold_request_encode(&(struct msg_hold_request){.header = header, .shard = 1}, out);
+    } else if (IS(METHOD_KV_SNAPSHOT)) {
+        const struct msg_numbers shards = {.items = (uint64_t[]){1}, .count = 1};
+        msg_snapshot_request_encode(&(struct msg_snapshot_request){.header = header,
+                                                                   .step = SNAPSHOT_OBSERVE,
+                                                                   .id = 1,
+                                                                   .shards = shards,
+                                                                   .coordinators = shards},
+                                    out);
     } else if (IS(METHOD_KV_FILL)) {
         struct bytes rows = bytes_of_string("\1k\1v");
         msg_fill_request_encode(
