@@ -244,6 +244,28 @@ static int db_check_copy(void *store, const char *dir, const atomic_bool *stop)
     return error;
 }
 
+/* RocksDB before 9.10 drops every key with sequence number 0 in a compaction that runs under a
+ * snapshot with sequence number 0. A database that has only ever ingested non-overlapping SST files
+ * has both. One write through the memtable raises the sequence number before any snapshot exists.
+ *
+ * The write changes no row: it deletes the empty key, or rewrites its value if it has one. It need
+ * not be durable, because no snapshot survives a crash and every open repeats this check. */
+static void advance_sequence_number(struct store_rocksdb *db, char **message)
+{
+    if (rocksdb_get_latest_sequence_number(db->db) > 0) {
+        return;
+    }
+    size_t size = 0;
+    char *value = rocksdb_get(db->db, db->read, "", 0, &size, message);
+    if (value != NULL) {
+        rocksdb_put(db->db, db->write, "", 0, value, size, message);
+    } else if (*message == NULL) {
+        rocksdb_delete(db->db, db->write, "", 0, message);
+    }
+    rocksdb_free(value);
+}
+
+/* The only place that opens the database for writing: at startup and after replace(). */
 static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
 {
     char *message = NULL;
@@ -251,7 +273,11 @@ static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
     db->db = rocksdb_open(db->options, db->path, &message);
     db->rewrites_values = false; /* as the options say */
     if (message == NULL) {
-        return 0;
+        advance_sequence_number(db, &message);
+        if (message == NULL) {
+            return 0;
+        }
+        rocksdb_close(db->db);
     }
     db->db = NULL;
     snprintf(why, why_size, "%s: %s", db->path, message);

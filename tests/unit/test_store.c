@@ -599,11 +599,12 @@ static void test_store_rocksdb_few_bytes_get_no_table_of_their_own(void **state)
     store_rocksdb_close(&fixture->store);
     assert_int_equal(store_rocksdb_open(fixture->path, &options, &fixture->store, why, sizeof(why)),
                      0);
+    uint64_t before = count_of(fixture->path, "ls | grep '[.]sst$' | wc -l");
     for (uint32_t i = 0; i < 4; i++) {
         write_many_rows(&fixture->store, i);
     }
     assert_int_equal(fixture->store.ops->flush(fixture->store.store), 0);
-    assert_int_equal(count_of(fixture->path, "ls *.sst | wc -l"), 1);
+    assert_int_equal(count_of(fixture->path, "ls *.sst | wc -l"), before + 1);
     assert_string_equal(get(fixture, NULL, "row00001"), "after 3");
 }
 
