@@ -174,6 +174,9 @@ struct store_rocksdb_options { /* 0: the default */
      * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
     uint64_t table_bytes_min;
     bool statistics; /* RocksDB counts what it does, for store_rocksdb_metrics */
+    /* For tests, which need ingestion and MANIFEST rotation with little data. */
+    uint64_t ingest_bytes_min;   /* replaces the 1 MiB above */
+    uint64_t manifest_bytes_max; /* default 4 MiB */
 };
 /* Opens or creates. `why` names the path and RocksDB's own words. gives *out. */
 int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *options,

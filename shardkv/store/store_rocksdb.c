@@ -34,6 +34,7 @@ enum {
     INFO_LOG_BYTES_MAX = 1024 * 1024,
     INFO_LOG_FILES_MAX = 2,
     MANIFEST_BYTES_MAX = 4 * 1024 * 1024,
+    INGEST_BYTES_MIN = 1024 * 1024,
     TABLE_BYTES = 32 * 1024 * 1024,
     LEVEL1_BYTES = 128 * 1024 * 1024,
     CACHE_SHARD_BITS = 4,       /* many threads read */
@@ -434,7 +435,9 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_paranoid_checks(options, 1);
     rocksdb_options_set_write_buffer_size(options, (size_t)memtable_bytes);
     rocksdb_options_set_max_write_buffer_number(options, MEMTABLES_MAX);
-    rocksdb_options_set_arena_block_size(options, ARENA_BLOCK_BYTES);
+    /* RocksDB asserts that an empty memtable is not full, so a block may not exceed it. */
+    rocksdb_options_set_arena_block_size(
+        options, memtable_bytes < ARENA_BLOCK_BYTES ? (size_t)memtable_bytes : ARENA_BLOCK_BYTES);
     rocksdb_options_set_max_background_jobs(options, 2);
     rocksdb_options_set_max_open_files(options, OPEN_FILES_MAX);
     rocksdb_options_set_max_file_opening_threads(options, 1);
@@ -516,6 +519,12 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     db->blocks = make_cache(block_bytes > 0 ? block_bytes : STORE_BLOCK_CACHE_BYTES_DEFAULT);
     db->options = make_options(memtable_bytes, db->blocks);
     db->table_bytes_min = options != NULL ? options->table_bytes_min : 0;
+    db->ingest_bytes_min = options != NULL && options->ingest_bytes_min > 0
+                               ? options->ingest_bytes_min
+                               : INGEST_BYTES_MIN;
+    if (options != NULL && options->manifest_bytes_max > 0) {
+        rocksdb_options_set_max_manifest_file_size(db->options, options->manifest_bytes_max);
+    }
     store__let_merges_rest(db);
     if (options != NULL && options->statistics) {
         rocksdb_options_enable_statistics(db->options);
@@ -534,6 +543,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     *out = (struct store){.ops = &rocksdb_ops, .store = db};
 
     int error = finish_replace(db);
+    error = error != 0 ? error : store__restore_ingested_files(db);
     /* What a crash left of a table that was not taken in, or a second name of one that was. */
     for (size_t i = 0; i < STORE__INGEST_TABLES && error == 0; i++) {
         error = vfs_system()->remove_tree(vfs_system()->context, db->ingest_paths[i]);

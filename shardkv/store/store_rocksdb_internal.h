@@ -52,6 +52,7 @@ struct store_rocksdb {
     rocksdb_writebatch_t *large_rows; /* kept from one table of such to the next; NULL: none came */
     bool rewrites_values; /* merges take large values out of the oldest files: see tend_values */
     uint64_t table_bytes_min;
+    uint64_t ingest_bytes_min;
     _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
     atomic_bool used;                   /* by programs, since a merge has looked */
     struct store__aside aside;
@@ -88,6 +89,9 @@ void store__iterator_destroy(struct store_iterator *iterator);
 void store__let_merges_rest(struct store_rocksdb *db);
 /* What that should be while so many tables wait to be merged. */
 uint32_t store__merge_rests_times(uint64_t level0_tables);
+
+/* Before the database is opened and the staging files are removed: see store_rocksdb_recovery.c. */
+int store__restore_ingested_files(const struct store_rocksdb *db);
 
 /* store_ops.table_make, table_take */
 int store__table_make(void *store, store_next_row_fn next, void *context, struct buf *out);

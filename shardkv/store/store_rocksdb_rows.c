@@ -8,7 +8,6 @@
 enum {
     VALUES_FILES_SPARE = 256,
     INGEST_ROWS_MIN = 4096, /* fewer are not worth a table of their own */
-    INGEST_BYTES_MIN = 1024 * 1024,
 };
 
 /* With more to merge in the lower levels nobody rests; at eight times as much RocksDB slows the writer down. */
@@ -70,7 +69,8 @@ static void tend_values(struct store_rocksdb *db)
 }
 
 /* Whether at least half of the bytes are large values', as far as a part of the rows tells. */
-static bool are_large(const struct store_row *const *rows, size_t count)
+static bool are_large(const struct store_rocksdb *db, const struct store_row *const *rows,
+                      size_t count)
 {
     size_t step = count / INGEST_ROWS_MIN + 1;
     size_t all = 0;
@@ -80,7 +80,7 @@ static bool are_large(const struct store_row *const *rows, size_t count)
         all += rows[i]->key.size + size;
         large += size >= STORE_LARGE_VALUE_BYTES ? size : 0;
     }
-    return all * step >= INGEST_BYTES_MIN && large >= all / 2;
+    return all * step >= db->ingest_bytes_min && large >= all / 2;
 }
 
 /* RocksDB tells this one in words only. */
@@ -97,8 +97,8 @@ static bool are_worth_a_table(const struct store_rocksdb *db, const struct store
                               size_t count)
 {
     uint64_t bytes_min = db->table_bytes_min;
-    if (count < INGEST_ROWS_MIN && bytes_min < INGEST_BYTES_MIN) {
-        bytes_min = INGEST_BYTES_MIN;
+    if (count < INGEST_ROWS_MIN && bytes_min < db->ingest_bytes_min) {
+        bytes_min = db->ingest_bytes_min;
     }
     uint64_t bytes = 0;
     for (size_t i = 0; bytes < bytes_min && i < count; i++) {
@@ -112,7 +112,7 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
     struct store_rocksdb *db = store;
     store__end_aside(db);
     tend_values(db);
-    bool large = are_large(rows, count);
+    bool large = are_large(db, rows, count);
     bool may_rest =
         !large && store__property(db, "rocksdb.num-blob-files") == 0 &&
         store__property(db, "rocksdb.estimate-pending-compaction-bytes") < UNMERGED_BYTES_MAX;

@@ -94,17 +94,20 @@ static bool share(const struct store_rocksdb *db, const char *file)
     return taken;
 }
 
+/* Under a staging name of its own: if the first try failed after its MANIFEST record was written,
+ * the next open needs db->table_path (store_rocksdb_recovery.c). */
 static int copy(const struct store_rocksdb *db, struct bytes bytes)
 {
     const struct vfs *vfs = vfs_system();
-    const char *const paths[] = {db->table_path};
+    const char *const paths[] = {db->ingest_paths[0]};
     char *message = NULL;
-    int error = vfs->remove_tree(vfs->context, db->table_path); /* it may name the caller's file */
-    error = error != 0 ? error : vfs_write_synced(vfs, db->table_path, bytes);
+    int error = vfs->remove_tree(vfs->context, paths[0]); /* it may still name a live file */
+    error = error != 0 ? error : vfs_write_synced(vfs, paths[0], bytes);
     if (error == 0) {
         rocksdb_ingest_external_file(db->db, paths, 1, db->ingest, &message);
     }
-    return error != 0 ? error : store__failed(db, "ingest", message);
+    error = error != 0 ? error : store__failed(db, "ingest", message);
+    return error != 0 ? error : vfs->remove_tree(vfs->context, db->table_path);
 }
 
 int store__table_take(void *store, const struct store_table *table)
