@@ -1,6 +1,8 @@
 # Tests of the real store against the RocksDB bugs that docs/STORAGE.md lists.
 skv_test(NAME test_store_sequence SOURCES unit/test_store_sequence.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 120)
+skv_test(NAME test_store_assumptions SOURCES unit/test_store_assumptions.c USES shardkv
+    LIBRARIES RocksDB::rocksdb-shared LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_disk_errors SOURCES unit/test_store_disk_errors.c store/faults.c USES shardkv
     LIBRARIES RocksDB::rocksdb-shared LABELS unit shardkv TIMEOUT 300)
 

@@ -13,7 +13,7 @@
 enum {
     STRESS_VIEWS = 4,
     STRESS_CHECKPOINTS = 2,
-    STRESS_STATES_PER_STEP = 8, /* at most, including those of recoveries */
+    STRESS_STATES_PER_STEP = 12, /* at most, including those of recoveries */
 };
 
 enum stress_event { /* counted, to show that a run reached them */

@@ -216,9 +216,11 @@ static void step_take_table(struct stress_worker *worker)
 
 /* ---- reads ---- */
 
+/* Slot 0 is filled first and released rarely, like the view of a slow backup. */
 static void step_open_view(struct stress_worker *worker)
 {
     uint32_t slot = (uint32_t)rng_below(&worker->rng, STRESS_VIEWS);
+    slot = worker->views[0].view == NULL ? 0 : (slot == 0 ? 1 : slot);
     stress_close_view(worker, slot);
     worker->views[slot].view = worker->store.ops->view_open(worker->store.store);
     worker->views[slot].position = worker->history->acknowledged;
@@ -230,7 +232,7 @@ static void step_open_view(struct stress_worker *worker)
 static void step_close_views(struct stress_worker *worker)
 {
     for (uint32_t slot = 0; slot < STRESS_VIEWS; slot++) {
-        if (rng_chance(&worker->rng, 3, 4)) {
+        if (rng_chance(&worker->rng, slot == 0 ? 2 : 6, 8)) {
             stress_close_view(worker, slot);
         }
     }
@@ -381,6 +383,12 @@ static void step_start_over(struct stress_worker *worker)
     }
     replace(worker, dir);
     worker->run->events[EVENT_SEQUENCE_ZERO_OPENED]++;
+    /* Most writes end the special cases of a young database, so the others get a head start. */
+    static void (*const openings[])(struct stress_worker *) = {step_load, step_take_table,
+                                                               step_flush, step_open_view};
+    for (uint64_t left = rng_below(&worker->rng, 5); left > 0; left--) {
+        openings[rng_below(&worker->rng, sizeof(openings) / sizeof(openings[0]))](worker);
+    }
 }
 
 /* ---- restarts and faults ---- */
