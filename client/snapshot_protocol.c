@@ -392,15 +392,9 @@ static void undo(struct run *run)
 static enum outcome attempt(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
-    uint32_t read_count = 0;
     for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        read_count += run->read[shard];
-    }
-    /* A barrier over shards does not watch PREPAREs, so any coordinator could finish a transaction
-     * in one of the shards and not in another. */
-    bool all = wanted->key_count == 0 && read_count > 1;
-    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        run->coordinators[shard] = all;
+        /* Asking the shards that are read at once saves the round that would discover them. */
+        run->coordinators[shard] = wanted->key_count == 0 && run->read[shard];
         run->part_of[shard] = 0;
     }
     run->id = rng_seed_from_system() | 1;

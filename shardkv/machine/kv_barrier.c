@@ -482,10 +482,10 @@ static bool conflicts(const struct barrier *barrier, const struct txn_entry *ent
     if (verb == TXN_DECIDE) {
         return has_coordinator(barrier, entry->shard);
     }
-    if (verb == TXN_PREPARE) {
-        return writes_key(barrier, entry->steps, entry->step_count);
+    if (barrier->key_count == 0) {
+        return reads_shard(barrier, entry->shard);
     }
-    return barrier->key_count == 0 && reads_shard(barrier, entry->shard);
+    return verb == TXN_PREPARE && writes_key(barrier, entry->steps, entry->step_count);
 }
 
 void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *entry,
@@ -509,8 +509,26 @@ uint64_t kv_barriers_pause_until(struct kv_machine *machine)
     return atomic_load_explicit(&machine->barriers.pause_until_ms, memory_order_relaxed);
 }
 
-static bool any_pauses(struct barrier_set *set, const struct txn_step *steps, uint32_t count,
-                       const uint32_t *deciding_shard, struct kv_write_time time)
+struct write {
+    uint32_t shard;
+    enum txn_verb verb; /* PREPARE or DECIDE; 0: it is no part of a cross-shard transaction */
+    const struct txn_step *steps;
+    uint32_t step_count;
+};
+
+static bool would_conflict(const struct barrier *barrier, const struct write *write)
+{
+    if (write->verb == TXN_DECIDE && has_coordinator(barrier, write->shard)) {
+        return true;
+    }
+    if (barrier->key_count == 0) {
+        return write->verb == TXN_PREPARE && reads_shard(barrier, write->shard);
+    }
+    return writes_key(barrier, write->steps, write->step_count);
+}
+
+static bool any_pauses(struct barrier_set *set, const struct write *write,
+                       struct kv_write_time time)
 {
     bool paused = false;
     pthread_mutex_lock(&set->mutex);
@@ -518,8 +536,7 @@ static bool any_pauses(struct barrier_set *set, const struct txn_step *steps, ui
          barrier = barrier->next) {
         paused = time.now_ms < barrier->pause_until_ms &&
                  time.age_ms < (uint64_t)barrier->pause_ms + KV_BARRIER_OVERTAKE_MS &&
-                 ((deciding_shard != NULL && has_coordinator(barrier, *deciding_shard)) ||
-                  writes_key(barrier, steps, count));
+                 would_conflict(barrier, write);
     }
     pthread_mutex_unlock(&set->mutex);
     return paused;
@@ -531,19 +548,19 @@ bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct k
         return false;
     }
     if (op->kind != OP_TXN && op->kind != OP_TXN_PART) {
-        const struct txn_step write = {.kind = TXN_PUT, .key = op->key};
-        return any_pauses(&machine->barriers, &write, 1, NULL, time);
+        const struct txn_step step = {.kind = TXN_PUT, .key = op->key};
+        const struct write write = {.shard = op->shard, .steps = &step, .step_count = 1};
+        return any_pauses(&machine->barriers, &write, time);
     }
-    struct txn_part part = {.verb = TXN_PREPARE, .steps = op->value};
+    struct txn_part part = {.steps = op->value};
     if (op->kind == OP_TXN_PART && (txn_part_read(op->value, &part) != 0 ||
                                     (part.verb != TXN_PREPARE && part.verb != TXN_DECIDE))) {
         return false; /* what ends a transaction must pass: the snapshot waits for it */
     }
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
-    uint32_t count = 0;
-    bool paused = txn_read(part.steps, steps, &count) == 0 &&
-                  any_pauses(&machine->barriers, steps, count,
-                             part.verb == TXN_DECIDE ? &op->shard : NULL, time);
+    struct write write = {.shard = op->shard, .verb = part.verb, .steps = steps};
+    bool paused = txn_read(part.steps, steps, &write.step_count) == 0 &&
+                  any_pauses(&machine->barriers, &write, time);
     free(steps);
     return paused;
 }

@@ -10,7 +10,7 @@
  *
  *   scope    conflicts, and is paused                    conflicts, and is not paused
  *   keys     a write to a key, or a PREPARE of one       its FINISH; its expiry
- *   shards                                               any FINISH in the shards
+ *   shards   any PREPARE in the shards                   any FINISH in the shards
  *   both     a DECIDE in a coordinator shard             a shard is no longer served here
  *
  * Barriers are not replicated state: they exist in the memory of the replica that was asked.

@@ -256,12 +256,21 @@ static void test_shards_plain_writes_do_not_conflict(void **state)
 {
     struct fixture *f = *state;
     msg_numbers_add(&f->request.coordinators, 1);
-    observe(f);
     run_part(f, TXN_PREPARE, 5, put_of(f->other));
+    observe(f);
     run_part(f, TXN_CANCEL, 5, put_of(f->other));
     uint64_t version = kv_single_put(&f->single, 0, f->read, "x").version;
     assert_true(is_valid(f));
     assert_int_equal(f->response.versions.items[0], version);
+}
+
+/* Its coordinator may decide it before that group observes; the client would see no half of it. */
+static void test_shards_prepare_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    observe(f);
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    assert_false(is_valid(f));
 }
 
 static void test_shards_decide_and_finish_conflict(void **state)
@@ -361,7 +370,7 @@ static void test_pause_of_keys_is_narrow_and_bounded(void **state)
     assert_false(is_paused(f, put, 0));
 }
 
-static void test_pause_of_shards_holds_back_decisions_only(void **state)
+static void test_pause_of_shards_holds_back_transactions_only(void **state)
 {
     struct fixture *f = *state;
     msg_numbers_add(&f->request.coordinators, 0);
@@ -369,7 +378,8 @@ static void test_pause_of_shards_holds_back_decisions_only(void **state)
     observe(f);
     assert_true(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->read)), 0));
     assert_false(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->remote)), 0));
-    assert_false(is_paused(f, part_op(f, TXN_PREPARE, 5, put_of(f->read)), 0));
+    assert_true(is_paused(f, part_op(f, TXN_PREPARE, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, part_op(f, TXN_FINISH, 5, put_of(f->read)), 0));
     assert_false(is_paused(f, (struct op){.kind = OP_PUT, .key = KEY(f->read)}, 0));
     assert_true(is_valid(f));
     assert_false(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->read)), 0));
@@ -419,13 +429,14 @@ int main(void)
         TEST(test_expired_key_that_a_transaction_relies_on_conflicts),
         TEST(test_large_values_come_in_pages_under_one_barrier),
         TEST(test_shards_plain_writes_do_not_conflict),
+        TEST(test_shards_prepare_conflicts),
         TEST(test_shards_decide_and_finish_conflict),
         TEST(test_shard_that_leaves_conflicts),
         TEST(test_duplicate_observe_does_not_hide_a_conflict),
         TEST(test_abandoned_barrier_is_removed),
         TEST(test_bad_scopes_are_refused),
         TEST(test_pause_of_keys_is_narrow_and_bounded),
-        TEST(test_pause_of_shards_holds_back_decisions_only),
+        TEST(test_pause_of_shards_holds_back_transactions_only),
         TEST(test_pin_lasts_while_its_owner_renews_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
