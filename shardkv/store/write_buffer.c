@@ -29,7 +29,8 @@ METRIC_TIMES(store_stall_seconds,
              "time that writes waited, as the rows in memory could not get to the disk fast enough")
 
 enum {
-    TABLES_CLOSED_MAX = WRITE_BUFFER_TABLES_MAX - 1, /* the open one is a table too */
+    /* Leaves room for the open table, and for one that is closed after a failure. */
+    TABLES_CLOSED_MAX = WRITE_BUFFER_TABLES_MAX - 2,
     LARGE_ROWS_PART = 5, /* of a full table: so much of large values fills one */
     PIECES_SHARE = 8,    /* of the row cache's size, beside it */
 };
@@ -46,7 +47,7 @@ struct write_buffer {
     uint64_t open_bytes_max; /* it is full at this size */
     bool open_is_part;       /* rows that belong to what it holds are yet to come: it stays open */
     struct rng rng;
-    struct recent_rows *closed[TABLES_CLOSED_MAX]; /* the oldest first */
+    struct recent_rows *closed[TABLES_CLOSED_MAX + 1]; /* the oldest first */
     size_t closed_count;
     uint64_t closed_total; /* tables ever closed */
     uint64_t below_total;  /* of those, that are below */
@@ -145,7 +146,8 @@ static void open_table(struct write_buffer *buffer, size_t expected)
         buffer->options.seed == 0 ? max : rng_between(&buffer->rng, max - max / 2, max);
 }
 
-/* With the mutex held, which may be given up meanwhile. */
+/* With the mutex held, which may be given up meanwhile. It closes the table after a failure too, or
+ * a view would lack acknowledged rows. That happens once at most, as no write is accepted then. */
 static void close_table(struct write_buffer *buffer)
 {
     ASSERT(!buffer->open_is_part);
@@ -155,7 +157,7 @@ static void close_table(struct write_buffer *buffer)
     while (buffer->closed_count == TABLES_CLOSED_MAX && buffer->error == 0) {
         wait_for_change(buffer);
     }
-    if (buffer->error != 0 || recent_rows_count(buffer->open) == 0 || buffer->open_is_part) {
+    if (recent_rows_count(buffer->open) == 0 || buffer->open_is_part) {
         return; /* the last: a flush waited here while others wrote, after a cut */
     }
     buffer->closed[buffer->closed_count] = buffer->open;

@@ -4,7 +4,7 @@
 
 #include "shardkv/store/row_pieces.h"
 
-enum { WRITE_BUFFER_TABLES_MAX = 16 };
+enum { WRITE_BUFFER_TABLES_MAX = 17 };
 
 /* References to tables, the newest first. */
 struct table_list {

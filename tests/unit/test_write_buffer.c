@@ -373,6 +373,42 @@ static void test_write_buffer_failure_below_is_final_and_told(void **state)
     pair_deinit(&pair);
 }
 
+static struct store_view *write_and_open_view(struct store *store, uint32_t number)
+{
+    put_number_everywhere(store, number);
+    return store->ops->view_open(store->store);
+}
+
+/* The last view_open finds the queue of closed tables full, waits, and meets the failure. */
+static void test_write_buffer_view_after_a_failure_has_all_acknowledged_rows(void **state)
+{
+    (void)state;
+    struct fake_store *fake = fake_store_create(vfs_system());
+    const struct store below = fake_store_as_store(fake);
+    const struct write_buffer_options options = {.without_thread = true};
+    struct store store;
+    struct store_value now;
+    struct store_value in_view;
+    const struct bytes key = bytes_of_string("key00");
+    assert_int_equal(write_buffer_open(&below, &options, &store), 0);
+    fake_store_fail(fake, 0, 1);
+    int error = 0;
+    for (uint32_t number = 1; error == 0; number++) {
+        assert_true(number < 100);
+        struct store_view *view = write_and_open_view(&store, number);
+        assert_int_equal(store.ops->get(store.store, NULL, key, &now), 0);
+        assert_int_equal(store.ops->get(store.store, view, key, &in_view), 0);
+        assert_true(bytes_equal(in_view.bytes, now.bytes));
+        store.ops->value_release(store.store, &now);
+        store.ops->value_release(store.store, &in_view);
+        store.ops->view_close(store.store, view);
+        error = store.ops->cut(store.store);
+    }
+    assert_int_equal(error, ERR_IO);
+    write_buffer_close(&store);
+    fake_store_destroy(fake);
+}
+
 /* ---- with its thread, over RocksDB: one writes, one reads, one looks over all ---- */
 
 struct readers {
@@ -467,6 +503,7 @@ int main(void)
         cmocka_unit_test(test_write_buffer_crash_leaves_a_prefix_of_whole_batches),
         cmocka_unit_test(test_write_buffer_part_is_never_below_without_its_rest),
         cmocka_unit_test(test_write_buffer_failure_below_is_final_and_told),
+        cmocka_unit_test(test_write_buffer_view_after_a_failure_has_all_acknowledged_rows),
         cmocka_unit_test(test_write_buffer_threads_see_whole_batches_and_never_older_ones),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
