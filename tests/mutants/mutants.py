@@ -175,7 +175,7 @@ class Test:
         elif name.startswith("golden."):
             script = ROOT / "tests/golden/scripts" / (name.partition(".")[2] + ".txt")
             self.program, self.arguments = "golden", [str(script)] + rest
-        elif name == "rpc_torture":
+        elif name in ("rpc_torture", "store_stress"):
             self.program, self.arguments = name, rest
         elif name.startswith("raft."):
             self.program, self.arguments = "raft_suite", ["--test", name.partition(".")[2]] + rest

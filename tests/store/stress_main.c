@@ -168,6 +168,7 @@ int main(int argc, char **argv)
         if (!run_seed(&settings, settings.first_seed + i, events)) {
             return 1;
         }
+        printf("seed %" PRIu64 " passed\n", settings.first_seed + i);
     }
     bool covered = true;
     printf("%" PRIu64 " seeds of %" PRIu64 " steps passed\n", settings.seed_count,
