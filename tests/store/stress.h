@@ -55,6 +55,7 @@ struct stress_worker {
     struct store_rocksdb_options rocksdb_options;
     struct write_buffer_options buffer_options;
     uint32_t large_percent; /* of the writes: those with values for blob files */
+    bool forces_blob_gc; /* the store itself enables it only when half of the bytes are garbage */
     struct store rocksdb;
     struct store store; /* the write buffer over `rocksdb` */
     struct {

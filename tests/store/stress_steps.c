@@ -282,7 +282,8 @@ static void count_shape(struct stress_worker *worker)
     _Atomic uint64_t *events = worker->run->events;
     events[EVENT_THREE_LEVELS] += __builtin_popcount(levels) >= 3;
     events[EVENT_BLOB_FILES] += store__property(db, "rocksdb.num-blob-files") > 0;
-    events[EVENT_BLOB_GC] += !worker->has_background && db->rewrites_values;
+    events[EVENT_BLOB_GC] +=
+        worker->forces_blob_gc && store__property(db, "rocksdb.num-blob-files") >= 4;
     events[EVENT_COMPACTION_UNDER_VIEW] += store__property(db, "rocksdb.num-snapshots") > 0;
 }
 

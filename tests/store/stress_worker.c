@@ -99,11 +99,20 @@ void stress_pause(struct stress_worker *worker)
 /* Shrinks files and levels, so that a few hundred KiB fill several levels. */
 static void shrink_levels(struct stress_worker *worker)
 {
-    static const char *const names[] = {
-        "target_file_size_base", "max_bytes_for_level_base", "max_bytes_for_level_multiplier",
-        "arena_block_size",      "blob_file_size",           "level0_file_num_compaction_trigger"};
-    const char *const values[] = {"16384", "32768", "3",
-                                  "4096",  "65536", worker->run->seed % 2 == 0 ? "8" : "3"};
+    static const char *const names[] = {"target_file_size_base",
+                                        "max_bytes_for_level_base",
+                                        "max_bytes_for_level_multiplier",
+                                        "arena_block_size",
+                                        "blob_file_size",
+                                        "level0_file_num_compaction_trigger",
+                                        "enable_blob_garbage_collection"};
+    const char *const values[] = {"16384",
+                                  "32768",
+                                  "3",
+                                  "4096",
+                                  "65536",
+                                  worker->run->seed % 2 == 0 ? "8" : "3",
+                                  worker->forces_blob_gc ? "true" : "false"};
     struct store_rocksdb *db = stress_rocksdb(worker);
     char *message = NULL;
     rocksdb_set_options(db->db, sizeof(names) / sizeof(names[0]), names, values, &message);
@@ -174,6 +183,7 @@ static void choose_options(struct stress_worker *worker)
     worker->buffer_options.row_cache_bytes = rng_chance(&rng, 3, 4) ? 8 * KIB * KIB : 0;
     worker->large_percent = large_percents[rng_below(&rng, 3)];
     worker->has_background = rng_chance(&rng, 1, 2);
+    worker->forces_blob_gc = rng_chance(&rng, 2, 3);
 }
 
 /* The store must hold one whole state that is not older than the last durable one. */
