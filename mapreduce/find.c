@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
 #include <stdio.h>
@@ -215,7 +216,8 @@ void claim_deinit(struct claim *claim)
 {
     json_decref(claim->spec);
     json_decref(claim->task);
-    claim->spec = claim->task = NULL;
+    json_decref(claim->snapshot);
+    claim->spec = claim->task = claim->snapshot = NULL;
 }
 
 /* Files of the job are on a disk that this worker must see, too. */
@@ -276,24 +278,64 @@ static bool find_now(struct worker *worker, struct claim *claim, bool *over)
     return taken;
 }
 
+/* Reads the snapshot that a task would use. False: there is none now. A pending one is replaced,
+ * unless another worker began with that less than a lease ago. */
+static bool find_snapshot(struct worker *worker, struct claim *claim)
+{
+    char key[JOB_KEY_BYTES];
+    uint64_t *version = &claim->name.snapshot_version;
+    if (!json_is_true(json_object_get(claim->spec, "snapshot"))) {
+        return true;
+    }
+    (void)job_snapshot_key(key, claim->job);
+    if (job_get(worker->client, key, &claim->snapshot, version) != SKV_OK) {
+        return false;
+    }
+    if (!job_snapshot_is_pending(claim->snapshot)) {
+        return true;
+    }
+    if (json_integer_value(json_object_get(claim->snapshot, "tries")) == 0 ||
+        is_unchanged(worker, key, (int64_t)*version)) {
+        int code = job_snapshot_replace(worker->client, claim->job, claim->snapshot, *version,
+                                        worker->name);
+        log_event(LOG_INFO, "job.snapshot_replaced", "job=%s result=\"%s\"", claim->job,
+                  skv_code_text(code));
+        slot_wake_others(worker);
+    }
+    return false;
+}
+
 /* A task of this job, if need be of its next phase, which then begins. */
 static bool find_in_job(struct worker *worker, struct claim *claim)
 {
     char row[JOB_KEY_BYTES];
     bool taken = false, over = true;
     if (job_get(worker->client, job_key(row, "job", claim->job), &claim->spec, NULL) != SKV_OK ||
-        !sees_folder(claim)) {
+        !sees_folder(claim) || !find_snapshot(worker, claim)) {
         return false;
     }
     for (;;) {
         enum job_phase phase = claim->name.during;
         taken = find_now(worker, claim, &over);
-        if (!over || job_advance(worker->client, claim->job, phase) != SKV_OK ||
+        if (!over ||
+            job_advance(worker->client, claim->job, phase, claim->name.snapshot_version) !=
+                SKV_OK ||
             phase == JOB_COMMIT) {
             return taken;
         }
         slot_wake_others(worker);
         claim->name.during = phase + 1;
+    }
+}
+
+void worker_renew_snapshots(struct worker *worker)
+{
+    struct live_jobs live = {0};
+    (void)job_scan(worker->client, JOB_TAG "live/", note_job, &live);
+    for (size_t i = 0; i < live.count; i++) {
+        if (live.jobs[i].phase != JOB_COMMIT) { /* until then a map task may have to run again */
+            job_snapshot_renew(worker->client, live.jobs[i].id);
+        }
     }
 }
 
@@ -358,7 +400,7 @@ bool slot_find(struct worker *worker, struct claim *claim)
     for (size_t i = 0; i < live.count && !atomic_load(&worker->stopping); i++) {
         *claim = (struct claim){0};
         memcpy(claim->job, live.jobs[i].id, sizeof(claim->job));
-        claim->name = (struct task_name){claim->job, live.jobs[i].phase, 0, live.jobs[i].phase};
+        claim->name = (struct task_name){claim->job, live.jobs[i].phase, 0, live.jobs[i].phase, 0};
         if (find_in_job(worker, claim)) {
             return true;
         }

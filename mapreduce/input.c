@@ -1,9 +1,10 @@
 /* See task.h: the rows of a map task's input. Lines belong to the piece of a file in which they begin. The rows of a
- * cluster are read shard by shard, from whoever has the shard at that moment. */
+ * cluster are read shard by shard, from the job's snapshot (job_snapshot.h). */
 #include "mapreduce/task.h"
 
 #include "base/codec.h"
 #include "base/thread.h"
+#include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "proto/methods.h"
 
@@ -156,10 +157,23 @@ static struct buf key_in(const struct task *task, const char *name)
     return key;
 }
 
+/* As moments_open, from the job's cluster snapshot if it has one. */
+static int open_shard(struct task *task, const struct moments_wanted *wanted, struct moment *out)
+{
+    struct skv_client *client = task_cluster(task);
+    struct cluster_snapshot snapshot;
+    if (!job_snapshot_decode(json_object_get(task->order, "snapshot"), &snapshot)) {
+        return moments_open(out, client, wanted);
+    }
+    int error = moment_open_pinned(out, client, &snapshot, wanted->shard, ANSWER_NS);
+    cluster_snapshot_free(&snapshot);
+    out->range = wanted->range;
+    return error != 0 ? error : moment_read(out);
+}
+
 /* All of them as of one moment, whatever is written and wherever the shard moves meanwhile. */
 static void read_shard(struct task *task, uint32_t shard, input_row_fn each, void *context)
 {
-    struct skv_client *client = task_cluster(task);
     struct moment moment;
     struct keeper keeper = {
         .moment = &moment, .mutex = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
@@ -175,7 +189,7 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
         .shard_count = (uint32_t)number_of(task, "shard_count"),
         .range = {bytes_of_string(prefix), buf_view(&after), buf_view(&before)}};
     atomic_store(&task->page->waits, true);
-    int error = moments_open(&moment, client, &wanted);
+    int error = open_shard(task, &wanted, &moment);
     if (error == 0 && thread_start(&thread, "moment-keeper", keep, &keeper) != 0) {
         task_fail(task, "cannot start a thread");
     }
@@ -189,8 +203,10 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
         error = moment_read(&moment);
     }
     if (error != 0) {
-        task_fail(task, "cannot read shard %u: %s", wanted.shard,
-                  moment.why[0] != '\0' ? moment.why : err_text(error));
+        bool lost = moment.pinned && moment_is_lost(&moment, error);
+        task->page->snapshot_lost = lost;
+        task_fail(task, "%scannot read shard %u: %s", lost ? "the job's snapshot is lost: " : "",
+                  wanted.shard, moment.why[0] != '\0' ? moment.why : err_text(error));
     }
     pthread_mutex_lock(&keeper.mutex);
     keeper.ended = true;

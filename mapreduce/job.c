@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "mapreduce/job_snapshot.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -154,7 +155,7 @@ int job_add_tasks(struct skv_client *client, const char *id, enum job_phase phas
     for (size_t at = 0; at < total && code == SKV_OK;) {
         size_t count = 0;
         for (; count < TASKS_A_TRANSACTION && at < total; count++, at++) {
-            struct task_name name = {id, phase, (uint32_t)at, JOB_NEW};
+            struct task_name name = {id, phase, (uint32_t)at, JOB_NEW, 0};
             steps[count + 1] = step_of(SKV_THEN_PUT, job_task_key(keys[count], "todo", &name),
                                        json_dumps(json_array_get(tasks, at), JSON_COMPACT));
         }
@@ -168,46 +169,67 @@ int job_add_tasks(struct skv_client *client, const char *id, enum job_phase phas
     return code;
 }
 
-/* The phase was not `from` any more: that is fine if somebody else did the same. */
-static int change_phase(struct skv_client *client, const char *id, enum job_phase from)
+/* Appends the conditions under which a job's tasks and phase change; returns how many there are. */
+static size_t add_conditions(const struct task_name *name, char keys[2][JOB_KEY_BYTES],
+                             struct skv_step *steps)
 {
-    char row[JOB_KEY_BYTES];
-    struct skv_step steps[] = {step_of(SKV_IF_VALUE, job_key(row, "live", id), phase_names[from]),
-                               step_of(SKV_THEN_PUT, row, phase_names[from + 1])};
-    return run_steps(client, steps, 2, NULL);
+    steps[0] =
+        step_of(SKV_IF_VALUE, job_key(keys[0], "live", name->job), phase_names[name->during]);
+    if (name->snapshot_version == 0) {
+        return 1;
+    }
+    steps[1] = step_of(SKV_IF_VERSION, job_snapshot_key(keys[1], name->job), NULL);
+    steps[1].version = name->snapshot_version;
+    return 2;
+}
+
+/* The phase was not `from` any more: that is fine if somebody else did the same. */
+static int change_phase(struct skv_client *client, const char *id, enum job_phase from,
+                        uint64_t snapshot_version)
+{
+    char keys[2][JOB_KEY_BYTES];
+    struct skv_step steps[3];
+    const struct task_name name = {.job = id, .during = from, .snapshot_version = snapshot_version};
+    size_t count = add_conditions(&name, keys, steps);
+    steps[count++] = step_of(SKV_THEN_PUT, keys[0], phase_names[from + 1]);
+    return run_steps(client, steps, count, NULL);
 }
 
 int job_begin(struct skv_client *client, const char *id)
 {
-    return change_phase(client, id, JOB_NEW);
+    return change_phase(client, id, JOB_NEW, 0);
 }
 
-int job_advance(struct skv_client *client, const char *id, enum job_phase phase)
+int job_advance(struct skv_client *client, const char *id, enum job_phase phase,
+                uint64_t snapshot_version)
 {
-    int code =
-        phase == JOB_COMMIT ? job_end(client, id, "done", "") : change_phase(client, id, phase);
+    int code = phase == JOB_COMMIT ? job_end(client, id, "done", "")
+                                   : change_phase(client, id, phase, snapshot_version);
     return code == SKV_VERSION_MISMATCH || code == SKV_NOT_FOUND ? SKV_OK : code;
 }
 
 /* ---- tasks ---- */
 
-/* SKV_VERSION_MISMATCH: the task has changed meanwhile. SKV_NOT_FOUND: the phase has. */
+/* SKV_VERSION_MISMATCH: the task has changed meanwhile. SKV_NOT_FOUND: the phase or the snapshot has. */
 static int write_task(struct skv_client *client, const struct task_name *name, uint64_t version,
                       const json_t *task, const json_t *result)
 {
-    char live_row[JOB_KEY_BYTES], todo_row[JOB_KEY_BYTES], done_row[JOB_KEY_BYTES];
+    char keys[2][JOB_KEY_BYTES], todo_row[JOB_KEY_BYTES], done_row[JOB_KEY_BYTES];
     char *text = json_dumps(result != NULL ? result : task, JSON_COMPACT);
-    struct skv_step steps[4] = {
-        step_of(SKV_IF_VALUE, job_key(live_row, "live", name->job), phase_names[name->during]),
-        step_of(SKV_IF_VERSION, job_task_key(todo_row, "todo", name), NULL),
-        step_of(result != NULL ? SKV_THEN_DELETE : SKV_THEN_PUT, todo_row,
-                result != NULL ? NULL : text),
-        step_of(SKV_THEN_PUT, job_task_key(done_row, "done", name), text)};
-    steps[1].version = version;
+    struct skv_step steps[5];
+    size_t conditions = add_conditions(name, keys, steps), count = conditions;
+    steps[count] = step_of(SKV_IF_VERSION, job_task_key(todo_row, "todo", name), NULL);
+    steps[count++].version = version;
+    if (result != NULL) {
+        steps[count++] = step_of(SKV_THEN_DELETE, todo_row, NULL);
+        steps[count++] = step_of(SKV_THEN_PUT, job_task_key(done_row, "done", name), text);
+    } else {
+        steps[count++] = step_of(SKV_THEN_PUT, todo_row, text);
+    }
     uint64_t number = 0;
-    int code = run_steps(client, steps, result != NULL ? 4 : 3, &number);
+    int code = run_steps(client, steps, count, &number);
     free(text);
-    return code == SKV_VERSION_MISMATCH && number == 0 ? SKV_NOT_FOUND : code;
+    return code == SKV_VERSION_MISMATCH && number < conditions ? SKV_NOT_FOUND : code;
 }
 
 int job_change_task(struct skv_client *client, const struct task_name *name, task_change_fn change,

@@ -10,7 +10,8 @@
  *   {mapreduce}todo/ID/PHASE/NUMBER  a task that is not done: its input, its runners, what failed
  *   {mapreduce}done/ID/PHASE/NUMBER  the run that counts, with its counters; of a map task also what it was, and which
  *                                    worker has its sorted runs
- *   {mapreduce}moment/ID/GROUP       as of when rows are read (mapreduce/moments.h)
+ *   {mapreduce}moment/ID/snapshot    the cluster snapshot from which rows are read (mapreduce/job_snapshot.h)
+ *   {mapreduce}moment/ID/GROUP       the same for one group, where there is no cluster snapshot (mapreduce/moments.h)
  *   {mapreduce}log/ID/...            errors, and what user code wrote to standard error
  *   {mapreduce}ended/ID              outcome and totals
  *   {mapreduce}clean/ID              rows and files are still to be deleted; the value: the folder they are in, if any
@@ -25,7 +26,8 @@
  * before it begins and never gets others: it is over when there is no row below todo/.
  *
  * Map tasks whose sorted runs are gone, with the worker that had them, are open once more while the job is in its
- * reduce phase (job_rerun_maps). No reduce task begins before they are done; those under way may not need them. */
+ * reduce phase (job_rerun_maps). No reduce task begins before they are done; those under way may not need them.
+ * When the snapshot of the input is lost, all finished map and reduce tasks are reopened (job_snapshot_replace). */
 #ifndef MAPREDUCE_JOB_H
 #define MAPREDUCE_JOB_H
 
@@ -58,6 +60,8 @@ struct task_name {
     enum job_phase phase;
     uint32_t number;
     enum job_phase during; /* the job's phase: for a map task that runs again, that is JOB_REDUCE */
+    /* The task changes only while the job's snapshot row has this version; 0: no such condition. */
+    uint64_t snapshot_version;
 };
 
 /* "{mapreduce}KIND/ID" in `out`, which is returned; with a NULL id the prefix of all. */
@@ -94,7 +98,7 @@ enum task_step {
 };
 /* May be called again with a newer state, so it depends on nothing else. */
 typedef enum task_step (*task_change_fn)(json_t *task, void *context);
-/* SKV_NOT_FOUND: the task is not open any more, or its job is not in this phase. `result` is for TASK_FINISH. */
+/* SKV_NOT_FOUND: the task is not open any more, or its job has another phase or snapshot. `result` is for TASK_FINISH. */
 int job_change_task(struct skv_client *client, const struct task_name *name, task_change_fn change,
                     void *context, const json_t *result);
 
@@ -102,8 +106,10 @@ int job_change_task(struct skv_client *client, const struct task_name *name, tas
  * again. SKV_OK also when somebody else has done that. */
 int job_rerun_maps(struct skv_client *client, const struct task_name *reduce, const char *worker);
 
-/* The phase has no open task: goes on to the next one. Somebody else may have done that: SKV_OK. */
-int job_advance(struct skv_client *client, const char *id, enum job_phase phase);
+/* The phase has no open task: goes on to the next one. Somebody else may have done that, or the snapshot has changed
+ * (`snapshot_version` as in task_name): SKV_OK. */
+int job_advance(struct skv_client *client, const char *id, enum job_phase phase,
+                uint64_t snapshot_version);
 
 /* ---- the end ---- */
 

@@ -2,6 +2,7 @@
 #include "mapreduce/files.h"
 #include "mapreduce/folder.h"
 #include "mapreduce/job.h"
+#include "mapreduce/job_snapshot.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -190,6 +191,9 @@ int job_end(struct skv_client *client, const char *id, const char *outcome, cons
         free(text);
         json_decref(totals);
     }
+    if (code == SKV_OK && json_is_true(json_object_get(job, "snapshot"))) {
+        job_snapshot_unpin(client, id);
+    }
     json_decref(job);
     return code;
 }
@@ -272,6 +276,7 @@ int job_clean(struct skv_client *client, const char *id)
     if (code != SKV_OK) {
         return code;
     }
+    job_snapshot_unpin(client, id); /* in case the process that ended the job did not get to it */
     code = delete_below(client, "todo", id);
     code = code == SKV_OK ? delete_below(client, "done", id) : code;
     code = code == SKV_OK ? delete_below(client, "moment", id) : code;

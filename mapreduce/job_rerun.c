@@ -40,7 +40,7 @@ static bool gather(void *context, const struct skv_row *row)
         struct lost_task *one = &lost->tasks[lost->count++];
         const char *number = (const char *)row->key + row->key_size - 8;
         struct task_name name = {lost->reduce->job, JOB_MAP, (uint32_t)strtoul(number, NULL, 10),
-                                 JOB_REDUCE};
+                                 JOB_REDUCE, 0};
         json_int_t reruns = json_integer_value(json_object_get(task, "reruns")) + 1;
         (void)json_object_set_new(task, "reruns", json_integer(reruns));
         lost->too_often = lost->too_often || reruns > RERUNS_MAX;

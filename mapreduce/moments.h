@@ -1,4 +1,6 @@
-/* The moment as of which a job reads rows: one for each group of replicas, for all shards that it serves, taken when
+/* For a job without a cluster snapshot (job_snapshot.h), as when its servers or its submitter run version 0.2.
+ *
+ * The moment as of which it reads rows: one for each group of replicas, for all shards that it serves, taken when
  * the job is submitted. Replicas hold on to few moments at a time, so the tasks of a job share theirs:
  *
  *   {mapreduce}moment/ID/GROUP   {"moment": index in that group's log}

@@ -140,6 +140,9 @@ static char *make_order(struct worker *worker, const struct claim *claim, struct
         folder, "controllers", options->controllers, "cluster", options->cluster, "tls_ca",
         options->tls_ca_file, "tls_cert", options->tls_certificate_file, "tls_key",
         options->tls_key_file);
+    if (claim->snapshot != NULL && claim->name.phase == JOB_MAP) {
+        (void)json_object_set(order, "snapshot", claim->snapshot);
+    }
     char *text = json_dumps(order, JSON_COMPACT);
     json_decref(order);
     return text;
@@ -311,7 +314,7 @@ static void judge(struct ending *ending, int status)
                                   WTERMSIG(status) == SIGTERM));
     ending->crashed = ending->crashed || ending->hung;
     ending->done = WIFEXITED(status) && WEXITSTATUS(status) == 0 && page->finished;
-    ending->stopped = ending->stopped || page->lost[0] != '\0';
+    ending->stopped = ending->stopped || page->lost[0] != '\0' || page->snapshot_lost;
     if (ending->hung) {
         (void)snprintf(ending->error, sizeof(ending->error),
                        "it did nothing for as long as --hang-timeout allows");

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "mapreduce/job_snapshot.h"
 
 #include <poll.h>
 #include <stdio.h>
@@ -83,7 +84,8 @@ static json_t *make_result(const struct worker *worker, const struct claim *clai
     return result;
 }
 
-static void task_done(struct worker *worker, struct claim *claim, struct ending *ending)
+/* False: the result does not count, or it is not known whether it does. */
+static bool task_done(struct worker *worker, struct claim *claim, struct ending *ending)
 {
     json_t *result = make_result(worker, claim, ending);
     uint64_t start_ns = clock_now_ns(clock_system());
@@ -96,6 +98,7 @@ static void task_done(struct worker *worker, struct claim *claim, struct ending 
     json_decref(result);
     log_event(LOG_INFO, "task.done", "job=%s phase=%s task=%u result=\"%s\"", claim->job,
               job_phase_name(claim->name.phase), claim->name.number, skv_code_text(code));
+    return code == SKV_OK;
 }
 
 /* ---- not done ---- */
@@ -168,7 +171,9 @@ static void task_failed(struct worker *worker, struct claim *claim, struct endin
     log_event(LOG_INFO, failure.counts ? "task.failed" : "task.given_back",
               "job=%s phase=%s task=%u reason=\"%s\"", claim->job,
               job_phase_name(claim->name.phase), claim->name.number,
-              failure.counts || ending->page->lost[0] != '\0' ? ending->error : "stopped");
+              failure.counts || ending->page->lost[0] != '\0' || ending->page->snapshot_lost
+                  ? ending->error
+                  : "stopped");
     json_int_t failures_max = json_integer_value(json_object_get(claim->spec, "attempts"));
     if (code == SKV_OK && failure.counts && failure.failures >= failures_max) {
         (void)snprintf(text, sizeof(text), "%s task %u has failed %lld times: %s%s%s",
@@ -179,21 +184,39 @@ static void task_failed(struct worker *worker, struct claim *claim, struct endin
     }
 }
 
+/* A task whose snapshot was discarded refuses the claim's changes. Other runners would have to wait
+ * until its lease expires. */
+static void give_back_stale(struct worker *worker, const struct claim *claim)
+{
+    struct task_name name = claim->name;
+    struct failure failure = {.claim = claim};
+    name.snapshot_version = 0;
+    (void)job_change_task(worker->client, &name, give_back, &failure, NULL);
+}
+
 /* True: done, or not for a reason that says anything about this machine. */
 static bool run_task(struct worker *worker, struct claim *claim)
 {
     struct ending ending;
+    bool counted = false;
     slot_run_process(worker, claim, &ending);
     if (ending.done) {
         if (ending.said.size > 0) {
             write_log(worker, claim, &ending, "", NULL);
         }
-        task_done(worker, claim, &ending);
+        counted = task_done(worker, claim, &ending);
     } else if (!claim->lost) {
         if (ending.page->lost[0] != '\0') {
             (void)job_rerun_maps(worker->client, &claim->name, ending.page->lost);
         }
+        if (ending.page->snapshot_lost && claim->snapshot != NULL) {
+            write_log(worker, claim, &ending, ending.error, NULL);
+            (void)job_snapshot_discard(worker->client, &claim->name, claim->snapshot, ending.error);
+        }
         task_failed(worker, claim, &ending);
+    }
+    if (!counted && claim->snapshot != NULL) {
+        give_back_stale(worker, claim);
     }
     bool fine = ending.done || ending.stopped || ending.crashed;
     buf_deinit(&ending.said);

@@ -48,7 +48,8 @@ struct claim {
     char job[JOB_ID_BYTES];
     struct task_name name;
     json_t *spec;
-    json_t *task; /* as it was when it was taken */
+    json_t *task;     /* as it was when it was taken */
+    json_t *snapshot; /* the job's snapshot row at name.snapshot_version; NULL: it has none */
     char attempt[24];
     uint64_t start_ns, renewed_ns;
     uint64_t taken_ns; /* task_now_ns() before it was taken */
@@ -62,6 +63,8 @@ void *slot_run(void *context);
 /* ---- find.c ---- */
 /* True: the task is ours. False: there is nothing to do at the moment. */
 bool slot_find(struct worker *worker, struct claim *claim);
+/* Renews the snapshots of all running jobs. To be called about once a minute. */
+void worker_renew_snapshots(struct worker *worker);
 /* There may be something to do for slots that wait. (slot.c) */
 void slot_wake_others(struct worker *worker);
 /* The runner in the task's row with this attempt; NULL: it has been taken away. Borrowed. */

@@ -5,6 +5,7 @@
  *
  *   order   {"job": as in job.h, "phase", "number", "attempt", "input": the task's own, "skip": [row ids], "careful",
  *            "runs": [files that commit puts in place], or for reduce [{"name", "worker", "address"}],
+ *            "snapshot": the row of mapreduce/job_snapshot.h, if the job has one,
  *            "worker": our own name, "folder": where it has this job's runs,
  *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key"}
  *
@@ -59,6 +60,7 @@ struct task_page {
     char row[TASK_TEXT_BYTES]; /* its beginning; task_page_show_row makes it readable */
     char error[TASK_TEXT_BYTES];
     char lost[TASK_WORKER_BYTES]; /* the worker whose runs cannot be had; "": none */
+    bool snapshot_lost;           /* the job's snapshot cannot be read any more */
     uint32_t files;               /* map: runs written */
     bool finished;
     uint32_t counter_count;

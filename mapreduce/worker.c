@@ -1,5 +1,5 @@
 /* shardkv-worker: runs tasks of jobs (mapreduce/slot.h). The program's own copies that run one task each begin here,
- * too (mapreduce/task.h). Thread: main waits for a signal; each slot has one. */
+ * too (mapreduce/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
 #include "base/flags.h"
 #include "base/log.h"
 #include "base/thread.h"
@@ -13,7 +13,7 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { EXIT_USAGE = 2, EXIT_UNREACHABLE = 6 };
+enum { EXIT_USAGE = 2, EXIT_UNREACHABLE = 6, RENEW_EVERY_S = 60 };
 
 struct settings {
     const char *controllers, *cluster, *tls_ca, *tls_certificate, *tls_key, *log_level;
@@ -43,9 +43,10 @@ static int serve(const struct settings *settings, struct worker *worker, const s
     }
     log_event(LOG_INFO, "worker.ready", "name=%s slots=%llu address=%s", worker->name,
               (unsigned long long)count, worker->address);
-    int received = 0;
     if (count == settings->slots) {
-        (void)sigwait(signals, &received);
+        while (sigtimedwait(signals, NULL, &(struct timespec){.tv_sec = RENEW_EVERY_S}) < 0) {
+            worker_renew_snapshots(worker);
+        }
     } else {
         log_event(LOG_ERROR, "worker.no_threads", "wanted=%llu",
                   (unsigned long long)settings->slots);

@@ -1,8 +1,8 @@
-/* export: all rows as JSON lines, shard by shard in key order (export_shard.h). Thread: main.
+/* export: all rows as JSON lines, shard by shard in key order. Thread: main.
  *
- * Every row that was there all the time is printed exactly once, whatever moves meanwhile. Rows that
- * change meanwhile are printed as they were at some moment. */
-#include "client/ctl/export_shard.h"
+ * The rows are those of one cluster snapshot (export_snapshot.h). Where the cluster cannot provide
+ * one, each shard is read separately (export_shard.h), and a warning says so. */
+#include "client/ctl/export_snapshot.h"
 #include "client/ctl/output.h"
 
 #include <errno.h>
@@ -24,7 +24,11 @@ static int export_all(struct exporter *exporter)
         exporter->without_moment = mem_calloc(exporter->config->shard_count, sizeof(bool));
     }
     exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
-    for (uint32_t i = 0; code == CTL_DONE && i < exporter->config->shard_count; i++) {
+    if (code == CTL_DONE && !exporter->per_shard) {
+        code = export_snapshot(exporter);
+    }
+    bool separately = exporter->per_shard || exporter->no_snapshot_why[0] != '\0';
+    for (uint32_t i = 0; separately && code == CTL_DONE && i < exporter->config->shard_count; i++) {
         code = export_shard(exporter, i);
     }
     progress_end(&exporter->progress);
@@ -91,6 +95,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     const char *output = NULL;
     const char *prefix = "";
     bool keys_only = false;
+    bool per_shard = false;
     const char *format = "jsonl";
     const char *confirm = "auto";
     const struct flag rows[] = {
@@ -103,14 +108,16 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
          "Compare the rows with what a second replica counts. auto: where that can be, and not "
          "with --prefix or --keys-only; always: or fail."},
+        {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
+         "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
     const struct ctl_spec spec = {
         .name = "export",
         .summary = "print all rows as JSON lines",
         .usage = "",
-        .details = "Lines as load takes them. Every row that is there all the time is printed "
-                   "once, even while shards "
-                   "move;\nrows that change meanwhile are printed as they were at some moment.",
+        .details = "Lines as load takes them. All rows are of one consistent snapshot of the "
+                   "cluster, even "
+                   "while shards move:\neach transaction is included completely or not at all.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
     };
@@ -119,14 +126,22 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     int code = CTL_DONE;
     ctl->timeout_ns = 30 * NS_PER_S; /* for each piece */
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
-        struct exporter exporter = {
-            .ctl = ctl, .prefix = bytes_of_string(prefix), .keys_only = keys_only};
+        struct exporter exporter = {.ctl = ctl,
+                                    .prefix = bytes_of_string(prefix),
+                                    .keys_only = keys_only,
+                                    .per_shard = per_shard};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is known", format);
         } else if (!choose_confirm(&exporter, confirm)) {
             code = ctl_usage(ctl, "--confirm=%s: auto, always or never", confirm);
         } else {
             code = export_to(&exporter, output != NULL ? output : "-");
+        }
+        if (code == CTL_DONE && exporter.no_snapshot_why[0] != '\0') {
+            fprintf(stderr,
+                    "warning: no cluster snapshot was available (%s); each shard was read "
+                    "separately, so transactions across shards may be split\n",
+                    exporter.no_snapshot_why);
         }
         if (code == CTL_DONE && strcmp(confirm, "auto") == 0) {
             tell_unconfirmed(&exporter);

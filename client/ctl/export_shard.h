@@ -1,4 +1,5 @@
-/* The rows of one shard for `export`, in the order of their keys, none twice. Thread: main.
+/* The rows of one shard for `export` without a cluster snapshot (export_snapshot.h), in the order of their keys, none
+ * twice. Thread: main.
  *
  * They are printed as they are read from a moment (backup/moment.h), and then compared with what two replicas count
  * there. When the moment gets lost or the rows were others, the shard is read again from a new one. A file takes back
@@ -25,6 +26,8 @@ struct exporter {
     bool can_take_back; /* `out` is a file that nobody else sees yet */
     struct bytes prefix;
     bool keys_only;
+    bool per_shard;                             /* no cluster snapshot is wanted */
+    char no_snapshot_why[SKV_ERROR_TEXT_BYTES]; /* not empty: the cluster could not provide one */
     enum export_confirm confirm;
     struct turns turns;
     bool *without_moment; /* [shard]: its group has held none for an earlier shard */

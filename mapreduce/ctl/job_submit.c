@@ -3,6 +3,7 @@
 
 #include "base/rng.h"
 #include "mapreduce/files.h"
+#include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -308,6 +309,17 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
     return copy_program(ctl, path, work);
 }
 
+static int take_snapshot(struct skv_client *client, const char *id, const json_t *maps)
+{
+    char fallback_why[SKV_ERROR_TEXT_BYTES] = "";
+    int code = job_snapshot_create(client, id, fallback_why);
+    if (code == SKV_OK && fallback_why[0] != '\0') {
+        fprintf(stderr, "warning: " JOB_SNAPSHOT_WARNING "\n", fallback_why);
+        job_take_moments(client, id, maps);
+    }
+    return code;
+}
+
 /* All tasks, then the word that lets workers begin. */
 static int add_tasks(struct skv_client *client, const char *id, const json_t *job, json_t *maps)
 {
@@ -338,8 +350,9 @@ static int submit(struct ctl *ctl, struct skv_client *client, const char *path, 
         code = give_program(ctl, client, path, id, json_string_value(json_object_get(job, "work")));
     }
     if (code == CTL_DONE) {
-        job_take_moments(client, id, maps);
-        int error = add_tasks(client, id, job, maps);
+        bool reads_rows = json_is_true(json_object_get(job, "snapshot"));
+        int error = reads_rows ? take_snapshot(client, id, maps) : SKV_OK;
+        error = error == SKV_OK ? add_tasks(client, id, job, maps) : error;
         code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "submitting the job");
     }
     if (code != CTL_DONE && job_end(client, id, "failed", "it could not be submitted") == SKV_OK &&
@@ -384,6 +397,9 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
     }
     if (code == CTL_DONE) {
         (void)json_object_set_new(job, "maps", json_integer((json_int_t)json_array_size(maps)));
+        if (job_prefix_of(flags->input) != NULL) {
+            (void)json_object_set_new(job, "snapshot", json_true());
+        }
         code = submit(ctl, client, path, id, job, maps);
     }
     json_decref(maps);

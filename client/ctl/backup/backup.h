@@ -1,4 +1,5 @@
-/* Backups: in one place (place.h) lie one or several, each with the rows of all shards as of one moment each.
+/* Backups: in one place (place.h) lie one or several, each with the rows of all shards as of one cluster snapshot
+ * (or, if the manifest does not say "consistent", as of one moment for each shard).
  *
  *   manifest                              the first backup of a folder: what each file must be; written last, so
  *                                         without one there is no backup

@@ -5,8 +5,9 @@
 #include <string.h>
 
 static const char details[] =
-    "Programs go on writing. Each shard is saved as of one moment, the shards one after the other; "
-    "its rows\nare those that the replicas of its group count on their own disks. DIR is a folder, "
+    "Programs go on writing. All shards are saved from one consistent snapshot of the cluster; "
+    "a shard's rows\nare those that the replicas of its group count on their own disks. DIR is a "
+    "folder, "
     "new, empty, or with\nearlier backups of the cluster: then only what changed since the newest "
     "of them is written. It is a\nbackup only when the command ends with 0: the file 'manifest' is "
     "written last. shardctl restore brings\nit back.\n\n"

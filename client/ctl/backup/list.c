@@ -20,14 +20,15 @@ static json_t *json_of(const struct catalog *catalog, const struct catalog_entry
         return json_pack("{s:s, s:b, s:s}", "backup", entry->name, "complete", 0, "why",
                          entry->why);
     }
-    return json_pack(
-        "{s:s, s:b, s:s, s:s?, s:s?, s:s?, s:I, s:I, s:I, s:I, s:I, s:I}", "backup", entry->name,
-        "complete", 1, "id", id, "parent", parent != NULL ? parent->name : (const char *)NULL,
-        "parent_id", manifest->parent != 0 ? parent_id : (const char *)NULL, "cluster",
-        manifest->cluster, "begun_unix_ms", (json_int_t)manifest->begun_ms, "ended_unix_ms",
-        (json_int_t)manifest->ended_ms, "shards", (json_int_t)manifest->shard_count, "rows",
-        (json_int_t)manifest->total.rows, "bytes", (json_int_t)manifest->total.bytes,
-        "stored_bytes", (json_int_t)manifest_file_bytes(manifest));
+    return json_pack("{s:s, s:b, s:s, s:s?, s:s?, s:s?, s:I, s:I, s:I, s:I, s:I, s:I, s:b}",
+                     "backup", entry->name, "complete", 1, "id", id, "parent",
+                     parent != NULL ? parent->name : (const char *)NULL, "parent_id",
+                     manifest->parent != 0 ? parent_id : (const char *)NULL, "cluster",
+                     manifest->cluster, "begun_unix_ms", (json_int_t)manifest->begun_ms,
+                     "ended_unix_ms", (json_int_t)manifest->ended_ms, "shards",
+                     (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
+                     "bytes", (json_int_t)manifest->total.bytes, "stored_bytes",
+                     (json_int_t)manifest_file_bytes(manifest), "consistent", manifest->consistent);
 }
 
 static void print_entry(const struct catalog *catalog, const struct catalog_entry *entry)
@@ -46,13 +47,14 @@ static void print_entry(const struct catalog *catalog, const struct catalog_entr
         return;
     }
     (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M:%S", gmtime_r(&seconds, &utc));
-    printf("%-25s  %-19s  %12" PRIu64 "  %10s  %10s  %s%s\n", entry->name, moment,
+    printf("%-25s  %-19s  %12" PRIu64 "  %10s  %10s  %s%s%s\n", entry->name, moment,
            manifest->total.rows, ctl_size_text(manifest->total.bytes, bytes),
            ctl_size_text(manifest_file_bytes(manifest), stored),
            manifest->parent == 0 ? "all rows"
            : parent != NULL      ? "changes since "
                                  : "changes since a backup that is missing",
-           parent != NULL ? parent->name : "");
+           parent != NULL ? parent->name : "",
+           manifest->consistent ? "" : " (per-shard snapshots)");
 }
 
 bool backup_journal_spans(const struct catalog *catalog, struct buf *text, json_t **json)

@@ -115,8 +115,8 @@ static bool may_pass(int error)
            error == ERR_TIMEOUT || error == ERR_CONFIG_BEHIND || error == ERR_LEADER_LOST;
 }
 
-int moment_open(struct moment *moment, struct skv_client *client,
-                const struct moment_wanted *wanted, uint64_t timeout_ns)
+static void init(struct moment *moment, struct skv_client *client,
+                 const struct moment_wanted *wanted, uint64_t timeout_ns)
 {
     *moment = (struct moment){.client = client,
                               .clock = client->clock,
@@ -127,6 +127,12 @@ int moment_open(struct moment *moment, struct skv_client *client,
     ASSERT(sem_init(&moment->pieces[0].answered, 0, 0) == 0);
     ASSERT(sem_init(&moment->pieces[1].answered, 0, 0) == 0);
     ASSERT(sem_init(&moment->sums.answered, 0, 0) == 0);
+}
+
+int moment_open(struct moment *moment, struct skv_client *client,
+                const struct moment_wanted *wanted, uint64_t timeout_ns)
+{
+    init(moment, client, wanted, timeout_ns);
     uint64_t deadline_ns = clock_now_ns(moment->clock) + timeout_ns;
     int error;
     while ((error = try_open(moment, wanted)) != 0 && may_pass(error) &&
@@ -135,6 +141,30 @@ int moment_open(struct moment *moment, struct skv_client *client,
         (void)nanosleep(&pause, NULL);
     }
     return error;
+}
+
+int moment_open_pinned(struct moment *moment, struct skv_client *client,
+                       const struct cluster_snapshot *snapshot, uint32_t shard, uint64_t timeout_ns)
+{
+    init(moment, client, &(struct moment_wanted){.shard = shard, .shared = true}, timeout_ns);
+    moment->pinned = true;
+    /* With index 0, Kv.Scan would return the current rows. */
+    if (shard >= snapshot->shard_count || snapshot->shards[shard].index == 0) {
+        (void)snprintf(moment->why, sizeof(moment->why), "it is not part of the snapshot");
+        return ERR_INVALID;
+    }
+    moment->index = snapshot->shards[shard].index;
+    moment->held_ms = snapshot->began_ms;
+    int error = cluster_snapshot_group_use(client, snapshot, shard, &moment->group);
+    moment->group = error == 0 ? moment->group : NULL;
+    return error;
+}
+
+bool moment_is_lost(const struct moment *moment, int error)
+{
+    bool silent = error == ERR_UNAVAILABLE || error == ERR_TIMEOUT || error == ERR_NOT_LEADER ||
+                  error == ERR_NO_QUORUM || error == ERR_SHUTDOWN;
+    return error == ERR_NOT_FOUND || (moment->pinned && silent);
 }
 
 /* ---- rows ---- */
@@ -148,6 +178,7 @@ static int ask_piece(struct moment *moment, struct moment_question *question, st
                                              .bytes_max = moment->piece_bytes,
                                              .before_key = moment->range.before,
                                              .prefix = moment->range.prefix,
+                                             .keys_only = moment->keys_only,
                                              .moment = moment->index,
                                              .known_version = moment->known_version};
     msg_scan_request_encode(&message, &request);

@@ -6,7 +6,7 @@
 #ifndef CLIENT_CTL_BACKUP_MOMENT_H
 #define CLIENT_CTL_BACKUP_MOMENT_H
 
-#include "client/client_internal.h"
+#include "client/cluster_snapshot.h"
 #include "client/ctl/backup/shard_file.h"
 #include "proto/messages.h"
 #include <semaphore.h>
@@ -30,8 +30,10 @@ struct moment {
     const struct clock *clock;
     uint64_t timeout_ns; /* for each answer */
     uint32_t shard;
-    struct moment_range range;
+    struct moment_range range; /* the caller may set it before the first read */
+    bool keys_only;            /* likewise */
     bool shared;
+    bool pinned;               /* the view belongs to a cluster snapshot */
     struct asked_group *group; /* NULL: none */
     uint64_t index;            /* in that group's log */
     uint64_t held_ms;          /* when it was asked for, unix time; 0: with another shard's */
@@ -61,6 +63,15 @@ struct moment_wanted {
  * moment_close it. */
 int moment_open(struct moment *moment, struct skv_client *client,
                 const struct moment_wanted *wanted, uint64_t timeout_ns) MUST_USE;
+/* Opens the shard's view in a pinned cluster snapshot, at the group that holds it. Does not block;
+ * a lost view shows when it is read. Closing leaves the snapshot pinned. In any case moment_close
+ * it. */
+int moment_open_pinned(struct moment *moment, struct skv_client *client,
+                       const struct cluster_snapshot *snapshot, uint32_t shard,
+                       uint64_t timeout_ns) MUST_USE;
+/* Whether `error`, from reading or counting, means that only a new view can help. For a pinned view
+ * that includes a group that stays silent: it may have left the cluster and been shut down. */
+bool moment_is_lost(const struct moment *moment, int error);
 /* The next piece into moment->rows, good until the next call; after one with rows.end there is none. */
 int moment_read(struct moment *moment) MUST_USE;
 /* Begins with the first piece again, with another known_version. */

@@ -1,6 +1,10 @@
 /* shardctl backup: the rows of all shards into a place (backup.h), or what changed since the backup before.
  *
- * Each shard is read as of one moment (moment.h), two shards at a time: while one's piece is written, the servers read
+ * All shards are read from one cluster snapshot (pin.h). If a view of it is lost, the backup starts over with a new
+ * snapshot; it keeps the file of a shard that has the same version and checksum there. Servers that cannot take a
+ * cluster snapshot get one view for each shard instead (turns.h). An interrupted backup is never resumed.
+ *
+ * Shards are read (moment.h) two shards at a time: while one's piece is written, the servers read
  * the other's. When its last row is in its file, the group's replicas count what they have at that moment, each on its
  * own disk, while the next shards are read already; only a shard whose rows are those gets into the manifest, and the
  * manifest is written when all shards are. A shard whose changes cannot be told, or do not add up to what the replicas
@@ -11,25 +15,33 @@
 #include "base/rng.h"
 #include "client/ctl/backup/commands.h"
 #include "client/ctl/backup/moment.h"
+#include "client/ctl/backup/pin.h"
 #include "client/ctl/backup/rate.h"
 #include "client/ctl/backup/shard_copy.h"
+#include "client/ctl/backup/summary.h"
 #include "client/ctl/backup/turns.h"
 #include "client/ctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 enum {
     LANES = 2,
-    WAITING_MAX = 8, /* shards whose rows are counted; a group holds KV_HOLDS_MAX moments */
-    TRIES_MAX = 5,   /* of a shard whose moment got lost, or whose rows were others */
+    WAITING_MAX = 8,    /* shards whose rows are counted; a group holds KV_HOLDS_MAX moments */
+    TRIES_MAX = 5,      /* of a shard whose moment got lost, or whose rows were others */
+    SNAPSHOT_LOST = -1, /* in place of an exit code; taker->lost_why has the reason */
 };
 
 struct waiting {
     const struct turn *turn;
     uint32_t tries;
     struct moment *moment;
+    bool reused; /* its file was written from an earlier snapshot */
+};
+
+struct file_state {
+    bool confirmed; /* its file has the rows that the replicas counted */
+    bool expires;   /* a row has a TTL, so the file fits no other snapshot */
 };
 
 struct lane {                /* a shard that is read */
@@ -44,6 +56,9 @@ struct taker {
     const char *path;
     struct skv_client *client;
     struct config *config;
+    struct pin pin; /* not held: each shard has its own view */
+    char lost_why[RPC_ERROR_TEXT_BYTES_MAX];
+    struct file_state *states; /* for each shard */
     struct turns turns;
     uint32_t turn; /* the next one */
     struct place *place;
@@ -96,6 +111,17 @@ static int fail_shard(struct taker *taker, uint32_t shard, int error, const char
                     catalog_newest(&taker->catalog) != NULL ? "new " : "");
 }
 
+/* A view that cannot be read: the end of the snapshot, or of the backup. */
+static int fail_view(struct taker *taker, const struct moment *moment, int error)
+{
+    if (!moment->pinned || !moment_is_lost(moment, error)) {
+        return fail_shard(taker, moment->shard, error, moment->why);
+    }
+    (void)snprintf(taker->lost_why, sizeof(taker->lost_why), "shard %" PRIu32 ": %.200s",
+                   moment->shard, moment->why[0] != '\0' ? moment->why : err_text(error));
+    return SNAPSHOT_LOST;
+}
+
 /* False: copy->why. */
 static bool put_rows(struct taker *taker, struct shard_copy *copy,
                      const struct msg_scan_response *rows)
@@ -104,6 +130,7 @@ static bool put_rows(struct taker *taker, struct shard_copy *copy,
     bool good = true;
     for (uint32_t i = 0; i < rows->row_count && good; i++) {
         const struct msg_scan_row *row = &rows->rows[i];
+        taker->states[copy->writer.id.shard].expires |= row->ttl_ms != 0;
         good = shard_copy_put(copy,
                               &(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
     }
@@ -146,15 +173,20 @@ static void drop_moment(struct moment *moment)
     free(moment);
 }
 
-static bool is_lost(int error)
+/* Whether the shard alone can be read again from a new view. Never within a cluster snapshot. */
+static bool can_replace_view(const struct taker *taker, int error)
 {
-    return error == ERR_NOT_FOUND;
+    return error == ERR_NOT_FOUND && !taker->pin.held;
 }
 
-/* `again`: a new one, of this shard alone. */
+/* `again`: without a cluster snapshot, a new one of this shard alone. */
 static int open_moment(struct taker *taker, const struct turn *turn, bool again,
                        struct moment *moment)
 {
+    if (taker->pin.held) {
+        return moment_open_pinned(moment, taker->client, &taker->pin.snapshot, turn->shard,
+                                  taker->ctl->timeout_ns);
+    }
     const struct turn alone = {.shard = turn->shard, .group = turn->group};
     return turns_open_moment(&taker->turns, again ? &alone : turn, taker->client,
                              taker->ctl->timeout_ns, moment);
@@ -199,13 +231,14 @@ static int begin_lane(struct taker *taker, struct lane *lane, const struct turn 
     int error;
     *lane =
         (struct lane){.turn = turn, .tries = tries, .moment = mem_calloc(1, sizeof(struct moment))};
-    while (is_lost(error = open_moment(taker, turn, lane->tries > 0, lane->moment)) &&
-           lane->tries + 1 < TRIES_MAX) {
+    taker->states[turn->shard] = (struct file_state){0};
+    while (
+        can_replace_view(taker, error = open_moment(taker, turn, lane->tries > 0, lane->moment)) &&
+        lane->tries + 1 < TRIES_MAX) {
         lane->tries++;
         moment_close(lane->moment);
     }
-    return error == 0 ? open_file(taker, lane)
-                      : fail_shard(taker, turn->shard, error, lane->moment->why);
+    return error == 0 ? open_file(taker, lane) : fail_view(taker, lane->moment, error);
 }
 
 static void drop_lane(struct lane *lane)
@@ -222,7 +255,7 @@ static int end_lane(struct taker *taker, struct lane *lane)
 {
     ASSERT_CMP(taker->waiting_count, <, WAITING_MAX);
     taker->waiting[taker->waiting_count++] =
-        (struct waiting){lane->turn, lane->tries, lane->moment};
+        (struct waiting){lane->turn, lane->tries, lane->moment, false};
     lane->turn = NULL;
     return CTL_DONE;
 }
@@ -264,12 +297,12 @@ static int step_lane(struct taker *taker, struct lane *lane)
     if (error == 0) {
         return end_lane(taker, lane);
     }
-    if (is_lost(error) && lane->tries + 1 < TRIES_MAX) {
+    if (can_replace_view(taker, error) && lane->tries + 1 < TRIES_MAX) {
         const struct lane lost = *lane;
         drop_lane(lane);
         return begin_lane(taker, lane, lost.turn, lost.tries + 1);
     }
-    return fail_shard(taker, moment->shard, error, moment->why);
+    return fail_view(taker, moment, error);
 }
 
 /* All of one shard again, while others wait. */
@@ -296,6 +329,33 @@ static int write_empty(struct taker *taker, uint32_t shard)
     return written ? CTL_DONE : fail_write(taker, shard, writer.why);
 }
 
+static bool can_reuse_file(const struct taker *taker, uint32_t shard)
+{
+    return taker->pin.held && taker->states[shard].confirmed && !taker->states[shard].expires &&
+           taker->manifest.shards[shard].change == taker->pin.snapshot.shards[shard].version;
+}
+
+/* Keeps the shard's file from a lost snapshot, if the replicas count the same rows in this one. */
+static int reuse_file(struct taker *taker, const struct turn *turn)
+{
+    struct manifest_shard *shard = &taker->manifest.shards[turn->shard];
+    struct moment *moment = mem_calloc(1, sizeof(*moment));
+    int error = open_moment(taker, turn, false, moment);
+    moment->hurry = taker->rate.bytes_a_second == 0;
+    error = error != 0 ? error : moment_ask_sums(moment, bytes_to_count(taker, turn->shard));
+    if (error != 0) {
+        int code = fail_view(taker, moment, error);
+        drop_moment(moment);
+        return code;
+    }
+    shard->group = moment->group->id;
+    shard->moment = moment->index;
+    shard->time_ms = moment->held_ms;
+    taker->rows += shard->sums.rows;
+    taker->waiting[taker->waiting_count++] = (struct waiting){turn, 0, moment, true};
+    return CTL_DONE;
+}
+
 /* ---- what the replicas count ---- */
 
 static void put_last_first(struct taker *taker)
@@ -320,26 +380,28 @@ static int settle_oldest(struct taker *taker)
     bool equal = error == 0 && backup_sums_equal(&counted, &shard->sums);
     int code = CTL_DONE;
     shard->change = oldest.moment->change;
+    taker->states[oldest.turn->shard].confirmed = equal;
     if (equal) {
         taker->saved_count++;
         taker->manifest.total.rows += shard->sums.rows;
         taker->manifest.total.bytes += shard->sums.bytes;
-    } else if ((error == 0 || is_lost(error)) && oldest.tries + 1 < TRIES_MAX) {
-        if (error == 0 && shard->changes) {
+    } else if ((error == 0 || can_replace_view(taker, error)) && oldest.tries + 1 < TRIES_MAX) {
+        if (error == 0 && shard->changes && !oldest.reused) {
             give_up_changes(taker, oldest.turn->shard,
                             "with its changes, the backup before did not have the rows that its "
                             "group counts");
         }
         code = copy_shard(taker, oldest.turn, oldest.tries + 1);
         put_last_first(taker); /* if it is wrong again, the others need not be read for nothing */
+    } else if (error != 0) {
+        code = fail_view(taker, oldest.moment, error);
     } else {
         char why[160];
         (void)snprintf(why, sizeof(why),
                        "%" PRIu64 " rows were read, and group %" PRIu64 " has other %" PRIu64
                        ": shardctl scrub finds the replica whose disk is wrong",
                        shard->sums.rows, shard->group, counted.rows);
-        code = fail_shard(taker, oldest.turn->shard, error != 0 ? error : ERR_CORRUPT,
-                          error != 0 ? oldest.moment->why : why);
+        code = fail_shard(taker, oldest.turn->shard, ERR_CORRUPT, why);
     }
     drop_moment(oldest.moment);
     return code;
@@ -350,10 +412,13 @@ static int begin_next(struct taker *taker, struct lane *lane)
 {
     const struct config *config = taker->config;
     int code = CTL_DONE;
-    while (code == CTL_DONE && lane->turn == NULL && taker->turn < taker->turns.count) {
+    while (code == CTL_DONE && lane->turn == NULL && taker->turn < taker->turns.count &&
+           taker->waiting_count < WAITING_MAX) {
         const struct turn *turn = &taker->turns.items[taker->turn++];
         bool never_had = config->owners[turn->shard] == 0 && config->sources[turn->shard] == 0;
-        code = never_had ? write_empty(taker, turn->shard) : begin_lane(taker, lane, turn, 0);
+        code = never_had                            ? write_empty(taker, turn->shard)
+               : can_reuse_file(taker, turn->shard) ? reuse_file(taker, turn)
+                                                    : begin_lane(taker, lane, turn, 0);
     }
     return code;
 }
@@ -364,7 +429,7 @@ static int take_shards(struct taker *taker)
     int code = CTL_DONE;
     bool busy;
     do {
-        busy = false;
+        busy = taker->turn < taker->turns.count;
         for (uint32_t i = 0; i < LANES && code == CTL_DONE; i++) {
             code = begin_next(taker, &lanes[i]);
             if (code == CTL_DONE && lanes[i].turn != NULL) {
@@ -391,72 +456,48 @@ static int take_shards(struct taker *taker)
 
 /* ---- all of it ---- */
 
-static void time_text(uint64_t ms, char out[32])
+/* Pins a snapshot, or falls back to a view for each shard. */
+static int pin_snapshot(struct taker *taker)
 {
-    time_t seconds = (time_t)(ms / 1000);
-    struct tm utc;
-    (void)strftime(out, 32, "%Y-%m-%d %H:%M:%S UTC", gmtime_r(&seconds, &utc));
-}
-
-static void print_whole(const struct taker *taker)
-{
-    enum { SHOWN_MAX = 5 };
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < taker->manifest.shard_count; i++) {
-        if (taker->whole_why[i] != NULL && count++ < SHOWN_MAX) {
-            printf("shard %" PRIu32 " was saved whole again: %s\n", i, taker->whole_why[i]);
-        }
+    int error = pin_take(&taker->pin, taker->client, taker->config, taker->ctl->timeout_ns);
+    const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
+    taker->manifest.consistent = error == 0;
+    if (error == ERR_UNSUPPORTED) {
+        fprintf(stderr,
+                "warning: no cluster snapshot is available (%s); each shard is saved separately, "
+                "so transactions across shards may be split\n",
+                why);
+    } else if (error != 0) {
+        return ctl_fail(taker->ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
+                        "cannot take a snapshot of the cluster: %s. %s has no %sbackup", why,
+                        taker->path, catalog_newest(&taker->catalog) != NULL ? "new " : "");
     }
-    if (count > SHOWN_MAX) {
-        printf("so were %" PRIu32 " more shards (--json names all)\n", count - SHOWN_MAX);
-    }
-}
-
-static json_t *json_of_whole(const struct taker *taker)
-{
-    json_t *list = json_array();
-    for (uint32_t i = 0; i < taker->manifest.shard_count; i++) {
-        if (taker->whole_why[i] != NULL) {
-            (void)json_array_append_new(
-                list, json_pack("{s:I, s:s}", "shard", (json_int_t)i, "why", taker->whole_why[i]));
-        }
-    }
-    return list;
-}
-
-static int tell_done(struct taker *taker, double seconds)
-{
-    const struct manifest *manifest = &taker->manifest;
-    char size[32];
-    char written[32];
-    char moment[32];
-    char name[BACKUP_NAME_BYTES_MAX];
-    backup_name(manifest->begun_ms, manifest->id, name);
-    if (taker->ctl->json) {
-        char id[17];
-        (void)snprintf(id, sizeof(id), "%016" PRIx64, manifest->id);
-        json_t *json = json_pack(
-            "{s:s, s:s, s:s, s:I, s:I, s:I, s:f, s:s, s:s?, s:I, s:o}", "outcome", "done", "folder",
-            taker->path, "id", id, "shards", (json_int_t)manifest->shard_count, "rows",
-            (json_int_t)manifest->total.rows, "bytes", (json_int_t)manifest->total.bytes, "seconds",
-            seconds, "backup", name, "parent",
-            manifest->parent != 0 ? taker->parent->name : (const char *)NULL, "written_bytes",
-            (json_int_t)manifest_file_bytes(manifest), "saved_whole_again", json_of_whole(taker));
-        ctl_print_json(json);
-        return CTL_DONE;
-    }
-    printf("%" PRIu64 " rows of %" PRIu32
-           " shards, %s, in %s: each shard as of one moment, and counted by its "
-           "group's replicas\n",
-           manifest->total.rows, manifest->shard_count, ctl_size_text(manifest->total.bytes, size),
-           taker->path);
-    if (manifest->parent != 0) {
-        time_text(taker->parent->manifest.ended_ms, moment);
-        printf("%s were written: what changed since the backup of %s\n",
-               ctl_size_text(manifest_file_bytes(manifest), written), moment);
-    }
-    print_whole(taker);
     return CTL_DONE;
+}
+
+/* Writes the files of all shards, and starts over when the snapshot is lost. */
+static int take_snapshots(struct taker *taker)
+{
+    for (int taken = 0; taken < PIN_SNAPSHOTS_MAX; taken++) {
+        taker->turn = taker->saved_count = 0;
+        taker->rows = 0;
+        taker->manifest.total = (struct backup_sums){0};
+        int code = pin_snapshot(taker);
+        if (code == CTL_DONE && taken > 0) {
+            fprintf(stderr, "note: the snapshot was lost (%s); starting over\n", taker->lost_why);
+        }
+        code = code == CTL_DONE ? take_shards(taker) : code;
+        progress_end(&taker->progress);
+        pin_release(&taker->pin);
+        if (code != SNAPSHOT_LOST) {
+            return code;
+        }
+    }
+    return ctl_fail(taker->ctl, CTL_NOT_DONE,
+                    "the snapshot was lost %d times (%s). %s has no %sbackup; run the command "
+                    "again when no servers are being restarted",
+                    PIN_SNAPSHOTS_MAX, taker->lost_why, taker->path,
+                    catalog_newest(&taker->catalog) != NULL ? "new " : "");
 }
 
 /* What the new backup can stand on. */
@@ -530,6 +571,7 @@ static int take_all(struct taker *taker, bool whole)
                                   .foundation = taker->config->foundation,
                                   .shard_count = taker->config->shard_count};
     manifest->shards = mem_calloc(manifest->shard_count, sizeof(*manifest->shards));
+    taker->states = mem_calloc(manifest->shard_count, sizeof(*taker->states));
     find_parent(taker, whole);
     if (taker->catalog.count > 0 ||
         taker->place->shared) { /* the first one lies in the place itself */
@@ -540,14 +582,17 @@ static int take_all(struct taker *taker, bool whole)
                         taker->folder, taker->place->why);
     }
     taker->progress = progress_start("rows", start_ns);
-    int code = take_shards(taker);
-    progress_end(&taker->progress);
+    int code = take_snapshots(taker);
     code = code == CTL_DONE ? seal(taker) : code;
     if (code != CTL_DONE) { /* it is of no use, and may have filled the disk */
         (void)backup_remove(taker->place, taker->folder);
         return code;
     }
-    return tell_done(taker, (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S);
+    double seconds = (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S;
+    backup_summary_print(
+        &(struct backup_summary){taker->path, manifest, taker->parent, taker->whole_why, seconds},
+        ctl->json);
+    return CTL_DONE;
 }
 
 /* Rows that no group serves would be waited for, and a cluster without groups is no empty one. */
@@ -570,6 +615,7 @@ static void free_taker(struct taker *taker)
         free(taker->whole_why[i]);
     }
     free(taker->whole_why);
+    free(taker->states);
     manifest_deinit(&taker->manifest);
     turns_deinit(&taker->turns);
     catalog_deinit(&taker->catalog);

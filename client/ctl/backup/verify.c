@@ -200,19 +200,23 @@ static void tell_whole(const struct verifier *verifier, const struct manifest *m
         printf("; and each change%s", (const char *)verifier->spans.data);
     }
     printf("\n");
+    if (!manifest->consistent) {
+        printf("its shards are of separate snapshots, so it may contain part of a transaction\n");
+    }
 }
 
 static int report(struct verifier *verifier, const struct manifest *manifest)
 {
     size_t faults = json_array_size(verifier->faults);
     if (verifier->ctl->json) {
-        ctl_print_json(
-            json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:O, s:I, s:O}", "outcome",
-                      faults == 0 ? "done" : "not_done", "folder", verifier->path, "shards",
-                      (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
-                      "rows_right", (json_int_t)verifier->rows, "ended_unix_ms",
-                      (json_int_t)manifest->ended_ms, "faults", verifier->faults, "backups",
-                      (json_int_t)verifier->catalog.count, "journal", verifier->journal));
+        ctl_print_json(json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:O, s:I, s:O, s:b}", "outcome",
+                                 faults == 0 ? "done" : "not_done", "folder", verifier->path,
+                                 "shards", (json_int_t)manifest->shard_count, "rows",
+                                 (json_int_t)manifest->total.rows, "rows_right",
+                                 (json_int_t)verifier->rows, "ended_unix_ms",
+                                 (json_int_t)manifest->ended_ms, "faults", verifier->faults,
+                                 "backups", (json_int_t)verifier->catalog.count, "journal",
+                                 verifier->journal, "consistent", manifest->consistent));
     } else if (faults == 0) {
         tell_whole(verifier, manifest);
     }
