@@ -17,6 +17,8 @@ if(Python3_Interpreter_FOUND AND (NOT SHARDKV_SANITIZE OR NOT SHARDKV_RELEASE_DI
     mapreduce_tests(test_course.py Course WordCount Indexer MapParallelism ReduceParallelism JobCount EarlyExit Crash)
     mapreduce_tests(test_jobs.py More RowsWhileShardsMove RowsOfOneMoment FewLargeRows Programs RowsOfAnyBytes SlowIsNotHung WorkerWhereNothingRuns
         BadRows BadRowsOfPrograms Combine WorkerDiesWithItsRuns SlowAndPausedRunners LargerThanMemory Cancel TwoJobsOnePlace Refusals)
+    mapreduce_tests(test_snapshots.py Bank SnapshotSurvivesMigrationAndFailover SnapshotsUnderTransfers LostSnapshotOfBackupAndExport
+        LostSnapshotKeepsUnchangedShards LostSnapshotDuringMap LostSnapshotDuringReduce InterruptedReadersUnpin)
     mapreduce_tests(test_jobs.py ManyShards ShardsShareTasks)
     mapreduce_tests(test_jobs.py Encrypted FetchWithCertificates)
 endif()

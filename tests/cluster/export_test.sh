@@ -102,9 +102,8 @@ change_and_restart() {
     expect 0 "" "$ctl" put "$first" other
     restart
 }
-amid 0 change_and_restart
-all_rows "$work/piped" "with one that changed"
-grep -q "1 of the shards unconfirmed" "$work/said" || fail "rows that nobody has counted are not told"
+amid 1 change_and_restart
+grep -q "rows that were already printed have changed" "$work/said" || fail "two snapshots are mixed: $(cat "$work/said")"
 
 echo "== the moment of a disk that lacks a row is lost, and a sound one goes on"
 end single TERM
