@@ -48,6 +48,8 @@ def balance_of(value: str) -> int:
 class Bank(Jobs):
     """Group 1 has three replicas. Group 2 has one, so a restart loses its views."""
 
+    shards = 32
+
     def setUp(self) -> None:
         super().setUp()
         self.port, self.metrics_port = free_ports(2)
@@ -66,13 +68,14 @@ class Bank(Jobs):
         self.cluster.start("g2", "shardkv", "--group", "2", "--id", "1", "--peers", f"1=127.0.0.1:{self.port}",
                            f"--metrics=127.0.0.1:{self.metrics_port}")
 
-    def kill_group_2(self) -> None:
+    def stop_group_2(self) -> None:
+        """Not with SIGKILL: replaying the log could restore its views."""
         process = self.cluster.processes.pop("g2")
-        process.kill()
+        process.terminate()
         process.wait()
 
     def restart_group_2(self) -> None:
-        self.kill_group_2()
+        self.stop_group_2()
         self.start_group_2()
 
     def views_of_group_2(self) -> int:
@@ -135,9 +138,9 @@ class Bank(Jobs):
         return out, errors
 
     def paused_backup(self, *more: str) -> subprocess.Popen[str]:
-        """Stopped with SIGSTOP when it has begun its third shard."""
-        process = self.spawn("backup", self.path("backup"), "--rate=200KB/s", *more)
-        wait_until(lambda: len(glob.glob(self.path("backup", "shard-*"))) >= 3, "the backup is in progress")
+        """Stopped with SIGSTOP about halfway, when some shards are saved and confirmed."""
+        process = self.spawn("backup", self.path("backup"), "--rate=300kB/s", *more)
+        wait_until(lambda: len(glob.glob(self.path("backup", "shard-*"))) >= 14, "the backup is in progress")
         process.send_signal(signal.SIGSTOP)
         self.assertFalse(os.path.exists(self.path("backup", "manifest")))
         return process
@@ -225,14 +228,19 @@ class Bank(Jobs):
         self.check_backups(1)
 
     def test_LostSnapshotKeepsUnchangedShards(self) -> None:
-        """The group with the views is gone for good. The new snapshot has the same rows, so the readers complete."""
-        backup = self.paused_backup("--timeout=3s")
-        export = self.stalled_export("--timeout=3s")
+        """The group with the views has left and is shut down. The readers complete from a new snapshot."""
+        backup = self.paused_backup("--timeout=4s")
+        written = {path: os.stat(path).st_mtime_ns for path in glob.glob(self.path("backup", "shard-*"))}
+        export = self.stalled_export("--timeout=4s")
         self.ctl("leave", "2", "--wait")
-        self.kill_group_2()
-        backup.send_signal(signal.SIGCONT)
+        self.stop_group_2()
         self.check_export("{" + self.finish(export)[0])
+        draw = random.Random(1)
+        for _ in range(8):
+            self.transfer(draw)
+        backup.send_signal(signal.SIGCONT)
         self.assertIn("starting over", self.finish(backup)[1])
+        self.assertTrue([path for path, time in written.items() if os.stat(path).st_mtime_ns == time], "no file was kept")
         self.check_backups(1)
 
     def lose_snapshot_during(self, phase: str) -> None:

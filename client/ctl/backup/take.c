@@ -4,10 +4,10 @@
  * snapshot; it keeps the file of a shard that has the same version and checksum there. Servers that cannot take a
  * cluster snapshot get one view for each shard instead (turns.h). An interrupted backup is never resumed.
  *
- * Shards are read (moment.h) two shards at a time: while one's piece is written, the servers read
- * the other's. When its last row is in its file, the group's replicas count what they have at that moment, each on its
- * own disk, while the next shards are read already; only a shard whose rows are those gets into the manifest, and the
- * manifest is written when all shards are. A shard whose changes cannot be told, or do not add up to what the replicas
+ * Two shards are read at a time (moment.h): while one's piece is written, the servers read the other's. When its last
+ * row is in its file, the group's replicas count what they have at that moment, each on its own disk, while the next
+ * shards are read already; only a shard whose rows are those gets into the manifest, and the manifest is written when
+ * all shards are. A shard whose changes cannot be told, or do not add up to what the replicas
  * count, is read again whole. Thread: main. */
 #include "client/ctl/ctl.h"
 
