@@ -21,6 +21,8 @@ static_assert(CONDITION_COUNT + 2 * TASKS_PER_BATCH <= (int)SKV_STEPS_MAX, "one 
 struct snapshot_row {
     struct skv_client *client;
     const char *id;
+    const char *prefix; /* of the job's input */
+    json_int_t restarts;
     uint64_t version; /* 0: absent */
 };
 
@@ -42,18 +44,31 @@ bool job_snapshot_is_pending(const json_t *row)
     return json_object_get(row, "tries") != NULL;
 }
 
-static json_t *encode_pending(json_int_t restarts, json_int_t tries)
+static struct snapshot_row row_of(struct skv_client *client, const char *id, const json_t *row,
+                                  uint64_t version)
 {
-    return json_pack("{s:I, s:I}", "restarts", restarts, "tries", tries);
+    const char *prefix = json_string_value(json_object_get(row, "prefix"));
+    return (struct snapshot_row){client, id, prefix != NULL ? prefix : "",
+                                 number_of(row, "restarts"), version};
 }
 
-static json_t *encode_per_shard(json_int_t restarts)
+static json_t *encode_pending(const struct snapshot_row *row, json_int_t tries)
 {
-    return json_pack("{s:I, s:b}", "restarts", restarts, "per_shard", 1);
+    return json_pack("{s:s, s:I, s:I}", "prefix", row->prefix, "restarts", row->restarts, "tries",
+                     tries);
 }
 
-static json_t *encode_pinned(json_int_t restarts, const struct cluster_snapshot *snapshot)
+static json_t *encode_per_shard(const struct snapshot_row *row)
 {
+    return json_pack("{s:s, s:I, s:b}", "prefix", row->prefix, "restarts", row->restarts,
+                     "per_shard", 1);
+}
+
+static json_t *encode_pinned(const struct snapshot_row *row,
+                             const struct cluster_snapshot *snapshot)
+{
+    char id[17]; /* JSON integers are signed */
+    (void)snprintf(id, sizeof(id), "%016llx", (unsigned long long)snapshot->id);
     json_t *groups = json_array(), *shards = json_array();
     for (uint32_t i = 0; i < snapshot->group_count; i++) {
         const struct snapshot_group *group = &snapshot->groups[i];
@@ -64,16 +79,22 @@ static json_t *encode_pinned(json_int_t restarts, const struct cluster_snapshot 
     for (uint32_t i = 0; i < snapshot->shard_count; i++) {
         (void)json_array_append_new(shards, json_integer((json_int_t)snapshot->shards[i].group));
     }
-    return json_pack("{s:I, s:o, s:o}", "restarts", restarts, "groups", groups, "shards", shards);
+    return json_pack("{s:s, s:I, s:s, s:o, s:o}", "prefix", row->prefix, "restarts", row->restarts,
+                     "id", id, "groups", groups, "shards", shards);
 }
 
 bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out)
 {
     const json_t *groups = json_object_get(row, "groups"), *shards = json_object_get(row, "shards");
+    const char *snapshot_id = json_string_value(json_object_get(row, "id"));
+    const char *prefix = json_string_value(json_object_get(row, "prefix"));
     *out = (struct cluster_snapshot){0};
-    if (json_array_size(groups) == 0 || json_array_size(shards) == 0) {
+    if (snapshot_id == NULL || prefix == NULL || json_array_size(groups) == 0 ||
+        json_array_size(shards) == 0) {
         return false;
     }
+    out->id = strtoull(snapshot_id, NULL, 16);
+    out->range.prefix = bytes_of_string(prefix);
     out->group_count = (uint32_t)json_array_size(groups);
     out->groups = mem_calloc(out->group_count, sizeof(*out->groups));
     for (uint32_t i = 0; i < out->group_count; i++) {
@@ -139,19 +160,20 @@ static int write_row(const struct snapshot_row *row, json_t *value, const char *
 
 /* ---- taking a snapshot ---- */
 
-static int take(struct skv_client *client, struct cluster_snapshot *out,
+static int take(const struct snapshot_row *row, struct cluster_snapshot *out,
                 char why[SKV_ERROR_TEXT_BYTES])
 {
-    const struct cluster_snapshot_options options = {.pin = true,
-                                                     .timeout_ns = TAKE_MS * NS_PER_MS};
-    return cluster_snapshot_take(client, &options, out, why, SKV_ERROR_TEXT_BYTES);
+    const struct cluster_snapshot_options options = {
+        .range = {.prefix = bytes_of_string(row->prefix)},
+        .pin = true,
+        .timeout_ns = TAKE_MS * NS_PER_MS};
+    return cluster_snapshot_take(row->client, &options, out, why, SKV_ERROR_TEXT_BYTES);
 }
 
 /* takes `snapshot`. After an unknown outcome it stays pinned, because the row may name it. */
-static int write_pinned(const struct snapshot_row *row, json_int_t restarts,
-                        struct cluster_snapshot *snapshot)
+static int write_pinned(const struct snapshot_row *row, struct cluster_snapshot *snapshot)
 {
-    int code = write_row(row, encode_pinned(restarts, snapshot), NULL);
+    int code = write_row(row, encode_pinned(row, snapshot), NULL);
     if (code == SKV_VERSION_MISMATCH) {
         cluster_snapshot_unpin(row->client, snapshot);
     }
@@ -175,18 +197,18 @@ static int share_with_old_workers(const struct snapshot_row *row,
     return code;
 }
 
-int job_snapshot_create(struct skv_client *client, const char *id,
+int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,
                         char fallback_why[SKV_ERROR_TEXT_BYTES])
 {
-    const struct snapshot_row row = {client, id, 0};
+    const struct snapshot_row row = {.client = client, .id = id, .prefix = prefix};
     struct cluster_snapshot snapshot;
-    int error = take(client, &snapshot, fallback_why);
+    int error = take(&row, &snapshot, fallback_why);
     if (error == ERR_UNSUPPORTED) {
-        return write_row(&row, encode_per_shard(0), NULL);
+        return write_row(&row, encode_per_shard(&row), NULL);
     }
     fallback_why[0] = '\0';
     if (error != 0) { /* also ERR_DENIED: workers may have permissions that the submitter lacks */
-        return write_row(&row, encode_pending(0, 0), NULL);
+        return write_row(&row, encode_pending(&row, 0), NULL);
     }
     int code = share_with_old_workers(&row, &snapshot);
     if (code != SKV_OK) {
@@ -194,7 +216,7 @@ int job_snapshot_create(struct skv_client *client, const char *id,
         cluster_snapshot_free(&snapshot);
         return code;
     }
-    return write_pinned(&row, 0, &snapshot);
+    return write_pinned(&row, &snapshot);
 }
 
 /* ---- a lost snapshot ---- */
@@ -204,18 +226,18 @@ int job_snapshot_discard(struct skv_client *client, const struct task_name *name
 {
     char task[JOB_KEY_BYTES];
     struct cluster_snapshot snapshot;
-    json_int_t restarts = number_of(row, "restarts") + 1;
-    int code = write_row(&(struct snapshot_row){client, name->job, name->snapshot_version},
-                         encode_pending(restarts, 0), job_task_key(task, "todo", name));
+    struct snapshot_row next = row_of(client, name->job, row, name->snapshot_version);
+    next.restarts++;
+    int code = write_row(&next, encode_pending(&next, 0), job_task_key(task, "todo", name));
     if (code != SKV_OK) {
         return code == SKV_VERSION_MISMATCH ? SKV_OK : code;
     }
-    if (restarts > RESTARTS_MAX) {
+    if (next.restarts > RESTARTS_MAX) {
         char text[1024];
         (void)snprintf(text, sizeof(text),
                        "the snapshot of its input was lost %lld times (%s); submit it again when "
                        "no servers are being restarted",
-                       (long long)restarts, why);
+                       (long long)next.restarts, why);
         code = job_end(client, name->job, "failed", text);
     }
     if (job_snapshot_decode(row, &snapshot)) {
@@ -287,8 +309,7 @@ static int claim_replacement(struct snapshot_row *row, const json_t *pending)
 {
     char key[JOB_KEY_BYTES];
     json_t *now = NULL;
-    json_t *claimed =
-        encode_pending(number_of(pending, "restarts"), number_of(pending, "tries") + 1);
+    json_t *claimed = encode_pending(row, number_of(pending, "tries") + 1);
     int code = write_row(row, json_incref(claimed), NULL);
     if (code == SKV_OK) {
         code = job_get(row->client, job_snapshot_key(key, row->id), &now, &row->version);
@@ -299,8 +320,7 @@ static int claim_replacement(struct snapshot_row *row, const json_t *pending)
     return code;
 }
 
-static int fall_back(const struct snapshot_row *row, json_int_t restarts, const char *worker,
-                     const char *why)
+static int fall_back(const struct snapshot_row *row, const char *worker, const char *why)
 {
     char key[JOB_KEY_BYTES], text[SKV_ERROR_TEXT_BYTES + 128];
     (void)snprintf(key, sizeof(key), JOB_TAG "log/%s/map/snapshot", row->id);
@@ -310,14 +330,14 @@ static int fall_back(const struct snapshot_row *row, json_int_t restarts, const 
                               worker, "error", text, "said", "");
     int code = entry != NULL ? job_put(row->client, key, entry) : SKV_INVALID;
     json_decref(entry);
-    return code == SKV_OK ? write_row(row, encode_per_shard(restarts), NULL) : code;
+    return code == SKV_OK ? write_row(row, encode_per_shard(row), NULL) : code;
 }
 
 int job_snapshot_replace(struct skv_client *client, const char *id, const json_t *row,
                          uint64_t version, const char *worker)
 {
     char why[SKV_ERROR_TEXT_BYTES] = "", text[SKV_ERROR_TEXT_BYTES + 64];
-    struct snapshot_row claimed = {client, id, version};
+    struct snapshot_row claimed = row_of(client, id, row, version);
     struct cluster_snapshot snapshot;
     int code = claim_replacement(&claimed, row);
     code = code == SKV_OK ? reopen_tasks(&claimed, JOB_MAP) : code;
@@ -325,14 +345,14 @@ int job_snapshot_replace(struct skv_client *client, const char *id, const json_t
     if (code != SKV_OK) {
         return code;
     }
-    int error = take(client, &snapshot, why);
+    int error = take(&claimed, &snapshot, why);
     if (error == 0) {
-        return write_pinned(&claimed, number_of(row, "restarts"), &snapshot);
+        return write_pinned(&claimed, &snapshot);
     }
-    if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
-        return fall_back(&claimed, number_of(row, "restarts"), worker, why);
+    if (error == ERR_UNSUPPORTED) {
+        return fall_back(&claimed, worker, why);
     }
-    if (number_of(row, "tries") + 1 >= TRIES_MAX) {
+    if (error == ERR_DENIED || number_of(row, "tries") + 1 >= TRIES_MAX) {
         (void)snprintf(text, sizeof(text), "cannot take a snapshot of its input: %s", why);
         (void)job_end(client, id, "failed", text);
     }

@@ -1,9 +1,11 @@
 /* The cluster snapshot (client/cluster_snapshot.h) from which all map tasks of a job read their rows.
  * A job whose description has "snapshot": true keeps it in the row {mapreduce}moment/ID/snapshot:
  *
- *   pinned     {"restarts", "groups": [{"id", "index", "addresses"}], "shards": [group of each shard]}
- *   pending    {"restarts", "tries"}             a worker has to take one; no task may start
- *   per-shard  {"restarts", "per_shard": true}   the servers cannot take one: see moments.h
+ *   pinned     {"id", "groups": [{"id", "index", "addresses"}], "shards": [group of each shard]}
+ *   pending    {"tries"}            a worker has to take one; no task may start
+ *   per-shard  {"per_shard": true}  the servers cannot take one: see moments.h
+ *
+ * In each state the row also has "prefix", of the input's keys, and the number of "restarts".
  *
  *   job_snapshot_create --> any of them
  *   pinned --job_snapshot_discard--> pending --job_snapshot_replace--> pinned or per-shard
@@ -30,12 +32,13 @@ struct cluster_snapshot;
 /* The row's key in `out`, which is returned. */
 const char *job_snapshot_key(char out[JOB_KEY_BYTES], const char *id);
 bool job_snapshot_is_pending(const json_t *row);
-/* gives *out, for cluster_snapshot_free. False: the row holds no pinned snapshot. */
+/* gives *out, for cluster_snapshot_free; its range borrows from `row`. False: the row holds no pinned
+ * snapshot. */
 bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out);
 
 /* For a job that is being submitted. If the cluster does not answer in time, the row is pending.
  * `fallback_why` is empty, or says why the row is per-shard. */
-int job_snapshot_create(struct skv_client *client, const char *id,
+int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,
                         char fallback_why[SKV_ERROR_TEXT_BYTES]);
 /* The map task `name` found the snapshot `row` lost, for the reason `why`. Fails the job if that has
  * happened too often. SKV_OK also if another worker was first, or the task is done. */
@@ -43,7 +46,7 @@ int job_snapshot_discard(struct skv_client *client, const struct task_name *name
                          const char *why);
 /* Reopens the finished tasks and takes a new snapshot. `row` is pending, and has `version`. Only one
  * of several callers proceeds; the others get SKV_VERSION_MISMATCH. After any error the row is still
- * pending, or the job has failed because of too many tries. `worker` is for the job's log. */
+ * pending, or the job has failed: too many tries, or no permission. `worker` is for the job's log. */
 int job_snapshot_replace(struct skv_client *client, const char *id, const json_t *row,
                          uint64_t version, const char *worker);
 

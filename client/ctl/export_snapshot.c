@@ -179,6 +179,12 @@ static int confirm_rows(struct export_run *run, struct shard_read *read)
     return CTL_DONE;
 }
 
+/* Replicas count whole shards, so a confirmed export reads every row with its value. */
+static struct bytes prefix_to_read(const struct exporter *exporter)
+{
+    return exporter->confirm == EXPORT_CONFIRM_NEVER ? exporter->prefix : BYTES_EMPTY;
+}
+
 static int read_shard(struct export_run *run, uint32_t shard)
 {
     const struct exporter *exporter = run->exporter;
@@ -186,8 +192,7 @@ static int read_shard(struct export_run *run, uint32_t shard)
     struct shard_read read = {.output = &run->shards[shard], .expected = run->shards[shard].sums};
     int error = moment_open_pinned(&read.moment, exporter->client, &run->pin.snapshot, shard,
                                    exporter->ctl->timeout_ns);
-    /* Replicas count whole shards, so a confirmed export reads every row with its value. */
-    read.moment.range.prefix = confirm ? BYTES_EMPTY : exporter->prefix;
+    read.moment.range.prefix = prefix_to_read(exporter);
     read.moment.keys_only = exporter->keys_only && !confirm;
     int code = error == 0 ? read_rows(run, &read) : handle_read_error(run, &read.moment, error);
     code = code == CTL_DONE && confirm ? confirm_rows(run, &read) : code;
@@ -222,7 +227,7 @@ static int export_one(struct export_run *run, uint32_t shard)
 /* These errors do not pass with time, and the shards may still be readable one by one. */
 static bool is_refusal(int error)
 {
-    return error == ERR_UNSUPPORTED || error == ERR_DENIED || error == ERR_NO_SPACE;
+    return error == ERR_UNSUPPORTED || error == ERR_NO_SPACE;
 }
 
 static int handle_take_error(struct export_run *run, int error)
@@ -234,6 +239,9 @@ static int handle_take_error(struct export_run *run, int error)
         return CTL_DONE;
     }
     progress_end(&exporter->progress);
+    if (error == ERR_DENIED) {
+        return ctl_fail(exporter->ctl, CTL_NOT_DONE, "%s", why);
+    }
     if (ctl_tell_no_owner(exporter->ctl, NULL)) {
         return CTL_UNREACHABLE;
     }
@@ -246,7 +254,8 @@ static int handle_take_error(struct export_run *run, int error)
 static int export_from_new_snapshot(struct export_run *run)
 {
     struct exporter *exporter = run->exporter;
-    int error = pin_take(&run->pin, exporter->client, exporter->config, exporter->ctl->timeout_ns);
+    int error = pin_take(&run->pin, exporter->client, exporter->config, prefix_to_read(exporter),
+                         exporter->ctl->timeout_ns);
     if (error != 0) {
         return handle_take_error(run, error);
     }

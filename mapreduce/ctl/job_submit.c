@@ -311,8 +311,10 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
 
 static int take_snapshot(struct skv_client *client, const char *id, const json_t *maps)
 {
+    const json_t *input = json_object_get(json_array_get(maps, 0), "input");
+    const char *prefix = json_string_value(json_object_get(input, "prefix")); /* the same in all */
     char fallback_why[SKV_ERROR_TEXT_BYTES] = "";
-    int code = job_snapshot_create(client, id, fallback_why);
+    int code = job_snapshot_create(client, id, prefix != NULL ? prefix : "", fallback_why);
     if (code == SKV_OK && fallback_why[0] != '\0') {
         fprintf(stderr, "warning: " JOB_SNAPSHOT_WARNING "\n", fallback_why);
         job_take_moments(client, id, maps);

@@ -76,7 +76,7 @@ static void *keep(void *context)
 }
 
 int pin_take(struct pin *pin, struct skv_client *client, const struct config *config,
-             uint64_t timeout_ns)
+             struct bytes prefix, uint64_t timeout_ns)
 {
     ASSERT(!pin->held);
     if (pin->interrupted) {
@@ -88,7 +88,7 @@ int pin_take(struct pin *pin, struct skv_client *client, const struct config *co
         wanted[i] = config->owners[i] != 0 || config->sources[i] != 0;
     }
     const struct cluster_snapshot_options options = {
-        .wanted = wanted, .pin = true, .timeout_ns = timeout_ns};
+        .wanted = wanted, .range = {.prefix = prefix}, .pin = true, .timeout_ns = timeout_ns};
     pin->why[0] = '\0';
     int error = cluster_snapshot_take(client, &options, &pin->snapshot, pin->why, sizeof(pin->why));
     free(wanted);

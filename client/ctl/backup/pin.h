@@ -23,10 +23,11 @@ struct pin {
     char why[SKV_ERROR_TEXT_BYTES];
 };
 
-/* Pins a snapshot of all shards that were ever assigned to a group. Errors are those of
+/* Pins a snapshot of all shards that were ever assigned to a group. The caller needs
+ * permission to read the keys with `prefix`, which must outlive the pin. Errors are those of
  * cluster_snapshot_take, and ERR_CANCELED after a signal; pin->why explains them. */
 int pin_take(struct pin *pin, struct skv_client *client, const struct config *config,
-             uint64_t timeout_ns) MUST_USE;
+             struct bytes prefix, uint64_t timeout_ns) MUST_USE;
 /* Unpins and frees the snapshot, if there is one. `pin` can take another one afterwards. */
 void pin_release(struct pin *pin);
 

@@ -459,7 +459,8 @@ static int take_shards(struct taker *taker)
 /* Pins a snapshot, or falls back to a view for each shard. */
 static int pin_snapshot(struct taker *taker)
 {
-    int error = pin_take(&taker->pin, taker->client, taker->config, taker->ctl->timeout_ns);
+    int error =
+        pin_take(&taker->pin, taker->client, taker->config, BYTES_EMPTY, taker->ctl->timeout_ns);
     const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
     taker->manifest.consistent = error == 0;
     if (error == ERR_UNSUPPORTED) {
