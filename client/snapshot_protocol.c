@@ -134,7 +134,11 @@ static void reroute(struct run *run, const struct snapshot_part *part)
 static bool call_round(struct run *run)
 {
     uint64_t began_ns = clock_now_ns(run->client->clock);
-    uint64_t deadline_ns = began_ns + ROUND_NS;
+    /* A short timeout still leaves time for an attempt at the group that replaced a dead one. */
+    uint64_t left_ns =
+        run->wanted->deadline_ns > began_ns ? run->wanted->deadline_ns - began_ns : 0;
+    uint64_t round_ns = left_ns / 2 > NS_PER_S ? left_ns / 2 : NS_PER_S;
+    uint64_t deadline_ns = began_ns + (round_ns < ROUND_NS ? round_ns : ROUND_NS);
     deadline_ns = deadline_ns < run->wanted->deadline_ns ? deadline_ns : run->wanted->deadline_ns;
     const struct snapshot_part *failed =
         snapshot__call_all(run->parts, run->part_count, deadline_ns);

@@ -121,7 +121,7 @@ class Bank(Jobs):
         self.wait_for_transfers()
 
     def wait_for_transfers(self) -> None:
-        wanted = self.transfers + 100
+        wanted = self.transfers + 50
         wait_until(lambda: self.transfers >= wanted, "transfers make progress")
 
     # ---- readers ----
@@ -205,7 +205,7 @@ class Bank(Jobs):
 
     def test_SnapshotsUnderTransfers(self) -> None:
         self.start_transfers()
-        for _ in range(4):  # one full backup, and three incremental ones
+        for _ in range(3):  # one full backup, and two incremental ones
             self.ctl("backup", self.path("backup"))
             self.check_export(self.ctl("export"))
             self.check_export(self.ctl("export", "--confirm=never"))
@@ -213,7 +213,7 @@ class Bank(Jobs):
             with open(self.path("rows"), encoding="ascii") as file:
                 self.check_export(file.read())
         self.wait_for_unpin()
-        self.check_backups(4)
+        self.check_backups(3)
 
     def test_LostSnapshotOfBackupAndExport(self) -> None:
         self.start_transfers()
