@@ -161,6 +161,20 @@ static void expect_said(struct run run, const char *text)
     run_deinit(&run);
 }
 
+/* These servers have no Kv.Snapshot, like those of version 0.2. */
+static void test_readers_without_cluster_snapshots_warn(void **state)
+{
+    struct scene *scene = *state;
+    struct run runs[] = {RUN("backup", scene->path), RUN("export")};
+    for (size_t i = 0; i < sizeof(runs) / sizeof(runs[0]); i++) {
+        assert_int_equal(runs[i].code, 0);
+        assert_non_null(strstr(error_of(&runs[i]), "transactions across shards may be split"));
+        run_deinit(&runs[i]);
+    }
+    expect_said(RUN("backup", "ls", scene->path), "(per-shard snapshots)");
+    expect_said(RUN("backup", "verify", scene->path, "--json"), "\"consistent\":false");
+}
+
 /* These servers are older, and send values that are known as well. */
 static void test_backup_of_changes_leaves_out_what_is_there(void **state)
 {
@@ -204,6 +218,7 @@ int main(int argc, char **argv)
         SCENE_TEST(test_backup_reads_a_shard_again_when_its_moment_is_lost),
         SCENE_TEST(test_backup_waits_longer_for_the_count_of_a_large_shard),
         SCENE_TEST(test_backup_of_servers_that_do_not_answer_says_what_is_missing),
+        SCENE_TEST(test_readers_without_cluster_snapshots_warn),
         SCENE_TEST(test_backup_of_changes_leaves_out_what_is_there),
         SCENE_TEST(test_backup_of_changes_that_do_not_add_up_is_taken_whole),
     };
