@@ -244,7 +244,7 @@ class Bank(Jobs):
         self.check_backups(1)
 
     def lose_snapshot_during(self, phase: str) -> None:
-        """One task of the phase is done with the first snapshot. Its result must not be used."""
+        """With the first snapshot, one task of the phase is done and one is running. Their results must not be used."""
         self.start_transfers()
         hold = self.path("files", f"hold-{phase}")
         open(hold, "x", encoding="ascii").close()
@@ -256,7 +256,8 @@ class Bank(Jobs):
         if phase == "reduce":  # the output of the map tasks goes with their worker, so they run again
             worker.terminate()
             worker.wait()
-            self.worker()
+        self.worker(SHARDKV_TEST_DIR=self.cluster.work)  # it does not see the file that holds tasks back
+        wait_until(lambda: json.loads(self.ctl("get", f"{{mapreduce}}moment/{job}/snapshot"))["restarts"] > 0, "the job has started over")
         os.remove(hold)
         self.check_job(job)
         self.assertIn("the job's snapshot is lost", self.job("logs", job))

@@ -163,7 +163,7 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
 bool moment_is_lost(const struct moment *moment, int error)
 {
     bool silent = error == ERR_UNAVAILABLE || error == ERR_TIMEOUT || error == ERR_NOT_LEADER ||
-                  error == ERR_NO_QUORUM || error == ERR_SHUTDOWN;
+                  error == ERR_NO_QUORUM || error == ERR_SHUTDOWN || error == ERR_WRONG_CLUSTER;
     return error == ERR_NOT_FOUND || (moment->pinned && silent);
 }
 

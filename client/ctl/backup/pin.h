@@ -10,7 +10,7 @@
 #include "proto/config.h"
 
 /* How many snapshots a command takes before it gives up, if each one is lost. */
-enum { PIN_SNAPSHOTS_MAX = 5 };
+enum { PIN_SNAPSHOTS_MAX = 10 };
 
 /* Valid after {0}. */
 struct pin {
