@@ -26,6 +26,7 @@ struct taken_change {
     enum skv_change_kind kind;
     uint64_t number;
     uint64_t time_ms, ttl_ms;
+    uint64_t txn; /* as msg_key_change.txn */
     size_t key_size;
     size_t value_size;
     uint8_t bytes[]; /* key, value */
@@ -150,6 +151,8 @@ void watch_places(struct skv_watch *watch, struct watch_place *out);
 uint64_t watch_begun_ms(struct skv_watch *watch);
 /* Of the last change given, which may be one that says that some are lost. */
 uint32_t watch_given_shard(const struct skv_watch *watch);
+/* The transaction that made that change, as msg_key_change.txn. */
+uint64_t watch_given_txn(const struct skv_watch *watch);
 /* The token of a watch of all keys that stands there; replaces *out. */
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out);
 

@@ -132,6 +132,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
                                     .number = number,
                                     .time_ms = told->time_ms,
                                     .ttl_ms = told->ttl_ms,
+                                    .txn = told->txn,
                                     .key_size = key.size,
                                     .value_size = value.size};
     if (key.size > 0) {

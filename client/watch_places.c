@@ -34,6 +34,12 @@ uint32_t watch_given_shard(const struct skv_watch *watch)
     return watch->given->part->shard;
 }
 
+uint64_t watch_given_txn(const struct skv_watch *watch)
+{
+    ASSERT(watch->given != NULL);
+    return watch->given->txn;
+}
+
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out)
 {
     struct watch_part *parts = mem_calloc(shard_count, sizeof(*parts));

@@ -246,6 +246,9 @@ struct msg_watch_keys_request {
     bool positions; /* wanted, and no watch; the rest but cluster_id is 0 */
 };
 enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
+/* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
+enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
+#define CHANGE_TXN_MAX ((1ull << 61) - 1)
 struct msg_key_change {
     uint32_t watch_count; /* up to WATCHES_MAX */
     uint64_t *watch_ids;  /* a decoded one's belong to the response */
@@ -255,6 +258,7 @@ struct msg_key_change {
     struct bytes value;
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
 };
 struct msg_shard_position {
     uint32_t shard;

@@ -73,6 +73,7 @@ static bool put_change(pb_ostream_t *stream, const pb_field_t *field, const void
     wire_put_bytes(&pb.value, &change->value);
     pb.time_ms = change->time_ms;
     pb.ttl_ms = change->ttl_ms;
+    pb.txn = change->txn;
     return wire_put_message(stream, field, shardkv_v1_KeyChange_fields, &pb);
 }
 
@@ -143,6 +144,7 @@ static int take_change(void *context, struct bytes element)
                                                    .number = pb.number,
                                                    .key = key.view,
                                                    .value = value.view,
+                                                   .txn = pb.txn,
                                                    .time_ms = pb.time_ms,
                                                    .ttl_ms = pb.ttl_ms};
     return 0;

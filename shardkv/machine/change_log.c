@@ -36,6 +36,7 @@ struct head {
     uint64_t number;
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
     uint32_t shard;
     uint32_t kind;
     uint32_t key_size;
@@ -204,6 +205,7 @@ static struct kept_change change_at(const uint8_t *at)
                                 .number = head->number,
                                 .time_ms = head->time_ms,
                                 .ttl_ms = head->ttl_ms,
+                                .txn = head->txn,
                                 .key = bytes_of(key, head->key_size),
                                 .value = bytes_of(key + head->key_size, head->value_size)};
 }
@@ -313,6 +315,7 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
     const struct head head = {.number = change->number,
                               .time_ms = change->time_ms,
                               .ttl_ms = change->ttl_ms,
+                              .txn = change->txn,
                               .shard = change->shard,
                               .kind = (uint32_t)change->kind,
                               .key_size = (uint32_t)change->key.size,

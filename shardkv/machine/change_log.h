@@ -25,6 +25,7 @@ struct kept_change {
     struct bytes value;
     uint64_t time_ms; /* log time of its entry */
     uint64_t ttl_ms;  /* that the key had then; 0: it does not expire */
+    uint64_t txn;     /* as msg_key_change.txn */
 };
 
 struct change_log *change_log_create(uint64_t bytes_max); /* gives */

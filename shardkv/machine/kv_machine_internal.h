@@ -197,6 +197,7 @@ struct kv_row_change {
     struct bytes base; /* APPEND: the value so far */
     uint64_t end_ms;   /* SET, APPEND: from when on the row is gone; 0: never */
     uint64_t filed_ms; /* the end that it had (kv_row_view), if that is known */
+    uint64_t txn;      /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     bool ended;        /* DELETE: because that was over */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
@@ -235,9 +236,10 @@ void kv__publish_changes(struct kv_machine *machine);
 struct op;
 struct op_result;
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result);
-/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`. */
+/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`.
+ * `id`: of a cross-shard transaction; otherwise NULL. */
 int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  struct op_result *result);
+                  const struct txn_id *id, struct op_result *result);
 /* The changes of steps that were judged before. */
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result);

@@ -16,6 +16,7 @@
 struct txn_run {
     struct kv_machine *machine;
     uint32_t shard;
+    uint64_t txn; /* in its changes */
     struct txn_step steps[TXN_STEPS_MAX];
     uint32_t count;
     size_t sizes[TXN_STEPS_MAX]; /* of the key's value after each step that writes */
@@ -126,6 +127,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
                                          : step->kind == TXN_DELETE ? KV_ROW_DELETE
                                                                     : KV_ROW_SET,
                                  .shard = run->shard,
+                                 .txn = run->txn,
                                  .key = step->key,
                                  .value = step->value};
     struct kv_row_view row = {0};
@@ -184,19 +186,35 @@ static int make_changes(const struct txn_run *run, struct op_result *result)
     return 0;
 }
 
-static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard)
+/* What watchers see of a transaction's ID. A single-shard transaction has none, and is identified
+ * by its shard and its first change number. */
+static uint64_t change_txn(const struct kv_machine *machine, uint32_t shard,
+                           const struct txn_id *id)
+{
+    const uint64_t cross_shard = CHANGE_TXN_MAX / 2 + 1;
+    if (id != NULL) {
+        const uint64_t odd_multiplier = 0x9e3779b97f4a7c15;
+        return cross_shard | ((id->part[0] * odd_multiplier + id->part[1]) % cross_shard);
+    }
+    uint64_t first = machine->shards[shard].version + 1;
+    return CHANGE_TXN_NONE + 1 + (first * SHARD_COUNT_MAX + shard) % (cross_shard - 2);
+}
+
+static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
+                                  const struct txn_id *id)
 {
     struct txn_run *run = mem_alloc(sizeof(*run));
     run->machine = machine;
     run->shard = shard;
+    run->txn = change_txn(machine, shard, id);
     run->copied = 0;
     return run;
 }
 
 int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  struct op_result *result)
+                  const struct txn_id *id, struct op_result *result)
 {
-    struct txn_run *run = run_create(machine, shard);
+    struct txn_run *run = run_create(machine, shard, id);
     int error = 0;
     result->error = txn_read(steps, run->steps, &run->count);
     result->error = result->error != 0 ? result->error : check_keys(run);
@@ -216,7 +234,7 @@ int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result)
 {
-    struct txn_run *run = run_create(machine, entry->shard);
+    struct txn_run *run = run_create(machine, entry->shard, &entry->id);
     run->count = entry->step_count;
     memcpy(run->steps, entry->steps, entry->step_count * sizeof(run->steps[0]));
     int error = make_changes(run, result);
@@ -226,5 +244,5 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
 
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    return kv__txn_judge(machine, op->shard, op->value, true, result);
+    return kv__txn_judge(machine, op->shard, op->value, true, NULL, result);
 }

@@ -70,7 +70,7 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
         result->error = ERR_INVALID;
         return 0;
     }
-    int error = kv__txn_judge(machine, op->shard, part->steps, false, result);
+    int error = kv__txn_judge(machine, op->shard, part->steps, false, &part->id, result);
     if (error != 0 || result->error != 0) {
         return error;
     }
@@ -116,7 +116,7 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
         result->error = ERR_BUSY;
         return 0;
     }
-    int error = kv__txn_judge(machine, op->shard, part->steps, true, result);
+    int error = kv__txn_judge(machine, op->shard, part->steps, true, &part->id, result);
     if (error == 0 && result->error == 0) {
         put_entry(machine, entry);
     } else {

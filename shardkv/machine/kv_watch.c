@@ -23,11 +23,13 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
     uint64_t now_ms = kv__shard_time(machine, change->shard);
     /* A transaction may still append to a key that has ended since it was locked: 0 would say that it stays. */
     uint64_t ttl_ms = row->end_ms == 0 ? 0 : row->end_ms > now_ms ? row->end_ms - now_ms : 1;
+    uint64_t txn = change->txn != 0 ? change->txn : CHANGE_TXN_NONE;
     change_log_add(machine->changes, &(struct kept_change){.shard = change->shard,
                                                            .kind = kind,
                                                            .number = number,
                                                            .key = change->key,
                                                            .value = row->value,
+                                                           .txn = txn,
                                                            .time_ms = machine->time_ms,
                                                            .ttl_ms = ttl_ms});
     metric_add(&watch_change_count, 1);

@@ -228,6 +228,7 @@ static void fill_watch_keys_response(void *message, struct rng *rng)
         change->value = some_bytes(rng, 0);
         change->time_ms = number(rng);
         change->ttl_ms = number(rng);
+        change->txn = number(rng);
     }
     response->time_ms = number(rng);
     response->told_count = (uint32_t)rng_below(rng, CHANGES);

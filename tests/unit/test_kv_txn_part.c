@@ -299,6 +299,43 @@ static void test_key_that_expired_while_it_was_locked_is_told_with_no_time_left(
     }
 }
 
+/* One shard plays both coordinator and participant here: the ID does not depend on the shard. */
+static void test_changes_identify_their_transaction(void **state)
+{
+    struct fixture *fixture = *state;
+    struct kv_single *single = &fixture->single;
+    struct txn_step steps[] = {put_of(fixture->here[0], "a"), put_of(fixture->here[1], "b")};
+    struct buf packed = {0};
+    txn_put(&packed, steps, 2);
+    struct op local = {.kind = OP_TXN, .key = KEY(fixture->here[0]), .value = buf_view(&packed)};
+    assert_int_equal(
+        kv_single_run(single, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1}), 0);
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &steps[0]).error, 0);
+    assert_int_equal(part(fixture, TXN_DECIDE, 1, 0, &steps[1]).error, 0);
+    assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, 0);
+    assert_int_equal(part(fixture, TXN_DECIDE, 2, 0, &steps[1]).error, 0);
+    assert_int_equal(kv_single_op(single, 0, &local).error, 0);
+    assert_int_equal(kv_single_op(single, 0, &local).error, 0);
+    assert_int_equal(kv_single_put(single, 0, fixture->here[0], "c").error, 0);
+
+    const int transaction_of[] = {1, 1, 2, 3, 3, 4, 4, 0};
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    assert_true(change_log_read_shard(kv_machine_changes(single->replica.machine), 0, 0, UINT64_MAX,
+                                      piece));
+    assert_int_equal(piece->count, 8);
+    for (uint32_t i = 0; i < piece->count; i++) {
+        uint64_t txn = piece->changes[i].txn;
+        assert_in_range(txn, CHANGE_TXN_NONE, CHANGE_TXN_MAX);
+        assert_int_equal(txn == CHANGE_TXN_NONE, transaction_of[i] == 0);
+        for (uint32_t j = 0; j < i; j++) {
+            assert_int_equal(txn == piece->changes[j].txn, transaction_of[i] == transaction_of[j]);
+        }
+    }
+    change_piece_release(piece);
+    free(piece);
+    buf_deinit(&packed);
+}
+
 static void test_due_when_the_owners_time_is_over(void **state)
 {
     struct fixture *fixture = *state;
@@ -482,6 +519,7 @@ int main(void)
         TEST(test_key_that_expires_while_it_is_locked),
         TEST(test_key_that_expired_since_it_was_judged_is_not_judged_gone),
         TEST(test_key_that_expired_while_it_was_locked_is_told_with_no_time_left),
+        TEST(test_changes_identify_their_transaction),
         TEST(test_due_when_the_owners_time_is_over),
         TEST(test_scan_stops_before_a_locked_key),
         TEST(test_moves_with_its_shard),
