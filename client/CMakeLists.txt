@@ -6,6 +6,7 @@ skv_room(NAME client
 skv_binary(NAME shardctl
     SOURCES ctl/backup/catalog.c ctl/backup/class_rows.c ctl/backup/command.c ctl/backup/filler.c ctl/backup/folder_check.c
             ctl/backup/follow.c ctl/backup/journal.c ctl/backup/journal_file.c ctl/backup/list.c ctl/backup/manifest.c ctl/backup/moment.c
+            ctl/backup/mark.c ctl/backup/txn_cut.c
             ctl/backup/pass.c ctl/backup/past.c ctl/backup/place.c ctl/backup/place_bucket.c ctl/backup/place_folder.c ctl/backup/prepare.c ctl/backup/prune.c
             ctl/backup/rate.c ctl/backup/restore.c ctl/backup/s3_access.c ctl/backup/s3_client.c ctl/backup/s3_xml.c ctl/backup/shard_copy.c ctl/backup/shard_file.c ctl/backup/shard_rows.c
             ctl/backup/spread.c ctl/backup/take.c

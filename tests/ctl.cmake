@@ -37,8 +37,8 @@ set(ctl_backup_files ${ctl}/backup/catalog.c ${ctl}/backup/folder_check.c ${ctl}
     ${ctl}/backup/manifest.c ${ctl}/backup/past.c ${ctl}/backup/place.c
     ${ctl}/backup/place_bucket.c ${ctl}/backup/place_folder.c ${ctl}/backup/rate.c ${ctl}/backup/s3_access.c ${ctl}/backup/s3_client.c
     ${ctl}/backup/s3_xml.c ${ctl}/backup/shard_copy.c ${ctl}/backup/shard_file.c ${ctl}/backup/shard_rows.c
-    ${ctl}/backup/spread.c ${ctl}/backup/when.c)
-foreach(test files chain journal s3 spread)
+    ${ctl}/backup/spread.c ${ctl}/backup/txn_cut.c ${ctl}/backup/when.c)
+foreach(test files chain journal points s3 spread)
     skv_test(NAME test_backup_${test} SOURCES unit/test_backup_${test}.c ${ctl_backup_files} USES client proto base
         LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client TIMEOUT 60)
 endforeach()

@@ -2,8 +2,11 @@
  *
  *   main      sees that there is a backup that the journal goes on from, and takes one if not
  *   recorder  takes all changes from a watch of all keys, and writes them; alone touches `watch`, `writer` and `now`
- *   marker    asks all groups again and again where they are: what was acknowledged before it asked is not behind that.
- *             Once the recorder is there, too, the journal is whole up to that moment, however quiet the shards are
+ *   marker    takes a mark every second (mark.h). When the recorder has reached it, the journal is complete up to the
+ *             mark's time, and the recorder writes a consistent point (journal_file.h)
+ *
+ * A mark is a cluster snapshot only if a transaction was recorded since the last snapshot. Otherwise the recorder's own
+ * position is consistent, so a cluster without transactions gets no log entries.
  *
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
@@ -11,6 +14,7 @@
 #include "client/ctl/backup/commands.h"
 
 #include "base/rng.h"
+#include "client/ctl/backup/mark.h"
 #include "client/ctl/backup/past.h"
 #include <inttypes.h>
 #include <pthread.h>
@@ -25,7 +29,8 @@
 #define WATCH_BYTES_MAX (64ull * 1024 * 1024)
 #define SYNC_EVERY_NS   NS_PER_S
 #define RETRY_S         30
-#define MARK_TIMEOUT_MS 30000
+#define OPEN_TIMEOUT_MS 30000
+#define CLOCK_BACK_MS   5000 /* a larger step back begins a new chain */
 /* Of files that can only be made durable as a whole: */
 #define PIECE_BYTES_MAX (8ull * 1024 * 1024)
 #define PIECE_EVERY_NS  (10 * NS_PER_S)
@@ -47,13 +52,17 @@ struct follower {
     uint64_t changes; /* since the file was opened */
     bool broken;      /* changes are missing: `now` begins another chain */
     bool silent;      /* some group has not answered, and it was said */
+    /* [now.shard_count]: the newest change that may belong to a transaction, unless a snapshot has it; 0: none */
+    uint64_t *txn_changes;
 
     pthread_mutex_t mutex; /* guards the rest */
     pthread_cond_t changed;
     struct journal_head chain; /* as its first file has it; the backup has to be no older */
     bool wants_backup;
-    struct watch_place *mark; /* [now.shard_count] */
-    uint64_t mark_ms;         /* 0: the marker is to bring the next */
+    struct mark mark;
+    bool has_mark; /* false: the marker is to bring the next, and owns `mark` */
+    bool wants_snapshot;
+    bool mark_rejected;  /* the next one is wanted at once */
     uint32_t last_marks; /* of those that the recorder waits for before it ends; 0: it goes on */
 };
 
@@ -149,6 +158,7 @@ static void lose(struct follower *follower, uint32_t shard, uint64_t number)
 {
     char until[PAST_TIME_BYTES];
     follower->now.places[shard].after = number;
+    follower->txn_changes[shard] = number;
     if (!follower->broken) {
         fprintf(stderr,
                 "note: changes are missing from %s on, as the servers did not keep them for so "
@@ -157,6 +167,19 @@ static void lose(struct follower *follower, uint32_t shard, uint64_t number)
         close_file(follower);
         follower->broken = true;
     }
+}
+
+static uint64_t wall_ms(const struct follower *follower)
+{
+    return clock_wall_ns(follower->ctl->clock) / NS_PER_MS;
+}
+
+/* A change was made after the last mark and before now. That limits the error of a leader's clock. */
+static uint64_t bound_time(const struct follower *follower, uint64_t leader_ms)
+{
+    uint64_t now_ms = wall_ms(follower);
+    uint64_t time_ms = leader_ms > follower->now.whole_ms ? leader_ms : follower->now.whole_ms;
+    return time_ms < now_ms ? time_ms : now_ms;
 }
 
 static void take_change(struct follower *follower, const struct skv_change *change)
@@ -173,12 +196,18 @@ static void take_change(struct follower *follower, const struct skv_change *chan
     if (follower->writer.sink == NULL) {
         open_file(follower);
     }
+    uint64_t txn = watch_given_txn(follower->watch);
+    txn = txn <= CHANGE_TXN_MAX ? txn : CHANGE_TXN_UNKNOWN;
+    if (txn != CHANGE_TXN_NONE) {
+        follower->txn_changes[shard] = change->version;
+    }
     journal_writer_put(
         &follower->writer,
         &(struct journal_item){.kind = (enum journal_kind)change->kind,
                                .shard = shard,
                                .number = change->version,
-                               .time_ms = change->time_ms,
+                               .txn = txn,
+                               .time_ms = bound_time(follower, change->time_ms),
                                .ttl_ms = change->ttl_ms,
                                .key = bytes_of(change->key, change->key_size),
                                .value = bytes_of(change->value, change->value_size)});
@@ -202,29 +231,83 @@ static void put_groups(struct follower *follower)
     free(places);
 }
 
+/* Whether the recorder's position may split a transaction. */
+static bool has_open_txns(const struct follower *follower)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < follower->now.shard_count && !found; i++) {
+        found = follower->txn_changes[i] != 0;
+    }
+    return found;
+}
+
+/* Times in a chain must ascend: a restore stops at the first point that is late enough. */
+static void check_clock(struct follower *follower, uint64_t mark_ms)
+{
+    if (mark_ms + CLOCK_BACK_MS < follower->now.whole_ms) {
+        fprintf(stderr,
+                "note: this machine's clock is %" PRIu64 " s behind the end of the journal; a new "
+                "journal begins\n",
+                (follower->now.whole_ms - mark_ms) / 1000);
+        close_file(follower);
+        follower->now.whole_ms = mark_ms;
+        follower->broken = true;
+    }
+}
+
+/* The recorder has reached the mark. Returns false if the mark is of no use, and a snapshot is needed. */
+static bool write_mark(struct follower *follower, const struct mark *mark)
+{
+    struct journal_item item = {.kind = JOURNAL_POINT, .time_ms = mark->time_ms};
+    uint64_t *ahead = NULL;
+    if (mark->kind == MARK_SNAPSHOT) {
+        ahead = mem_calloc(follower->now.shard_count, sizeof(*ahead));
+        for (uint32_t i = 0; i < follower->now.shard_count; i++) {
+            ahead[i] = follower->now.places[i].after - mark->versions[i];
+            if (follower->txn_changes[i] <= mark->versions[i]) {
+                follower->txn_changes[i] = 0;
+            }
+        }
+        item.ahead = ahead;
+    } else if (has_open_txns(follower)) {
+        if (mark->kind == MARK_POSITIONS) {
+            return false;
+        }
+        item.kind = JOURNAL_WHOLE;
+    }
+    check_clock(follower, mark->time_ms);
+    if (follower->writer.sink == NULL) {
+        open_file(follower);
+    }
+    put_groups(follower);
+    journal_writer_put(&follower->writer, &item);
+    if (mark->time_ms > follower->now.whole_ms) {
+        follower->now.whole_ms = mark->time_ms;
+    }
+    free(ahead);
+    return true;
+}
+
 /* Once everything is written that the marker has seen. */
 static void put_mark(struct follower *follower)
 {
     pthread_mutex_lock(&follower->mutex);
-    uint64_t mark_ms = follower->mark_ms;
-    bool there = mark_ms != 0;
+    bool there = follower->has_mark;
+    pthread_mutex_unlock(&follower->mutex);
     for (uint32_t i = 0; i < follower->now.shard_count && there; i++) {
-        there = follower->now.places[i].after >= follower->mark[i].after;
+        there = follower->now.places[i].after >= follower->mark.versions[i];
     }
+    bool written = there && write_mark(follower, &follower->mark);
+    follower->silent = follower->silent && !there; /* all groups have answered */
+    pthread_mutex_lock(&follower->mutex);
+    follower->wants_snapshot = has_open_txns(follower);
     if (there) {
-        follower->mark_ms = 0;
-        follower->last_marks -= follower->last_marks > 1;
+        follower->has_mark = false;
+        follower->mark_rejected = !written;
+        follower->last_marks -= written && follower->last_marks > 1;
         pthread_cond_broadcast(&follower->changed);
     }
     pthread_mutex_unlock(&follower->mutex);
-    follower->silent = follower->silent && !there; /* all groups have answered */
-    if (there && follower->writer.sink != NULL) {
-        put_groups(follower);
-        journal_writer_put(&follower->writer,
-                           &(struct journal_item){.kind = JOURNAL_WHOLE, .time_ms = mark_ms});
-        follower->now.whole_ms =
-            mark_ms > follower->now.whole_ms ? mark_ms : follower->now.whole_ms;
-    }
 }
 
 /* Somebody wants it to end: then what was acknowledged before is in the journal. The first mark may have been asked for
@@ -276,40 +359,29 @@ static void *record(void *context)
 
 /* ---- where the groups are -------------------------------------------------------------------- */
 
-static void *mark(void *context)
+static void *take_marks(void *context)
 {
     struct follower *follower = context;
-    struct watch_place *places = mem_calloc(follower->now.shard_count, sizeof(*places));
-    bool told = false;
+    struct mark_source source = {.client = follower->client,
+                                 .clock = follower->ctl->clock,
+                                 .shard_count = follower->now.shard_count};
+    pthread_mutex_lock(&follower->mutex);
     for (;;) { /* as long as the process */
-        struct skv_watch *watch;
-        char why[SKV_ERROR_TEXT_BYTES];
-        bool open = skv_watch_open(follower->client, NULL, MARK_TIMEOUT_MS, &watch, why,
-                                   sizeof(why)) == SKV_OK;
-        if (!open && !told) {
-            fprintf(stderr, "note: %s; the journal is not whole until they do\n", why);
-        }
-        told = !open;
-        if (open) {
-            uint64_t begun_ms = watch_begun_ms(watch);
-            watch_places(watch, places);
-            skv_watch_close(watch);
-            pthread_mutex_lock(&follower->mutex);
-            memcpy(follower->mark, places, follower->now.shard_count * sizeof(*places));
-            follower->mark_ms = begun_ms;
-            while (follower->mark_ms != 0) {
-                pthread_cond_wait(&follower->changed, &follower->mutex);
-            }
-            pthread_mutex_unlock(&follower->mutex);
+        bool wants_snapshot = follower->wants_snapshot;
+        pthread_mutex_unlock(&follower->mutex);
+        bool taken = mark_take(&source, wants_snapshot, &follower->mark);
+        pthread_mutex_lock(&follower->mutex);
+        follower->has_mark = taken;
+        follower->mark_rejected = false;
+        while (follower->has_mark) {
+            pthread_cond_wait(&follower->changed, &follower->mutex);
         }
         struct timespec until;
-        (void)clock_gettime(CLOCK_REALTIME, &until);
+        (void)clock_gettime(CLOCK_MONOTONIC, &until);
         until.tv_sec++;
-        pthread_mutex_lock(&follower->mutex);
-        while (follower->last_marks == 0 &&
+        while (follower->last_marks == 0 && !follower->mark_rejected &&
                pthread_cond_timedwait(&follower->changed, &follower->mutex, &until) == 0) {
         }
-        pthread_mutex_unlock(&follower->mutex);
     }
     return NULL;
 }
@@ -401,12 +473,13 @@ static int open_watch(struct follower *follower, const struct config *config)
     char until[PAST_TIME_BYTES];
     struct skv_watch_options options = {.size = sizeof(options), .bytes_max = WATCH_BYTES_MAX};
     bool goes_on = find_end(follower, config);
+    uint64_t began_ms = wall_ms(follower);
     if (goes_on) {
         watch_token_of(follower->now.places, follower->now.shard_count, &token);
         options.token = token.data;
         options.token_size = token.size;
     }
-    int error = skv_watch_open(follower->client, &options, MARK_TIMEOUT_MS, &follower->watch, why,
+    int error = skv_watch_open(follower->client, &options, OPEN_TIMEOUT_MS, &follower->watch, why,
                                sizeof(why));
     buf_deinit(&token);
     if (error != SKV_OK) {
@@ -415,17 +488,22 @@ static int open_watch(struct follower *follower, const struct config *config)
     if (!goes_on) {
         journal_head_deinit(&follower->now);
         follower->now = (struct journal_head){.foundation = config->foundation,
-                                              .whole_ms = watch_begun_ms(follower->watch),
+                                              .whole_ms = began_ms,
                                               .shard_count = config->shard_count};
         follower->now.places = mem_calloc(config->shard_count, sizeof(*follower->now.places));
         watch_places(follower->watch, follower->now.places);
         follower->broken = true;
-        if (follower->now.whole_ms == 0) {
+        if (watch_begun_ms(follower->watch) == 0) {
             end_old_server(follower);
         }
     }
     follower->wants_backup = true; /* main looks whether there is one */
-    follower->mark = mem_calloc(config->shard_count, sizeof(*follower->mark));
+    follower->mark.versions = mem_calloc(config->shard_count, sizeof(*follower->mark.versions));
+    follower->txn_changes = mem_calloc(config->shard_count, sizeof(*follower->txn_changes));
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        follower->txn_changes[i] = follower->now.places[i].after;
+    }
+    follower->wants_snapshot = has_open_txns(follower);
     fprintf(stderr, "every change %s%s is written down in %s/" JOURNAL_FOLDER "\n",
             goes_on ? "since " : "from now on",
             goes_on ? past_time_text(follower->now.whole_ms, until) : "", follower->address->path);
@@ -489,14 +567,18 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
     config_free(config);
     if (code == CTL_DONE) {
         (void)pthread_mutex_init(&follower.mutex, NULL);
-        (void)pthread_cond_init(&follower.changed, NULL);
+        pthread_condattr_t attributes;
+        (void)pthread_condattr_init(&attributes);
+        (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+        (void)pthread_cond_init(&follower.changed, &attributes);
+        (void)pthread_condattr_destroy(&attributes);
         (void)sigaction(SIGINT, &action, NULL);
         (void)sigaction(SIGTERM, &action, NULL);
         if (follower.broken) {
             begin_chain(&follower);
         }
         if (pthread_create(&recorder, NULL, record, &follower) == 0 &&
-            pthread_create(&marker, NULL, mark, &follower) == 0) {
+            pthread_create(&marker, NULL, take_marks, &follower) == 0) {
             keep_backups(&follower);
         }
         code = ctl_fail(ctl, CTL_NOT_DONE, "cannot start a thread");

@@ -157,7 +157,7 @@ static bool next_file(struct journal_walk *walk)
 static bool pass_item(struct journal_walk *walk, const struct journal_item *item)
 {
     struct watch_place *place = &walk->now.places[item->shard];
-    if (item->kind == JOURNAL_WHOLE) {
+    if (item->kind == JOURNAL_WHOLE || item->kind == JOURNAL_POINT) {
         walk->now.whole_ms =
             item->time_ms > walk->now.whole_ms ? item->time_ms : walk->now.whole_ms;
     } else if (item->kind == JOURNAL_GROUP) {

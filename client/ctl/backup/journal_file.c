@@ -4,6 +4,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "proto/limits.h"
+#include <assert.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -21,6 +22,11 @@ enum {
     ITEM_BYTES_MAX = KEY_BYTES_MAX + VALUE_BYTES_MAX + 8 * VARINT_BYTES_MAX,
 };
 
+/* The low bits of the number of a JOURNAL_WHOLE item; see journal_file.h. */
+enum extension { EXTENSION_NONE, EXTENSION_TXN, EXTENSION_AHEAD, EXTENSION_POINT };
+enum { EXTENSION_BITS = 2, EXTENSION_MASK = (1 << EXTENSION_BITS) - 1 };
+static_assert(CHANGE_TXN_MAX <= UINT64_MAX >> EXTENSION_BITS, "an ID fits beside these bits");
+
 void journal_head_copy(const struct journal_head *head, struct journal_head *out)
 {
     *out = *head;
@@ -37,11 +43,6 @@ void journal_file_name(uint64_t number, uint64_t chain, char out[BACKUP_PATH_BYT
 {
     (void)snprintf(out, BACKUP_PATH_BYTES_MAX, JOURNAL_FOLDER "/%012" PRIu64 "-%08" PRIx32 ".log",
                    number % 1000000000000, (uint32_t)(chain >> 32));
-}
-
-static bool is_change(enum journal_kind kind)
-{
-    return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED;
 }
 
 static uint32_t block_crc(uint64_t chain, uint64_t offset, uint32_t items, struct bytes body)
@@ -92,8 +93,9 @@ void journal_writer_open(struct journal_writer *writer, struct place *place, con
 {
     struct buf bytes = {0};
     struct buf rest = {0};
-    *writer =
-        (struct journal_writer){.sink = place->ops->write_open(place, name), .chain = head->chain};
+    *writer = (struct journal_writer){.sink = place->ops->write_open(place, name),
+                                      .chain = head->chain,
+                                      .shard_count = head->shard_count};
     if (writer->sink == NULL) {
         fail_writer(writer, place);
     }
@@ -115,7 +117,7 @@ void journal_writer_open(struct journal_writer *writer, struct place *place, con
     buf_deinit(&rest);
 }
 
-void journal_writer_put(struct journal_writer *writer, const struct journal_item *item)
+static void put_item(struct journal_writer *writer, const struct journal_item *item)
 {
     size_t more = item->key.size + item->value.size + (size_t)8 * VARINT_BYTES_MAX;
     if (writer->items > 0 && writer->body.size + more > JOURNAL_BLOCK_BYTES) {
@@ -125,12 +127,47 @@ void journal_writer_put(struct journal_writer *writer, const struct journal_item
     put_varint(&writer->body, item->shard);
     put_varint(&writer->body, item->number);
     put_varint(&writer->body, item->time_ms);
-    if (is_change(item->kind)) {
+    if (journal_is_change(item->kind)) {
         put_varint(&writer->body, item->ttl_ms);
         put_sized(&writer->body, item->key);
         put_sized(&writer->body, item->value);
     }
     writer->items++;
+}
+
+static struct journal_item extension_item(enum extension extension, uint64_t payload)
+{
+    return (struct journal_item){.kind = JOURNAL_WHOLE,
+                                 .number = payload << EXTENSION_BITS | (uint64_t)extension};
+}
+
+static void put_point(struct journal_writer *writer, const struct journal_item *point)
+{
+    struct journal_item item;
+    for (uint32_t i = 0; point->ahead != NULL && i < writer->shard_count; i++) {
+        if (point->ahead[i] != 0) {
+            item = extension_item(EXTENSION_AHEAD, point->ahead[i]);
+            item.shard = i;
+            put_item(writer, &item);
+        }
+    }
+    item = extension_item(EXTENSION_POINT, 0);
+    item.time_ms = point->time_ms;
+    put_item(writer, &item);
+}
+
+void journal_writer_put(struct journal_writer *writer, const struct journal_item *item)
+{
+    if (item->kind == JOURNAL_POINT) {
+        put_point(writer, item);
+        return;
+    }
+    if (journal_is_change(item->kind) && item->txn != writer->txn) {
+        const struct journal_item txn = extension_item(EXTENSION_TXN, item->txn);
+        put_item(writer, &txn);
+        writer->txn = item->txn;
+    }
+    put_item(writer, item);
 }
 
 bool journal_writer_can_sync(const struct journal_writer *writer)
@@ -255,6 +292,7 @@ static bool read_head(struct journal_reader *reader)
         (void)cut(reader, 0, "the head fails its checksum");
         return false;
     }
+    reader->ahead = mem_calloc(reader->head.shard_count, sizeof(*reader->ahead));
     return true;
 }
 
@@ -309,7 +347,7 @@ static bool take_item(struct reader *body, uint32_t shard_count, struct journal_
     out->shard = (uint32_t)shard;
     out->number = get_varint(body);
     out->time_ms = get_varint(body);
-    bool change = is_change(out->kind);
+    bool change = journal_is_change(out->kind);
     if (change) {
         out->ttl_ms = get_varint(body);
         out->key = get_sized(body, KEY_BYTES_MAX);
@@ -319,7 +357,7 @@ static bool take_item(struct reader *body, uint32_t shard_count, struct journal_
            (change || out->kind == JOURNAL_WHOLE || out->kind == JOURNAL_GROUP);
 }
 
-enum journal_step journal_reader_next(struct journal_reader *reader, struct journal_item *item)
+static enum journal_step next_stored(struct journal_reader *reader, struct journal_item *item)
 {
     if (reader->items_left == 0) {
         enum journal_step step = reader->why[0] != '\0' ? JOURNAL_CUT : next_block(reader);
@@ -338,6 +376,45 @@ enum journal_step journal_reader_next(struct journal_reader *reader, struct jour
     return JOURNAL_ITEM;
 }
 
+/* Returns false if the item only describes later ones. */
+static bool decode_extension(struct journal_reader *reader, struct journal_item *item)
+{
+    uint64_t payload = item->number >> EXTENSION_BITS;
+    switch ((enum extension)(item->number & EXTENSION_MASK)) {
+    case EXTENSION_TXN:
+        reader->txn = payload;
+        return false;
+    case EXTENSION_AHEAD:
+        reader->ahead[item->shard] = payload;
+        return false;
+    case EXTENSION_POINT:
+        *item = (struct journal_item){
+            .kind = JOURNAL_POINT, .time_ms = item->time_ms, .ahead = reader->ahead};
+        reader->ahead_used = true;
+        break;
+    case EXTENSION_NONE:
+        break;
+    }
+    return true;
+}
+
+enum journal_step journal_reader_next(struct journal_reader *reader, struct journal_item *item)
+{
+    if (reader->ahead_used) {
+        memset(reader->ahead, 0, reader->head.shard_count * sizeof(*reader->ahead));
+        reader->ahead_used = false;
+    }
+    enum journal_step step;
+    do {
+        step = next_stored(reader, item);
+    } while (step == JOURNAL_ITEM && item->kind == JOURNAL_WHOLE &&
+             !decode_extension(reader, item));
+    if (step == JOURNAL_ITEM && journal_is_change(item->kind)) {
+        item->txn = reader->txn;
+    }
+    return step;
+}
+
 void journal_reader_close(struct journal_reader *reader)
 {
     if (reader->source != NULL) {
@@ -346,4 +423,7 @@ void journal_reader_close(struct journal_reader *reader)
     }
     journal_head_deinit(&reader->head);
     buf_deinit(&reader->body);
+    free(reader->ahead);
+    reader->ahead = NULL;
+    reader->ahead_used = false;
 }

@@ -21,6 +21,15 @@
  *                body         items: u8 kind, varint shard, varint number, varint time_ms,
  *                             of a change also: varint ttl_ms, sized key, sized value
  *
+ * A *consistent point* is a change number for each shard such that every transaction has either all or none of its
+ * changes up to these numbers. Points and transaction IDs are stored as items of kind JOURNAL_WHOLE with a nonzero
+ * `number`. Version 0.2 ignores that field, so it can still read and continue the journal after a rollback.
+ *
+ *   number & 3   number >> 2
+ *   1            a transaction ID   the following changes of this file have this journal_item.txn; time_ms is 0
+ *   2            a count            the shard's last so many changes are not in the next point; time_ms is 0
+ *   3            0                  a consistent point
+ *
  * A block is written when it has JOURNAL_BLOCK_BYTES, and whenever the file is to be durable. One thread a file. */
 #ifndef CLIENT_CTL_BACKUP_JOURNAL_FILE_H
 #define CLIENT_CTL_BACKUP_JOURNAL_FILE_H
@@ -37,6 +46,8 @@ enum journal_kind {
     JOURNAL_EXPIRED = KEY_EXPIRED,
     JOURNAL_WHOLE = 8, /* whatever was acknowledged by time_ms stands before this */
     JOURNAL_GROUP = 9, /* group `number` tells the shard's changes from here on */
+    /* As JOURNAL_WHOLE, and those writes are in a consistent point, all of whose changes precede this item. */
+    JOURNAL_POINT = 10,
 };
 
 struct journal_item {
@@ -47,7 +58,15 @@ struct journal_item {
     uint64_t ttl_ms;  /* PUT: how long the key had to live then; 0: it does not expire */
     struct bytes key;
     struct bytes value;
+    uint64_t txn; /* of a change: as msg_key_change.txn */
+    /* POINT: [shard_count], how many of each shard's last changes are not in it; NULL: all are */
+    const uint64_t *ahead;
 };
+
+static inline bool journal_is_change(enum journal_kind kind)
+{
+    return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED;
+}
 
 struct journal_head {
     uint64_t chain;
@@ -66,6 +85,8 @@ void journal_file_name(uint64_t number, uint64_t chain, char out[BACKUP_PATH_BYT
 struct journal_writer {
     struct place_sink *sink; /* NULL: none is open */
     uint64_t chain;
+    uint32_t shard_count;
+    uint64_t txn;    /* of the last change */
     uint64_t offset; /* bytes written */
     struct buf body; /* of the block that is being filled */
     uint32_t items;  /* in it */
@@ -93,6 +114,9 @@ struct journal_reader {
     struct buf body;
     size_t at;                  /* in it */
     uint32_t items_left;        /* in it */
+    uint64_t txn;               /* of the next change */
+    uint64_t *ahead;            /* [head.shard_count], of the next point */
+    bool ahead_used;            /* by the point that was returned last */
     char why[BACKUP_WHY_BYTES]; /* what is wrong, with the offset; "" if nothing is */
 };
 

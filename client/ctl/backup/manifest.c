@@ -81,6 +81,9 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     if (manifest->foundation != 0) {
         (void)json_object_set_new(header, "foundation", hex(manifest->foundation));
     }
+    if (manifest->consistent) {
+        (void)json_object_set_new(header, "consistent", json_true());
+    }
     put_line(out, header);
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
         const struct manifest_shard *shard = &manifest->shards[i];
@@ -196,6 +199,7 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                  take_hex(object, "foundation", &out->foundation));
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;
+        out->consistent = json_is_true(json_object_get(object, "consistent"));
         out->shard_count = (uint32_t)shards;
         out->shards = mem_calloc(shards, sizeof(*out->shards));
     }

@@ -9,6 +9,9 @@
  * Later versions also write, where they know it, "foundation" in the first line: the controllers', in hexadecimals; and
  * for each shard "unix_ms": when its moment was.
  *
+ * Since 0.3 the first line has "consistent": true if all shards are of one cluster snapshot, so that no transaction is
+ * split. Earlier versions ignore the field, and their backups count as not consistent.
+ *
  * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
  * the file; "rows", "bytes" and "sum" are always the shard's.
@@ -45,6 +48,7 @@ struct manifest {
     uint64_t foundation; /* the controllers'; 0: not known */
     char *cluster;       /* NULL: it was not named */
     uint64_t begun_ms, ended_ms;
+    bool consistent;          /* all shards are of one cluster snapshot */
     struct backup_sums total; /* its `sum` is not used */
     uint32_t shard_count;
     struct manifest_shard *shards;

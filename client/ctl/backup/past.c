@@ -89,7 +89,7 @@ static bool keep_value(struct past *past, struct bytes value)
     return true;
 }
 
-static bool add(struct past *past, const struct journal_item *item)
+static void add(struct past *past, struct past_change *change)
 {
     if (past->count == past->capacity && past->count > 2 * past->sorted) {
         settle(past); /* so memory grows with the keys, and not with their changes */
@@ -98,17 +98,34 @@ static bool add(struct past *past, const struct journal_item *item)
         past->capacity = past->capacity == 0 ? 1024 : past->capacity * 2;
         past->changes = mem_realloc(past->changes, past->capacity * sizeof(*past->changes));
     }
+    past->changes[past->count++] = change;
+}
+
+static void add_completing(void *context, struct past_change *change)
+{
+    struct past *past = context;
+    add(past, change);
+    past->completed++;
+}
+
+/* gives; NULL: the value could not be stored, see errno. */
+static struct past_change *change_create(struct past *past, const struct journal_item *item)
+{
+    uint64_t value_at = past->value_bytes;
+    uint64_t time_ms = item->time_ms < past->at_ms ? item->time_ms : past->at_ms;
+    if (!keep_value(past, item->value)) {
+        return NULL;
+    }
     struct past_change *change = mem_alloc(sizeof(*change) + item->key.size);
     *change = (struct past_change){.shard = item->shard,
                                    .key_size = (uint32_t)item->key.size,
                                    .value_size = (uint32_t)item->value.size,
                                    .gone = item->kind != JOURNAL_PUT,
                                    .number = item->number,
-                                   .end_ms = item->ttl_ms != 0 ? item->time_ms + item->ttl_ms : 0,
-                                   .value_at = past->value_bytes};
+                                   .end_ms = item->ttl_ms != 0 ? time_ms + item->ttl_ms : 0,
+                                   .value_at = value_at};
     memcpy(change->key, item->key.data, item->key.size);
-    past->changes[past->count++] = change;
-    return keep_value(past, item->value);
+    return change;
 }
 
 static void forget(struct past *past)
@@ -119,6 +136,7 @@ static void forget(struct past *past)
     past->count = 0;
     past->sorted = 0;
     past->value_bytes = 0;
+    past->completed = 0;
 }
 
 void past_deinit(struct past *past)
@@ -137,6 +155,7 @@ enum found {
     FOUND,
     FOUND_NEWER, /* the backup has changes from after the moment: an older one is wanted */
     FOUND_GAP,   /* `why` says where */
+    FOUND_LATE,  /* a change that was added turned out to be newer than the closing point */
 };
 
 /* A shard's time does not go back, though the next leader's clock may be behind the last one's. */
@@ -147,32 +166,91 @@ static uint64_t time_of(uint64_t *times, const struct journal_item *item)
     return *last;
 }
 
+/* One pass through the journal. It ends at the closing point: the first consistent point whose time is not before the
+ * requested time. A journal without points is read up to such a JOURNAL_WHOLE item. */
 struct reading {
     struct past *past;
     const struct manifest *manifest;
-    uint64_t *times;
+    struct txn_cut cut;
     uint32_t behind; /* shards whose changes are still those that the backup has */
+    bool closed;     /* the closing point was read */
+    /* Each [shard_count]: */
+    uint64_t *times;
+    uint64_t *added; /* the newest change that was added because of its time */
+    uint64_t *point; /* the last consistent point */
+    uint64_t *limit; /* no later change is added; outlives the pass */
 };
 
-static enum found take_item(struct reading *reading, struct journal_item *item, char *why,
-                            size_t why_size)
+static enum found take_change(struct reading *reading, struct journal_item *item, char *why,
+                              size_t why_size)
 {
     struct past *past = reading->past;
-    if (item->kind == JOURNAL_WHOLE || item->kind == JOURNAL_GROUP) {
-        return FOUND;
-    }
     uint64_t known = reading->manifest->shards[item->shard].change;
     item->time_ms = time_of(reading->times, item);
     if (item->number <= known) {
         reading->behind -= item->number == known;
+        if (!reading->manifest->consistent) {
+            txn_cut_include(&reading->cut, item);
+        }
         return item->time_ms <= past->at_ms ? FOUND : FOUND_NEWER;
     }
-    if (item->time_ms <= past->at_ms && !add(past, item)) {
+    bool included = item->time_ms <= past->at_ms && item->number <= reading->limit[item->shard];
+    if (!included && item->txn == CHANGE_TXN_NONE) {
+        return FOUND;
+    }
+    struct past_change *change = change_create(past, item);
+    if (change == NULL) {
         (void)snprintf(why, why_size, "cannot keep what was changed in TMPDIR: %s",
                        strerror(errno));
         return FOUND_GAP;
     }
+    if (included) {
+        add(past, change);
+        txn_cut_include(&reading->cut, item);
+        reading->added[item->shard] = item->number;
+    } else {
+        txn_cut_defer(&reading->cut, change, item->txn);
+    }
     return FOUND;
+}
+
+static enum found take_point(struct reading *reading, const struct journal_head *now,
+                             const struct journal_item *item)
+{
+    bool covers_backup = true;
+    bool covers_added = true;
+    for (uint32_t i = 0; i < now->shard_count; i++) {
+        uint64_t after = now->places[i].after;
+        reading->point[i] = after > item->ahead[i] ? after - item->ahead[i] : 0;
+        covers_backup = covers_backup && reading->manifest->shards[i].change <= reading->point[i];
+        covers_added = covers_added && reading->added[i] <= reading->point[i];
+    }
+    if (item->time_ms < reading->past->at_ms) {
+        txn_cut_pass_point(&reading->cut, reading->point);
+        return FOUND;
+    }
+    if (!covers_backup) {
+        return FOUND_NEWER;
+    }
+    if (!covers_added) {
+        memcpy(reading->limit, reading->point, now->shard_count * sizeof(*reading->limit));
+        return FOUND_LATE;
+    }
+    reading->closed = true;
+    return FOUND;
+}
+
+static enum found take_item(struct reading *reading, const struct journal_head *now,
+                            struct journal_item *item, char *why, size_t why_size)
+{
+    if (item->kind == JOURNAL_POINT) {
+        return take_point(reading, now, item);
+    }
+    if (item->kind == JOURNAL_WHOLE && item->time_ms < reading->past->at_ms) {
+        /* No point may follow for a long time, and the IDs would fill the memory. */
+        txn_cut_include_unknown(&reading->cut, now->places);
+    }
+    return journal_is_change(item->kind) ? take_change(reading, item, why, why_size) : FOUND;
 }
 
 static uint32_t count_behind(const struct journal_head *now, const struct manifest *manifest)
@@ -184,23 +262,44 @@ static uint32_t count_behind(const struct journal_head *now, const struct manife
     return count;
 }
 
-static enum found read_changes(struct past *past, const struct journal *journal,
-                               const struct journal_span *span, char *why, size_t why_size)
+static enum found walk_changes(struct reading *reading, struct journal_walk *walk, char *why,
+                               size_t why_size)
 {
-    const struct manifest *manifest = &past->backup->manifest;
-    size_t start = journal_find_start(journal, span->begin, span->end, manifest);
-    struct reading reading = {.past = past, .manifest = manifest};
-    struct journal_walk walk;
+    struct past *past = reading->past;
     struct journal_item item;
     enum found found = FOUND;
-    bool more = journal_walk_open(&walk, journal, start, span->end);
-    reading.times = mem_calloc(manifest->shard_count, sizeof(*reading.times));
-    reading.behind = more ? count_behind(&walk.now, manifest) : 0;
-    while (more && found == FOUND && (walk.now.whole_ms < past->at_ms || reading.behind > 0)) {
-        more = journal_walk_next(&walk, &item);
-        found = more ? take_item(&reading, &item, why, why_size) : found;
+    reading->behind = count_behind(&walk->now, reading->manifest);
+    if (!reading->manifest->consistent) {
+        txn_cut_include_unknown(&reading->cut, walk->now.places);
     }
-    if (found == FOUND && walk.now.whole_ms < past->at_ms) {
+    bool backup_suffices = walk->now.whole_ms >= past->at_ms && reading->behind == 0;
+    while (found == FOUND && (walk->now.whole_ms < past->at_ms || reading->behind > 0) &&
+           journal_walk_next(walk, &item)) {
+        found = take_item(reading, &walk->now, &item, why, why_size);
+    }
+    if (found == FOUND) {
+        bool whole = txn_cut_complete(&reading->cut, add_completing, past) && reading->closed;
+        past->may_split = backup_suffices ? !reading->manifest->consistent : !whole;
+    }
+    return found;
+}
+
+static enum found read_once(struct reading *reading, const struct journal *journal,
+                            const struct journal_span *span, char *why, size_t why_size)
+{
+    uint32_t shard_count = reading->manifest->shard_count;
+    size_t start = journal_find_start(journal, span->begin, span->end, reading->manifest);
+    struct journal_walk walk;
+    enum found found = FOUND;
+    forget(reading->past);
+    txn_cut_init(&reading->cut, shard_count);
+    reading->times = mem_calloc(shard_count, sizeof(*reading->times));
+    reading->added = mem_calloc(shard_count, sizeof(*reading->added));
+    reading->point = mem_calloc(shard_count, sizeof(*reading->point));
+    if (journal_walk_open(&walk, journal, start, span->end)) {
+        found = walk_changes(reading, &walk, why, why_size);
+    }
+    if (found == FOUND && walk.now.whole_ms < reading->past->at_ms) {
         char until[PAST_TIME_BYTES];
         (void)snprintf(why, why_size, "the journal has all changes only up to %s%s%s",
                        past_time_text(walk.now.whole_ms, until), walk.why[0] != '\0' ? ": " : "",
@@ -208,7 +307,33 @@ static enum found read_changes(struct past *past, const struct journal *journal,
         found = FOUND_GAP;
     }
     journal_walk_close(&walk);
-    free(reading.times);
+    free(reading->point);
+    free(reading->added);
+    free(reading->times);
+    txn_cut_deinit(&reading->cut);
+    return found;
+}
+
+/* A leader with a slow clock can give a time before the requested one to a change after the closing point. The rest of
+ * that change's transaction may be missing, so a second pass leaves such changes out. */
+static enum found read_changes(struct past *past, const struct journal *journal,
+                               const struct journal_span *span, char *why, size_t why_size)
+{
+    const struct manifest *manifest = &past->backup->manifest;
+    uint64_t *limit = mem_calloc(manifest->shard_count, sizeof(*limit));
+    struct reading reading = {.past = past, .manifest = manifest, .limit = limit};
+    for (uint32_t i = 0; i < manifest->shard_count; i++) {
+        limit[i] = UINT64_MAX;
+    }
+    enum found found = read_once(&reading, journal, span, why, why_size);
+    if (found == FOUND_LATE) {
+        found = read_once(&reading, journal, span, why, why_size);
+    }
+    if (found == FOUND_LATE) {
+        (void)snprintf(why, why_size, "the journal changed while it was read; try again");
+        found = FOUND_GAP;
+    }
+    free(limit);
     return found;
 }
 
@@ -265,7 +390,6 @@ static bool find(struct past *past, const struct journal *journal, const struct 
         past->backup =
             span->to_ms >= past->at_ms ? find_backup(catalog, span, past->at_ms, NULL) : NULL;
         while (past->backup != NULL && found == FOUND_NEWER) {
-            forget(past);
             found = read_changes(past, journal, span, why, why_size);
             newer = found == FOUND_NEWER ? past->backup : newer;
             past->backup = found != FOUND_NEWER
@@ -298,6 +422,21 @@ bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms,
     settle(past);
     journal_deinit(&journal);
     return good;
+}
+
+void past_report(const struct past *past)
+{
+    if (past->may_split) {
+        fprintf(stderr,
+                "warning: a transaction that was committing at that time may be restored in part. "
+                "This part of the journal, or its backup, was written without cluster snapshots, "
+                "which need shardctl and servers of version 0.3\n");
+    } else if (past->completed > 0) {
+        fprintf(stderr,
+                "%" PRIu64 " later changes are included to complete transactions that were "
+                "committing at that time\n",
+                past->completed);
+    }
 }
 
 /* ---- rows ------------------------------------------------------------------------------------ */

@@ -1,33 +1,24 @@
 /* The rows of a cluster as they were at a moment: those of a backup from before, and what the journal says was changed
  * from there until then.
  *
- * Moments are in unix time by the clocks of the groups' leaders. Of each shard its changes up to the moment are in, in
- * their order and without a gap; and of all shards whatever was acknowledged before the moment. One thread. */
+ * A change is restored if its time in the journal is not after the requested time, or if it completes a transaction
+ * that has such a change (txn_cut.h). One thread. */
 #ifndef CLIENT_CTL_BACKUP_PAST_H
 #define CLIENT_CTL_BACKUP_PAST_H
 
 #include "client/ctl/backup/journal.h"
 #include "client/ctl/backup/shard_rows.h"
-
-/* The newest change of a key. Values lie in a file without a name. */
-struct past_change {
-    uint32_t shard;
-    uint32_t key_size;
-    uint32_t value_size;
-    bool gone;
-    uint64_t number;
-    uint64_t end_ms; /* from then on there is no such key; 0: never */
-    uint64_t value_at;
-    uint8_t key[];
-};
+#include "client/ctl/backup/txn_cut.h"
 
 struct past {
     uint64_t at_ms;
     const struct catalog_entry *backup; /* that its rows begin with */
+    bool may_split;     /* the journal lacks what is needed to keep transactions whole */
+    uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
     size_t count;
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */
-    struct past_change **changes; /* by shard and key */
+    struct past_change **changes; /* the newest of each key, by shard and key */
     int values;                   /* -1: none */
     uint64_t value_bytes;
 };
@@ -36,6 +27,8 @@ struct past {
  * past_deinit. */
 bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms, char *why,
                size_t why_size);
+/* Says on standard error how transactions were handled. */
+void past_report(const struct past *past);
 void past_deinit(struct past *past); /* also of a zeroed one */
 
 /* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */

@@ -281,6 +281,7 @@ static int restore_past(struct ctl *ctl, const struct catalog *catalog,
     if (past_read(&past, catalog, at_ms, why, sizeof(why))) {
         fprintf(stderr, "rows as they were at %s: those of backup %s, and what was changed since\n",
                 past_time_text(at_ms, moment), past.backup->name);
+        past_report(&past);
         code = restore_backup(ctl, catalog, past.backup, &past, flags);
     } else {
         code =

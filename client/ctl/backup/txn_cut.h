@@ -1,0 +1,57 @@
+/* Keeps transactions whole when the journal is cut at a point in time (past.h).
+ *
+ * The caller reads the journal in order. It *includes* a prefix of each shard's changes, and *defers* the later ones.
+ * It stops at a consistent point (journal_file.h) that covers every included change. All changes of an included
+ * transaction have then been read, and txn_cut_complete selects the smallest set of deferred changes such that
+ *
+ *   1. a transaction with one restored change has all of its changes restored, and
+ *   2. a restored change of a key follows every transaction that changed the key before it.
+ *
+ * A transaction locks its keys before it makes its first change. So rule 2 selects a further transaction only if the
+ * servers' clocks disagree. No clock affects either rule. Pure; one thread. */
+#ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
+#define CLIENT_CTL_BACKUP_TXN_CUT_H
+
+#include "client/ctl/backup/journal_file.h"
+
+/* A change of a key, read from the journal. Its value is stored in a temporary file. */
+struct past_change {
+    uint32_t shard;
+    uint32_t key_size;
+    uint32_t value_size;
+    bool gone;
+    uint64_t number;
+    uint64_t end_ms; /* from then on there is no such key; 0: never */
+    uint64_t value_at;
+    uint8_t key[];
+};
+
+struct txn_cut {
+    uint32_t shard_count;
+    /* [shard_count]: the newest included change whose transaction is unknown and may be incomplete; 0: none */
+    uint64_t *unknown;
+    struct included_change *included; /* of transactions that may be incomplete */
+    size_t included_count, included_capacity;
+    struct deferred_change *deferred; /* of transactions */
+    size_t deferred_count, deferred_capacity;
+    bool deferred_unknown; /* a change was deferred whose transaction is unknown */
+};
+
+void txn_cut_init(struct txn_cut *cut, uint32_t shard_count);
+void txn_cut_deinit(struct txn_cut *cut);
+
+void txn_cut_include(struct txn_cut *cut, const struct journal_item *change);
+/* Includes all changes up to `places`, without knowing their transactions. */
+void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *places);
+/* takes `change`. `txn` is as journal_item.txn, but not CHANGE_TXN_NONE: such a change is never needed. */
+void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn);
+/* Forgets the transactions that the consistent point shows to be complete. `versions`: [shard_count]. */
+void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions);
+
+/* Takes the change. */
+typedef void txn_cut_restore_fn(void *context, struct past_change *change);
+/* Passes the selected changes to `restore`, in any order; call it once, at the end. Returns false if a transaction may
+ * remain split because some changes do not identify theirs. */
+bool txn_cut_complete(struct txn_cut *cut, txn_cut_restore_fn *restore, void *context) MUST_USE;
+
+#endif

@@ -1,0 +1,115 @@
+"""The bank of point_in_time_test.sh. An account is a ledger: a transfer appends "ID:AMOUNT;" to two accounts.
+
+point_in_time.py transfer SHARDCTL WORK    transfers while WORK/running exists; logs to WORK/transfers
+point_in_time.py choose WORK FROM TO       prints times, in Unix ms, at which a transfer was half applied
+point_in_time.py check WORK TIME           checks the export in WORK/restored
+"""
+
+import collections
+import concurrent.futures
+import json
+import pathlib
+import random
+import struct
+import subprocess
+import sys
+import time
+
+ACCOUNTS = 16
+WRITERS = 3
+# Journal times come from the leaders' log time, which pauses and jumps during a failover.
+TOLERANCE_MS = 2000
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def transfer(shardctl, work):
+    def writer(number):
+        rng = random.Random(number)
+        for count in range(20000):
+            if not (work / "running").exists():
+                return
+            name, amount = f"{number}.{count}", rng.randint(1, 10**6)
+            source, target = rng.sample(range(ACCOUNTS), 2)
+            steps = [f"append account{source} {name}:{-amount};", f"append account{target} {name}:{amount};"]
+            sent = now_ms()
+            result = subprocess.run([shardctl, "txn", "--timeout=20s", *steps], capture_output=True, check=False)
+            with open(work / "transfers", "a") as log:
+                log.write(json.dumps([name, sent, now_ms() if result.returncode == 0 else None]) + "\n")
+
+    with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        list(pool.map(writer, range(WRITERS)))
+
+
+def journal_changes(path):
+    """Yields (time, value) for each change; client/ctl/backup/journal_file.h has the format."""
+    data = path.read_bytes()
+
+    def varint():
+        nonlocal at
+        number = shift = 0
+        while True:
+            at += 1
+            number |= (data[at - 1] & 127) << shift
+            shift += 7
+            if data[at - 1] < 128:
+                return number
+
+    def sized():
+        nonlocal at
+        size = varint()
+        at += size
+        return data[at - size : at]
+
+    at = 20 + int.from_bytes(data[12:16], "little")
+    while at + 12 <= len(data):
+        size, count = struct.unpack_from("<II", data, at)
+        at += 12
+        if at + size > len(data):
+            return
+        for _ in range(count):
+            kind = data[at]
+            at += 1
+            _shard, _number, time_ms = varint(), varint(), varint()
+            if kind <= 3:
+                _ttl, _key, value = varint(), sized(), sized()
+                yield time_ms, value.decode()
+
+
+def choose(work, from_ms, to_ms):
+    times = collections.defaultdict(list)
+    for path in (work / "backup" / "journal").glob("*.log"):
+        for time_ms, ledger in journal_changes(path):
+            if ledger:
+                times[ledger.split(";")[-2].split(":")[0]].append(time_ms)
+    halves = [(max(t) - min(t), min(t)) for t in times.values() if min(t) < max(t) and from_ms <= min(t) <= to_ms]
+    assert halves, "no transfer took longer than a millisecond"
+    halves.sort()
+    print(halves[-1][1], halves[len(halves) // 2][1])
+
+
+def check(work, until_ms):
+    amounts = collections.defaultdict(list)
+    for line in (work / "restored").read_text().splitlines():
+        for entry in json.loads(line)["value"].split(";")[:-1]:
+            name, amount = entry.split(":")
+            amounts[name].append(int(amount))
+    total = sum(map(sum, amounts.values()))
+    assert total == 0, f"the total is {total}; split: {[n for n, a in amounts.items() if len(a) != 2]}"
+    for line in (work / "transfers").read_text().splitlines():
+        name, sent, acknowledged = json.loads(line)
+        if acknowledged is not None and acknowledged < until_ms - TOLERANCE_MS:
+            assert name in amounts, f"{name} was acknowledged {until_ms - acknowledged} ms before, and is missing"
+        if sent > until_ms + TOLERANCE_MS:
+            assert name not in amounts, f"{name} was sent {sent - until_ms} ms later, and is there"
+    print(f"{len(amounts)} whole transfers at {until_ms}")
+
+
+if __name__ == "__main__":
+    command, *arguments = sys.argv[1:]
+    if command == "transfer":
+        transfer(arguments[0], pathlib.Path(arguments[1]))
+    else:
+        {"choose": choose, "check": check}[command](pathlib.Path(arguments[0]), *map(int, arguments[1:]))
