@@ -17,8 +17,8 @@ import time
 
 ACCOUNTS = 16
 WRITERS = 3
-# Journal times come from the leaders' log time, which pauses and jumps during a failover.
-TOLERANCE_MS = 2000
+# A busy machine delays the servers' clock readings. test_backup_points checks the exact cut.
+TOLERANCE_MS = 1000
 
 
 def now_ms():

@@ -97,15 +97,15 @@ catch_up
 # shellcheck disable=SC2317  # called by until_true
 advances_without_log_entries() {
     local before
-    before=$(applied)
+    before=$(log_end)
     catch_up
     catch_up
-    [ -n "$before" ] && [ "$(applied)" = "$before" ]
+    [ -n "$before" ] && [ "$(log_end)" = "$before" ]
 }
 # shellcheck disable=SC2317  # called by the function above
-applied() {
+log_end() {
     "$ctl" member list 2 --json | python3 -c 'import json, sys
-print(json.load(sys.stdin)[0]["applied"])'
+print(json.load(sys.stdin)[0]["match"])'
 }
 until_true 40 advances_without_log_entries || fail "the follower writes to the log of an idle group"
 end follow TERM
