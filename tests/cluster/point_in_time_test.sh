@@ -46,7 +46,7 @@ restore_phase() { # INDEX
     done
 }
 
-export SHARDKV_CONTROLLERS
+export SHARDKV_CLUSTER=bank SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
 three="$(at 1),$(at 2),$(at 3)"
 start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 8
