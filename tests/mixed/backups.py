@@ -1,0 +1,168 @@
+"""Backups that finish, crawl or are interrupted, and point-in-time recovery.
+
+Each one is restored into an empty cluster, and the writers' models check the restored rows.
+"""
+from __future__ import annotations
+
+import datetime
+import json
+import random
+import shutil
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+from cluster import Result, expect, scratch_cluster, wait_until
+from readers import parse_export
+from workload import Image, Round, Workload, now
+
+
+def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
+    with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
+        result = ctl("restore", place, *flags)
+        expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
+        rows = parse_export(ctl.until_done("export", "--confirm=never").out)
+    round_.check_image(Image(source, rows, began, ended, began > round_.new_binaries_since))
+
+
+class Backups(Workload):
+    """A chain of full and incremental backups in one directory, pruned as it grows."""
+
+    name = "backups"
+    pause_s = 6
+    whole_step_is_active = False
+
+    def set_up(self) -> None:
+        self.place = self.round.directory / self.name
+        self.newest: str | None = None
+
+    def take(self, rng: random.Random) -> Result:
+        return self.ctl("backup", self.place, *(["--whole"] if rng.random() < 0.25 else []))
+
+    def new_backup(self) -> bool:
+        """Whether the directory has a complete backup that has not been checked yet."""
+        listing = self.ctl("backup", "ls", self.place, "--json")
+        backups = json.loads(listing.out).get("backups", []) if listing.out else []
+        complete = [backup["backup"] for backup in backups if backup["complete"]]
+        before, self.newest = self.newest, complete[-1] if complete else None
+        expect(before is None or before in complete, f"backup {before} has disappeared from {self.place}")
+        return self.newest != before
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        began = now()
+        with self.active():
+            result = self.take(rng)
+        ended = now()
+        if result.code != 0:
+            self.round.tolerate(self.name, result, began)
+        created = self.new_backup()
+        expect(created == (result.code == 0), f"backup ended with {result}, but a new backup exists: {created}")
+        if created:
+            self.check(began, ended)
+        return created
+
+    def check(self, began: float, ended: float) -> None:
+        check_restore(self.round, f"{self.name} {self.newest}", self.place, began, ended)
+        for command in (["verify"], ["prune", "--keep=2"]):
+            result = self.ctl("backup", command[0], self.place, *command[1:])
+            expect(result.code == 0, f"backup {command[0]} {self.place}: {result}")
+
+
+class SlowBackups(Backups):
+    """Full backups that pin their snapshot for several seconds, through flushes, compactions and migrations."""
+
+    name = "slow-backups"
+
+    def take(self, rng: random.Random) -> Result:
+        return self.ctl("backup", self.place, "--whole", f"--rate={rng.choice([500, 1000, 2000])}kB/s")
+
+
+class InterruptedBackups(Backups):
+    """An interrupted backup either completes or leaves nothing to restore, and it does not spoil the next one."""
+
+    name = "aborted-backups"
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        began = now()
+        with self.active():
+            process = self.ctl.start("backup", self.place, "--whole", "--rate=2MB/s")
+            wait_until(lambda: process.poll() is not None, rng.uniform(0.1, 2.5))
+            process.send_signal(rng.choice([signal.SIGINT, signal.SIGTERM, signal.SIGKILL]))
+            result = self.ctl.finish(process)
+        ended = now()
+        if self.new_backup():
+            check_restore(self.round, f"{self.name} {self.newest}", self.place, began, ended)
+        else:
+            expect(result.code != 0, "an interrupted backup exited with 0, but there is no new backup")
+            if self.newest is None:
+                refusal = self.ctl("restore", self.place, "--dry-run")
+                expect(refusal.code != 0, f"restore accepts the incomplete backup in {self.place}")
+        began = now()
+        result = self.ctl("backup", self.place)
+        if result.code != 0:
+            self.round.tolerate("backup after an interrupted one", result, began)
+            return False
+        ended = now()
+        expect(self.new_backup(), f"backup exited with 0, but {self.place} has no new backup")
+        check_restore(self.round, f"the backup after an interrupted one, {self.newest}", self.place, began, ended)
+        if rng.random() < 0.5:
+            shutil.rmtree(self.place)
+            self.newest = None
+        return True
+
+
+class PointInTime(Workload):
+    """Runs `backup --follow` for a while, then restores a random moment that its journal covers."""
+
+    name = "pitr"
+    pause_s = 2
+    whole_step_is_active = False
+    CLOCK_S = 0.01  # journal times are whole milliseconds
+
+    def set_up(self) -> None:
+        self.place = self.round.directory / self.name
+        self.follower: subprocess.Popen[bytes] | None = None
+
+    def must_stop(self) -> bool:
+        return self.round.lull or self.round.watchers_away or self.round.aborted.is_set()
+
+    def follow(self, rng: random.Random) -> None:
+        began = now()
+        with self.active():
+            follower = self.follower = self.ctl.start("backup", self.place, "--follow")
+            duration_s = rng.uniform(6, 20)
+            wait_until(lambda: follower.poll() is not None or self.must_stop()
+                       or (self.round.ending.is_set() and now() > began + 6), duration_s)
+            exited = follower.poll() is not None
+            follower.send_signal(signal.SIGKILL if self.must_stop() else rng.choice([signal.SIGTERM, signal.SIGKILL]))
+            result = self.ctl.finish(follower)
+            self.follower = None
+        if exited:
+            self.round.tolerate("backup --follow", result, began)
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        if self.must_stop():
+            return False
+        offset_s = time.time() - now()
+        began = now()
+        self.follow(rng)
+        listing = self.ctl("backup", "ls", self.place, "--json")
+        spans = json.loads(listing.out).get("journal", []) if listing.out else []
+        # Only moments since this follower started: the earlier ones had their turn.
+        spans = [(max(span["from_unix_ms"], int((began + offset_s) * 1000)), span["to_unix_ms"]) for span in spans]
+        spans = [span for span in spans if span[0] < span[1]]
+        if not spans:
+            return False
+        moment_s = rng.randint(*rng.choice(spans)) / 1000
+        until = datetime.datetime.fromtimestamp(moment_s, datetime.timezone.utc).isoformat(timespec="milliseconds")
+        moment = moment_s - offset_s
+        check_restore(self.round, f"restore --until={until}", self.place, moment - self.CLOCK_S, moment + self.CLOCK_S,
+                      f"--until={until}")
+        if rng.random() < 0.5:  # otherwise the next follower resumes this journal
+            shutil.rmtree(self.place)
+        return True
+
+    def close(self) -> None:
+        if (follower := self.follower) is not None:
+            follower.kill()

@@ -1,0 +1,365 @@
+"""The processes under test: a cluster with TLS, and the throwaway clusters that backups are restored into."""
+from __future__ import annotations
+
+import collections
+import contextlib
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO, Any
+
+import shardkv
+from keys import SHARD_COUNT
+from network import HOST_COUNT, Network
+
+PATIENCE_S = 120  # for anything that must happen eventually
+CONTROLLERS = 0  # their group ID
+USERS = ("root", "tenant", "worker")
+
+# The parent-death signal follows the thread that forked, so one long-lived thread starts all processes.
+_spawner = ThreadPoolExecutor(1)
+
+
+class Violation(Exception):
+    """The cluster broke a guarantee."""
+
+
+def expect(condition: object, message: str) -> None:
+    if not condition:
+        raise Violation(message)
+
+
+def spawn(command: list[str], environment: dict[str, str], stdout: int | IO[bytes],
+          stderr: int | IO[bytes]) -> subprocess.Popen[bytes]:
+    """Starts a process that cannot outlive the test."""
+    return _spawner.submit(
+        lambda: subprocess.Popen(["setpriv", "--pdeathsig=KILL", *command], env=environment, stdin=subprocess.DEVNULL,
+                                 stdout=stdout, stderr=stderr, start_new_session=True)).result()
+
+
+@dataclass
+class Result:
+    code: int
+    out: str
+    err: str
+
+    def __str__(self) -> str:
+        return f"exit code {self.code}: {(self.err.strip() or self.out.strip())[-1500:]}"
+
+
+class Shardctl:
+    def __init__(self, bin_dir: Path, environment: dict[str, str]) -> None:
+        self.program = str(bin_dir / "shardctl")
+        self.environment = environment
+
+    def start(self, *arguments: object) -> subprocess.Popen[bytes]:
+        return spawn([self.program, *map(str, arguments)], self.environment, subprocess.PIPE, subprocess.PIPE)
+
+    @staticmethod
+    def finish(process: subprocess.Popen[bytes]) -> Result:
+        try:
+            out, err = process.communicate(timeout=2 * PATIENCE_S)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            raise Violation(f"{process.args!r} hangs: {process.communicate()[1][-1000:]!r}") from None
+        result = Result(process.returncode, out.decode(errors="replace"), err.decode(errors="replace"))
+        expect(result.code in (0, 1, 3, 4, 5, 6, 7, 130, 143, -signal.SIGINT, -signal.SIGTERM, -signal.SIGKILL),
+               f"{process.args!r} ended with {result}")
+        return result
+
+    def __call__(self, *arguments: object) -> Result:
+        return self.finish(self.start(*arguments))
+
+    def until_done(self, *arguments: object, done_if: str | None = None) -> Result:
+        """Repeats a command until it succeeds, or fails with a message that matches `done_if`."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            result = self(*arguments)
+            if result.code == 0 or (done_if is not None and re.search(done_if, result.err)):
+                return result
+            expect(time.monotonic() < deadline,
+                   f"'shardctl {' '.join(map(str, arguments))}' keeps failing with {result.out[-1500:]} {result}")
+            time.sleep(0.3)
+
+    def json(self, *arguments: object) -> Any:
+        return json.loads(self.until_done(*arguments, "--json").out)
+
+
+@dataclass
+class Server:
+    group: int
+    id: int
+    host: int
+    address: str
+    bin_dir: Path
+    data: Path
+    process: subprocess.Popen[bytes] | None = None  # None while the test keeps it down
+    log_offset: int = 0
+
+    @property
+    def log(self) -> Path:
+        return self.data.with_suffix(".log")
+
+    def __str__(self) -> str:
+        return self.data.name
+
+
+@dataclass
+class Group:
+    id: int
+    servers: list[Server]
+    flags: list[str]
+    # Held by the fault that disturbs the group. One fault at a time leaves a quorum with all data.
+    claim: threading.Lock = field(default_factory=threading.Lock)
+
+    @property
+    def name(self) -> str:
+        return "controllers" if self.id == CONTROLLERS else str(self.id)
+
+
+def plain_environment(name: str, controllers: str) -> dict[str, str]:
+    inherited = {key: value for key, value in os.environ.items()
+                 if not key.startswith("SHARDKV_") and not key.lower().endswith("_proxy")}
+    return inherited | {"SHARDKV_CLUSTER": name, "SHARDKV_CONTROLLERS": controllers}
+
+
+SMALL_LOG = ["--segment-size=256KiB", "--log-cache-size=1MiB", "--cpu-priority=0", "--disk-reserve=0"]
+
+
+class Cluster:
+    def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path) -> None:
+        self.directory = directory
+        self.network = network
+        self.bin_dir = bin_dir
+        self.server_bin_dir = server_bin_dir  # of groups that are created from now on
+        self.groups: dict[int, Group] = {}
+        self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
+        self.history_dropped_at = 0.0  # when a replica last lost its in-memory change log
+        self._lock = threading.RLock()
+        self._free_hosts = list(range(HOST_COUNT))
+        self._next_group = CONTROLLERS
+        self._worker: subprocess.Popen[bytes] | None = None
+        self._make_certificates()
+        controllers = self._new_group([f"--shards={SHARD_COUNT}", "--flush-log-size=1MiB"])
+        self.controllers = ",".join(server.address for server in controllers.servers)
+        self._environment = plain_environment("mixed", self.controllers)
+        self.ctl = Shardctl(bin_dir, self._environment_of("root"))
+
+    # ---- identities
+
+    def _make_certificates(self) -> None:
+        (self.directory / "certs").mkdir()
+
+        def make(name: str, *more: str) -> None:
+            subprocess.run(
+                ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                 "-days", "30", "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.pem", *more],
+                cwd=self.directory / "certs", check=True, capture_output=True)
+
+        make("ca")
+        signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"]
+        hosts = sorted({f"IP:{self.network.ip(host)}" for host in range(HOST_COUNT)})
+        make("server", *signed, "-addext", "subjectAltName=" + ",".join(hosts))
+        for user in USERS:
+            make(user, *signed, *(["-addext", "subjectAltName=IP:127.0.0.1"] if user == "worker" else []))
+
+    def _tls_files(self, name: str) -> list[str]:
+        return [str(self.directory / "certs" / file) for file in ("ca.pem", f"{name}.pem", f"{name}.key")]
+
+    def _environment_of(self, name: str) -> dict[str, str]:
+        return self._environment | dict(zip(("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY"), self._tls_files(name)))
+
+    def connect(self, user: str = "root") -> shardkv.Client:
+        ca, certificate, key = self._tls_files(user)
+        return shardkv.connect(self.controllers, cluster="mixed", timeout=3, open_timeout=PATIENCE_S,
+                               tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key)
+
+    # ---- groups
+
+    def _new_group(self, flags: list[str]) -> Group:
+        with self._lock:
+            number, self._next_group = self._next_group, self._next_group + 1
+            hosts = [self._free_hosts.pop(0) for _ in range(3)]
+            servers = [Server(number, i, host, self.network.new_address(host), self.server_bin_dir,
+                              self.directory / f"{number}-{i}") for i, host in enumerate(hosts, 1)]
+            group = Group(number, servers, flags)
+            group.claim.acquire()
+            self.groups[number] = group
+            return group
+
+    def start_controllers(self) -> None:
+        for server in self.groups[CONTROLLERS].servers:
+            self.start(server)
+        self.groups[CONTROLLERS].claim.release()
+        self.ctl.until_done("query")
+
+    def start_group(self, buffer_mib: int) -> Group:
+        """Starts three new replicas, and waits for their leader. The caller joins the group."""
+        group = self._new_group([f"--memtable-size={buffer_mib}MiB", f"--flush-log-size={buffer_mib}MiB",
+                                 "--block-cache-size=1MiB", "--row-cache-size=1MiB"])
+        try:
+            for server in group.servers:
+                self.start(server)
+            for server in group.servers:
+                self.await_healthy(server)
+        finally:
+            group.claim.release()
+        return group
+
+    def join(self, group: Group) -> None:
+        addresses = ",".join(server.address for server in group.servers)
+        self.ctl.until_done("join", f"{group.id}={addresses}", done_if="already")
+        self.await_migrations()
+
+    def remove_group(self, group: Group) -> None:
+        with group.claim:
+            for server in group.servers:
+                self.stop(server)
+                shutil.rmtree(server.data)
+            self.read_logs()
+            with self._lock:
+                del self.groups[group.id]
+                self._free_hosts += [server.host for server in group.servers]
+
+    def data_groups(self) -> list[Group]:
+        """Oldest first."""
+        with self._lock:
+            return [group for group in self.groups.values() if group.id != CONTROLLERS]
+
+    def servers(self) -> list[Server]:
+        with self._lock:
+            return [server for group in self.groups.values() for server in group.servers]
+
+    def owners(self) -> list[int]:
+        owners: list[int] = self.ctl.json("query")["owners"]
+        return owners
+
+    def leader(self, group: Group) -> Server | None:
+        result = self.ctl("member", "list", group.name, "--json", "--timeout=2s")
+        leaders = [member["id"] for member in json.loads(result.out) if member["leader"]] if result.code == 0 else []
+        return group.servers[leaders[0] - 1] if leaders else None
+
+    def await_migrations(self) -> None:
+        self.ctl.until_done("wait", "--wait-timeout=20s")
+
+    def await_healthy(self, server: Server) -> None:
+        self.ctl.until_done("health", server.address)
+
+    # ---- processes
+
+    def start(self, server: Server) -> None:
+        group = self.groups[server.group]
+        program = ["shardctrler"] if group.id == CONTROLLERS else ["shardkv", f"--group={group.id}"]
+        peers = ",".join(f"{peer.id}={peer.address}" for peer in group.servers)
+        command = [*self.network.command_prefix(server.host), str(server.bin_dir / program[0]), *program[1:],
+                   f"--id={server.id}", f"--peers={peers}", f"--data={server.data}", "--election-timeout=500ms",
+                   *SMALL_LOG, *group.flags]
+        with open(server.log, "ab") as log:
+            server.process = spawn(command, self._environment_of("server"), log, log)
+
+    def stop(self, server: Server, how: signal.Signals = signal.SIGTERM) -> None:
+        with self._lock:
+            process, server.process = server.process, None
+        assert process is not None
+        expect(process.poll() is None, f"server {server} exited by itself with {process.returncode}; see {server.log}")
+        if server.group != CONTROLLERS:
+            self.history_dropped_at = time.monotonic()
+        process.send_signal(how)
+        try:
+            code = process.wait(PATIENCE_S)
+        except subprocess.TimeoutExpired:
+            server.process = process
+            raise Violation(f"server {server} ignores {how.name}; see {server.log}") from None
+        expect(code == (0 if how == signal.SIGTERM else -how), f"server {server} exited with {code} on {how.name}")
+
+    @contextlib.contextmanager
+    def paused(self, servers: list[Server]) -> Iterator[None]:
+        processes = [server.process for server in servers if server.process is not None]
+        for process in processes:
+            process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for process in processes:
+                process.send_signal(signal.SIGCONT)
+
+    def start_worker(self) -> None:
+        (self.directory / "worker").mkdir()
+        command = [str(self.bin_dir / "shardkv-worker"), "--slots=2", f"--dir={self.directory / 'worker'}",
+                   f"--address={self.network.new_address(None)}"]
+        with open(self.directory / "worker.log", "ab") as log:
+            self._worker = spawn(command, self._environment_of("worker"), log, log)
+
+    def check_processes(self) -> None:
+        with self._lock:
+            for server in self.servers():
+                if server.process is not None and server.process.poll() is not None:
+                    last = "\n".join(server.log.read_text(errors="replace").splitlines()[-4:])
+                    raise Violation(f"server {server} exited by itself with {server.process.returncode}:\n{last}")
+            expect(self._worker is None or self._worker.poll() is None, "the MapReduce worker exited; see worker.log")
+
+    def read_logs(self) -> None:
+        """Counts the events that the servers have logged since the last call."""
+        with self._lock:
+            for server in self.servers():
+                with contextlib.suppress(FileNotFoundError), open(server.log, "rb") as log:
+                    log.seek(server.log_offset)
+                    text = log.read()
+                    text = text[:text.rfind(b"\n") + 1]
+                    server.log_offset += len(text)
+                    events = re.findall(r"^\S+ \w+ (?:\w+=\S+ )*([\w.]+)", text.decode(errors="replace"), re.MULTILINE)
+                    self.event_counts.update(events)
+                    if server.group != CONTROLLERS and "snapshot.restored" in events:
+                        self.history_dropped_at = time.monotonic()
+
+    def close(self) -> None:
+        with self._lock:
+            processes = [self._worker, *(server.process for server in self.servers())]
+            self._worker = None
+            for server in self.servers():
+                server.process = None
+        for process in filter(None, processes):
+            process.kill()
+            process.wait()
+
+
+@contextlib.contextmanager
+def scratch_cluster(source: Cluster, directory: Path) -> Iterator[Shardctl]:
+    """An empty cluster of one controller and one replica, with another number of shards than `source`."""
+    controller, replica = source.network.new_address(None), source.network.new_address(None)
+    environment = plain_environment("scratch", controller)
+    ctl = Shardctl(source.bin_dir, environment)
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    with contextlib.ExitStack() as stack:
+        def start(program: str, address: str, flag: str) -> None:
+            command = [str(source.bin_dir / program), "--id=1", f"--peers=1={address}", f"--data={directory / program}",
+                       "--election-timeout=50ms", "--heartbeat=20ms", flag, *SMALL_LOG]
+            with open(directory / f"{program}.log", "ab") as log:
+                process = spawn(command, environment, log, log)
+            stack.callback(process.wait)
+            stack.callback(process.kill)
+
+        start("shardctrler", controller, "--shards=4")
+        ctl.until_done("query")
+        start("shardkv", replica, "--group=1")
+        ctl.until_done("join", "--wait", f"1={replica}", done_if="already")
+        yield ctl
+
+
+def wait_until(condition: Callable[[], object], timeout_s: float) -> bool:
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(0.05)
+    return True

@@ -1,0 +1,221 @@
+#!/usr/bin/env python3
+"""Runs every feature of shardkv at once on real processes, under faults. docs/TESTING.md describes the checks."""
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2] / "client" / "python"))
+
+import faults  # noqa: E402
+import network  # noqa: E402
+import scenarios  # noqa: E402
+from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
+from bank import Bank, Snapshots  # noqa: E402
+from bulk import Bulk  # noqa: E402
+from cluster import PATIENCE_S, Cluster, expect  # noqa: E402
+from matrix import Matrix  # noqa: E402
+from readers import ConsistentScans, Exports, Jobs, Scans, parse_export  # noqa: E402
+from registers import Appends, Registers  # noqa: E402
+from schedule import Schedule  # noqa: E402
+from tenants import Authorization, Quotas, enable_authorization  # noqa: E402
+from ttl import Ttls  # noqa: E402
+from watches import Watches  # noqa: E402
+from workload import Image, Round, Workload, now  # noqa: E402
+
+WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
+    Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
+    InterruptedBackups, PointInTime, Exports, Jobs, Authorization, Quotas)}
+ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
+FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
+REPORTED_EVENTS = ("snapshot.restored", "shard.installed", "txn.settled")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}. Faults: {', '.join(FAULTS)}.")
+    add = parser.add_argument
+    add("--build", type=Path, default=Path("build/release"), help="build directory with bin/ and lib/ (build/release)")
+    add("--seed", type=int, default=int(time.time()), help="seed of the first round (the time of day)")
+    add("--minutes", type=float, default=0, help="total duration; with 0, one round injects each fault once (0)")
+    add("--round-minutes", type=float, default=15, help="start again from an empty cluster after this long (15)")
+    add("--workloads", default=",".join(WORKLOADS), help="comma-separated workloads to run (all)")
+    add("--faults", default=",".join(FAULTS), help="comma-separated faults to inject (all)")
+    add("--skip", default="", help="comma-separated workloads and faults to leave out")
+    add("--old", type=Path, metavar="DIR", help="start each round on the servers in DIR/bin, and upgrade under load")
+    add("--require-overlap", action="store_true", help="fail if a pair never overlapped; implied by 30 minutes or more")
+    add("--keep-going", action="store_true", help="after a failure, let the other workloads finish the round")
+    add("--dir", type=Path, help="where to create the data directory, which is kept after a failure (TMPDIR)")
+    arguments = parser.parse_args()
+
+    def names(text: str, known: list[str]) -> list[str]:
+        given = [name for name in text.split(",") if name]
+        for name in given:
+            if name not in known:
+                parser.error(f"unknown name '{name}'; choose from {', '.join(known)}")
+        return given
+
+    skipped = names(arguments.skip, [*WORKLOADS, *FAULTS])
+    arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
+    arguments.faults = [name for name in names(arguments.faults, FAULTS) if name not in skipped]
+    arguments.build = arguments.build.resolve()
+    needed = [arguments.build / "bin" / name for name in ("shardkv", "shardctrler", "shardctl", "shardkv-worker", "lincheck")]
+    needed.append(arguments.build / "lib" / "libshardkv.so")
+    if arguments.old:
+        arguments.old = arguments.old.resolve()
+        needed += [arguments.old / "bin" / name for name in ("shardkv", "shardctrler")]
+    for path in needed:
+        if not path.exists():
+            parser.error(f"{path} does not exist; build it, or check --build and --old")
+    return arguments
+
+
+def start_thread(round_: Round, name: str, target: object, *arguments: object, fatal: bool = False) -> threading.Thread:
+    def guarded() -> None:
+        assert callable(target)
+        with round_.reporting(name, fatal):
+            target(*arguments)
+
+    thread = threading.Thread(target=guarded, name=name, daemon=True)
+    thread.start()
+    return thread
+
+
+def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: contextlib.ExitStack) -> None:
+    cluster = round_.cluster
+    cluster.start_controllers()
+    # The old release loses rows if its first SST file is ingested, which the smallest memtable rules out.
+    cluster.join(cluster.start_group(1 if arguments.old else 2))
+    enable_authorization(cluster)
+    db = cleanup.enter_context(cluster.connect())
+
+    def set_up(name: str) -> None:
+        workload = WORKLOADS[name](round_, db)
+        workload.set_up()
+        cleanup.callback(workload.close)
+        round_.workloads[name] = workload
+
+    for name in ALWAYS_SET_UP:
+        set_up(name)
+    scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
+    for name in arguments.workloads:
+        if name not in ALWAYS_SET_UP:
+            set_up(name)
+    running = [round_.workloads[name] for name in arguments.workloads]
+    threads = [start_thread(round_, workload.name, workload.loop, thread)
+               for workload in running for thread in range(workload.threads)]
+    Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
+
+    round_.note("the faults are over", show=True)
+    round_.ending.set()
+    deadline = now() + 2 * PATIENCE_S
+    for thread in threads:
+        thread.join(max(0, deadline - now()))
+        expect(not thread.is_alive(), f"{thread.name} makes no progress, although the faults are over")
+    for workload in running:
+        if not round_.aborted.is_set() and not any(failure.startswith(workload.name) for failure in round_.failures):
+            with round_.reporting(workload.name):
+                expect(workload.progress > 0, "made no progress")
+                workload.finish()
+    check_final_state(round_)
+
+
+def check_final_state(round_: Round) -> None:
+    ctl, began = round_.cluster.ctl, now()
+    rows = parse_export(ctl.until_done("export", "--confirm=always").out)
+    round_.check_image(Image("the final export", rows, began, now(), True))
+    scrub = ctl("scrub", "--wait", f"--wait-timeout={PATIENCE_S}s", "--timeout=30s")
+    expect(scrub.code == 0, f"the final scrub failed: {scrub.out} {scrub}")
+    ctl.until_done("health")
+    round_.cluster.check_processes()
+
+
+def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matrix, seed: int, seconds: float) -> bool:
+    directory = Path(tempfile.mkdtemp(prefix=f"shardkv-mixed-{seed}-", dir=arguments.dir)).resolve()
+    print(f"== round with seed {seed} in {directory}", flush=True)
+    cluster = Cluster(directory, net, arguments.build / "bin", (arguments.old or arguments.build) / "bin")
+    round_ = Round(cluster, matrix, seed, arguments.keep_going)
+    cleanup = contextlib.ExitStack()
+    try:
+        driver = start_thread(round_, "cluster", play, round_, arguments, seconds, cleanup, fatal=True)
+        while driver.is_alive() and not round_.aborted.wait(0.25):
+            with round_.reporting("servers", fatal=True):
+                cluster.read_logs()
+                cluster.check_processes()
+    finally:
+        round_.aborted.set()
+        cluster.close()
+    print("checked steps:", ", ".join(f"{name} {workload.progress}" for name, workload in round_.workloads.items()))
+    counts = dict(round_.counts) | {event: cluster.event_counts[event] for event in REPORTED_EVENTS}
+    print("events:", ", ".join(f"{name} {count}" for name, count in sorted(counts.items())), flush=True)
+    if not round_.failures:
+        cleanup.close()
+        shutil.rmtree(directory)
+        return True
+    for failure in round_.failures:
+        print(f"FAILED {failure}")
+    print(f"Data and logs are in {directory}. The same seed repeats the choices, but not the timing:")
+    print(" ", replay_command(arguments, seed, seconds))
+    return False
+
+
+def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> str:
+    command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", f"--minutes={seconds / 60:.3g}"]
+    if seconds > 15 * 60:
+        command.append(f"--round-minutes={arguments.round_minutes:g}")
+    if skipped := [name for name in [*WORKLOADS, *FAULTS] if name not in arguments.workloads + arguments.faults]:
+        command.append("--skip=" + ",".join(skipped))
+    if arguments.old:
+        command.append(f"--old={arguments.old}")
+    return shlex.join(command)
+
+
+def run(arguments: argparse.Namespace, net: network.Network) -> bool:
+    require_overlap = arguments.require_overlap or arguments.minutes >= 30
+    if not net.can_partition and "partition" in arguments.faults:
+        print("The kernel refuses network namespaces, so partitions cannot be injected.")
+        if require_overlap:
+            print("FAILED: a long run needs them; pass --skip=partition to run without.")
+            return False
+        arguments.faults.remove("partition")
+    exclusive = [name for name in arguments.faults if name in scenarios.NAMES and name != "lull"]
+    matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES],
+                    exclusive + (["upgrade"] if arguments.old else []))
+    deadline, seed = now() + arguments.minutes * 60, arguments.seed
+    while True:
+        passed = run_round(arguments, net, matrix, seed, max(0, min(deadline - now(), arguments.round_minutes * 60)))
+        seed += 1
+        if not passed or now() >= deadline:
+            break
+    print(matrix.render())
+    if passed and require_overlap and matrix.missing():
+        print("FAILED: these pairs never overlapped:", ", ".join(" and ".join(pair) for pair in matrix.missing()))
+        return False
+    return passed
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    network.enter_namespace()
+    os.environ["SHARDKV_LIBRARY"] = str(arguments.build / "lib" / "libshardkv.so")
+    for name in [name for name in os.environ if name.lower().endswith("_proxy") or name == "SHARDKV_TOKEN"]:
+        del os.environ[name]
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    code = 130
+    with contextlib.closing(network.Network()) as net, contextlib.suppress(KeyboardInterrupt):
+        code = 0 if run(arguments, net) else 1
+    print({0: "PASSED", 1: "FAILED", 130: "INTERRUPTED"}[code], flush=True)
+    os._exit(code)  # after a failure, workload threads may still be blocked in the library
+
+
+if __name__ == "__main__":
+    main()

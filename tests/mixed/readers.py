@@ -1,0 +1,103 @@
+"""Readers of many rows: scans, exports and MapReduce jobs. The writers' models check what they return."""
+from __future__ import annotations
+
+import json
+import random
+import shutil
+
+import bank
+import shardkv
+from cluster import Violation, expect
+from workload import RECOVERY_S, Image, Workload, now
+
+
+def parse_export(text: str) -> dict[str, str]:
+    """Leaves out binary rows, which only MapReduce writes."""
+    rows = [row for row in map(json.loads, text.splitlines()) if "key" in row and "value" in row]
+    return unique([(row["key"], row["value"]) for row in rows])
+
+
+def unique(rows: list[tuple[str, str]]) -> dict[str, str]:
+    by_key = dict(rows)
+    expect(len(by_key) == len(rows), f"{len(rows) - len(by_key)} keys were returned twice")
+    return by_key
+
+
+class Scans(Workload):
+    """Plain scans: ordered, and each row as it was at some time during the scan."""
+
+    name = "scans"
+    pause_s = 1.5
+    prefixes = ["bulk/", "append/", "append/"]
+    options: dict[str, bool] = {}
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        prefix, backward, began = rng.choice(self.prefixes), rng.random() < 0.3, now()
+        with self.db.scan(prefix=prefix, backward=backward, timeout=10, **self.options) as scan:
+            rows = [(row.key.decode(), str(row)) for row in scan]
+        expect(rows == sorted(rows, reverse=backward), f"a scan of {prefix} is out of order")
+        self.round.check_image(Image(f"{self.name} of {prefix}", unique(rows), began, now(), bool(self.options), prefix))
+        return True
+
+
+class ConsistentScans(Scans):
+    name = "consistent-scans"
+    pause_s = 0.5
+    prefixes = [bank.PREFIX] * 8 + ["append/", "b"]  # "b" covers the bank and the bulk rows
+    options = {"consistent": True}
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        began = now()
+        try:
+            return super().step(rng, thread)
+        except shardkv.NotDone as error:
+            old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
+            lost_pin = error.code == shardkv.Code.NOT_FOUND and self.round.disturbed_s(began - RECOVERY_S) > 0
+            if old_leader or lost_pin:
+                return False
+            raise
+
+
+class Exports(Workload):
+    name = "exports"
+    pause_s = 4
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        prefix, began = rng.choice(["", bank.PREFIX]), now()
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []))
+        if result.code != 0:
+            self.round.tolerate("export", result, began)
+            return False
+        consistent = began > self.round.new_binaries_since
+        self.round.check_image(Image("export", parse_export(result.out), began, now(), consistent, prefix))
+        return True
+
+
+class Jobs(Workload):
+    """A MapReduce job that copies the bank to files, so its output shows its input."""
+
+    name = "jobs"
+    pause_s = 5
+
+    def set_up(self) -> None:
+        self.program = self.round.directory / "copy.sh"
+        self.program.write_text("#!/bin/sh\nexec cat\n")
+        self.program.chmod(0o755)
+        self.number = 0
+        self.cluster.start_worker()
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        self.number += 1
+        output, began = self.round.directory / f"job-{self.number}", now()
+        result = self.ctl("job", "run", self.program, f"--input=key:{bank.PREFIX}", f"--output={output}", "--parts=2",
+                          "--timeout=30s")
+        if result.code != 0:
+            self.round.tolerate("job", result, began)
+            return False
+        lines = [line.partition("\t") for part in output.glob("part-*") for line in part.read_text().splitlines()]
+        if not lines:
+            raise Violation(f"a job succeeded, but {output} has no rows")
+        rows = unique([(key, value) for key, _, value in lines])
+        self.round.check_image(Image("job input", rows, began, now(), began > self.round.new_binaries_since, bank.PREFIX))
+        shutil.rmtree(output)
+        return True

@@ -1,0 +1,97 @@
+"""The order of faults in a round: every selected fault once, then whatever the overlap matrix lacks most."""
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+import time
+
+import scenarios
+from faults import Faults
+from workload import Round, now
+
+# Ordered so that the cluster has enough groups for each step.
+TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["kill", "migration"],
+        ["wipe", "partition"], ["rolling-restart", "leave"]]
+
+
+class Schedule:
+    def __init__(self, round_: Round, selected: list[str]) -> None:
+        self.round = round_
+        self.selected = selected
+        self.rng = round_.random("schedule")
+        self.faults = Faults(round_)
+        self.scenarios = scenarios.Scenarios(self.faults)
+        self.episodes = 0
+
+    def is_possible(self, name: str) -> bool:
+        return name in self.selected and (self.scenarios if name in scenarios.NAMES else self.faults).is_possible(name)
+
+    def run(self, seconds: float) -> None:
+        deadline = now() + seconds
+        if now() < self.round.upgraded_since:
+            self.upgrade()
+        for names in TOUR:
+            if "txn-migration" in names and "txn-migration" in self.selected:
+                self.grow_to(3)
+            self.episode(names)
+        while now() < deadline and not self.round.aborted.is_set():
+            self.episode(self.choose())
+
+    def grow_to(self, groups: int) -> None:
+        while len(self.faults.members) < groups and not self.round.aborted.is_set():
+            with self.round.disturbance():
+                self.faults.join(self.rng)
+
+    def choose(self) -> list[str]:
+        possible = [name for name in self.selected if self.is_possible(name)]
+        plain = [name for name in possible if name not in scenarios.NAMES]
+        candidates = [[name] for name in possible] + [list(pair) for pair in itertools.combinations(plain, 2)]
+        if not candidates:
+            return []
+        missing = self.round.matrix.missing()
+        running = set(self.round.workloads)
+
+        def weight(names: list[str]) -> int:
+            gain = sum(bool(set(pair) & set(names)) and set(pair) <= running | set(names) for pair in missing)
+            return (3 if names[0] in scenarios.NAMES else 1) + 20 * min(gain, 2)
+
+        return self.rng.choices(candidates, [weight(names) for names in candidates])[0]
+
+    def episode(self, names: list[str]) -> None:
+        """Runs the faults at the same time, then lets the cluster rest for a moment."""
+        if self.round.aborted.is_set():
+            return
+        self.episodes += 1
+        names = [name for name in names if self.is_possible(name)]
+        threads = [threading.Thread(target=self.inject, args=(name,), daemon=True) for name in names]
+        with self.round.disturbance() if names else contextlib.nullcontext():
+            for thread in threads:
+                thread.start()
+            for thread in threads:
+                thread.join()
+            self.faults.remove_departed()
+        # An occasional long rest lets the oracles apply their fault-free bounds.
+        self.round.aborted.wait(25 if self.episodes % 25 == 0 else self.rng.uniform(0.3, 1.5))
+
+    def inject(self, name: str) -> None:
+        owner = self.scenarios if name in scenarios.NAMES else self.faults
+        with self.round.reporting(name):
+            getattr(owner, name.replace("-", "_"))(self.round.random(f"{name} {self.episodes}"))
+
+    def upgrade(self) -> None:
+        """Replaces the old binaries one server at a time, with migrations and faults between the groups."""
+        cluster = self.round.cluster
+        self.grow_to(3)
+        self.episode(["kill", "migration"])
+        for group in self.rng.sample(list(cluster.groups.values()), len(cluster.groups)):
+            with self.round.disturbance(), self.faults.injecting("upgrade", f"group {group.name}"), group.claim:
+                self.faults.restart(group, upgrade=True)
+            self.episode(["migration", self.rng.choice(["kill", "pause", "partition", "wipe"])])
+        cluster.server_bin_dir = cluster.bin_dir
+        self.round.new_binaries_since = now()
+        self.episode(["migration", "kill"])
+        time.sleep(2)
+        with self.round.disturbance(), self.faults.injecting("upgrade", "finish"):
+            cluster.ctl.until_done("upgrade", "finish")
+        self.round.upgraded_since = now()

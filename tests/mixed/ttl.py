@@ -1,0 +1,106 @@
+"""Keys that expire: never early, not much too late, and never coming back."""
+from __future__ import annotations
+
+import itertools
+import math
+import random
+from dataclasses import dataclass, field
+
+import shardkv
+from cluster import expect
+from keys import SHARD_COUNT, key_in
+from workload import RECOVERY_S, Outcome, Workload, Write, now
+
+PREFIX = "ttl/"
+LATE_S = 3.0  # the guarantee is about a second; the rest is for a loaded machine
+EARLY_S = 0.05
+EARLY_AFTER_FAULT_S = 2.0  # the clocks of two successive leaders differ by what a restart loses
+VALUE = "put;appended;"
+
+
+@dataclass
+class Lease:
+    """A key that is written once."""
+
+    key: str
+    ttl_s: float
+    write: Write = field(default_factory=Write)
+    seen: bool = False
+    gone: bool = False
+
+    def steps(self, coordinator_shard: int) -> list[shardkv._txn.Step]:
+        """A cross-shard transaction that builds the value from a put with a TTL and an append."""
+        return [shardkv.then_put(key_in(coordinator_shard, PREFIX, "last"), self.key),
+                shardkv.then_put(self.key, "put;", ttl=self.ttl_s), shardkv.then_append(self.key, "appended;")]
+
+
+class Ttls(Workload):
+    name = "ttls"
+    pause_s = 0.04
+
+    def set_up(self) -> None:
+        self.leases: list[Lease] = []
+        self.numbers = itertools.count()
+
+    def new_lease(self, shard: int, ttl_s: float) -> Lease:
+        return Lease(key_in(shard, PREFIX, next(self.numbers)), ttl_s)
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        if len(self.leases) < 12:
+            return self.create(rng)
+        leases = rng.sample(self.leases, 3)
+        expired = [lease for lease in leases if lease.gone]
+        began = now()
+        how = rng.choice(["get", "get", "ttl", "ttl", "snapshot"])
+        if how == "ttl":
+            for lease in leases:
+                self.check_remaining(lease)
+        else:
+            keys = [lease.key for lease in leases]
+            for lease, row in zip(leases, self.db.snapshot(keys) if how == "snapshot" else self.db.get_many(keys)):
+                self.check_row(lease, row, began)
+        for lease in leases:
+            abandoned = lease.write.outcome != Outcome.DONE and now() > lease.write.sent + lease.ttl_s + 5
+            if lease in expired or abandoned:
+                self.leases.remove(lease)
+        return True
+
+    def create(self, rng: random.Random) -> bool:
+        lease = self.new_lease(rng.randrange(SHARD_COUNT), rng.choice([0.02, 0.1, 0.3, 1, 2, 3]))
+        # Before the upgrade is finished, a migration can drop the put of a prepared transaction.
+        if rng.random() < 0.6 and now() > self.round.upgraded_since:
+            done = lease.write.perform(lambda: self.db.txn(*lease.steps(rng.randrange(SHARD_COUNT))))
+        else:
+            done = lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s))
+        self.leases.append(lease)
+        return done
+
+    def check_row(self, lease: Lease, row: shardkv.Row | None, began: float) -> None:
+        expect(row is None or str(row) == VALUE, f"{lease.key} is {row and row.value!r}: its transaction lost a step")
+        self.check_presence(lease, row is not None, began, 0)
+
+    def check_remaining(self, lease: Lease, paused_s: float | None = None) -> None:
+        began = now()
+        remaining_s = self.db.ttl(lease.key, timeout=30)
+        expect(remaining_s != math.inf, f"{lease.key} has lost its TTL")
+        expect((remaining_s or 0) <= lease.ttl_s + 0.001, f"{lease.key} has {remaining_s} s left of a TTL of {lease.ttl_s} s")
+        self.check_presence(lease, remaining_s is not None, began, remaining_s or 0, paused_s)
+
+    def check_presence(self, lease: Lease, present: bool, began: float, remaining_s: float,
+                       paused_s: float | None = None) -> None:
+        """`paused_s`: how long the shard's clock may have stood still; by default, during all faults."""
+        write, done = lease.write, lease.write.outcome == Outcome.DONE
+        if not present:
+            early_s = write.sent + lease.ttl_s - now()
+            allowed_s = EARLY_AFTER_FAULT_S if self.round.disturbed_s(write.sent - RECOVERY_S) else EARLY_S
+            exact = write.sent > self.round.upgraded_since or allowed_s == EARLY_S
+            expect(not ((done or lease.seen) and exact and early_s > allowed_s), f"{lease.key} expired {early_s:.2f} s early")
+            lease.gone = done or lease.seen or write.outcome == Outcome.NOT_DONE
+            return
+        expect(write.outcome != Outcome.NOT_DONE, f"{lease.key} exists, but its write was not done")
+        expect(not lease.gone, f"{lease.key} is back after it had expired")
+        lease.seen = True
+        if done and write.sent > self.round.upgraded_since:
+            late_s = began + remaining_s - (write.acknowledged + lease.ttl_s)
+            allowed_s = LATE_S + (self.round.disturbed_s(write.sent) if paused_s is None else paused_s)
+            expect(late_s <= allowed_s, f"{lease.key} outlives its TTL of {lease.ttl_s} s by {late_s:.1f} s")

@@ -1,0 +1,240 @@
+"""What the workloads and faults of one round share, and the base class of workloads.
+
+All times are time.monotonic(). A write has one of three outcomes, and every oracle treats them alike: a write that is
+done must be visible from its acknowledgement on, one that is not done must never be visible, and one with an unknown
+outcome may become visible at any later time, once.
+"""
+from __future__ import annotations
+
+import bisect
+import collections
+import contextlib
+import enum
+import math
+import random
+import re
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import shardkv
+from cluster import Cluster, Result, Violation, expect
+from matrix import Matrix
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+now = time.monotonic
+RECOVERY_S = 12  # after a fault, abandoned locks last up to ten seconds
+
+
+class Outcome(enum.Enum):
+    DONE = enum.auto()
+    NOT_DONE = enum.auto()
+    UNKNOWN = enum.auto()
+
+
+TRANSIENT = {shardkv.Code.BUSY, shardkv.Code.TIMEOUT, shardkv.Code.UNAVAILABLE, shardkv.Code.SESSION_EXPIRED}
+
+
+def check_transient(error: shardkv.NotDone) -> None:
+    expect(error.code in TRANSIENT, f"unexpected error {error.code.name}: {error}")
+
+
+@dataclass
+class Write:
+    """One write. It counts as unknown while it is in flight."""
+
+    sent: float = math.inf
+    acknowledged: float = math.inf
+    outcome: Outcome = Outcome.UNKNOWN
+    version: int | None = None
+
+    def perform(self, call: Callable[[], int | None]) -> bool:
+        self.sent = now()
+        try:
+            self.version = call()
+        except shardkv.Unknown:
+            return False
+        except shardkv.NotDone as error:
+            self.outcome = Outcome.NOT_DONE
+            if error.code != shardkv.Code.VERSION_MISMATCH:
+                check_transient(error)
+            return False
+        self.outcome, self.acknowledged = Outcome.DONE, now()
+        return True
+
+    def required_in(self, image: Image) -> bool:
+        return self.acknowledged < image.began
+
+    def possible_in(self, image: Image) -> bool:
+        return self.outcome != Outcome.NOT_DONE and self.sent <= image.ended
+
+
+@dataclass
+class Image:
+    """All rows with `prefix`, as some reader returned them. They date from between `began` and `ended`."""
+
+    source: str
+    rows: dict[str, str]
+    began: float
+    ended: float
+    consistent: bool  # all rows are from one point in time
+    prefix: str = ""
+
+
+class Round:
+    """One cluster's life, from empty disks to the final checks."""
+
+    def __init__(self, cluster: Cluster, matrix: Matrix, seed: int, keep_going: bool) -> None:
+        self.cluster = cluster
+        self.directory: Path = cluster.directory
+        self.matrix = matrix
+        self.seed = seed
+        self.began = now()
+        self.workloads: dict[str, Workload] = {}
+        self.failures: list[str] = []
+        self.counts: collections.Counter[str] = collections.Counter()
+        self.aborted = threading.Event()
+        self.ending = threading.Event()  # the faults are over
+        self.lull = False  # workloads must not start a step
+        self.watchers_away = False  # watches must disconnect
+        upgrading = cluster.server_bin_dir != cluster.bin_dir
+        self.new_binaries_since = math.inf if upgrading else 0.0
+        self.upgraded_since = math.inf if upgrading else 0.0
+        self.restore_lock = threading.Lock()  # one scratch cluster at a time
+        self._keep_going = keep_going
+        self._lock = threading.Lock()
+        self._fault_starts: list[float] = []
+        self._fault_ends: list[float] = []
+
+    def random(self, name: str) -> random.Random:
+        return random.Random(f"{self.seed} {name}")
+
+    def note(self, text: str, show: bool = False) -> None:
+        line = f"{now() - self.began:7.2f} {text}"
+        with self._lock, open(self.directory / "test.log", "a", encoding="utf-8") as log:
+            print(time.strftime("%H:%M:%S", time.gmtime()), line, file=log)
+            if show:
+                print(line, flush=True)
+
+    def count(self, name: str) -> None:
+        with self._lock:
+            self.counts[name] += 1
+
+    @contextlib.contextmanager
+    def reporting(self, name: str, fatal: bool = False) -> Iterator[None]:
+        """Turns an exception into a failure of the round."""
+        try:
+            yield
+        except Exception as error:
+            if not self.aborted.is_set():  # later errors are consequences of the teardown
+                self.failures.append(f"{name}: {error if isinstance(error, Violation) else traceback.format_exc()}")
+                self.note(f"FAILED {self.failures[-1]}", show=True)
+            if fatal or not self._keep_going:
+                self.aborted.set()
+
+    # ---- the timeline of faults
+
+    @contextlib.contextmanager
+    def disturbance(self) -> Iterator[None]:
+        """Marks a period with faults. Periods do not overlap."""
+        with self._lock:
+            self._fault_starts.append(now())
+            self._fault_ends.append(math.inf)
+        try:
+            yield
+        finally:
+            self._fault_ends[-1] = now()
+
+    def disturbed_s(self, since: float) -> float:
+        """How much of the time from `since` until now had faults."""
+        with self._lock:
+            first, end = bisect.bisect_left(self._fault_ends, since), now()
+            return sum(min(stop, end) - max(start, since)
+                       for start, stop in zip(self._fault_starts[first:], self._fault_ends[first:]))
+
+    def tolerate(self, what: str, result: Result, began: float) -> None:
+        """A command may fail with a message while there are faults, unless it reports corruption."""
+        self.note(f"{what}: {result}")
+        self.count(f"{what} failed")
+        expect(result.err.strip(), f"{what} failed without a message: {result}")
+        expect(not re.search("corrupt|damaged|checksum|other rows", result.err), f"{what} found corruption: {result}")
+        expect(self.disturbed_s(began - RECOVERY_S) > 0, f"{what} failed although there was no fault: {result}")
+
+    def check_image(self, image: Image) -> None:
+        try:
+            for workload in self.workloads.values():
+                if workload.prefix.startswith(image.prefix):
+                    workload.check_image(image)
+        except Violation as error:
+            path = self.directory / f"image-{len(self.failures)}.txt"
+            path.write_text("".join(f"{key}\t{value[:200]}\n" for key, value in sorted(image.rows.items())))
+            window = f"{image.began - self.began:.2f} to {image.ended - self.began:.2f} s"
+            raise Violation(f"{image.source} ({window}, rows in {path.name}): {error}") from None
+
+
+class Workload:
+    """Each of `threads` threads calls step() until the round ends."""
+
+    name = ""
+    prefix = ""  # of the keys that check_image checks
+    threads = 1
+    pause_s = 0.05  # the mean time between two steps
+    whole_step_is_active = True  # False: step() marks its own activity in the overlap matrix
+
+    def __init__(self, round_: Round, db: shardkv.Client) -> None:
+        self.round = round_
+        self.cluster = round_.cluster
+        self.ctl = round_.cluster.ctl
+        self.db = db
+        self.progress = 0
+
+    def set_up(self) -> None:
+        """Runs before any fault."""
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        """Returns whether it got a result and checked it. A transient NotDone counts as False."""
+        raise NotImplementedError
+
+    def check_image(self, image: Image) -> None:
+        """Checks the rows with `prefix`. Called on other workloads' threads."""
+
+    def finish(self) -> None:
+        """The final check, after the last step."""
+
+    def close(self) -> None:
+        """Releases processes and clients, also after a failure."""
+
+    def active(self) -> contextlib.AbstractContextManager[None]:
+        return self.round.matrix.active(self.name)
+
+    def loop(self, thread: int) -> None:
+        """Ends with the first successful step that finishes after the faults are over."""
+        rng = self.round.random(f"{self.name} {thread}")
+        while not self.round.aborted.is_set():
+            succeeded = False
+            try:
+                with self.active() if self.whole_step_is_active else contextlib.nullcontext():
+                    succeeded = self.step(rng, thread)
+            except shardkv.NotDone as error:
+                check_transient(error)
+            if succeeded:
+                self.progress += 1
+                if self.round.ending.is_set():
+                    return
+            self._pause(rng.uniform(0, 2 * self.pause_s))
+            if self.round.ending.is_set() and succeeded:
+                return
+
+    def _pause(self, seconds: float) -> None:
+        """A long pause ends early if the workload can cover a missing pair of the matrix."""
+        deadline = now() + seconds
+        time.sleep(min(seconds, 2 if not self.round.ending.is_set() else 0.1))
+        while not self.round.ending.is_set() and not self.round.aborted.is_set():
+            if not self.round.lull and (now() >= deadline or self.round.matrix.wants(self.name)):
+                return
+            time.sleep(0.1)
