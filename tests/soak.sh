@@ -3,6 +3,7 @@
 # Raft alone (raft.Swarm), and between them each other test of sim_suite in turn.
 #
 #   tests/soak.sh [--minutes N] [--jobs J] [--seed S] [--test NAME] [--results FILE] [--build DIR] [--no-build]
+#   tests/soak.sh --mixed [--minutes N] [--seed S] [--build DIR] [--no-build] [-- FLAGS]
 #
 #   --minutes N      how long (10); 0.5 is half a minute
 #   --jobs J         processes at a time (1)
@@ -11,6 +12,7 @@
 #   --results FILE   sums of all soaks so far, as JSON (build/soak/results.json): this one is added
 #   --build DIR      the build directory (build/release); --no-build takes the programs as they are
 #   --table          runs nothing: prints the sums in --results as a table
+#   --mixed          runs the mixed-workload test on real processes instead; FLAGS go to tests/mixed/main.py
 #
 # Every 10 seconds a line says how far it is. A seed that fails is kept in build/soak-failures/<test>-<seed>/: `command` replays
 # it, `output` is what it said, `trace.gz` the end of what happened. SIGINT ends the soak like its time does. The last lines are
@@ -21,7 +23,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
 
 usage() {
-    sed -n '2,19s/^# \{0,1\}//p' "$0"
+    sed -n '2,/^set /s/^# \{0,1\}//p' "$0"
 }
 refuse() {
     echo "error: $1" >&2
@@ -36,6 +38,7 @@ results=build/soak/results.json
 build=build/release
 make=1
 table=0
+mixed=0
 tests=()
 while [ $# -gt 0 ]; do
     case $1 in
@@ -63,6 +66,12 @@ while [ $# -gt 0 ]; do
         ;;
     --no-build) make=0 ;;
     --table) table=1 ;;
+    --mixed) mixed=1 ;;
+    --)
+        shift
+        [ $mixed = 1 ] || refuse "flags after -- need --mixed"
+        break
+        ;;
     -h | --help)
         usage
         exit 0
@@ -104,14 +113,21 @@ launcher=()
 if command -v ccache >/dev/null; then
     launcher=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
 fi
+targets=(sim_suite raft_suite)
+if [ $mixed = 1 ]; then
+    targets=(shardkv shardctrler shardctl shardkv-worker lincheck lib/libshardkv.so)
+fi
 if [ $make = 1 ]; then
     echo "== build ($build)"
     mkdir -p "$build"
     cmake -G Ninja -S . -B "$build" "${launcher[@]}" -DCMAKE_BUILD_TYPE=Release >"$build.soak.log" 2>&1 &&
-        ninja -C "$build" sim_suite raft_suite >>"$build.soak.log" 2>&1 || {
+        ninja -C "$build" "${targets[@]}" >>"$build.soak.log" 2>&1 || {
         tail -n 40 "$build.soak.log" >&2
         exit 1
     }
+fi
+if [ $mixed = 1 ]; then
+    exec tests/mixed/main.py --build "$build" --minutes "$minutes" --seed "$seed" "$@"
 fi
 # A copy, so that whoever builds meanwhile does not change what runs.
 work=$(mktemp -d)

@@ -14,16 +14,16 @@ import time
 from pathlib import Path
 
 from cluster import Result, expect, scratch_cluster, wait_until
-from readers import parse_export
-from workload import Image, Round, Workload, now
+from readers import image_of_export
+from workload import Round, Workload, now
 
 
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
         result = ctl("restore", place, *flags)
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
-        rows = parse_export(ctl.until_done("export", "--confirm=never").out)
-    round_.check_image(Image(source, rows, began, ended, began > round_.new_binaries_since))
+        export = ctl.until_done("export", "--confirm=never").out
+    round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
 
 
 class Backups(Workload):

@@ -42,9 +42,10 @@ class Bank(Workload):
         expect(opening.perform(lambda: self.db.txn(*steps, timeout=60)), "cannot open the accounts")
         self.transfers = [[opening] for _ in TELLERS]
 
-    def plan(self, rng: random.Random, teller: int, source: str, target: str,
+    def plan(self, rng: random.Random, teller: int, accounts: list[str],
              timeout: float | None = None) -> tuple[Write, list[shardkv._txn.Step]]:
         """Reads the three rows and builds a transfer on the condition that they are unchanged."""
+        source, target = accounts
         keys = [TELLERS[teller], source, target]
         began = now()
         rows = self.db.get_many(keys, timeout=timeout)
@@ -62,7 +63,7 @@ class Bank(Workload):
         ]
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        write, steps = self.plan(rng, thread + 1, *rng.sample(ACCOUNTS, 2))
+        write, steps = self.plan(rng, thread + 1, rng.sample(ACCOUNTS, 2))
         return write.perform(lambda: self.db.txn(*steps))
 
     def check_teller(self, teller: int, image: Image) -> None:

@@ -16,6 +16,7 @@ from keys import SHARD_COUNT, key_in
 from workload import Image, Outcome, Workload, Write
 
 LIVE_BATCHES = 8
+BALLAST_BYTES = 300_000
 # (rows, bytes of a value): the last shape goes to RocksDB's blob files.
 SHAPES = [(400, 40), (60, 1000), (60, 1000), (10, 8000), (2, 150_000)]
 
@@ -56,6 +57,9 @@ class Bulk(Workload):
         self.seed_rows |= rows
 
     def step(self, rng: random.Random, thread: int) -> bool:
+        ballast = key_in(rng.randrange(SHARD_COUNT), "ballast/", "")  # grows the log, but not the backups
+        Write().perform(lambda: self.db.put(ballast, rng.randbytes(BALLAST_BYTES)))
+        Write().perform(lambda: self.db.delete(ballast))
         if len(self.live) > LIVE_BATCHES:
             batch, deletion = self.live[0], Write()
             batch.deletions.append(deletion)

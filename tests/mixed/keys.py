@@ -4,6 +4,8 @@ from __future__ import annotations
 import itertools
 
 SHARD_COUNT = 8
+# The workloads put no TTLs here: a shard without expiring keys migrates without its clock, which is a path of its own.
+SHARD_WITHOUT_TTLS = SHARD_COUNT - 1
 
 _MASK = 2**64 - 1
 _PRIME1, _PRIME2, _PRIME3 = 0x9E3779B185EBCA87, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9

@@ -25,19 +25,20 @@ from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
 from cluster import PATIENCE_S, Cluster, expect  # noqa: E402
 from matrix import Matrix  # noqa: E402
-from readers import ConsistentScans, Exports, Jobs, Scans, parse_export  # noqa: E402
+from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from schedule import Schedule  # noqa: E402
 from tenants import Authorization, Quotas, enable_authorization  # noqa: E402
 from ttl import Ttls  # noqa: E402
 from watches import Watches  # noqa: E402
-from workload import Image, Round, Workload, now  # noqa: E402
+from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
     InterruptedBackups, PointInTime, Exports, Jobs, Authorization, Quotas)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
+PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")
 REPORTED_EVENTS = ("snapshot.restored", "shard.installed", "txn.settled")
 
 
@@ -68,8 +69,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
     arguments.faults = [name for name in names(arguments.faults, FAULTS) if name not in skipped]
     arguments.build = arguments.build.resolve()
-    needed = [arguments.build / "bin" / name for name in ("shardkv", "shardctrler", "shardctl", "shardkv-worker", "lincheck")]
-    needed.append(arguments.build / "lib" / "libshardkv.so")
+    needed = [arguments.build / name for name in PROGRAMS]
     if arguments.old:
         arguments.old = arguments.old.resolve()
         needed += [arguments.old / "bin" / name for name in ("shardkv", "shardctrler")]
@@ -131,8 +131,8 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
 
 def check_final_state(round_: Round) -> None:
     ctl, began = round_.cluster.ctl, now()
-    rows = parse_export(ctl.until_done("export", "--confirm=always").out)
-    round_.check_image(Image("the final export", rows, began, now(), True))
+    export = ctl.until_done("export", "--confirm=always").out
+    round_.check_image(image_of_export("the final export", export, began, now(), True))
     scrub = ctl("scrub", "--wait", f"--wait-timeout={PATIENCE_S}s", "--timeout=30s")
     expect(scrub.code == 0, f"the final scrub failed: {scrub.out} {scrub}")
     ctl.until_done("health")
@@ -142,7 +142,7 @@ def check_final_state(round_: Round) -> None:
 def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matrix, seed: int, seconds: float) -> bool:
     directory = Path(tempfile.mkdtemp(prefix=f"shardkv-mixed-{seed}-", dir=arguments.dir)).resolve()
     print(f"== round with seed {seed} in {directory}", flush=True)
-    cluster = Cluster(directory, net, arguments.build / "bin", (arguments.old or arguments.build) / "bin")
+    cluster = Cluster(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin")
     round_ = Round(cluster, matrix, seed, arguments.keep_going)
     cleanup = contextlib.ExitStack()
     try:
@@ -206,12 +206,17 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
 def main() -> None:
     arguments = parse_arguments()
     network.enter_namespace()
-    os.environ["SHARDKV_LIBRARY"] = str(arguments.build / "lib" / "libshardkv.so")
     for name in [name for name in os.environ if name.lower().endswith("_proxy") or name == "SHARDKV_TOKEN"]:
         del os.environ[name]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     code = 130
-    with contextlib.closing(network.Network()) as net, contextlib.suppress(KeyboardInterrupt):
+    with (tempfile.TemporaryDirectory(prefix="shardkv-mixed-programs-", dir=arguments.dir) as programs,
+          contextlib.closing(network.Network()) as net, contextlib.suppress(KeyboardInterrupt)):
+        arguments.programs = Path(programs).resolve()  # a copy, so that a rebuild does not change a running test
+        for name in PROGRAMS:
+            (arguments.programs / name).parent.mkdir(exist_ok=True)
+            shutil.copy(arguments.build / name, arguments.programs / name)
+        os.environ["SHARDKV_LIBRARY"] = str(arguments.programs / PROGRAMS[-1])
         code = 0 if run(arguments, net) else 1
     print({0: "PASSED", 1: "FAILED", 130: "INTERRUPTED"}[code], flush=True)
     os._exit(code)  # after a failure, workload threads may still be blocked in the library

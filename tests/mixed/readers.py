@@ -4,6 +4,7 @@ from __future__ import annotations
 import json
 import random
 import shutil
+from typing import Any
 
 import bank
 import shardkv
@@ -11,10 +12,11 @@ from cluster import Violation, expect
 from workload import RECOVERY_S, Image, Workload, now
 
 
-def parse_export(text: str) -> dict[str, str]:
-    """Leaves out binary rows, which only MapReduce writes."""
+def image_of_export(source: str, text: str, began: float, ended: float, consistent: bool, prefix: str = "") -> Image:
+    """Leaves out binary rows, which no model checks."""
     rows = [row for row in map(json.loads, text.splitlines()) if "key" in row and "value" in row]
-    return unique([(row["key"], row["value"]) for row in rows])
+    expiring = {row["key"] for row in rows if "ttl_ms" in row}
+    return Image(source, unique([(row["key"], row["value"]) for row in rows]), began, ended, consistent, prefix, expiring)
 
 
 def unique(rows: list[tuple[str, str]]) -> dict[str, str]:
@@ -29,7 +31,7 @@ class Scans(Workload):
     name = "scans"
     pause_s = 1.5
     prefixes = ["bulk/", "append/", "append/"]
-    options: dict[str, bool] = {}
+    options: dict[str, Any] = {}
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, backward, began = rng.choice(self.prefixes), rng.random() < 0.3, now()
@@ -69,7 +71,7 @@ class Exports(Workload):
             self.round.tolerate("export", result, began)
             return False
         consistent = began > self.round.new_binaries_since
-        self.round.check_image(Image("export", parse_export(result.out), began, now(), consistent, prefix))
+        self.round.check_image(image_of_export("export", result.out, began, now(), consistent, prefix))
         return True
 
 

@@ -9,11 +9,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import bank
+import shardkv
 from backups import PointInTime, check_restore
 from bulk import Bulk
 from cluster import PATIENCE_S, expect, wait_until
 from faults import Faults
-from keys import SHARD_COUNT, key_in
+from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from ttl import VALUE, Ttls
 from watches import Watches
 from workload import Round, Write, now
@@ -96,13 +97,14 @@ class Scenarios:
         source, coordinator, *_, target = self.cluster.data_groups()
         owners = self.cluster.owners()
         home = min((shard for shard in range(SHARD_COUNT - 1) if owners[shard] == coordinator.id), default=0)
-        shard = next((shard for shard in range(home + 1, SHARD_COUNT) if owners[shard] == source.id), SHARD_COUNT - 1)
+        repeated = self.round.counts["txn-migration"] % 2
+        shard = rng.randrange(home + 1, SHARD_COUNT) if repeated else SHARD_WITHOUT_TTLS
         with self.faults.injecting("txn-migration", f"shard {shard} from group {source.id} to {target.id}"):
             self.place(home, coordinator.id)
             self.place(shard, source.id)
             db, lease = self.ttls.db, self.ttls.new_lease(shard, 2)
             # The client must know the coordinator shard's epoch, or it would not prepare anything.
-            Write().perform(lambda: db.txn(*self.ttls.new_lease(shard, 1).steps(home), timeout=30))
+            Write().perform(lambda: db.txn(lease.steps(home)[0], shardkv.then_delete(lease.key + "-other"), timeout=30))
 
             def installs() -> int:
                 return sum(server.log.read_text(errors="replace").count(f"shard.installed shard={shard} ")
@@ -131,9 +133,9 @@ class Scenarios:
         coordinator, participant = self.cluster.groups[owners[0]], self.cluster.groups[owners[shard]]
         with self.faults.injecting("group-crash", f"group {participant.id}, then {coordinator.id}"):
             with self.cluster.connect() as db, ThreadPoolExecutor(1) as pool:
-                write, steps = self.bank.plan(rng, bank.SCRIPT_TELLER, *bank.SCRIPT_ACCOUNTS[shard], timeout=PATIENCE_S)
+                write, steps = self.bank.plan(rng, bank.SCRIPT_TELLER, bank.SCRIPT_ACCOUNTS[shard], timeout=PATIENCE_S)
                 write.perform(lambda: db.txn(*steps, timeout=30))  # teaches the client the epoch
-                write, steps = self.bank.plan(rng, bank.SCRIPT_TELLER, *bank.SCRIPT_ACCOUNTS[shard], timeout=PATIENCE_S)
+                write, steps = self.bank.plan(rng, bank.SCRIPT_TELLER, bank.SCRIPT_ACCOUNTS[shard], timeout=PATIENCE_S)
                 with self.cluster.paused(coordinator.servers):
                     outcome = pool.submit(write.perform, lambda: db.txn(*steps, timeout=20))
                     time.sleep(0.4)
@@ -159,7 +161,7 @@ class Scenarios:
     def lull(self, rng: random.Random) -> None:
         """All workloads rest. A TTL must keep running through a restart and a leader transfer in an idle group."""
         assert isinstance(self.ttls, Ttls)
-        shard = rng.randrange(SHARD_COUNT)
+        shard = rng.randrange(SHARD_WITHOUT_TTLS)
         group = self.cluster.groups[self.cluster.owners()[shard]]
         self.round.note(f"lull: group {group.id} is idle, then a restarted follower takes over", show=True)
         self.round.count("lull")

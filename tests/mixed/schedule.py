@@ -25,7 +25,8 @@ class Schedule:
         self.episodes = 0
 
     def is_possible(self, name: str) -> bool:
-        return name in self.selected and (self.scenarios if name in scenarios.NAMES else self.faults).is_possible(name)
+        check = self.scenarios.is_possible if name in scenarios.NAMES else self.faults.is_possible
+        return name in self.selected and check(name)
 
     def run(self, seconds: float) -> None:
         deadline = now() + seconds

@@ -8,13 +8,14 @@ from dataclasses import dataclass, field
 
 import shardkv
 from cluster import expect
-from keys import SHARD_COUNT, key_in
-from workload import RECOVERY_S, Outcome, Workload, Write, now
+from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
+from workload import RECOVERY_S, Image, Outcome, Workload, Write, now
 
 PREFIX = "ttl/"
 LATE_S = 3.0  # the guarantee is about a second; the rest is for a loaded machine
 EARLY_S = 0.05
 EARLY_AFTER_FAULT_S = 2.0  # the clocks of two successive leaders differ by what a restart loses
+LONG_S = 30 * 24 * 3600
 VALUE = "put;appended;"
 
 
@@ -36,16 +37,21 @@ class Lease:
 
 class Ttls(Workload):
     name = "ttls"
+    prefix = PREFIX
     pause_s = 0.04
 
     def set_up(self) -> None:
         self.leases: list[Lease] = []
         self.numbers = itertools.count()
+        self.expired_at: dict[str, float] = {}
+        self.renewed: dict[str, tuple[float, bool]] = {}  # when it was acknowledged, and whether it left a TTL
 
     def new_lease(self, shard: int, ttl_s: float) -> Lease:
         return Lease(key_in(shard, PREFIX, next(self.numbers)), ttl_s)
 
     def step(self, rng: random.Random, thread: int) -> bool:
+        if rng.random() < 0.02:
+            return self.renew(rng)
         if len(self.leases) < 12:
             return self.create(rng)
         leases = rng.sample(self.leases, 3)
@@ -66,7 +72,7 @@ class Ttls(Workload):
         return True
 
     def create(self, rng: random.Random) -> bool:
-        lease = self.new_lease(rng.randrange(SHARD_COUNT), rng.choice([0.02, 0.1, 0.3, 1, 2, 3]))
+        lease = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), rng.choice([0.02, 0.1, 0.3, 1, 2, 3]))
         # Before the upgrade is finished, a migration can drop the put of a prepared transaction.
         if rng.random() < 0.6 and now() > self.round.upgraded_since:
             done = lease.write.perform(lambda: self.db.txn(*lease.steps(rng.randrange(SHARD_COUNT))))
@@ -74,6 +80,35 @@ class Ttls(Workload):
             done = lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s))
         self.leases.append(lease)
         return done
+
+    def renew(self, rng: random.Random) -> bool:
+        """A key that was touched or persisted in time must survive its first expiry time."""
+        lease, touch = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), 1), rng.random() < 0.5
+        if not lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s)):
+            return False
+        try:
+            if touch:
+                self.db.touch(lease.key, LONG_S)
+            else:
+                self.db.persist(lease.key)
+        except shardkv.Unknown:
+            return False
+        except shardkv.NotDone as error:
+            if error.code != shardkv.Code.NOT_FOUND:
+                raise
+            self.check_presence(lease, False, now(), 0)
+            return True
+        self.renewed[lease.key] = (now(), touch)
+        return True
+
+    def check_image(self, image: Image) -> None:
+        for key, (acknowledged, has_ttl) in list(self.renewed.items()):
+            if acknowledged < image.began:
+                expect(image.rows.get(key) == VALUE, f"{key} is missing, although it was renewed before it expired")
+                expect(image.expiring is None or (key in image.expiring) == has_ttl,
+                       f"{key} has {'lost its TTL' if has_ttl else 'a TTL after a persist'}")
+        for key in image.rows:
+            expect(self.expired_at.get(key, math.inf) > image.began - LATE_S, f"{key} is back after it had expired")
 
     def check_row(self, lease: Lease, row: shardkv.Row | None, began: float) -> None:
         expect(row is None or str(row) == VALUE, f"{lease.key} is {row and row.value!r}: its transaction lost a step")
@@ -96,6 +131,8 @@ class Ttls(Workload):
             exact = write.sent > self.round.upgraded_since or allowed_s == EARLY_S
             expect(not ((done or lease.seen) and exact and early_s > allowed_s), f"{lease.key} expired {early_s:.2f} s early")
             lease.gone = done or lease.seen or write.outcome == Outcome.NOT_DONE
+            if lease.gone:
+                self.expired_at.setdefault(lease.key, now())
             return
         expect(write.outcome != Outcome.NOT_DONE, f"{lease.key} exists, but its write was not done")
         expect(not lease.gone, f"{lease.key} is back after it had expired")

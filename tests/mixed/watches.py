@@ -8,10 +8,11 @@ from __future__ import annotations
 import collections
 import itertools
 import random
+from typing import Any
 
 import shardkv
 from cluster import PATIENCE_S, expect
-from keys import SHARD_COUNT, TAGS, key_in, shard_of
+from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, TAGS, key_in, shard_of
 from workload import Outcome, Round, Workload, Write, check_transient, now
 
 PREFIX = "watch/"
@@ -21,7 +22,7 @@ Event = tuple[str, str, str]  # kind, key, value
 class Watcher:
     """One watch, and the changes that it has yet to deliver."""
 
-    def __init__(self, round_: Round, db: shardkv.Client, shards: list[int], **selector: str) -> None:
+    def __init__(self, round_: Round, db: shardkv.Client, shards: list[int], **selector: Any) -> None:
         self.round, self.db, self.selector = round_, db, selector
         self.name = f"the watch of {selector}"
         self.due: dict[int, collections.OrderedDict[Event, Write]] = {shard: collections.OrderedDict() for shard in shards}
@@ -116,6 +117,8 @@ class Watches(Workload):
         number, write = next(self.numbers), Write()
         shard, value = number % SHARD_COUNT, str(number)
         how = rng.choice(["overwrite", "overwrite", "overwrite", "transaction", "create", "delete", "expiring"])
+        if how == "expiring" and shard == SHARD_WITHOUT_TTLS:
+            how = "create"
         key = key_in(shard, PREFIX, "hot" if how in ("overwrite", "transaction") else number)
         event = ("put", key, value)
         if how == "delete" and self.deletable[shard]:

@@ -84,6 +84,7 @@ class Image:
     ended: float
     consistent: bool  # all rows are from one point in time
     prefix: str = ""
+    expiring: set[str] | None = None  # the keys that have a TTL, if the reader reports it
 
 
 class Round:
