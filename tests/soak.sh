@@ -115,7 +115,7 @@ if command -v ccache >/dev/null; then
 fi
 targets=(sim_suite raft_suite)
 if [ $mixed = 1 ]; then
-    targets=(shardkv shardctrler shardctl shardkv-worker lincheck lib/libshardkv.so)
+    targets=(bin/{shardkv,shardctrler,shardctl,shardkv-worker,lincheck} lib/libshardkv.so)
 fi
 if [ $make = 1 ]; then
     echo "== build ($build)"

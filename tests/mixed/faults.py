@@ -7,6 +7,7 @@ import shutil
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from cluster import Group, Server
 from keys import SHARD_COUNT
@@ -119,12 +120,11 @@ class Faults:
             self.cluster.start(server)
             self.cluster.await_healthy(server)
 
-    def restart(self, group: Group, upgrade: bool = False) -> None:
-        """The caller has claimed the group."""
+    def restart(self, group: Group, bin_dir: Path | None = None) -> None:
+        """Restarts the replicas one at a time, with the programs in `bin_dir` if given. The caller has claimed the group."""
         for server in group.servers:
             self.cluster.stop(server)
-            if upgrade:
-                server.bin_dir = self.cluster.bin_dir
+            server.bin_dir = bin_dir or server.bin_dir
             self.cluster.start(server)
             self.cluster.await_healthy(server)
 

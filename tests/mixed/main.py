@@ -39,7 +39,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
 PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")
-REPORTED_EVENTS = ("snapshot.restored", "shard.installed", "txn.settled")
+REPORTED_EVENTS = ("log.compact", "snapshot.restored", "shard.installed", "txn.settled")
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -4,7 +4,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import threading
-import time
 
 import scenarios
 from faults import Faults
@@ -81,18 +80,21 @@ class Schedule:
             getattr(owner, name.replace("-", "_"))(self.round.random(f"{name} {self.episodes}"))
 
     def upgrade(self) -> None:
-        """Replaces the old binaries one server at a time, with migrations and faults between the groups."""
+        """Replaces the old binaries one server at a time, with faults between the groups. One group rolls back once."""
         cluster = self.round.cluster
         self.grow_to(3)
         self.episode(["kill", "migration"])
-        for group in self.rng.sample(list(cluster.groups.values()), len(cluster.groups)):
-            with self.round.disturbance(), self.faults.injecting("upgrade", f"group {group.name}"), group.claim:
-                self.faults.restart(group, upgrade=True)
+        groups = self.rng.sample(list(cluster.groups.values()), len(cluster.groups))
+        steps = [(group, cluster.bin_dir) for group in groups]
+        steps[2:2] = [(groups[0], cluster.server_bin_dir), (groups[0], cluster.bin_dir)]
+        for group, bin_dir in steps:
+            detail = f"group {group.name}" + ("" if bin_dir == cluster.bin_dir else " rolls back")
+            with self.round.disturbance(), self.faults.injecting("upgrade", detail), group.claim:
+                self.faults.restart(group, bin_dir)
             self.episode(["migration", self.rng.choice(["kill", "pause", "partition", "wipe"])])
         cluster.server_bin_dir = cluster.bin_dir
         self.round.new_binaries_since = now()
         self.episode(["migration", "kill"])
-        time.sleep(2)
         with self.round.disturbance(), self.faults.injecting("upgrade", "finish"):
             cluster.ctl.until_done("upgrade", "finish")
         self.round.upgraded_since = now()
