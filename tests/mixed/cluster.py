@@ -143,7 +143,7 @@ class Cluster:
         self.server_bin_dir = server_bin_dir  # of groups that are created from now on
         self.groups: dict[int, Group] = {}
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
-        self.history_dropped_at = 0.0  # when a replica last lost its in-memory change log
+        self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self._lock = threading.RLock()
         self._free_hosts = list(range(HOST_COUNT))
         self._next_group = CONTROLLERS

@@ -4,7 +4,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-from typing import Any
 
 import bank
 import shardkv
@@ -31,14 +30,14 @@ class Scans(Workload):
     name = "scans"
     pause_s = 1.5
     prefixes = ["bulk/", "append/", "append/"]
-    options: dict[str, Any] = {}
+    consistent = False
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, backward, began = rng.choice(self.prefixes), rng.random() < 0.3, now()
-        with self.db.scan(prefix=prefix, backward=backward, timeout=10, **self.options) as scan:
+        with self.db.scan(prefix=prefix, backward=backward, timeout=10, consistent=self.consistent) as scan:
             rows = [(row.key.decode(), str(row)) for row in scan]
         expect(rows == sorted(rows, reverse=backward), f"a scan of {prefix} is out of order")
-        self.round.check_image(Image(f"{self.name} of {prefix}", unique(rows), began, now(), bool(self.options), prefix))
+        self.round.check_image(Image(f"{self.name} of {prefix}", unique(rows), began, now(), self.consistent, prefix))
         return True
 
 
@@ -46,7 +45,7 @@ class ConsistentScans(Scans):
     name = "consistent-scans"
     pause_s = 0.5
     prefixes = [bank.PREFIX] * 8 + ["append/", "b"]  # "b" covers the bank and the bulk rows
-    options = {"consistent": True}
+    consistent = True
 
     def step(self, rng: random.Random, thread: int) -> bool:
         began = now()
@@ -54,7 +53,9 @@ class ConsistentScans(Scans):
             return super().step(rng, thread)
         except shardkv.NotDone as error:
             old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
-            lost_pin = error.code == shardkv.Code.NOT_FOUND and self.round.disturbed_s(began - RECOVERY_S) > 0
+            self.cluster.read_logs()
+            restarted = self.cluster.history_dropped_at > began - RECOVERY_S
+            lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and restarted
             if old_leader or lost_pin:
                 return False
             raise
