@@ -659,6 +659,8 @@ struct msg_frame {
     uint64_t members_index;
     bool keeps_level;
     bool little_room;
+    uint64_t leader_term; /* 0: log_time_ms is not set */
+    uint64_t log_time_ms;
     uint32_t message_count;
     struct bytes messages[FRAME_MESSAGES_MAX]; /* packed raft messages; not looked into */
 };
@@ -684,7 +686,9 @@ struct msg_peer_move_response {
     uint64_t checksum;
     bool live;
     uint64_t after_change;
-    uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t shard_time_ms; /* TOTALS; 0: not known */
+    bool has_history;
 };
 struct msg_peer_read_request {
     struct msg_peer_move_request move;
@@ -704,6 +708,7 @@ struct msg_peer_read_response {
     uint64_t to_change;
     bool frozen;
     bool strained;
+    bool has_history;
 };
 
 void msg_frame_encode(const struct msg_frame *message, struct buf *out);

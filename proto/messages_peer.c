@@ -38,6 +38,8 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.members_index = message->members_index;
     pb.keeps_level = message->keeps_level;
     pb.little_room = message->little_room;
+    pb.leader_term = message->leader_term;
+    pb.log_time_ms = message->log_time_ms;
     wire_put_parts(&pb.messages, &messages, message->message_count, frame_put_message, message);
     wire_encode(shardkv_peer_v1_Frame_fields, &pb, out);
 }
@@ -111,6 +113,8 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->members_index = pb.members_index;
     out->keeps_level = pb.keeps_level;
     out->little_room = pb.little_room;
+    out->leader_term = pb.leader_term;
+    out->log_time_ms = pb.log_time_ms;
     return 0;
 }
 
@@ -180,6 +184,8 @@ void msg_peer_move_response_encode(const struct msg_peer_move_response *message,
     pb.live = message->live;
     pb.after_change = message->after_change;
     pb.waited_ms = message->waited_ms;
+    pb.shard_time_ms = message->shard_time_ms;
+    pb.has_history = message->has_history;
     wire_encode(shardkv_peer_v1_MoveResponse_fields, &pb, out);
 }
 
@@ -203,6 +209,8 @@ int msg_peer_move_response_decode(struct bytes bytes, struct msg_peer_move_respo
     out->live = pb.live;
     out->after_change = pb.after_change;
     out->waited_ms = pb.waited_ms;
+    out->shard_time_ms = pb.shard_time_ms;
+    out->has_history = pb.has_history;
     return 0;
 }
 
@@ -253,6 +261,7 @@ void msg_peer_read_response_encode(const struct msg_peer_read_response *message,
     pb.to_change = message->to_change;
     pb.frozen = message->frozen;
     pb.strained = message->strained;
+    pb.has_history = message->has_history;
     wire_encode(shardkv_peer_v1_MoveReadResponse_fields, &pb, out);
 }
 
@@ -281,5 +290,6 @@ int msg_peer_read_response_decode(struct bytes bytes, struct msg_peer_read_respo
     out->to_change = pb.to_change;
     out->frozen = pb.frozen;
     out->strained = pb.strained;
+    out->has_history = pb.has_history;
     return 0;
 }

@@ -62,6 +62,8 @@ enum method_for {
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                               \
     METHOD(SHARD_MOVE_CHANGES, changes, "/shardkv.peer.v1.ShardMove/Changes",                      \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                               \
+    METHOD(SHARD_MOVE_HISTORY, history, "/shardkv.peer.v1.ShardMove/History",                      \
+           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                               \
     METHOD(SHARD_MOVE_HAND_OVER, hand_over, "/shardkv.peer.v1.ShardMove/HandOver",                 \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                               \
     METHOD(SHARD_MOVE_TOTALS, totals, "/shardkv.peer.v1.ShardMove/Freeze",                         \

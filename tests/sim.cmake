@@ -7,6 +7,7 @@ add_executable(sim_suite
     sim/suite_kvraft.c sim/suite_kvraft_faults.c sim/suite_rsm.c sim/shard_test.c sim/suite_shardkv.c
     sim/suite_shardkv_changes.c sim/suite_moves.c sim/suite_jobs.c sim/job_test.c sim/suite_hand_over.c sim/suite_controllers.c ${CMAKE_SOURCE_DIR}/client/ctl/config_plan.c
     sim/suite_replicas.c sim/suite_members.c sim/suite_rare.c sim/suite_expiry.c sim/suite_fill.c sim/suite_scrub.c sim/suite_watch.c sim/suite_swarm.c sim/storm_faults.c sim/storm_members.c sim/suite_across.c
+    sim/suite_clock.c sim/suite_watch_history.c
     lib/fake_store.c)
 set_target_properties(sim_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_include_directories(sim_suite PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
@@ -47,6 +48,8 @@ set(sim_tests
     sim.NoReadsBeforeReplay sim.MembersDuringAPartition sim.WipedReplicaReturns sim.SessionExpires sim.SessionExpiresInFlight
     sim.WatchTellsEachChangeOnce sim.TablesOutliveFaults
     sim.KeyIsGoneAtOnce sim.KeyStaysGone sim.KeysExpire
+    sim.PreparedTransactionMigrates sim.TtlThroughRollingRestarts sim.TtlThroughGroupRestarts sim.TtlRunsWhileFrozen
+    sim.TicksStopWithTheLastTtl sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ImportedHistoryIsReleased
     sim.TransactionsWithoutOwners sim.ManyTransactionsWithoutOwner sim.NoWriteSkew sim.TransactionsAmongOthers
     sim.ControllersRebuilt sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination
     sim.ControllersRestoredFromAnOlderSave sim.ControllersThatKnowHalf

@@ -14,7 +14,7 @@
 _Static_assert(NODE_COMMAND_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX,
                "the largest entry fits a frame of its own");
 
-enum { SENDER_BYTES_MAX = 128 }; /* what a frame says besides its messages */
+enum { SENDER_BYTES_MAX = 160 }; /* what a frame says besides its messages */
 
 void outbox_init(struct outbox *outbox)
 {
@@ -113,6 +113,8 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.empty = sender->empty;
         about.keeps_level = sender->keeps_level;
         about.little_room = sender->little_room;
+        about.leader_term = sender->leader_term;
+        about.log_time_ms = sender->log_time_ms;
         about.members_term = sender->members.term;
         about.members_index = sender->members.index;
         about.to_incarnation = incarnation_of(sender, frame->peer);

@@ -22,6 +22,8 @@ struct outbox_sender {
     bool keeps_level;             /* see node_options */
     bool little_room;             /* see replica_room.c */
     struct raft_position members; /* where its newest membership stands */
+    uint64_t leader_term;         /* 0: the frames carry no log time */
+    uint64_t log_time_ms;
     uint32_t peer_count;
     struct outbox_peer peers[2 * RAFT_MEMBERS_MAX];
 };

@@ -500,7 +500,10 @@ void replica_poll(struct replica *replica)
         tell_members(replica); /* before frames go to those who are new */
     }
     replica__sender_refresh(replica);
+    replica__log_time_stamp(replica);
     outbox_flush(&replica->outbox, &replica->sender, send_frame, replica);
+    replica->sender.leader_term = 0; /* frames that are sent later must not carry a stale time */
+    replica->sender.log_time_ms = 0;
     if (news) {
         tell_role(replica);
     }

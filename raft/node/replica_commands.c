@@ -11,10 +11,15 @@
  * Log time. Every replica remembers the newest log time it has seen in an entry and when (monotonic
  * clock) it saw it. A leader stamps entries with that time plus what has passed since. So log time
  * goes on with the pace of real seconds while the group works, never goes back along the log (a
- * leader has seen every entry before its own), and no wall clock has a part in it. */
+ * leader has seen every entry before its own), and no wall clock has a part in it.
+ *
+ * The newest entry may be old, so a replica that has restarted or is catching up cannot tell the
+ * current log time from the log. The leader therefore also sends its log time in its frames,
+ * heartbeats included. A leader change then loses one network delay, however idle the group is. */
 #include "raft/node/replica_internal.h"
 
 #include "base/assert.h"
+#include "proto/messages.h"
 #include "raft/node/log_entry.h"
 
 #include <stdatomic.h>
@@ -30,10 +35,31 @@ uint64_t replica__log_time(const struct replica *replica)
     return replica->log_time_ms + (now_ns - replica->log_time_at_ns) / NS_PER_MS;
 }
 
+static void log_time_set(struct replica *replica, uint64_t time_ms)
+{
+    replica->log_time_ms = time_ms;
+    replica->log_time_at_ns = clock_now_ns(replica->env.clock);
+    atomic_store_explicit(&replica->log_time_less_clock_ns,
+                          time_ms * NS_PER_MS - replica->log_time_at_ns, memory_order_release);
+}
+
+/* The current leader's log time, or that of the newest entry if that is later or the leader has
+ * sent none. */
+static void log_time_adopt(struct replica *replica)
+{
+    uint64_t time_ms = replica->log_time_floor_ms;
+    if (replica->leader_time_term != 0 && replica->leader_time_term >= replica->status.term) {
+        uint64_t leader_ns = clock_now_ns(replica->env.clock) + replica->leader_time_offset_ns;
+        time_ms = leader_ns / NS_PER_MS > time_ms ? leader_ns / NS_PER_MS : time_ms;
+    }
+    log_time_set(replica, time_ms);
+}
+
 void replica__log_time_seen(struct replica *replica, uint64_t time_ms)
 {
+    replica->log_time_floor_ms = time_ms;
     if (time_ms > replica__log_time(replica)) {
-        replica__log_time_follow(replica, time_ms);
+        log_time_set(replica, time_ms);
     }
 }
 
@@ -42,10 +68,36 @@ void replica__log_time_seen(struct replica *replica, uint64_t time_ms)
  * a moment ago look idle for as long as the two differ, and its sessions would be forgotten. */
 void replica__log_time_follow(struct replica *replica, uint64_t time_ms)
 {
-    replica->log_time_ms = time_ms;
-    replica->log_time_at_ns = clock_now_ns(replica->env.clock);
-    atomic_store_explicit(&replica->log_time_less_clock_ns,
-                          time_ms * NS_PER_MS - replica->log_time_at_ns, memory_order_release);
+    replica->log_time_floor_ms = time_ms;
+    log_time_adopt(replica);
+}
+
+void replica__log_time_stamp(struct replica *replica)
+{
+    if (replica->status.state == RAFT_LEADER && replica->outbox.count > 0 &&
+        !replica->options.omits_log_time) {
+        replica->sender.leader_term = replica->status.term;
+        replica->sender.log_time_ms = replica__log_time(replica);
+    }
+}
+
+/* Within a term, a frame sets the time back by one millisecond at most. That corrects a local
+ * clock that runs fast, and a frame that was delayed does no harm. */
+void replica__log_time_receive(struct replica *replica, const struct msg_frame *frame)
+{
+    if (frame->leader_term == 0 || frame->leader_term < replica->status.term ||
+        frame->leader_term < replica->leader_time_term) {
+        return;
+    }
+    uint64_t now_ns = clock_now_ns(replica->env.clock);
+    uint64_t time_ns = frame->log_time_ms * NS_PER_MS;
+    uint64_t expected_ns = now_ns + replica->leader_time_offset_ns;
+    if (frame->leader_term == replica->leader_time_term && expected_ns > time_ns + NS_PER_MS) {
+        time_ns = expected_ns - NS_PER_MS;
+    }
+    replica->leader_time_term = frame->leader_term;
+    replica->leader_time_offset_ns = time_ns - now_ns;
+    log_time_adopt(replica);
 }
 
 uint64_t replica_log_time(const struct replica *replica)

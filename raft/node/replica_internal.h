@@ -199,6 +199,9 @@ struct replica {
     bool log_time_behind_install; /* learnt from an entry that came after the last snapshot */
     /* both as one number, modulo 2^64, for other threads */
     _Atomic uint64_t log_time_less_clock_ns;
+    uint64_t log_time_floor_ms;     /* of the newest entry: log time is never set below it */
+    uint64_t leader_time_term;      /* the last term whose leader sent its log time; 0: none */
+    uint64_t leader_time_offset_ns; /* that log time minus the monotonic clock, modulo 2^64 */
     _Atomic uint64_t waits_count; /* see node_waits; written by what applies, read by any thread */
     _Atomic uint64_t waits_total_ns;
 
@@ -327,6 +330,10 @@ uint64_t replica__log_time(const struct replica *replica);
 void replica__log_time_seen(struct replica *replica, uint64_t time_ms);
 /* The newest entry of the log carries it, or what stands for entries that are gone: log time goes on from there. */
 void replica__log_time_follow(struct replica *replica, uint64_t time_ms);
+/* On the leader: puts the current log time into `sender`, for the frames that are sent now. */
+void replica__log_time_stamp(struct replica *replica);
+/* Adopts the log time of a frame from the current leader. Other frames change nothing. */
+void replica__log_time_receive(struct replica *replica, const struct msg_frame *frame);
 /* Makes entries of all that wait, or answers why not. */
 void replica__commands_flush(struct replica *replica);
 /* What waits is so little that it may go on waiting behind an entry on its way. */

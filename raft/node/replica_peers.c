@@ -342,6 +342,7 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
     case PEER_KNOWN:
         break;
     }
+    replica__log_time_receive(replica, &frame);
     step_messages(replica, &frame, frame_bytes, verdict == PEER_KNOWN);
     return frame.from;
 }

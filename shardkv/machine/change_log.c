@@ -8,7 +8,9 @@
  * one reference to it together. A chunk is large enough for the kernel's large pages: in small ones, to bring in new
  * memory would cost as much as all else here. A change that would waste much of a chunk has one for itself.
  *
- * A change in a chunk: its head, the key and the value, and then nothing up to the next multiple of HEAD_ALIGNMENT. */
+ * A change in a chunk: its head, the key and the value, and then nothing up to the next multiple of HEAD_ALIGNMENT.
+ *
+ * Imported changes are in a second log of the same kind. A shard's history is the union of its range in each. */
 #include "shardkv/machine/change_log.h"
 
 #include "base/assert.h"
@@ -66,6 +68,7 @@ struct shard_changes {
 
 struct change_log {
     uint64_t bytes_max;
+    struct change_log *imported; /* NULL in that log itself; its mutex is taken second */
     /* apply thread */
     struct blob *chunk; /* where the next change goes; NULL: there is none yet */
     uint8_t *chunk_data;
@@ -111,7 +114,7 @@ static void ring_drop_first(struct ring *ring)
     ring->count--;
 }
 
-struct change_log *change_log_create(uint64_t bytes_max)
+static struct change_log *create(uint64_t bytes_max)
 {
     struct change_log *log = mem_calloc(1, sizeof(*log));
     log->bytes_max = bytes_max;
@@ -120,6 +123,13 @@ struct change_log *change_log_create(uint64_t bytes_max)
                                                               : bytes_max / CHUNKS;
     log->first_place = 1;
     pthread_mutex_init(&log->mutex, NULL);
+    return log;
+}
+
+struct change_log *change_log_create(uint64_t bytes_max)
+{
+    struct change_log *log = create(bytes_max);
+    log->imported = create(bytes_max);
     return log;
 }
 
@@ -148,7 +158,17 @@ static void drop_oldest(struct change_log *log)
     log->first_place++;
 }
 
-void change_log_clear(struct change_log *log)
+static void forget_shard(struct change_log *log, uint32_t shard)
+{
+    pthread_mutex_lock(&log->mutex);
+    if (shard < log->shard_count) {
+        log->shards[shard].ring.count = 0;
+        log->shards[shard].gone = 0;
+    }
+    pthread_mutex_unlock(&log->mutex);
+}
+
+static void clear(struct change_log *log)
 {
     blob_unref(log->chunk);
     log->chunk = NULL;
@@ -170,15 +190,29 @@ void change_log_clear(struct change_log *log)
     pthread_mutex_unlock(&log->mutex);
 }
 
-void change_log_destroy(struct change_log *log)
+void change_log_clear(struct change_log *log)
 {
-    if (log == NULL) {
-        return;
+    clear(log);
+    clear(log->imported);
+    for (uint32_t i = 0; i < log->imported->shard_count; i++) {
+        forget_shard(log->imported, i); /* so that they can be imported again */
     }
-    change_log_clear(log);
+}
+
+static void destroy(struct change_log *log)
+{
+    clear(log);
     free(log->shards);
     pthread_mutex_destroy(&log->mutex);
     free(log);
+}
+
+void change_log_destroy(struct change_log *log)
+{
+    if (log != NULL) {
+        destroy(log->imported);
+        destroy(log);
+    }
 }
 
 /* ---- in -------------------------------------------------------------------------------------- */
@@ -336,6 +370,21 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
     }
 }
 
+void change_log_import(struct change_log *log, const struct kept_change *change)
+{
+    if (change->number > change_log_imported(log, change->shard)) {
+        change_log_add(log->imported, change);
+        publish_waiting(log->imported);
+    }
+}
+
+void change_log_forget_shard(struct change_log *log, uint32_t shard)
+{
+    publish_waiting(log);
+    forget_shard(log, shard);
+    forget_shard(log->imported, shard);
+}
+
 /* ---- reading --------------------------------------------------------------------------------- */
 
 void change_piece_release(struct change_piece *piece)
@@ -397,43 +446,123 @@ bool change_log_read(struct change_log *log, uint64_t *at, struct change_piece *
     return there;
 }
 
-bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
+/* ---- one shard's history, in both logs ---- */
+
+static void lock_both(struct change_log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    bool covers =
-        after == newest || (after < newest && changes != NULL && changes->ring.count > 0 &&
-                            changes->gone <= after && last_number(changes) >= newest);
+    pthread_mutex_lock(&log->imported->mutex);
+}
+
+static void unlock_both(struct change_log *log)
+{
+    pthread_mutex_unlock(&log->imported->mutex);
     pthread_mutex_unlock(&log->mutex);
-    return covers;
+}
+
+/* One log has the shard's changes after `gone` and up to `last`; none if the two are equal. */
+struct kept_range {
+    uint64_t gone;
+    uint64_t last;
+};
+
+static struct kept_range range_of(const struct change_log *log, uint32_t shard)
+{
+    if (shard >= log->shard_count) {
+        return (struct kept_range){0};
+    }
+    const struct shard_changes *changes = &log->shards[shard];
+    return (struct kept_range){changes->gone,
+                               changes->ring.count > 0 ? last_number(changes) : changes->gone};
+}
+
+static bool has_next(struct kept_range range, uint64_t after)
+{
+    return range.gone <= after && after < range.last;
+}
+
+/* The log has the change after `after`. */
+static void take_shard(const struct change_log *log, uint32_t shard, uint64_t after,
+                       uint64_t before, struct change_piece *out)
+{
+    const struct shard_changes *changes = &log->shards[shard];
+    size_t bytes = 0;
+    bool more = true;
+    for (uint64_t i = after + 1 - changes->first_number; more && i < changes->ring.count; i++) {
+        uint64_t place = changes->places[ring_slot(&changes->ring, (uint32_t)i)];
+        more = place < before && take(log, place, &bytes, out);
+    }
+}
+
+/* With both locked; as change_log_read_shard. */
+static bool read_shard(const struct change_log *log, uint32_t shard, uint64_t after,
+                       uint64_t before, struct change_piece *out)
+{
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = range_of(log->imported, shard);
+    if (has_next(own, after)) {
+        take_shard(log, shard, after, before, out);
+    } else if (has_next(imported, after)) {
+        take_shard(log->imported, shard, after, UINT64_MAX, out);
+    } else {
+        return own.gone <= after && imported.gone <= after;
+    }
+    return true;
+}
+
+bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
+{
+    lock_both(log);
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = range_of(log->imported, shard);
+    unlock_both(log);
+    uint64_t reached = after;
+    while (has_next(own, reached) || has_next(imported, reached)) {
+        reached = has_next(own, reached) ? own.last : imported.last;
+    }
+    return after <= newest && reached >= newest;
 }
 
 bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t after, uint64_t before,
                            struct change_piece *out)
 {
     change_piece_release(out);
-    pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    bool whole = changes == NULL || changes->gone <= after;
-    if (whole && changes != NULL && changes->ring.count > 0 && after < last_number(changes)) {
-        size_t bytes = 0;
-        bool more = true;
-        for (uint64_t i = after + 1 - changes->first_number; more && i < changes->ring.count; i++) {
-            uint64_t place = changes->places[ring_slot(&changes->ring, (uint32_t)i)];
-            more = place < before && take(log, place, &bytes, out);
-        }
-    }
-    pthread_mutex_unlock(&log->mutex);
+    lock_both(log);
+    bool whole = read_shard(log, shard, after, before, out);
+    unlock_both(log);
     return whole;
+}
+
+void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
+                       struct change_piece *out)
+{
+    change_piece_release(out);
+    lock_both(log);
+    uint64_t own_gone = range_of(log, shard).gone;
+    uint64_t imported_gone = range_of(log->imported, shard).gone;
+    while (!read_shard(log, shard, after, UINT64_MAX, out)) { /* skips to the next range */
+        bool own_first = own_gone > after && (imported_gone <= after || own_gone < imported_gone);
+        after = own_first ? own_gone : imported_gone;
+    }
+    unlock_both(log);
 }
 
 uint64_t change_log_newest(struct change_log *log, uint32_t shard)
 {
-    pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    uint64_t newest = changes != NULL && changes->ring.count > 0 ? last_number(changes) : 0;
-    pthread_mutex_unlock(&log->mutex);
-    return newest;
+    lock_both(log);
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = range_of(log->imported, shard);
+    unlock_both(log);
+    uint64_t newest = own.last > own.gone ? own.last : 0;
+    return imported.last > imported.gone && imported.last > newest ? imported.last : newest;
+}
+
+uint64_t change_log_imported(struct change_log *log, uint32_t shard)
+{
+    pthread_mutex_lock(&log->imported->mutex);
+    uint64_t last = range_of(log->imported, shard).last;
+    pthread_mutex_unlock(&log->imported->mutex);
+    return last;
 }
 
 uint64_t change_log_capacity(const struct change_log *log)

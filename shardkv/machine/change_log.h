@@ -7,7 +7,10 @@
  * has all changes between two numbers. A number that does not follow the one before it (the shard was elsewhere, or
  * changes were not kept for a while) begins the shard anew.
  *
- * Threads: add, publish and clear on the apply thread; the rest on any. */
+ * Changes that a shard brings along from its former group are imported. They have a budget of their own, of the same
+ * size, so that a migration evicts none of this group's changes. They have no place, and are read by shard only.
+ *
+ * Threads: add, import, publish, forget and clear on the apply thread; the rest on any. */
 #ifndef SHARDKV_MACHINE_CHANGE_LOG_H
 #define SHARDKV_MACHINE_CHANGE_LOG_H
 
@@ -35,6 +38,12 @@ void change_log_add(struct change_log *log, const struct kept_change *change);
 /* True: something was published since the last time. */
 bool change_log_publish(struct change_log *log);
 void change_log_clear(struct change_log *log);
+/* Copies a change that another group made, and publishes it. Ignores one that is not after change_log_imported. */
+void change_log_import(struct change_log *log, const struct kept_change *change);
+/* The number of the shard's last imported change; 0: none since the last clear. */
+uint64_t change_log_imported(struct change_log *log, uint32_t shard);
+/* Drops the shard's history, because its change numbers start again. */
+void change_log_forget_shard(struct change_log *log, uint32_t shard);
 
 /* A few changes, which live until they are released. Zeroed before its first use. */
 enum { CHANGE_PIECE_MAX = 256 };
@@ -61,6 +70,9 @@ bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, u
  * piece: there are no more. */
 bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t after, uint64_t before,
                            struct change_piece *out) MUST_USE;
+/* The shard's oldest changes after number `after` that are still here. An empty piece: there are none. */
+void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
+                       struct change_piece *out);
 /* The newest of the shard, if it is here; 0: none is. */
 uint64_t change_log_newest(struct change_log *log, uint32_t shard);
 /* Of the shard's changes before this place, the last one's number. `newest`: of all that there were when the caller

@@ -15,14 +15,20 @@ static bool is_config(enum kv_command_kind kind)
 static bool has_fence(enum kv_command_kind kind)
 {
     return !is_config(kind) && kind != KV_COMMAND_EXPIRE && kind != KV_COMMAND_NUMBER_DELETES &&
-           kind != KV_COMMAND_TIME && kind != KV_COMMAND_REMOVE_ENDED;
+           kind != KV_COMMAND_TIME && kind != KV_COMMAND_REMOVE_ENDED &&
+           kind != KV_COMMAND_PRUNE_ENDS;
+}
+
+static bool is_install(enum kv_command_kind kind)
+{
+    return kind == KV_COMMAND_INSTALL || kind == KV_COMMAND_INSTALL_CLOCK;
 }
 
 static bool has_generation(enum kv_command_kind kind)
 {
-    return kind == KV_COMMAND_CHUNK || kind == KV_COMMAND_INSTALL || kind == KV_COMMAND_PULL_LIVE ||
+    return kind == KV_COMMAND_CHUNK || is_install(kind) || kind == KV_COMMAND_PULL_LIVE ||
            kind == KV_COMMAND_CHANGES || kind == KV_COMMAND_PULL_BEHIND ||
-           kind == KV_COMMAND_PULL_ANEW;
+           kind == KV_COMMAND_PULL_ANEW || kind == KV_COMMAND_HISTORY;
 }
 
 /* The group that the shard goes to. */
@@ -110,7 +116,7 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_sized(out, command->last_row);
         put_u8(out, command->end ? 1 : 0);
         put_sized(out, command->rows);
-    } else if (command->kind == KV_COMMAND_INSTALL) {
+    } else if (is_install(command->kind)) {
         put_varint(out, command->row_count);
         put_varint(out, command->row_bytes);
         put_u64(out, command->checksum);
@@ -120,8 +126,12 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_varint(out, command->noted_to);
         put_varint(out, command->until);
         put_sized(out, command->rows);
-    } else if (command->kind == KV_COMMAND_JUDGE) {
+    } else if (command->kind == KV_COMMAND_JUDGE || command->kind == KV_COMMAND_HISTORY) {
         put_sized(out, command->rows);
+    }
+    if (command->kind == KV_COMMAND_INSTALL_CLOCK) {
+        put_u8(out, command->has_clock ? 1 : 0);
+        put_u64(out, command->clock_offset_ms);
     }
     if (has_until(command->kind)) {
         put_varint(out, command->until);
@@ -137,6 +147,7 @@ static bool is_known(uint8_t kind)
     return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) ||
            (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
+           (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_PRUNE_ENDS) ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
@@ -172,7 +183,7 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->last_row = get_sized(&reader, MOVE_ROW_KEY_BYTES_MAX);
         out->end = get_u8(&reader) != 0;
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
-    } else if (kind == KV_COMMAND_INSTALL) {
+    } else if (is_install(out->kind)) {
         out->row_count = get_varint(&reader);
         out->row_bytes = get_varint(&reader);
         out->checksum = get_u64(&reader);
@@ -182,8 +193,12 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->noted_to = get_varint(&reader);
         out->until = get_varint(&reader);
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
-    } else if (kind == KV_COMMAND_JUDGE) {
+    } else if (kind == KV_COMMAND_JUDGE || kind == KV_COMMAND_HISTORY) {
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
+    }
+    if (kind == KV_COMMAND_INSTALL_CLOCK) {
+        out->has_clock = get_u8(&reader) != 0;
+        out->clock_offset_ms = get_u64(&reader);
     }
     out->until = has_until(out->kind) ? get_varint(&reader) : out->until;
     if (kind == KV_COMMAND_FILL) {

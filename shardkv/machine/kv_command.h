@@ -72,6 +72,13 @@ enum kv_command_kind {
     KV_COMMAND_SHORT_STEP = 0xb0,
     /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
+    /* From level 10 on, at the destination of a migration: */
+    /* as INSTALL, then has_clock, clock_offset_ms: also sets the shard's clock (kv_expiry.c) */
+    KV_COMMAND_INSTALL_CLOCK = 0xdc,
+    /* shard, number, generation, rows: changes that the source kept for watchers (kv_watch.c) */
+    KV_COMMAND_HISTORY = 0xdd,
+    /* From level 10 on. shard: drops expiry times that no row has any more (kv_expiry.c) */
+    KV_COMMAND_PRUNE_ENDS = 0xde,
 };
 
 enum {
@@ -120,6 +127,9 @@ struct kv_command {
     uint64_t row_count; /* INSTALL: what the source says it has. FILL: in the table */
     uint64_t row_bytes;
     uint64_t checksum;
+    /* INSTALL_CLOCK: the shard's clock at the source minus this group's log time, modulo 2^64, if that is known */
+    bool has_clock;
+    uint64_t clock_offset_ms;
 };
 
 /* Not for BLOCK, whose payload is the block itself. */

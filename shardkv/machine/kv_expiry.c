@@ -10,8 +10,9 @@
  *   - What has ended by the leader's clock is not told to be there: kv_machine_read and kv_machine_scan say until when
  *     their answer holds, and if that is over, the service lets time pass by an entry of the log (KV_COMMAND_TIME) and
  *     reads again.
- *   - A shard's time stands still while it moves. Its source says nothing after the entry that froze it, and goes from
- *     there at its destination: nothing comes back, and nothing ends early.
+ *   - A shard's clock moves with it. The source answers nothing after the entry that froze the shard, and the
+ *     destination continues from that time at least, so no key comes back. KV_COMMAND_INSTALL_CLOCK then adds the time
+ *     for which the shard was frozen, as the source measured it, so no key expires early or late.
  *
  * Room. A row that has ended is gone for everybody, and still lies on the disk. Each end is filed under its time
  * (`e`, keys.h), so that the driver sees when there is something to remove (first_end_ms), and removes so many a
@@ -44,6 +45,31 @@ bool kv__has_ended(const struct kv_machine *machine, uint32_t shard, uint64_t en
 {
     uint64_t now_ms = machine->judged_ms != 0 ? machine->judged_ms : kv__shard_time(machine, shard);
     return end_ms != 0 && end_ms <= now_ms;
+}
+
+void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *command)
+{
+    uint32_t shard = command->shard;
+    struct shard_record *record = &machine->shards[shard];
+    uint64_t now_ms = kv__shard_time(machine, shard);
+    uint64_t source_ms = machine->time_ms + command->clock_offset_ms;
+    if (command->has_clock && record->first_end_ms != 0 && (int64_t)(source_ms - now_ms) > 0) {
+        now_ms = source_ms;
+    }
+    /* A prepared transaction finishes as of the shard time at which it was prepared. A shard without expiring keys
+     * arrives without its clock. If this group's log time were earlier, the transaction would take a key that it has
+     * just written with a TTL for expired. */
+    const struct txn_entry *entry =
+        txn_table_has(&machine->txns, shard) ? machine->txns.shards[shard].prepared : NULL;
+    for (; entry != NULL; entry = entry->next) {
+        now_ms = entry->number > now_ms ? entry->number : now_ms;
+    }
+    record->clock_ahead_ms = now_ms - machine->time_ms;
+}
+
+uint64_t kv_machine_applied_time_ms(struct kv_machine *machine)
+{
+    return atomic_load(&machine->applied_time_ms);
 }
 
 void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t from_ms,
@@ -179,5 +205,52 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
     *answer = locked_ms != 0 ? ERR_BUSY : 0;
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;
+    return error;
+}
+
+/* A put without a TTL leaves the former expiry time of its key in the index, and a delete leaves first_end_ms set. This
+ * drops such entries up to the first that is valid, so that a shard without expiring keys is seen to have none. */
+int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer)
+{
+    struct shard_record *record = kv__shard(machine, command->shard);
+    *answer = record == NULL ? ERR_SHARD_RANGE : 0;
+    if (record == NULL || record->state != SHARD_SERVING || record->first_end_ms == 0) {
+        return 0;
+    }
+    const struct store_ops *ops = machine->store.ops;
+    struct store_key from;
+    struct store_key to;
+    key_range(KEY_SPACE_END, command->shard, &from, &to);
+    key_of_end(command->shard, record->first_end_ms, BYTES_EMPTY, &from);
+    struct store_iterator *iterator = ops->iterator_create(
+        machine->store.store, NULL, store_key_view(&from), store_key_view(&to));
+    uint64_t first_ms = 0;
+    uint64_t bytes = 0;
+    int error = 0;
+    for (uint32_t i = 0; ops->iterator_valid(iterator); i++) {
+        struct bytes key;
+        struct kv_row_view row;
+        error = key_parse_end(ops->iterator_key(iterator), &first_ms, &key) ? 0 : ERR_CORRUPT;
+        if (error != 0 || i == KV_ENDED_ROWS_MAX || bytes > KV_ENDED_BYTES_MAX ||
+            (error = kv__row_get(machine, command->shard, key, &row)) != 0) {
+            break;
+        }
+        bool valid = row.filed_ms == first_ms;
+        bytes += row.pinned.bytes.size;
+        kv__row_release(machine, &row);
+        if (valid) {
+            break;
+        }
+        kv__file_end(machine, command->shard, key, first_ms, 0);
+        first_ms = 0;
+        ops->iterator_next(iterator);
+    }
+    error = error != 0 ? error : ops->iterator_error(iterator);
+    ops->iterator_destroy(iterator);
+    if (error == 0 && first_ms != record->first_end_ms) {
+        record->first_end_ms = first_ms;
+        kv__shard_touch(machine, command->shard);
+        machine->table_dirty = true;
+    }
     return error;
 }

@@ -266,6 +266,9 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         return 0;
     }
     remember_drop(machine, command->shard, record);
+    if (command->kind == KV_COMMAND_INSTALL_CLOCK) {
+        kv__set_shard_clock(machine, command);
+    }
     struct shard_record serving = {
         .state = SHARD_SERVING,
         .number = record->number,

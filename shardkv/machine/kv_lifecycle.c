@@ -105,6 +105,9 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
         return; /* still not here, whatever the config after ours says */
     }
     bool ours = record->state == SHARD_FROZEN || source == 0;
+    if (ours && record->state != SHARD_FROZEN) {
+        change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
+    }
     record->generation = ours ? 0 : record->generation;
     record->state = ours ? SHARD_SERVING : SHARD_PULLING;
     record->number = config->number;

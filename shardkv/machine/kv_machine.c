@@ -350,6 +350,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_STEP:
     case KV_COMMAND_SHORT_STEP:
     case KV_COMMAND_FORGET:
+    case KV_COMMAND_PRUNE_ENDS:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
@@ -363,6 +364,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
     case KV_COMMAND_TAKE_BACK:
+    case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return machine->overlay.count > 0;
     case KV_COMMAND_CONFIG:
@@ -378,6 +380,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_NUMBER_DELETES:
     case KV_COMMAND_TIME:
     case KV_COMMAND_KEEP:
+    case KV_COMMAND_HISTORY:
     case KV_COMMAND_DROP_CONFIRMED: /* records in memory only */
     case KV_COMMAND_JUDGE:
         return false;
@@ -420,8 +423,13 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_give_up(machine, command, answer);
     case KV_COMMAND_CHUNK:
         return kv__apply_chunk(machine, command, time_ms, answer);
+    case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return kv__apply_install(machine, command, answer);
+    case KV_COMMAND_PRUNE_ENDS:
+        return kv__apply_prune_ends(machine, command, answer);
+    case KV_COMMAND_HISTORY:
+        return kv__apply_history(machine, command, answer);
     case KV_COMMAND_DROP:
         return kv__apply_drop(machine, command, answer);
     case KV_COMMAND_STEP:
@@ -514,6 +522,7 @@ static int apply(void *sm, const struct sm_batch *batch)
     }
     if (error == 0) {
         session_cache_trim(&machine->sessions);
+        atomic_store(&machine->applied_time_ms, machine->time_ms);
         kv__set_applied(machine, batch->last);
         kv__publish_changes(machine);
     }

@@ -76,6 +76,10 @@ struct kv_table *kv_machine_table(struct kv_machine *machine);
 
 /* The newest changes of keys, while the log says that they are kept (kv_watch.c). Lives as long as the machine. */
 struct change_log *kv_machine_changes(struct kv_machine *machine);
+/* Grows whenever the log asks for changes to be kept, also if they are kept already. */
+uint64_t kv_machine_keep_requests(struct kv_machine *machine);
+/* Log time of the newest command that this process has applied; 0: none yet. */
+uint64_t kv_machine_applied_time_ms(struct kv_machine *machine);
 
 /* Answers a block of reads (checked before by block_check) as of now: appends what a
  * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. */
@@ -273,6 +277,17 @@ struct kv_live_changes {
  * any more, so the copy has to begin anew. */
 int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                     uint64_t after, size_t bytes_max, struct kv_live_changes *out) MUST_USE;
+/* The changes after number `after` that are kept for watchers, packed for KV_COMMAND_HISTORY; it skips those that are
+ * gone. `now_ms` is the log time. Sets all of `out` but `to`. Errors of kv_live_check. */
+struct kv_history_request {
+    uint32_t shard;
+    uint64_t number, to_group;
+    uint64_t after;
+    uint64_t now_ms;
+    size_t bytes_max; /* at least one change is returned, whatever its size */
+};
+int kv_history_read(struct kv_machine *machine, const struct kv_history_request *request,
+                    struct kv_live_changes *out) MUST_USE;
 /* The keys at the mark in entry `index` of the log, counted from this disk: as kv_mark_sums, kv_mark_count. Of a
  * hold, too. ERR_BUSY also while another thread counts the same. */
 int kv_live_sums(struct kv_machine *machine, uint32_t shard, uint64_t index,

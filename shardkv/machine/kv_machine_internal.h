@@ -82,9 +82,11 @@ struct kv_machine {
     bool keeps_changes; /* KV_COMMAND_KEEP */
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
-    uint64_t read_until_ms; /* see kv_machine_read_until */
-    bool read_all_well;     /* see kv_machine_read_all_well */
-    char ttl_text[24];      /* the value of the ttl that was read last */
+    _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
+    _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
+    uint64_t read_until_ms;           /* see kv_machine_read_until */
+    bool read_all_well;               /* see kv_machine_read_all_well */
+    char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. txn_changes: of prepared ones, for scans, which do not wait for the mutex */
     struct txn_table txns;
     atomic_uint txn_changes;
@@ -209,6 +211,8 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
 void kv__let_rows_end(struct kv_machine *machine);
 uint64_t kv__shard_time(const struct kv_machine *machine, uint32_t shard);
 bool kv__has_ended(const struct kv_machine *machine, uint32_t shard, uint64_t end_ms);
+/* For KV_COMMAND_INSTALL_CLOCK. Never sets the clock of a shard with expiring keys back. */
+void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *command);
 /* The row's end was `from_ms` and becomes `to_ms`; 0: none. */
 void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t from_ms,
                   uint64_t to_ms);
@@ -216,6 +220,7 @@ void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
 int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t *end_ms);
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
                            int *answer);
+int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer);
 
 /* kv_fill.c */
 int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
@@ -227,6 +232,7 @@ size_t kv__attached_bytes(struct bytes payload); /* of state_machine_ops */
 void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *change,
                      const struct overlay_row *row, uint64_t number);
 void kv__apply_keep(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_history(struct kv_machine *machine, const struct kv_command *command, int *answer);
 /* At a batch's end: what was kept, and then the table if it has changed, so that whoever sees there that a shard has
  * left finds its last changes. */
 void kv__publish_changes(struct kv_machine *machine);
@@ -381,6 +387,8 @@ int kv__apply_forget(struct kv_machine *machine, const struct kv_command *comman
 /* A destination asks, and has all changes up to this one. `further`: and more rows than when it asked before. Any
  * thread, with the gate entered. */
 void kv__heard(struct kv_machine *machine, uint32_t shard, uint64_t change, bool further);
+/* The same, for progress that is not a change number. */
+void kv__heard_step(struct kv_machine *machine, uint32_t shard);
 void kv__heard_drop(struct kv_machine *machine); /* as kv__marks_drop */
 
 /* kv_pieces.c */

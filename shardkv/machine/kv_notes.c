@@ -54,6 +54,17 @@ void kv__heard(struct kv_machine *machine, uint32_t shard, uint64_t change, bool
     pthread_mutex_unlock(&machine->state_mutex);
 }
 
+void kv__heard_step(struct kv_machine *machine, uint32_t shard)
+{
+    pthread_mutex_lock(&machine->state_mutex);
+    struct heard *heard = heard_of(machine, shard);
+    if (heard != NULL) {
+        heard->lately = true;
+        heard->steps++;
+    }
+    pthread_mutex_unlock(&machine->state_mutex);
+}
+
 uint64_t kv_live_steps(struct kv_machine *machine, uint32_t shard)
 {
     pthread_mutex_lock(&machine->state_mutex);

@@ -3,11 +3,23 @@
  * Nobody watches, and nothing is kept: that costs a test of a bool for each change. KV_COMMAND_KEEP begins and ends it
  * in the group's log, so that all replicas keep the same changes, and a watch goes on at whoever leads next. It is
  * replicated state, since a replica that starts anew must know; the changes themselves are only in memory, and a
- * replica that starts has those that it applies from then on. */
+ * replica that starts has those that it applies from then on.
+ *
+ * A shard's history moves with the shard, so that a watcher can resume at the new owner when the former one is gone.
+ * The destination's leader fetches it (kv_history_read) and proposes it as KV_COMMAND_HISTORY, which gives it to every
+ * replica and makes the group keep changes. The history is packed as a sequence of
+ *
+ *     varint number, u8 kind, varint age_ms, varint ttl_ms, sized key, sized value
+ *
+ * with an age instead of a time, because the log times of two groups are unrelated. */
 #include "shardkv/machine/kv_machine_internal.h"
 
+#include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "proto/limits.h"
+
+#include <stdlib.h>
 
 METRIC(watch_change_count, COUNTER, "changes of keys that were kept for those who watch");
 
@@ -36,6 +48,10 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
 void kv__apply_keep(struct kv_machine *machine, const struct kv_command *command)
 {
     bool keeps = command->number != 0;
+    if (keeps) {
+        atomic_fetch_add(&machine->keep_requests, 1);
+        machine->table_dirty = true; /* so that keys_changed is called */
+    }
     if (keeps == machine->keeps_changes) {
         return;
     }
@@ -66,4 +82,100 @@ void kv__publish_changes(struct kv_machine *machine)
 struct change_log *kv_machine_changes(struct kv_machine *machine)
 {
     return machine->changes;
+}
+
+uint64_t kv_machine_keep_requests(struct kv_machine *machine)
+{
+    return atomic_load(&machine->keep_requests);
+}
+
+/* ---- history of a migrating shard ---- */
+
+enum { PACKED_CHANGE_OVERHEAD_BYTES_MAX = 5 * 10 + 1 };
+
+/* False: the change does not fit, and nothing was appended. */
+static bool pack_change(const struct kept_change *change, const struct kv_history_request *request,
+                        struct buf *out)
+{
+    size_t size = PACKED_CHANGE_OVERHEAD_BYTES_MAX + change->key.size + change->value.size;
+    if (out->size > 0 && out->size + size > request->bytes_max) {
+        return false;
+    }
+    /* The time of an imported change may be before log time 0, modulo 2^64. */
+    int64_t age_ms = (int64_t)(request->now_ms - change->time_ms);
+    put_varint(out, change->number);
+    put_u8(out, (uint8_t)change->kind);
+    put_varint(out, age_ms > 0 ? (uint64_t)age_ms : 0);
+    put_varint(out, change->ttl_ms);
+    put_sized(out, change->key);
+    put_sized(out, change->value);
+    return true;
+}
+
+/* False: malformed. */
+static bool unpack_change(struct reader *reader, uint32_t shard, uint64_t now_ms,
+                          struct kept_change *out)
+{
+    out->shard = shard;
+    out->number = get_varint(reader);
+    uint8_t kind = get_u8(reader);
+    out->kind = (enum key_change_kind)kind;
+    out->time_ms = now_ms - get_varint(reader);
+    out->ttl_ms = get_varint(reader);
+    out->key = get_sized(reader, KEY_BYTES_MAX);
+    out->value = get_sized(reader, VALUE_BYTES_MAX);
+    return !reader->failed && out->number != 0 && out->key.size > 0 &&
+           (kind == KEY_PUT || kind == KEY_DELETE || kind == KEY_EXPIRED);
+}
+
+int kv_history_read(struct kv_machine *machine, const struct kv_history_request *request,
+                    struct kv_live_changes *out)
+{
+    buf_clear(&out->rows);
+    int error = kv_live_check(machine, request->shard, request->number, request->to_group);
+    if (error != 0) {
+        return error;
+    }
+    /* Checked before the read: a shard's last changes are published before it is seen as frozen. */
+    out->frozen = kv_move_check(machine, request->shard, request->number, request->to_group) == 0;
+    out->end = false;
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    uint64_t after = request->after;
+    bool fits = true;
+    while (fits && !out->end) {
+        change_log_export(machine->changes, request->shard, after, piece);
+        out->end = piece->count == 0;
+        for (uint32_t i = 0; fits && i < piece->count; i++) {
+            fits = pack_change(&piece->changes[i], request, &out->rows);
+            after = piece->changes[i].number;
+        }
+    }
+    change_piece_release(piece);
+    free(piece);
+    if (out->rows.size > 0 && kv__gate_enter(machine) == 0) {
+        kv__heard_step(machine, request->shard); /* so that the shard is not taken back meanwhile */
+        kv__gate_leave(machine);
+    }
+    return 0;
+}
+
+int kv__apply_history(struct kv_machine *machine, const struct kv_command *command, int *answer)
+{
+    if (kv__pull_of(machine, command, answer) == NULL) {
+        return 0;
+    }
+    struct kept_change change;
+    for (struct reader reader = reader_of(command->rows); reader_left(&reader) > 0;) {
+        if (!unpack_change(&reader, command->shard, machine->time_ms, &change)) {
+            *answer = ERR_PROTOCOL;
+            return 0;
+        }
+    }
+    kv__apply_keep(machine, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1});
+    struct reader reader = reader_of(command->rows);
+    while (reader_left(&reader) > 0 &&
+           unpack_change(&reader, command->shard, machine->time_ms, &change)) {
+        change_log_import(machine->changes, &change);
+    }
+    return 0;
 }

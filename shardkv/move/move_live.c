@@ -64,6 +64,35 @@ void move__changes(void *context, struct rpc_call *rpc_call, struct bytes reques
     move__read_in_worker(context, rpc_call, request, changes_job);
 }
 
+static bool history_job(void *context, bool stopping)
+{
+    struct move_call *call = context;
+    const struct move_service_options *options = &call->service->options;
+    struct kv_live_changes history = {0};
+    const struct kv_history_request request = {.shard = call->request.shard,
+                                               .number = call->request.config_number,
+                                               .to_group = call->request.to_group,
+                                               .after = call->after_change,
+                                               .now_ms = node_log_time(options->node),
+                                               .bytes_max = call->bytes_max};
+    int error = stopping ? ERR_SHUTDOWN : kv_history_read(options->machine, &request, &history);
+    move__reply_read(call->service, call->call,
+                     &(struct msg_peer_read_response){.error = error,
+                                                      .rows = buf_view(&history.rows),
+                                                      .end = history.end,
+                                                      .frozen = history.frozen});
+    buf_deinit(&history.rows);
+    move__call_free(call);
+    return true;
+}
+
+void move__history(void *context, struct rpc_call *rpc_call, struct bytes request,
+                   struct blob *owner)
+{
+    (void)owner;
+    move__read_in_worker(context, rpc_call, request, history_job);
+}
+
 static void end_with(struct move_call *call, int error)
 {
     move__finish(call, error, NULL);

@@ -36,6 +36,14 @@ static void leader_address(struct move_service *service, char out[ADDRESS_BYTES_
     snprintf(out, ADDRESS_BYTES_MAX, "%s", status.leader_address);
 }
 
+static bool keeps_changes(const struct move_service *service)
+{
+    struct kv_table *table = kv_machine_table(service->options.machine);
+    bool keeps = table->keeps_changes;
+    kv_table_unref(table);
+    return keeps;
+}
+
 void move__reply_read(struct move_service *service, struct rpc_call *call,
                       struct msg_peer_read_response *response)
 {
@@ -50,6 +58,7 @@ void move__reply_read(struct move_service *service, struct rpc_call *call,
     const struct clock *clock = service->options.clock;
     response->strained =
         clock != NULL && kv_service_is_strained(service->options.status, clock_now_ns(clock));
+    response->has_history = response->error == 0 && keeps_changes(service);
     response->rows_crc32c = crc32c_extend(0, response->rows.data, response->rows.size);
     struct buf bytes = {0};
     msg_peer_read_response_encode(response, &bytes);
@@ -79,6 +88,21 @@ static uint64_t waited_ms(const struct move_call *call)
     return waited;
 }
 
+/* The clock of a shard that is frozen for this call; 0: it is not. */
+static uint64_t shard_time_ms(const struct move_call *call)
+{
+    struct kv_table *table = kv_machine_table(call->service->options.machine);
+    uint64_t time_ms = 0;
+    if (call->request.shard < table->shard_count) {
+        const struct shard_record *record = &table->shards[call->request.shard];
+        if (record->state == SHARD_FROZEN && record->number == call->request.config_number) {
+            time_ms = node_log_time(call->service->options.node) + record->clock_ahead_ms;
+        }
+    }
+    kv_table_unref(table);
+    return time_ms;
+}
+
 void move__finish(struct move_call *call, int error, const struct totals *totals)
 {
     bool live = error == 0 && call->live;
@@ -91,6 +115,8 @@ void move__finish(struct move_call *call, int error, const struct totals *totals
         snprintf(response.message, sizeof(response.message), "%s", err_text(error));
     } else if (call->call != NULL) {
         response.waited_ms = waited_ms(call);
+        response.shard_time_ms = shard_time_ms(call);
+        response.has_history = keeps_changes(call->service);
     }
     if (error == 0 && totals != NULL) {
         response.rows = totals->sums.rows;

@@ -2,7 +2,7 @@
  *
  *   move_service.c  calls and answers; Open, Read, Drop
  *   move_totals.c   Totals and Count: what the replicas have, each by its own disk
- *   move_live.c     ReadLive, Changes, HandOver: copying a shard that is served */
+ *   move_live.c     ReadLive, Changes, History, HandOver: copying a shard that is served */
 #ifndef SHARDKV_MOVE_MOVE_SERVICE_INTERNAL_H
 #define SHARDKV_MOVE_MOVE_SERVICE_INTERNAL_H
 

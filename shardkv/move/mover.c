@@ -149,7 +149,7 @@ static void run_numbers(struct mover *mover, struct task *task)
     }
 }
 
-static uint64_t log_time(const struct mover *mover, uint64_t now_ns)
+uint64_t mover__log_time(const struct mover *mover, uint64_t now_ns)
 {
     return mover->log_time_ms + (now_ns - mover->log_time_at_ns) / NS_PER_MS;
 }
@@ -158,7 +158,7 @@ static uint64_t log_time(const struct mover *mover, uint64_t now_ns)
 static void run_ended(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct kv_table *table = mover->table;
-    uint64_t time_ms = log_time(mover, now_ns);
+    uint64_t time_ms = mover__log_time(mover, now_ns);
     for (uint32_t i = 0; i < table->shard_count; i++) {
         mover->ended_shard = (mover->ended_shard + 1) % table->shard_count;
         if (shard_record_has_ended_rows(&table->shards[mover->ended_shard], time_ms)) {
@@ -219,6 +219,7 @@ static void begin_attempt(struct task *task, uint64_t generation)
 {
     mover__ahead_end(&task->ahead);
     task->totals = (struct totals_ahead){0};
+    task->history = (struct history_copy){0};
     task->opened = false;
     task->live = false;
     task->from_change = 0;
@@ -297,6 +298,9 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
         return;
     }
     note_time(task, verb, now_ns);
+    if (mover__copy_history(mover, task, verb, now_ns)) {
+        return;
+    }
     if (verb == MOVER_TOTALS && mover__install(mover, task, now_ns)) {
         return;
     }
@@ -528,7 +532,7 @@ static void find_drops(struct mover *mover, uint64_t now_ns)
 static uint64_t next_end_ns(const struct mover *mover, uint64_t now_ns)
 {
     const struct kv_table *table = mover->table;
-    uint64_t time_ms = log_time(mover, now_ns);
+    uint64_t time_ms = mover__log_time(mover, now_ns);
     uint64_t left_ms = UINT64_MAX;
     for (uint32_t i = 0; i < table->shard_count; i++) {
         const struct shard_record *record = &table->shards[i];

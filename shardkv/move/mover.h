@@ -12,6 +12,8 @@
  *                                           while it does not get less, the source slows writes down
  *   ... that a config still gives to its    the same, but in the place of HandOver the source is asked whether it
  *   source: a job                           could, and the controllers are told: HAND_OVER_JOBS
+ *   ... whose source keeps changes for      History -> HISTORY ..., before each Changes and before INSTALL
+ *   watchers
  *   a shard PULLING that is to be cleared   STEP ...
  *   a shard DROPPING                        STEP ...
  *   a pending drop                          Drop, TELL_MOVED -> DROP_CONFIRMED
@@ -60,6 +62,8 @@ struct mover_options {
     uint64_t poll_interval_ns;   /* ask for the next config even if none is known; default 5 s */
     /* What kv_live_steps says, asked of shards that nobody has taken for long; NULL: nobody comes forward. */
     uint64_t (*steps)(void *context, uint32_t shard);
+    /* What change_log_imported says on this replica; NULL: no history is fetched. */
+    uint64_t (*imported)(void *context, uint32_t shard);
     /* For people: programs write to the shard of this move as fast as it is copied. May be NULL. */
     void (*outrun)(void *context, uint32_t shard, uint64_t number);
     void *context;
@@ -81,10 +85,12 @@ enum {
     MOVER_LEVEL_RETURN = 1,  /* shards are taken back, and served while they are copied */
     MOVER_LEVEL_NUMBERS = 1, /* deletes take change numbers */
     MOVER_LEVEL_EXPIRY = 2,
+    MOVER_LEVEL_WATCH = 3,
     MOVER_LEVEL_ACROSS = 4, /* transactions over several shards */
     MOVER_LEVEL_JOBS = 5,
     MOVER_LEVEL_MOVED = 7, /* notes are given up; configs wait for no other group */
     MOVER_LEVEL_SHORT_STEPS = 8,
+    MOVER_LEVEL_V0_3 = 10, /* a shard's clock and its watch history move with it */
 };
 
 enum mover_action_kind {
@@ -105,6 +111,7 @@ enum mover_verb {
     MOVER_READ,
     MOVER_TOTALS,
     MOVER_DROP,
+    MOVER_HISTORY,
 };
 
 struct mover_action {
@@ -126,7 +133,7 @@ struct mover_action {
     uint64_t from_group;
     uint64_t to_group;
     struct buf after_row;  /* READ, READ_LIVE: given */
-    uint64_t after_change; /* CHANGES */
+    uint64_t after_change; /* CHANGES, HISTORY */
     bool brakes;           /* CHANGES: the source is to slow down writes to the shard */
     bool live;             /* OPEN: we can copy what is served on */
     bool rows_end;         /* we can take keys that expire, */
@@ -154,7 +161,9 @@ struct mover_reply {
     uint64_t row_count; /* TOTALS */
     uint64_t row_bytes;
     uint64_t checksum;
-    uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t shard_time_ms; /* TOTALS: the shard's clock at the source; 0: not known */
+    bool has_history;       /* the source keeps changes for watchers */
 };
 
 struct mover *mover_create(const struct mover_options *options); /* gives */

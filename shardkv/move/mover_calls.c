@@ -103,8 +103,8 @@ static void fill_call(struct mover *mover, const struct task *task, enum mover_v
     action->to_group = mover->options.group_id;
     action->timeout_ns = mover->options.call_timeout_ns;
     /* Only what programs wait for comes in large pieces: for each change its former row is looked up here. */
-    bool may_wait =
-        verb == MOVER_READ_LIVE || (verb == MOVER_CHANGES && task->number >= KV_JOB_NAMES);
+    bool catches_up = verb == MOVER_CHANGES || verb == MOVER_HISTORY;
+    bool may_wait = verb == MOVER_READ_LIVE || (catches_up && task->number >= KV_JOB_NAMES);
     action->bytes_max = may_wait ? mover__yield_piece_bytes(mover) : mover->options.chunk_bytes;
     metric_add(&move_call_count, 1);
 }

@@ -74,6 +74,17 @@ struct totals_ahead {
     uint64_t row_bytes;
     uint64_t checksum;
     uint64_t waited_from_ns; /* since then commands wait; 0: not known */
+    bool has_clock;          /* these two as in struct kv_command */
+    uint64_t clock_offset_ms;
+    bool has_history; /* the rest of the watch history has to be fetched before INSTALL */
+};
+
+/* The copy of a shard's watch history: mover_history.c. */
+struct history_copy {
+    bool due;        /* the source may have changes that are not here yet */
+    bool final;      /* the totals are here, so this round must see the shard frozen */
+    bool completes;  /* the proposal in flight ends the round */
+    uint32_t chunks; /* fetched in this round */
 };
 
 struct task {
@@ -104,6 +115,7 @@ struct task {
     uint64_t last_round_bytes;
     struct piece_ahead ahead;
     struct totals_ahead totals;
+    struct history_copy history;
     struct take_over times;
     uint64_t proposed_ns; /* the last command */
     uint64_t waiting_id;  /* 0: not waiting */
@@ -204,12 +216,22 @@ struct mover_action *mover__action_add(struct mover *mover, struct task *task,
 /* For which no task waits. */
 struct mover_action *mover__action_begin(struct mover *mover, enum mover_action_kind kind);
 void mover__propose(struct mover *mover, struct task *task, const struct kv_command *command);
+uint64_t mover__log_time(const struct mover *mover, uint64_t now_ns);
 /* A random wait within [half, whole] of a span that doubles with every failure. */
 uint64_t mover__backoff_ns(struct mover *mover, uint32_t failures);
 
 /* mover_reply.c */
 /* All of the shard is here. False: its totals have to be asked for. */
 bool mover__install(struct mover *mover, struct task *task, uint64_t now_ns);
+
+/* mover_history.c */
+/* True: the task copies watch history now, and `next` has to wait. */
+bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb next,
+                         uint64_t now_ns);
+void mover__history_replied(struct mover *mover, struct task *task, const struct mover_reply *reply,
+                            uint64_t now_ns);
+/* The task's proposal has ended, whichever it was. */
+void mover__history_proposed(struct task *task, bool applied);
 
 /* mover_controllers.c */
 /* Whether the group may take `config`, the next after its own; it is changed where it tells of another

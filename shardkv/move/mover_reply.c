@@ -126,6 +126,7 @@ void mover_proposed(struct mover *mover, uint64_t id, int error, int answer, uin
     }
     uint64_t waited_from_ns = task->waited_from_ns; /* this was an Install */
     task->waited_from_ns = 0;
+    mover__history_proposed(task, error == 0 && answer == 0);
     if (error != 0) {
         mover__task_back_off(mover, task, now_ns);
         return;
@@ -171,8 +172,8 @@ void mover_proposed(struct mover *mover, uint64_t id, int error, int answer, uin
 static bool is_whole(struct mover *mover, struct task *task, const struct mover_reply *reply,
                      uint64_t now_ns)
 {
-    bool may_be_empty =
-        task->verb == MOVER_CHANGES || (task->verb == MOVER_READ_LIVE && reply->end);
+    bool may_be_empty = task->verb == MOVER_CHANGES || task->verb == MOVER_HISTORY ||
+                        (task->verb == MOVER_READ_LIVE && reply->end);
     bool whole = crc32c_extend(0, reply->rows.data, reply->rows.size) == reply->rows_crc32c &&
                  (reply->rows.size > 0 || may_be_empty);
     if (!whole) {
@@ -286,6 +287,7 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
     if (task->number >= KV_JOB_NAMES) {
         mover__count_copied(mover, task, reply->rows.size, now_ns);
     }
+    task->history.due = reply->has_history;
     task->near = is_near(mover, task, reply);
     task->frozen = reply->end && reply->frozen;
     task->last_change = reply->to_change;
@@ -298,13 +300,19 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
     }
 }
 
-static struct totals_ahead totals_of(const struct mover_reply *reply, uint64_t now_ns)
+static struct totals_ahead totals_of(const struct mover *mover, const struct mover_reply *reply,
+                                     uint64_t now_ns)
 {
+    /* The reply took some time to arrive, so the offset errs towards a later expiry. */
+    uint64_t offset_ms = reply->shard_time_ms - mover__log_time(mover, now_ns);
     uint64_t waited_ns = reply->waited_ms * NS_PER_MS;
     return (struct totals_ahead){.here = true,
                                  .row_count = reply->row_count,
                                  .row_bytes = reply->row_bytes,
                                  .checksum = reply->checksum,
+                                 .has_clock = reply->shard_time_ms != 0,
+                                 .clock_offset_ms = offset_ms,
+                                 .has_history = reply->has_history,
                                  .waited_from_ns =
                                      waited_ns != 0 && waited_ns < now_ns ? now_ns - waited_ns : 0};
 }
@@ -318,7 +326,7 @@ static bool take_totals_ahead(struct mover *mover, uint64_t id, const struct mov
         if (task->kind == TASK_PULL && task->totals.id == id) {
             task->totals = (struct totals_ahead){0};
             if (reply->error == 0) {
-                task->totals = totals_of(reply, now_ns);
+                task->totals = totals_of(mover, reply, now_ns);
                 task->totals.id = id;
             }
             return true;
@@ -334,7 +342,10 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
     task->waited_from_ns = totals.waited_from_ns;
     mover__propose(mover, task,
                    &(struct kv_command){
-                       .kind = KV_COMMAND_INSTALL,
+                       .kind = mover->level >= MOVER_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK
+                                                                : KV_COMMAND_INSTALL,
+                       .has_clock = totals.has_clock,
+                       .clock_offset_ms = totals.clock_offset_ms,
                        .shard = task->shard,
                        .number = task->number,
                        .generation = task->generation,
@@ -347,7 +358,7 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
 bool mover__install(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct totals_ahead totals = task->totals;
-    if (totals.id == 0) {
+    if (totals.id == 0 && !totals.here) {
         return false;
     }
     if (totals.here) {
@@ -366,6 +377,7 @@ static void succeeded(struct mover *mover, struct task *task, const struct mover
     case MOVER_OPEN:
         task->opened = true;
         task->live = reply->live;
+        task->history.due = reply->has_history;
         task->from_change = reply->to_change;
         return;
     case MOVER_CHANGES:
@@ -382,7 +394,15 @@ static void succeeded(struct mover *mover, struct task *task, const struct mover
         read_replied(mover, task, reply, now_ns);
         return;
     case MOVER_TOTALS:
-        install(mover, task, totals_of(reply, now_ns), now_ns);
+        task->totals = totals_of(mover, reply, now_ns);
+        if (!reply->has_history) {
+            (void)mover__install(mover, task, now_ns);
+        }
+        return;
+    case MOVER_HISTORY:
+        if (is_whole(mover, task, reply, now_ns)) {
+            mover__history_replied(mover, task, reply, now_ns);
+        }
         return;
     case MOVER_DROP:
         task->confirming = true;

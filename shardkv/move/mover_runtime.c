@@ -9,7 +9,9 @@
 #include "client/controller_client.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
+#include "shardkv/machine/change_log.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/move/clock_tick.h"
 #include "shardkv/move/mover.h"
 #include "shardkv/move/txn_settler.h"
 #include "shardkv/service/strain.h"
@@ -26,14 +28,16 @@
 SAME_LEVEL(RETURN, FOUNDED);
 SAME_LEVEL(NUMBERS, FOUNDED);
 SAME_LEVEL(EXPIRY, EXPIRY);
+SAME_LEVEL(WATCH, WATCH);
 SAME_LEVEL(ACROSS, ACROSS);
 SAME_LEVEL(JOBS, JOBS);
 SAME_LEVEL(MOVED, MOVED);
+SAME_LEVEL(V0_3, V0_3);
 #undef SAME_LEVEL
 
 #define FETCH_TIMEOUT_NS (5 * NS_PER_S)
 
-enum event_kind { EVENT_PROPOSED = 1, EVENT_REPLIED, EVENT_FETCHED, EVENT_UPDATED };
+enum event_kind { EVENT_PROPOSED = 1, EVENT_REPLIED, EVENT_FETCHED, EVENT_UPDATED, EVENT_TICKED };
 
 struct event {
     enum event_kind kind;
@@ -62,6 +66,8 @@ struct mover_runtime {
     struct mover *mover; /* the thread's own, as are the channels, and: */
     struct txn_settler *settler;
     struct strain strain;
+    struct clock_tick tick;
+    bool tick_in_flight;
     struct channel channels[MOVER_CHANNELS_MAX];
     uint64_t call_count;
     char attention[TEXT_BYTES_MAX]; /* as it was told last */
@@ -202,10 +208,10 @@ static void propose_done(void *context, int error, struct raft_position position
     event_post(event);
 }
 
-static void do_propose(struct mover_runtime *runtime, struct mover_action *action)
+/* takes `event` and the memory of `command` */
+static void propose(struct mover_runtime *runtime, struct event *event, struct buf *command)
 {
-    struct event *event = event_begin(runtime, EVENT_PROPOSED, action->id);
-    struct blob *payload = blob_take_buf(&action->payload);
+    struct blob *payload = blob_take_buf(command);
     int error = node_propose(runtime->node, blob_view(payload), payload, propose_done, event);
     blob_unref(payload);
     if (error != 0) {
@@ -380,6 +386,9 @@ static const char *encode_call(const struct mover_runtime *runtime,
     case MOVER_CHANGES:
         msg_peer_read_request_encode(&read, out);
         return METHOD_SHARD_MOVE_CHANGES;
+    case MOVER_HISTORY:
+        msg_peer_read_request_encode(&read, out);
+        return METHOD_SHARD_MOVE_HISTORY;
     case MOVER_HAND_OVER:
         msg_peer_move_request_encode(&move, out);
         return METHOD_SHARD_MOVE_HAND_OVER;
@@ -431,7 +440,7 @@ static void carry_out(struct mover_runtime *runtime, uint64_t now_ns)
     while (mover_next(runtime->mover, &action)) {
         switch (action.kind) {
         case MOVER_PROPOSE:
-            do_propose(runtime, &action);
+            propose(runtime, event_begin(runtime, EVENT_PROPOSED, action.id), &action.payload);
             break;
         case MOVER_CALL:
             do_call(runtime, &action, now_ns);
@@ -459,8 +468,8 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
     struct mover_reply reply = {.error = event->error};
     struct msg_peer_read_response read;
     struct msg_peer_move_response move;
-    bool reads =
-        event->verb == MOVER_READ || event->verb == MOVER_READ_LIVE || event->verb == MOVER_CHANGES;
+    bool reads = event->verb == MOVER_READ || event->verb == MOVER_READ_LIVE ||
+                 event->verb == MOVER_CHANGES || event->verb == MOVER_HISTORY;
     if (event->error == 0 && reads) {
         reply.error = msg_peer_read_response_decode(buf_view(&event->bytes), &read);
         if (reply.error == 0) {
@@ -474,6 +483,7 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
                 .to_change = read.to_change,
                 .frozen = read.frozen,
                 .strained = read.strained,
+                .has_history = read.has_history,
             };
         }
     } else if (event->error == 0) {
@@ -488,6 +498,8 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
                 .row_bytes = move.bytes,
                 .checksum = move.checksum,
                 .waited_ms = move.waited_ms,
+                .shard_time_ms = move.shard_time_ms,
+                .has_history = move.has_history,
             };
         }
     }
@@ -510,6 +522,9 @@ static void feed(struct mover_runtime *runtime, struct event *event, uint64_t no
             break;
         case EVENT_UPDATED:
             mover_updated(runtime->mover, event->id, event->error, event->number, now_ns);
+            break;
+        case EVENT_TICKED:
+            runtime->tick_in_flight = false;
             break;
         }
         event_free(event);
@@ -560,6 +575,31 @@ static uint64_t settle_txns(struct mover_runtime *runtime, struct config_share *
                                   node_log_time(runtime->node), now_ns);
 }
 
+/* On the leader. Returns when to call it again; the end of a tick wakes the thread. */
+static uint64_t tick_clock(struct mover_runtime *runtime, uint64_t now_ns)
+{
+    if (runtime->tick_in_flight) {
+        return UINT64_MAX;
+    }
+    if (!node_stores_more(runtime->node)) {
+        return now_ns + NS_PER_S; /* the remaining disk space is for deletes */
+    }
+    struct kv_command command;
+    runtime->tick.may_prune = node_members_level(runtime->node) >= NODE_LEVEL_V0_3;
+    struct kv_table *table = kv_machine_table(runtime->machine);
+    uint64_t wait_ms = clock_tick_next(&runtime->tick, table, node_log_time(runtime->node),
+                                       kv_machine_applied_time_ms(runtime->machine), &command);
+    kv_table_unref(table);
+    if (wait_ms != 0) {
+        return wait_ms == UINT64_MAX ? UINT64_MAX : now_ns + wait_ms * NS_PER_MS;
+    }
+    struct buf payload = {0};
+    kv_command_encode(&command, &payload);
+    runtime->tick_in_flight = true;
+    propose(runtime, event_begin(runtime, EVENT_TICKED, 0), &payload);
+    return UINT64_MAX;
+}
+
 static void *run(void *context)
 {
     struct mover_runtime *runtime = context;
@@ -580,6 +620,7 @@ static void *run(void *context)
         uint64_t now_ns = clock_now_ns(runtime->options.clock);
         if (lost) {
             mover_set_leader(runtime->mover, false);
+            runtime->tick = (struct clock_tick){0};
         }
         mover_set_leader(runtime->mover, leader);
         if (newest != NULL) {
@@ -605,6 +646,8 @@ static void *run(void *context)
         uint64_t wake_ns = mover_wake_ns(runtime->mover);
         uint64_t settle_ns = leader ? settle_txns(runtime, newest, now_ns) : UINT64_MAX;
         wake_ns = settle_ns < wake_ns ? settle_ns : wake_ns;
+        uint64_t tick_ns = leader ? tick_clock(runtime, now_ns) : UINT64_MAX;
+        wake_ns = tick_ns < wake_ns ? tick_ns : wake_ns;
         config_share_unref(newest);
 
         pthread_mutex_lock(&runtime->mutex);
@@ -619,6 +662,13 @@ static uint64_t steps_of(void *context, uint32_t shard)
 {
     const struct mover_runtime *runtime = context;
     return kv_live_steps(runtime->machine, shard);
+}
+
+/* mover_options.imported */
+static uint64_t imported_of(void *context, uint32_t shard)
+{
+    const struct mover_runtime *runtime = context;
+    return change_log_imported(kv_machine_changes(runtime->machine), shard);
 }
 
 /* mover_options.outrun */
@@ -644,6 +694,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
     }
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
+    mover_options.imported = imported_of;
     mover_options.outrun = tell_outrun;
     mover_options.context = runtime;
     runtime->mover = mover_create(&mover_options);

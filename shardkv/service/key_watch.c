@@ -224,12 +224,22 @@ static void send_all_away(struct key_watch *hub)
     atomic_store(&hub->quiet_until_ms, UINT64_MAX);
 }
 
+/* A shard that arrives with its history may have watchers that are disconnected. They get the full WATCH_KEEP_MS. */
+static void restart_keep_timer(struct key_watch *hub)
+{
+    uint64_t requests = kv_machine_keep_requests(hub->options.machine);
+    if (atomic_exchange(&hub->keep_requests, requests) != requests) {
+        atomic_store(&hub->quiet_until_ms, UINT64_MAX); /* watch__end_keeping starts it */
+    }
+}
+
 static bool job(void *context, bool stopping)
 {
     struct key_watch *hub = context;
     bool more = false;
     atomic_store(&hub->woken, false);
     take_events(hub);
+    restart_keep_timer(hub);
     if (!stopping && node_is_leader(hub->options.node)) {
         watch__judge_again(hub);
         watch__begin_asked(hub);
@@ -271,6 +281,7 @@ void key_watch_wake(struct key_watch *hub)
 void key_watch_keys_changed(struct key_watch *hub)
 {
     if (atomic_load(&hub->watched) ||
+        kv_machine_keep_requests(hub->options.machine) != atomic_load(&hub->keep_requests) ||
         node_log_time(hub->options.node) >= atomic_load(&hub->quiet_until_ms)) {
         key_watch_wake(hub);
     }
@@ -289,6 +300,7 @@ struct key_watch *key_watch_create(const struct key_watch_options *options)
     atomic_init(&hub->watched, false);
     atomic_init(&hub->proposing, false);
     atomic_init(&hub->quiet_until_ms, UINT64_MAX);
+    atomic_init(&hub->keep_requests, 0);
     pthread_mutex_init(&hub->mutex, NULL);
     watch_index_init(&hub->index);
     hub->told = mem_calloc(SHARD_COUNT_MAX, sizeof(*hub->told));

@@ -64,6 +64,7 @@ struct key_watch {
     atomic_bool proposing;
     /* With nobody watching it is woken to end the keeping, no earlier than this log time. */
     _Atomic uint64_t quiet_until_ms;
+    _Atomic uint64_t keep_requests; /* kv_machine_keep_requests when the job last ran */
 
     pthread_mutex_t mutex; /* guards what follows, up to the next comment */
     struct watch_event *inbox;

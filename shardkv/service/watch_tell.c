@@ -199,11 +199,21 @@ static void lose(struct key_watch *hub, struct watch *watch, const struct kv_tab
     watch__answer(hub, watch, 0, NULL, &response);
 }
 
-static void step(struct key_watch *hub, struct watch *watch, const struct kv_table *table)
+/* `all_told`: hub->at is after every change that was made before `table`. */
+static void step(struct key_watch *hub, struct watch *watch, const struct kv_table *table,
+                 bool all_told)
 {
     struct change_piece *piece = &hub->piece;
     if (!change_log_read_shard(hub->changes, watch->shard, watch->after, hub->at, piece)) {
         lose(hub, watch, table);
+        return;
+    }
+    int elsewhere = piece->count == 0 ? kv_table_serves(table, watch->shard) : 0;
+    if (elsewhere != 0) {
+        /* It must not become live: more of the shard's history may be imported, and live watches do not see that. */
+        if (all_told) {
+            watch__refuse(hub, watch, table, elsewhere, NULL);
+        }
         return;
     }
     if (piece->count == 0) {
@@ -235,13 +245,13 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
 }
 
 /* True: there is more to do. */
-static bool catch_up(struct key_watch *hub, const struct kv_table *table)
+static bool catch_up(struct key_watch *hub, const struct kv_table *table, bool all_told)
 {
     struct watch *watch = hub->behind;
     for (uint32_t steps = 0; watch != NULL && steps < STEPS_A_TURN;) {
         struct watch *next = watch->next;
         if (!watch->watcher->full && !watch->watcher->ended) {
-            step(hub, watch, table);
+            step(hub, watch, table, all_told);
             steps++;
         }
         watch = next;
@@ -370,7 +380,7 @@ bool watch__tell(struct key_watch *hub)
         tell_piece(hub);
     }
     bool more = hub->at < end;
-    more = catch_up(hub, table) || more;
+    more = catch_up(hub, table, !more) || more;
     if (hub->at >= end) {
         end_left(hub, table);
     }

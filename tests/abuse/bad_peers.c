@@ -76,10 +76,10 @@ static void ask_status(struct stranger *stranger, struct msg_status_response *ou
 /* The verbs of a move, each with one thing that is not so. */
 static void lie_about_moves(struct stranger *stranger)
 {
-    static const char *const verbs[] = {METHOD_SHARD_MOVE_OPEN,    METHOD_SHARD_MOVE_READ,
-                                        METHOD_SHARD_MOVE_TOTALS,  METHOD_SHARD_MOVE_DROP,
-                                        METHOD_SHARD_MOVE_COUNT,   METHOD_SHARD_MOVE_READ_LIVE,
-                                        METHOD_SHARD_MOVE_CHANGES, METHOD_SHARD_MOVE_HAND_OVER};
+    static const char *const verbs[] = {
+        METHOD_SHARD_MOVE_OPEN,    METHOD_SHARD_MOVE_READ,      METHOD_SHARD_MOVE_TOTALS,
+        METHOD_SHARD_MOVE_DROP,    METHOD_SHARD_MOVE_COUNT,     METHOD_SHARD_MOVE_READ_LIVE,
+        METHOD_SHARD_MOVE_CHANGES, METHOD_SHARD_MOVE_HAND_OVER, METHOD_SHARD_MOVE_HISTORY};
     const uint64_t right = stranger->cluster_id;
     const struct msg_peer_move_request lies[] = {
         {MOVE(right + 1, 0, 1, 1, 2)},                       /* another cluster */

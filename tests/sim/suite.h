@@ -31,6 +31,8 @@ struct suite_list suite_members(void);
 struct suite_list suite_controllers(void);
 struct suite_list suite_rare(void);
 struct suite_list suite_expiry(void);
+struct suite_list suite_clock(void);
+struct suite_list suite_watch_history(void);
 struct suite_list suite_across(void);
 struct suite_list suite_fill(void);
 struct suite_list suite_scrub(void);

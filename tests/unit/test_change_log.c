@@ -211,6 +211,82 @@ static void test_change_log_keeps_changes_of_any_size(void **state)
     change_log_destroy(log);
 }
 
+static void add_range(struct change_log *log, bool imports, uint32_t shard, uint64_t from,
+                      uint64_t to)
+{
+    for (uint64_t number = from; number <= to; number++) {
+        const struct kept_change change = {
+            .shard = shard, .kind = KEY_PUT, .number = number, .key = bytes_of("k", 1)};
+        (imports ? change_log_import : change_log_add)(log, &change);
+    }
+    (void)change_log_publish(log);
+}
+
+static void assert_reads(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
+{
+    static struct change_piece piece;
+    assert_true(change_log_covers(log, shard, after, newest));
+    do {
+        assert_true(change_log_read_shard(log, shard, after, UINT64_MAX, &piece));
+        for (uint32_t i = 0; i < piece.count; i++) {
+            assert_int_equal(piece.changes[i].number, ++after);
+        }
+    } while (piece.count > 0);
+    assert_int_equal(after, newest);
+}
+
+static void test_change_log_joins_imported_and_own_changes(void **state)
+{
+    (void)state;
+    struct change_log *log = change_log_create(LOG_BYTES);
+    add_range(log, false, 1, 1, 10);
+    add_range(log, true, 1, 5, 20); /* the shard returns */
+    add_range(log, true, 1, 15, 30);
+    assert_int_equal(change_log_imported(log, 1), 30);
+    assert_int_equal(change_log_newest(log, 1), 30);
+    assert_reads(log, 1, 0, 30);
+    add_range(log, false, 1, 31, 40);
+    assert_reads(log, 1, 4, 40);
+    assert_false(change_log_covers(log, 1, 3, 40));
+    assert_int_equal(change_log_end(log), 1 + 20); /* imported changes have no place */
+    change_log_forget_shard(log, 1);
+    add_range(log, false, 1, 1, 3);
+    assert_reads(log, 1, 0, 3);
+    change_log_destroy(log);
+}
+
+static void test_change_log_reports_a_gap_and_exports_across_it(void **state)
+{
+    (void)state;
+    static struct change_piece piece;
+    struct change_log *log = change_log_create(LOG_BYTES);
+    add_range(log, true, 1, 5, 10);
+    add_range(log, false, 1, 20, 30);
+    assert_false(change_log_covers(log, 1, 7, 30));
+    assert_false(change_log_read_shard(log, 1, 10, UINT64_MAX, &piece));
+    change_log_export(log, 1, 0, &piece);
+    assert_int_equal(piece.changes[0].number, 5);
+    change_log_export(log, 1, 10, &piece);
+    assert_int_equal(piece.changes[0].number, 20);
+    change_log_export(log, 1, 30, &piece);
+    assert_int_equal(piece.count, 0);
+    change_log_clear(log);
+    assert_int_equal(change_log_imported(log, 1), 0);
+    change_log_destroy(log);
+}
+
+static void test_change_log_import_evicts_no_own_changes(void **state)
+{
+    (void)state;
+    struct change_log *log = change_log_create(LOG_BYTES);
+    add_range(log, false, 1, 1, 100);
+    add_range(log, true, 2, 1, CHANGES);
+    assert_reads(log, 1, 0, 100);
+    assert_reads(log, 2, CHANGES - 100, CHANGES);
+    assert_false(change_log_covers(log, 2, 0, CHANGES));
+    change_log_destroy(log);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -218,6 +294,9 @@ int main(void)
         cmocka_unit_test(test_change_log_after_a_clear_covers_only_what_is_new),
         cmocka_unit_test(test_change_log_keeps_changes_of_any_size),
         cmocka_unit_test(test_change_log_knows_what_stands_before_a_place),
+        cmocka_unit_test(test_change_log_joins_imported_and_own_changes),
+        cmocka_unit_test(test_change_log_reports_a_gap_and_exports_across_it),
+        cmocka_unit_test(test_change_log_import_evicts_no_own_changes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -345,6 +345,7 @@ static int serve_live(struct world *world, uint32_t source, const struct mover_a
     case MOVER_READ:
     case MOVER_TOTALS:
     case MOVER_DROP:
+    case MOVER_HISTORY:
         break;
     }
     fail();
@@ -387,6 +388,7 @@ static int serve_verb(struct world *world, uint32_t source, const struct mover_a
         kv_move_scan_deinit(&scan);
         return error;
     case MOVER_DROP:
+    case MOVER_HISTORY:
         break;
     }
     fail();

@@ -212,13 +212,48 @@ static void make_leader(struct harness *harness, uint32_t slot)
     assert_int_equal(harness_wait_leader(harness, LIMIT_NS), slot);
 }
 
+/* Replicas that learn the log time only from entries and snapshots, as under a leader of version 0.2. */
+static struct harness *group_without_time_in_frames(uint64_t seed, uint64_t flush_log_bytes)
+{
+    struct harness_options options = harness_options_default(seed);
+    options.machine = kv_machine_for_harness();
+    options.slot_count = 3;
+    options.member_count = 3;
+    options.replica.omits_log_time = true;
+    if (flush_log_bytes != 0) {
+        options.replica.flush_log_bytes = flush_log_bytes;
+    }
+    struct harness *harness = harness_create(&options);
+    harness_start_all(harness);
+    return harness;
+}
+
+static void test_log_time_keeps_idle_time_through_rolling_restarts(void **state)
+{
+    (void)state;
+    struct harness *harness = group(13, 3);
+    harness_start_all(harness);
+    uint64_t before = time_of_a_put(harness);
+    uint64_t began_ns = harness_now_ns(harness);
+    for (uint32_t round = 0; round < 9; round++) {
+        harness_run_for(harness, 5 * SIM_S);
+        uint32_t slot = ((uint32_t)harness_wait_leader(harness, LIMIT_NS) + 1) % 3;
+        harness_crash(harness, slot, FAKE_CRASH_ANY);
+        harness_start_all(harness);
+        make_leader(harness, slot);
+    }
+    uint64_t after = time_of_a_put(harness);
+    uint64_t passed_ms = (harness_now_ns(harness) - began_ns) / SIM_MS;
+    assert_in_range(after - before, passed_ms - 200, passed_ms + 50);
+    harness_destroy(harness);
+}
+
 /* A leader that had restarted does not count the time when nothing was written; a follower that was
  * up all the while does. When it leads next, log time goes on from what the other one wrote. */
 static void test_log_time_does_not_leap_to_a_followers_reckoning(void **state)
 {
     (void)state;
-    struct harness *harness = group(10, 3);
-    harness_start_all(harness);
+    struct harness *harness = group_without_time_in_frames(10, 0);
     (void)time_of_a_put(harness);
     harness_run_for(harness, 1000 * SIM_S);
     uint32_t slot = (uint32_t)harness_wait_leader(harness, LIMIT_NS);
@@ -232,6 +267,26 @@ static void test_log_time_does_not_leap_to_a_followers_reckoning(void **state)
     uint64_t after = time_of_a_put(harness);
     uint64_t passed_ms = (harness_now_ns(harness) - began_ns) / SIM_MS;
     assert_in_range(after - before, 0, passed_ms + 1000);
+    harness_destroy(harness);
+}
+
+/* Slot 0 has counted a long outage of the others. Their frames alone set its log time back. */
+static void test_log_time_follows_the_frames_of_a_leader_that_is_behind(void **state)
+{
+    (void)state;
+    struct harness *harness = group(14, 3);
+    harness_start_all(harness);
+    uint64_t before = time_of_a_put(harness);
+    harness_crash(harness, 1, FAKE_CRASH_KEEP);
+    harness_crash(harness, 2, FAKE_CRASH_KEEP);
+    harness_run_for(harness, 1000 * SIM_S);
+    harness_partition(harness, 1u << 0);
+    harness_start_all(harness);
+    harness_run_for(harness, 5 * SIM_S);
+    harness_heal(harness);
+    harness_run_for(harness, 5 * SIM_S);
+    make_leader(harness, 0);
+    assert_in_range(time_of_a_put(harness), before, before + 100 * 1000);
     harness_destroy(harness);
 }
 
@@ -290,7 +345,7 @@ static void test_log_time_survives_the_log_that_carried_it(void **state)
 /* Slot 0 counts a thousand seconds without a write, and has cut its log then. The others, started anew, do not. */
 static struct harness *group_with_one_ahead(uint64_t seed)
 {
-    struct harness *harness = group_with_short_log(seed, 3);
+    struct harness *harness = group_without_time_in_frames(seed, 1024);
     (void)time_of_a_put(harness);
     for (uint32_t slot = 1; slot < 3; slot++) {
         harness_crash(harness, slot, FAKE_CRASH_KEEP);
@@ -416,6 +471,8 @@ int main(void)
         cmocka_unit_test(test_log_time_keeps_the_pace_of_the_clock),
         cmocka_unit_test(test_log_time_goes_on_over_a_change_of_leader),
         cmocka_unit_test(test_log_time_does_not_leap_to_a_followers_reckoning),
+        cmocka_unit_test(test_log_time_keeps_idle_time_through_rolling_restarts),
+        cmocka_unit_test(test_log_time_follows_the_frames_of_a_leader_that_is_behind),
         cmocka_unit_test(test_log_time_survives_the_log_that_carried_it),
         cmocka_unit_test(test_log_time_does_not_leap_to_what_was_stored_before_newer_entries),
         cmocka_unit_test(test_log_time_does_not_leap_past_a_snapshot),
