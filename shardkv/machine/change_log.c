@@ -8,13 +8,12 @@
  * one reference to it together. A chunk is large enough for the kernel's large pages: in small ones, to bring in new
  * memory would cost as much as all else here. A change that would waste much of a chunk has one for itself.
  *
- * A change in a chunk: its head, the key and the value, and then nothing up to the next multiple of HEAD_ALIGNMENT.
- *
- * Imported changes are in a second log of the same kind. A shard's history is the union of its range in each. */
+ * A change in a chunk: its head, the key and the value, and then nothing up to the next multiple of HEAD_ALIGNMENT. */
 #include "shardkv/machine/change_log.h"
 
 #include "base/assert.h"
 #include "proto/limits.h"
+#include "shardkv/machine/imported_changes.h"
 
 #include <assert.h>
 #include <pthread.h>
@@ -26,7 +25,6 @@ enum {
     /* what appends copy in one batch of commands must not pile up */
     WAITING_BYTES_MAX = 1024 * 1024,
     ENTRY_OVERHEAD_BYTES = 32, /* of an entry and its place */
-    PIECE_BYTES = 1024 * 1024,
     HEAD_ALIGNMENT = 8,
     CHUNK_BYTES_MAX = 4 * 1024 * 1024,
     CHUNK_BYTES_MIN = 64 * 1024,
@@ -68,7 +66,6 @@ struct shard_changes {
 
 struct change_log {
     uint64_t bytes_max;
-    struct change_log *imported; /* NULL in that log itself; its mutex is taken second */
     /* apply thread */
     struct blob *chunk; /* where the next change goes; NULL: there is none yet */
     uint8_t *chunk_data;
@@ -85,6 +82,7 @@ struct change_log {
     uint64_t bytes_all; /* ever published */
     struct shard_changes *shards;
     uint32_t shard_count;
+    struct imported_changes imported;
 };
 
 static uint32_t ring_slot(const struct ring *ring, uint32_t index)
@@ -114,22 +112,16 @@ static void ring_drop_first(struct ring *ring)
     ring->count--;
 }
 
-static struct change_log *create(uint64_t bytes_max)
+struct change_log *change_log_create(uint64_t bytes_max)
 {
     struct change_log *log = mem_calloc(1, sizeof(*log));
     log->bytes_max = bytes_max;
+    log->imported.bytes_max = bytes_max;
     log->chunk_bytes = bytes_max / CHUNKS < CHUNK_BYTES_MIN   ? CHUNK_BYTES_MIN
                        : bytes_max / CHUNKS > CHUNK_BYTES_MAX ? CHUNK_BYTES_MAX
                                                               : bytes_max / CHUNKS;
     log->first_place = 1;
     pthread_mutex_init(&log->mutex, NULL);
-    return log;
-}
-
-struct change_log *change_log_create(uint64_t bytes_max)
-{
-    struct change_log *log = create(bytes_max);
-    log->imported = create(bytes_max);
     return log;
 }
 
@@ -158,17 +150,7 @@ static void drop_oldest(struct change_log *log)
     log->first_place++;
 }
 
-static void forget_shard(struct change_log *log, uint32_t shard)
-{
-    pthread_mutex_lock(&log->mutex);
-    if (shard < log->shard_count) {
-        log->shards[shard].ring.count = 0;
-        log->shards[shard].gone = 0;
-    }
-    pthread_mutex_unlock(&log->mutex);
-}
-
-static void clear(struct change_log *log)
+void change_log_clear(struct change_log *log)
 {
     blob_unref(log->chunk);
     log->chunk = NULL;
@@ -179,6 +161,7 @@ static void clear(struct change_log *log)
     while (log->ring.count > 0) {
         drop_oldest(log);
     }
+    imported_changes_clear(&log->imported);
     free(log->entries);
     log->entries = NULL;
     log->ring = (struct ring){0};
@@ -190,29 +173,15 @@ static void clear(struct change_log *log)
     pthread_mutex_unlock(&log->mutex);
 }
 
-void change_log_clear(struct change_log *log)
+void change_log_destroy(struct change_log *log)
 {
-    clear(log);
-    clear(log->imported);
-    for (uint32_t i = 0; i < log->imported->shard_count; i++) {
-        forget_shard(log->imported, i); /* so that they can be imported again */
+    if (log == NULL) {
+        return;
     }
-}
-
-static void destroy(struct change_log *log)
-{
-    clear(log);
+    change_log_clear(log);
     free(log->shards);
     pthread_mutex_destroy(&log->mutex);
     free(log);
-}
-
-void change_log_destroy(struct change_log *log)
-{
-    if (log != NULL) {
-        destroy(log->imported);
-        destroy(log);
-    }
 }
 
 /* ---- in -------------------------------------------------------------------------------------- */
@@ -372,17 +341,21 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
 
 void change_log_import(struct change_log *log, const struct kept_change *change)
 {
-    if (change->number > change_log_imported(log, change->shard)) {
-        change_log_add(log->imported, change);
-        publish_waiting(log->imported);
-    }
+    pthread_mutex_lock(&log->mutex);
+    imported_changes_add(&log->imported, change);
+    pthread_mutex_unlock(&log->mutex);
 }
 
 void change_log_forget_shard(struct change_log *log, uint32_t shard)
 {
     publish_waiting(log);
-    forget_shard(log, shard);
-    forget_shard(log->imported, shard);
+    pthread_mutex_lock(&log->mutex);
+    if (shard < log->shard_count) {
+        log->shards[shard].ring.count = 0;
+        log->shards[shard].gone = 0;
+    }
+    imported_changes_forget(&log->imported, shard);
+    pthread_mutex_unlock(&log->mutex);
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
@@ -408,7 +381,7 @@ static bool take(const struct change_log *log, uint64_t place, size_t *bytes,
     }
     out->count++;
     *bytes += entry->bytes;
-    return out->count < CHANGE_PIECE_MAX && *bytes < PIECE_BYTES;
+    return out->count < CHANGE_PIECE_MAX && *bytes < CHANGE_PIECE_BYTES;
 }
 
 uint64_t change_log_end(struct change_log *log)
@@ -446,25 +419,7 @@ bool change_log_read(struct change_log *log, uint64_t *at, struct change_piece *
     return there;
 }
 
-/* ---- one shard's history, in both logs ---- */
-
-static void lock_both(struct change_log *log)
-{
-    pthread_mutex_lock(&log->mutex);
-    pthread_mutex_lock(&log->imported->mutex);
-}
-
-static void unlock_both(struct change_log *log)
-{
-    pthread_mutex_unlock(&log->imported->mutex);
-    pthread_mutex_unlock(&log->mutex);
-}
-
-/* One log has the shard's changes after `gone` and up to `last`; none if the two are equal. */
-struct kept_range {
-    uint64_t gone;
-    uint64_t last;
-};
+/* ---- one shard's history, own and imported ---- */
 
 static struct kept_range range_of(const struct change_log *log, uint32_t shard)
 {
@@ -494,16 +449,16 @@ static void take_shard(const struct change_log *log, uint32_t shard, uint64_t af
     }
 }
 
-/* With both locked; as change_log_read_shard. */
+/* With the mutex held; as change_log_read_shard. */
 static bool read_shard(const struct change_log *log, uint32_t shard, uint64_t after,
                        uint64_t before, struct change_piece *out)
 {
     struct kept_range own = range_of(log, shard);
-    struct kept_range imported = range_of(log->imported, shard);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
     if (has_next(own, after)) {
         take_shard(log, shard, after, before, out);
     } else if (has_next(imported, after)) {
-        take_shard(log->imported, shard, after, UINT64_MAX, out);
+        imported_changes_read(&log->imported, shard, after, out);
     } else {
         return own.gone <= after && imported.gone <= after;
     }
@@ -512,10 +467,10 @@ static bool read_shard(const struct change_log *log, uint32_t shard, uint64_t af
 
 bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
 {
-    lock_both(log);
+    pthread_mutex_lock(&log->mutex);
     struct kept_range own = range_of(log, shard);
-    struct kept_range imported = range_of(log->imported, shard);
-    unlock_both(log);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
+    pthread_mutex_unlock(&log->mutex);
     uint64_t reached = after;
     while (has_next(own, reached) || has_next(imported, reached)) {
         reached = has_next(own, reached) ? own.last : imported.last;
@@ -527,9 +482,9 @@ bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t afte
                            struct change_piece *out)
 {
     change_piece_release(out);
-    lock_both(log);
+    pthread_mutex_lock(&log->mutex);
     bool whole = read_shard(log, shard, after, before, out);
-    unlock_both(log);
+    pthread_mutex_unlock(&log->mutex);
     return whole;
 }
 
@@ -537,31 +492,31 @@ void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
                        struct change_piece *out)
 {
     change_piece_release(out);
-    lock_both(log);
+    pthread_mutex_lock(&log->mutex);
     uint64_t own_gone = range_of(log, shard).gone;
-    uint64_t imported_gone = range_of(log->imported, shard).gone;
+    uint64_t imported_gone = imported_changes_range(&log->imported, shard).gone;
     while (!read_shard(log, shard, after, UINT64_MAX, out)) { /* skips to the next range */
         bool own_first = own_gone > after && (imported_gone <= after || own_gone < imported_gone);
         after = own_first ? own_gone : imported_gone;
     }
-    unlock_both(log);
+    pthread_mutex_unlock(&log->mutex);
 }
 
 uint64_t change_log_newest(struct change_log *log, uint32_t shard)
 {
-    lock_both(log);
+    pthread_mutex_lock(&log->mutex);
     struct kept_range own = range_of(log, shard);
-    struct kept_range imported = range_of(log->imported, shard);
-    unlock_both(log);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
+    pthread_mutex_unlock(&log->mutex);
     uint64_t newest = own.last > own.gone ? own.last : 0;
     return imported.last > imported.gone && imported.last > newest ? imported.last : newest;
 }
 
 uint64_t change_log_imported(struct change_log *log, uint32_t shard)
 {
-    pthread_mutex_lock(&log->imported->mutex);
-    uint64_t last = range_of(log->imported, shard).last;
-    pthread_mutex_unlock(&log->imported->mutex);
+    pthread_mutex_lock(&log->mutex);
+    uint64_t last = imported_changes_range(&log->imported, shard).last;
+    pthread_mutex_unlock(&log->mutex);
     return last;
 }
 

@@ -46,7 +46,7 @@ uint64_t change_log_imported(struct change_log *log, uint32_t shard);
 void change_log_forget_shard(struct change_log *log, uint32_t shard);
 
 /* A few changes, which live until they are released. Zeroed before its first use. */
-enum { CHANGE_PIECE_MAX = 256 };
+enum { CHANGE_PIECE_MAX = 256, CHANGE_PIECE_BYTES = 1024 * 1024 };
 struct change_piece {
     uint32_t count;
     uint32_t owner_count;

@@ -10,7 +10,7 @@
 #define SHARDKV_MOVE_CLOCK_TICK_H
 
 #include "shardkv/machine/kv_command.h"
-#include "shardkv/machine/kv_table.h"
+#include "shardkv/machine/kv_machine.h"
 
 enum { CLOCK_TICK_MIN_MS = 20, CLOCK_TICK_MAX_MS = 500, CLOCK_TICK_SHARE = 100 };
 

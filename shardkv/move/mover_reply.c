@@ -303,8 +303,8 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
 static struct totals_ahead totals_of(const struct mover *mover, const struct mover_reply *reply,
                                      uint64_t now_ns)
 {
-    /* The reply took some time to arrive, so the offset errs towards a later expiry. */
-    uint64_t offset_ms = reply->shard_time_ms - mover__log_time(mover, now_ns);
+    /* The reply's delay, and one millisecond for rounding, make the offset err towards a later expiry. */
+    uint64_t offset_ms = reply->shard_time_ms - 1 - mover__log_time(mover, now_ns);
     uint64_t waited_ns = reply->waited_ms * NS_PER_MS;
     return (struct totals_ahead){.here = true,
                                  .row_count = reply->row_count,

@@ -287,6 +287,22 @@ static void test_change_log_import_evicts_no_own_changes(void **state)
     change_log_destroy(log);
 }
 
+static void test_change_log_evicts_imported_changes_by_age(void **state)
+{
+    (void)state;
+    struct change_log *log = change_log_create(LOG_BYTES);
+    struct kept_change change = {.shard = 1, .number = 1, .key = bytes_of("k", 1), .time_ms = 5};
+    change_log_import(log, &change); /* imported first, and the newest */
+    change.shard = 2;
+    for (; change.number <= CHANGES; change.number++) {
+        change.time_ms = change.number - CHANGES; /* before this group's log time 0 */
+        change_log_import(log, &change);
+    }
+    assert_reads(log, 1, 0, 1);
+    assert_reads(log, 2, CHANGES - 100, CHANGES);
+    change_log_destroy(log);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -297,6 +313,7 @@ int main(void)
         cmocka_unit_test(test_change_log_joins_imported_and_own_changes),
         cmocka_unit_test(test_change_log_reports_a_gap_and_exports_across_it),
         cmocka_unit_test(test_change_log_import_evicts_no_own_changes),
+        cmocka_unit_test(test_change_log_evicts_imported_changes_by_age),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
