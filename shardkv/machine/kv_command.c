@@ -24,11 +24,16 @@ static bool is_install(enum kv_command_kind kind)
     return kind == KV_COMMAND_INSTALL || kind == KV_COMMAND_INSTALL_CLOCK;
 }
 
+static bool is_of_pin(uint8_t kind)
+{
+    return kind >= KV_COMMAND_PIN && kind <= KV_COMMAND_UNPIN;
+}
+
 static bool has_generation(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_CHUNK || is_install(kind) || kind == KV_COMMAND_PULL_LIVE ||
            kind == KV_COMMAND_CHANGES || kind == KV_COMMAND_PULL_BEHIND ||
-           kind == KV_COMMAND_PULL_ANEW || kind == KV_COMMAND_HISTORY;
+           kind == KV_COMMAND_PULL_ANEW || is_of_pin((uint8_t)kind) || kind == KV_COMMAND_HISTORY;
 }
 
 /* The group that the shard goes to. */
@@ -144,7 +149,7 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
 
 static bool is_known(uint8_t kind)
 {
-    return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) ||
+    return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) || is_of_pin(kind) ||
            (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_PRUNE_ENDS) ||
