@@ -213,15 +213,15 @@ static void make_leader(struct harness *harness, uint32_t slot)
 }
 
 /* Replicas that learn the log time only from entries and snapshots, as under a leader of version 0.2. */
-static struct harness *group_without_time_in_frames(uint64_t seed, uint64_t flush_log_bytes)
+static struct harness *group_without_time_in_frames(uint64_t seed, uint32_t slots, bool short_log)
 {
     struct harness_options options = harness_options_default(seed);
     options.machine = kv_machine_for_harness();
-    options.slot_count = 3;
+    options.slot_count = slots;
     options.member_count = 3;
     options.replica.omits_log_time = true;
-    if (flush_log_bytes != 0) {
-        options.replica.flush_log_bytes = flush_log_bytes;
+    if (short_log) {
+        options.replica.flush_log_bytes = 1024;
     }
     struct harness *harness = harness_create(&options);
     harness_start_all(harness);
@@ -253,7 +253,7 @@ static void test_log_time_keeps_idle_time_through_rolling_restarts(void **state)
 static void test_log_time_does_not_leap_to_a_followers_reckoning(void **state)
 {
     (void)state;
-    struct harness *harness = group_without_time_in_frames(10, 0);
+    struct harness *harness = group_without_time_in_frames(10, 3, false);
     (void)time_of_a_put(harness);
     harness_run_for(harness, 1000 * SIM_S);
     uint32_t slot = (uint32_t)harness_wait_leader(harness, LIMIT_NS);
@@ -345,7 +345,7 @@ static void test_log_time_survives_the_log_that_carried_it(void **state)
 /* Slot 0 counts a thousand seconds without a write, and has cut its log then. The others, started anew, do not. */
 static struct harness *group_with_one_ahead(uint64_t seed)
 {
-    struct harness *harness = group_without_time_in_frames(seed, 1024);
+    struct harness *harness = group_without_time_in_frames(seed, 3, true);
     (void)time_of_a_put(harness);
     for (uint32_t slot = 1; slot < 3; slot++) {
         harness_crash(harness, slot, FAKE_CRASH_KEEP);
@@ -401,7 +401,7 @@ static void test_log_time_does_not_leap_past_a_snapshot(void **state)
 static void test_log_time_travels_with_a_snapshot(void **state)
 {
     (void)state;
-    struct harness *harness = group_with_short_log(9, 4);
+    struct harness *harness = group_without_time_in_frames(9, 4, true);
     harness_run_for(harness, 100 * SIM_S);
     uint64_t before = time_of_a_put(harness);
     assert_true(before > 90000);
