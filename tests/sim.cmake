@@ -49,7 +49,7 @@ set(sim_tests
     sim.WatchTellsEachChangeOnce sim.TablesOutliveFaults
     sim.KeyIsGoneAtOnce sim.KeyStaysGone sim.KeysExpire
     sim.PreparedTransactionMigrates sim.TtlThroughRollingRestarts sim.TtlThroughGroupRestarts sim.TtlRunsWhileFrozen
-    sim.TicksStopWithTheLastTtl sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ImportedHistoryIsReleased
+    sim.TtlThroughRestartsOfOneReplica sim.TicksStopWithTheLastTtl sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ImportedHistoryIsReleased
     sim.TransactionsWithoutOwners sim.ManyTransactionsWithoutOwner sim.NoWriteSkew sim.TransactionsAmongOthers
     sim.ControllersRebuilt sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination
     sim.ControllersRestoredFromAnOlderSave sim.ControllersThatKnowHalf

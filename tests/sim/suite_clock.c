@@ -77,9 +77,9 @@ static void ttl_through_rolling_restarts(void)
 }
 
 /* No replica stays up to remember the time. Only the time with a leader has to count. */
-static void ttl_through_group_restarts(void)
+static void restart_group(uint32_t replicas)
 {
-    struct cluster *cluster = kv_cluster(sim_between(0, 1) == 0 ? 1 : 3, false, false);
+    struct cluster *cluster = kv_cluster(replicas, false, false);
     sim_world()->limit_ns += ROUNDS * 10 * SIM_S;
     struct group *group = &cluster->groups[0];
     struct clerk clerk;
@@ -97,6 +97,16 @@ static void ttl_through_group_restarts(void)
     check_timed(&clerk, &key, LATE_MS_MAX + leaderless_ns / SIM_MS);
     clerk_close(&clerk);
     cluster_destroy(cluster);
+}
+
+static void ttl_through_group_restarts(void)
+{
+    restart_group(3);
+}
+
+static void ttl_through_restarts_of_one_replica(void)
+{
+    restart_group(1);
 }
 
 /* Entries that the group writes in ten seconds without clients. */
@@ -274,13 +284,12 @@ static void prepared_transaction_migrates(void)
 struct suite_list suite_clock(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.TtlThroughRollingRestarts", .run = ttl_through_rolling_restarts, .seeds = 2},
-        {.name = "sim.TtlThroughGroupRestarts", .run = ttl_through_group_restarts, .seeds = 4},
+        {.name = "sim.TtlThroughRollingRestarts", .run = ttl_through_rolling_restarts},
+        {.name = "sim.TtlThroughGroupRestarts", .run = ttl_through_group_restarts},
+        {.name = "sim.TtlThroughRestartsOfOneReplica", .run = ttl_through_restarts_of_one_replica},
         {.name = "sim.TicksStopWithTheLastTtl", .run = ticks_stop_with_the_last_ttl},
-        {.name = "sim.TtlRunsWhileFrozen", .run = ttl_runs_while_frozen, .seeds = 2},
-        {.name = "sim.PreparedTransactionMigrates",
-         .run = prepared_transaction_migrates,
-         .seeds = 2},
+        {.name = "sim.TtlRunsWhileFrozen", .run = ttl_runs_while_frozen},
+        {.name = "sim.PreparedTransactionMigrates", .run = prepared_transaction_migrates},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

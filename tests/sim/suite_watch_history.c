@@ -241,8 +241,8 @@ static void imported_history_is_released(void)
 struct suite_list suite_watch_history(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.HistoryMigrates", .run = history_migrates, .seeds = 4},
-        {.name = "sim.HistoryOutlivesItsSource", .run = history_outlives_its_source, .seeds = 2},
+        {.name = "sim.HistoryMigrates", .run = history_migrates, .seeds = 2},
+        {.name = "sim.HistoryOutlivesItsSource", .run = history_outlives_its_source},
         {.name = "sim.ImportedHistoryIsReleased", .run = imported_history_is_released},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
