@@ -34,6 +34,7 @@ enum {
     INFO_LOG_BYTES_MAX = 1024 * 1024,
     INFO_LOG_FILES_MAX = 2,
     MANIFEST_BYTES_MAX = 4 * 1024 * 1024,
+    INGEST_BYTES_MIN = 1024 * 1024,
     TABLE_BYTES = 32 * 1024 * 1024,
     LEVEL1_BYTES = 128 * 1024 * 1024,
     CACHE_SHARD_BITS = 4,       /* many threads read */
@@ -244,6 +245,28 @@ static int db_check_copy(void *store, const char *dir, const atomic_bool *stop)
     return error;
 }
 
+/* RocksDB before 9.10 drops every key with sequence number 0 in a compaction that runs under a
+ * snapshot with sequence number 0. A database that has only ever ingested non-overlapping SST files
+ * has both. One write through the memtable raises the sequence number before any snapshot exists.
+ *
+ * The write changes no row: it deletes the empty key, or rewrites its value if it has one. It need
+ * not be durable, because no snapshot survives a crash and every open repeats this check. */
+static void advance_sequence_number(struct store_rocksdb *db, char **message)
+{
+    if (rocksdb_get_latest_sequence_number(db->db) > 0) {
+        return;
+    }
+    size_t size = 0;
+    char *value = rocksdb_get(db->db, db->read, "", 0, &size, message);
+    if (value != NULL) {
+        rocksdb_put(db->db, db->write, "", 0, value, size, message);
+    } else if (*message == NULL) {
+        rocksdb_delete(db->db, db->write, "", 0, message);
+    }
+    rocksdb_free(value);
+}
+
+/* The only place that opens the database for writing: at startup and after replace(). */
 static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
 {
     char *message = NULL;
@@ -251,7 +274,11 @@ static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
     db->db = rocksdb_open(db->options, db->path, &message);
     db->rewrites_values = false; /* as the options say */
     if (message == NULL) {
-        return 0;
+        advance_sequence_number(db, &message);
+        if (message == NULL) {
+            return 0;
+        }
+        rocksdb_close(db->db);
     }
     db->db = NULL;
     snprintf(why, why_size, "%s: %s", db->path, message);
@@ -408,7 +435,9 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_paranoid_checks(options, 1);
     rocksdb_options_set_write_buffer_size(options, (size_t)memtable_bytes);
     rocksdb_options_set_max_write_buffer_number(options, MEMTABLES_MAX);
-    rocksdb_options_set_arena_block_size(options, ARENA_BLOCK_BYTES);
+    /* RocksDB asserts that an empty memtable is not full, so a block may not exceed it. */
+    rocksdb_options_set_arena_block_size(
+        options, memtable_bytes < ARENA_BLOCK_BYTES ? (size_t)memtable_bytes : ARENA_BLOCK_BYTES);
     rocksdb_options_set_max_background_jobs(options, 2);
     rocksdb_options_set_max_open_files(options, OPEN_FILES_MAX);
     rocksdb_options_set_max_file_opening_threads(options, 1);
@@ -490,6 +519,12 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     db->blocks = make_cache(block_bytes > 0 ? block_bytes : STORE_BLOCK_CACHE_BYTES_DEFAULT);
     db->options = make_options(memtable_bytes, db->blocks);
     db->table_bytes_min = options != NULL ? options->table_bytes_min : 0;
+    db->ingest_bytes_min = options != NULL && options->ingest_bytes_min > 0
+                               ? options->ingest_bytes_min
+                               : INGEST_BYTES_MIN;
+    if (options != NULL && options->manifest_bytes_max > 0) {
+        rocksdb_options_set_max_manifest_file_size(db->options, options->manifest_bytes_max);
+    }
     store__let_merges_rest(db);
     if (options != NULL && options->statistics) {
         rocksdb_options_enable_statistics(db->options);
@@ -508,6 +543,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     *out = (struct store){.ops = &rocksdb_ops, .store = db};
 
     int error = finish_replace(db);
+    error = error != 0 ? error : store__restore_ingested_files(db);
     /* What a crash left of a table that was not taken in, or a second name of one that was. */
     for (size_t i = 0; i < STORE__INGEST_TABLES && error == 0; i++) {
         error = vfs_system()->remove_tree(vfs_system()->context, db->ingest_paths[i]);
