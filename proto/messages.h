@@ -22,6 +22,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/config.h"
+#include "proto/key_sample.h"
 #include "proto/limits.h"
 #include "proto/roles.h"
 
@@ -552,6 +553,9 @@ struct msg_scrub_status {
     uint32_t shards_total; /* 0: no round is under way */
     uint32_t difference_count;
     struct msg_scrub_difference differences[SCRUB_DIFFERENCES_MAX];
+    uint32_t mismatch_count; /* shards whose stored rows do not match their key sample */
+    uint32_t first_mismatch_shard;
+    uint32_t unsampled_count; /* served shards whose key sample has no baseline yet */
 };
 struct msg_status_response {
     struct msg_response_header header;
@@ -597,6 +601,7 @@ struct msg_finish_upgrade_request {
 };
 struct msg_scrub_request {
     uint64_t cluster_id;
+    bool accept_loss;
 };
 struct msg_transfer_request {
     uint64_t cluster_id;
@@ -685,6 +690,7 @@ struct msg_peer_move_response {
     bool live;
     uint64_t after_change;
     uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
+    struct key_sample sample;
 };
 struct msg_peer_read_request {
     struct msg_peer_move_request move;

@@ -87,6 +87,10 @@ static void status_put_scrub(shardkv_v1_StatusResponse *pb, struct wire_parts *d
     ASSERT_CMP(scrub->difference_count, <=, SCRUB_DIFFERENCES_MAX);
     pb->has_scrub =
         scrub->finished_unix_ms != 0 || scrub->shards_total != 0 || scrub->difference_count != 0;
+    pb->has_scrub = pb->has_scrub || scrub->mismatch_count != 0 || scrub->unsampled_count != 0;
+    pb->scrub.mismatch_count = scrub->mismatch_count;
+    pb->scrub.first_mismatch_shard = scrub->first_mismatch_shard;
+    pb->scrub.unsampled_count = scrub->unsampled_count;
     pb->scrub.finished_unix_ms = scrub->finished_unix_ms;
     pb->scrub.shards_done = scrub->shards_done;
     pb->scrub.shards_total = scrub->shards_total;
@@ -405,6 +409,9 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->scrub.finished_unix_ms = pb->scrub.finished_unix_ms;
     out->scrub.shards_done = pb->scrub.shards_done;
     out->scrub.shards_total = pb->scrub.shards_total;
+    out->scrub.mismatch_count = pb->scrub.mismatch_count;
+    out->scrub.first_mismatch_shard = pb->scrub.first_mismatch_shard;
+    out->scrub.unsampled_count = pb->scrub.unsampled_count;
 }
 
 int msg_status_response_decode(struct bytes bytes, struct msg_status_response *out)
@@ -470,6 +477,7 @@ void msg_scrub_request_encode(const struct msg_scrub_request *message, struct bu
 {
     shardkv_v1_ScrubRequest pb = shardkv_v1_ScrubRequest_init_zero;
     pb.cluster_id = message->cluster_id;
+    pb.accept_loss = message->accept_loss;
     wire_encode(shardkv_v1_ScrubRequest_fields, &pb, out);
 }
 
@@ -481,6 +489,7 @@ int msg_scrub_request_decode(struct bytes bytes, struct msg_scrub_request *out)
     if (error != 0) {
         return error;
     }
+    out->accept_loss = pb.accept_loss;
     out->cluster_id = pb.cluster_id;
     return 0;
 }

@@ -180,6 +180,9 @@ void msg_peer_move_response_encode(const struct msg_peer_move_response *message,
     pb.live = message->live;
     pb.after_change = message->after_change;
     pb.waited_ms = message->waited_ms;
+    pb.sample_state = message->sample.state;
+    pb.sample_rows = message->sample.sums.rows;
+    pb.sample_checksum = message->sample.sums.checksum;
     wire_encode(shardkv_peer_v1_MoveResponse_fields, &pb, out);
 }
 
@@ -203,6 +206,11 @@ int msg_peer_move_response_decode(struct bytes bytes, struct msg_peer_move_respo
     out->live = pb.live;
     out->after_change = pb.after_change;
     out->waited_ms = pb.waited_ms;
+    out->sample = (struct key_sample){0};
+    if (pb.sample_state == KEY_SAMPLE_TRACKED || pb.sample_state == KEY_SAMPLE_MISMATCH) {
+        out->sample.state = (enum key_sample_state)pb.sample_state;
+        out->sample.sums = (struct sample_sums){pb.sample_rows, pb.sample_checksum};
+    }
     return 0;
 }
 

@@ -4,12 +4,14 @@ set_target_properties(lose_row PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINAR
 target_link_libraries(lose_row PRIVATE RocksDB::rocksdb-shared)
 add_test(NAME cluster.Export
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/export_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
+add_test(NAME cluster.LostRows
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_rows_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
 add_test(NAME cluster.LostDisks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_disks_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 add_test(NAME cluster.ReleasedLibraryUser COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_library_test.sh
     ${SHARDKV_RELEASE_DIR}/bin ${PROJECT_SOURCE_DIR}/../shared/released)
 add_test(NAME cluster.ReleasedShardctl COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_shardctl_test.sh
     ${SHARDKV_RELEASE_DIR}/bin)
-set_tests_properties(cluster.Export cluster.LostDisks cluster.ReleasedLibraryUser cluster.ReleasedShardctl
+set_tests_properties(cluster.Export cluster.LostRows cluster.LostDisks cluster.ReleasedLibraryUser cluster.ReleasedShardctl
     PROPERTIES LABELS cluster TIMEOUT 180 SKIP_RETURN_CODE 77)
 set_tests_properties(cluster.ReleasedShardctl PROPERTIES FIXTURES_REQUIRED ReleasePrograms
     ENVIRONMENT SHARDKV_OLD_BIN_DIR=${CMAKE_BINARY_DIR}/release-programs/bin)

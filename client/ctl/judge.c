@@ -184,6 +184,22 @@ static bool has_no_majority(struct judgement *judgement)
     return false;
 }
 
+/* Whether the stored rows of some shard do not match its key sample. */
+static bool has_lost_rows(struct judgement *judgement)
+{
+    const struct msg_scrub_status *scrub = &judgement->leader->status->scrub;
+    if (scrub->mismatch_count > 0) {
+        add(judgement, NULL, PROBLEM,
+            "has lost or altered rows on most or all replicas: %u shard%s not match the key sample "
+            "(first: shard %u). Keep every disk and every backup, and replace no replica. Run "
+            "'shardctl scrub --wait' to find all affected shards, then restore a backup, or keep "
+            "the remaining rows with 'shardctl scrub --accept-loss %llu'",
+            scrub->mismatch_count, scrub->mismatch_count == 1 ? " does" : "s do",
+            scrub->first_mismatch_shard, (unsigned long long)judgement->group_id);
+    }
+    return scrub->mismatch_count > 0;
+}
+
 /* The leader's word counts: the group's log tells it, so that all say the same. True: something was
  * found. */
 static bool judge_rows(struct judgement *judgement, const struct view_replica *replica)
@@ -316,6 +332,7 @@ void judge_group(const struct view *view, uint64_t group_id, uint64_t goal,
     } else {
         judgement.goal = goal != 0 ? goal : judgement.leader->status->commit;
         judgement.is_undecided = has_no_majority(&judgement);
+        judgement.is_undecided = has_lost_rows(&judgement) || judgement.is_undecided;
         judgement.is_split = has_two_histories(&judgement);
     }
     for (size_t i = 0; i < view->count; i++) {

@@ -3,7 +3,8 @@
  *
  * A replica is well when its group's leader lists it as a member and hears from it, it has
  * applied what was committed when people began to look, it needs nobody's attention, its disk
- * has room, and the last comparison found its rows to be those of the majority. */
+ * has room, and the last comparison found its rows to be those of the majority. A group is well
+ * only if no scrub or backup has found a shard that does not match its key sample. */
 #ifndef CLIENT_CTL_JUDGE_H
 #define CLIENT_CTL_JUDGE_H
 

@@ -27,14 +27,22 @@ const char *scrub_text(const struct msg_scrub_status *scrub, char out[SCRUB_TEXT
         struct tm utc;
         (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M UTC", gmtime_r(&seconds, &utc));
         buf_printf(&text, "rows compared %s", moment);
-        if (scrub->difference_count == 0) {
+        if (scrub->difference_count == 0 && scrub->mismatch_count == 0) {
             buf_printf(&text, ": all alike");
         }
+    }
+    if (scrub->mismatch_count > 0) {
+        buf_printf(&text, "; rows lost or altered in %u shard%s (first: %u)", scrub->mismatch_count,
+                   scrub->mismatch_count == 1 ? "" : "s", scrub->first_mismatch_shard);
     }
     for (uint32_t i = 0; i < scrub->difference_count; i++) {
         buf_printf(&text, "%s replica %llu differs in shard %u", i == 0 ? ":" : ",",
                    (unsigned long long)scrub->differences[i].replica_id,
                    scrub->differences[i].shard);
+    }
+    if (scrub->unsampled_count > 0) {
+        buf_printf(&text, "; no key sample yet for %u shard%s", scrub->unsampled_count,
+                   scrub->unsampled_count == 1 ? "" : "s");
     }
     buf_append(&text, "", 1);
     (void)snprintf(out, SCRUB_TEXT_BYTES_MAX, "%.*s%s", SCRUB_TEXT_BYTES_MAX - 8,
@@ -51,10 +59,11 @@ json_t *scrub_json(const struct msg_scrub_status *scrub)
             differences, json_pack("{s:I, s:I}", "shard", (json_int_t)scrub->differences[i].shard,
                                    "replica", (json_int_t)scrub->differences[i].replica_id));
     }
-    return json_pack("{s:I, s:I, s:I, s:o}", "finished_unix_ms",
-                     (json_int_t)scrub->finished_unix_ms, "shards_done",
-                     (json_int_t)scrub->shards_done, "shards_total",
-                     (json_int_t)scrub->shards_total, "differences", differences);
+    return json_pack(
+        "{s:I, s:I, s:I, s:o, s:I, s:I}", "finished_unix_ms", (json_int_t)scrub->finished_unix_ms,
+        "shards_done", (json_int_t)scrub->shards_done, "shards_total",
+        (json_int_t)scrub->shards_total, "differences", differences, "mismatched_shards",
+        (json_int_t)scrub->mismatch_count, "unsampled_shards", (json_int_t)scrub->unsampled_count);
 }
 
 /* ---- the command ---- */
@@ -126,9 +135,11 @@ static int look(struct ctl *ctl, struct rounds *rounds, bool is_first)
     return code;
 }
 
-static int begin(struct ctl *ctl, struct round *round)
+/* With `accept_loss` the group resets its mismatched key samples instead of starting a round. */
+static int begin(struct ctl *ctl, struct round *round, bool accept_loss)
 {
-    const struct msg_scrub_request scrub = {.cluster_id = ctl->cluster_id};
+    const struct msg_scrub_request scrub = {.cluster_id = ctl->cluster_id,
+                                            .accept_loss = accept_loss};
     struct buf request = {0};
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
     int error = 0;
@@ -205,7 +216,7 @@ static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
     for (size_t i = 0; i < rounds->count; i++) {
         const struct round *round = &rounds->items[i];
         char text[SCRUB_TEXT_BYTES_MAX];
-        alike = alike && round->last.difference_count == 0;
+        alike = alike && round->last.difference_count == 0 && round->last.mismatch_count == 0;
         (void)json_array_append_new(groups,
                                     json_pack("{s:I, s:o}", "id", (json_int_t)round->group_id,
                                               "scrub", scrub_json(&round->last)));
@@ -229,7 +240,13 @@ static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
     return CTL_DONE;
 }
 
-static int run(struct ctl *ctl, char **words, int count, bool wait, uint64_t wait_timeout_ns)
+struct scrub_options {
+    bool wait;
+    uint64_t wait_timeout_ns;
+    bool accept_loss;
+};
+
+static int run(struct ctl *ctl, char **words, int count, const struct scrub_options *options)
 {
     struct rounds rounds = {0};
     int code = ctl_connect(ctl);
@@ -240,13 +257,14 @@ static int run(struct ctl *ctl, char **words, int count, bool wait, uint64_t wai
         code = look(ctl, &rounds, true);
     }
     for (size_t i = 0; i < rounds.count && code == CTL_DONE; i++) {
-        code = begin(ctl, &rounds.items[i]);
+        code = options->accept_loss ? begin(ctl, &rounds.items[i], true) : CTL_DONE;
+        code = code != CTL_DONE ? code : begin(ctl, &rounds.items[i], false);
     }
-    if (code == CTL_DONE && wait) {
-        code = wait_for_rounds(ctl, &rounds, wait_timeout_ns);
+    if (code == CTL_DONE && options->wait) {
+        code = wait_for_rounds(ctl, &rounds, options->wait_timeout_ns);
     }
     if (code == CTL_DONE) {
-        code = tell(ctl, &rounds, wait);
+        code = tell(ctl, &rounds, options->wait);
     }
     free(rounds.items);
     return code;
@@ -254,13 +272,14 @@ static int run(struct ctl *ctl, char **words, int count, bool wait, uint64_t wai
 
 int ctl_scrub(struct ctl *ctl, int argc, char **argv)
 {
-    bool wait = false;
-    uint64_t wait_timeout_ns = SCRUB_WAIT_NS;
+    struct scrub_options options = {.wait_timeout_ns = SCRUB_WAIT_NS};
     const struct flag rows[] = {
-        {"wait", FLAG_BOOL, &wait, 0, 0, false, NULL, NULL,
+        {"wait", FLAG_BOOL, &options.wait, 0, 0, false, NULL, NULL,
          "Return only when all is compared; exit code 1 when rows differ."},
-        {"wait-timeout", FLAG_DURATION, &wait_timeout_ns, NS_PER_S, 30 * SCRUB_WAIT_NS, false, NULL,
-         "TIME", "How long to wait for that."},
+        {"wait-timeout", FLAG_DURATION, &options.wait_timeout_ns, NS_PER_S, 30 * SCRUB_WAIT_NS,
+         false, NULL, "TIME", "How long to wait for that."},
+        {"accept-loss", FLAG_BOOL, &options.accept_loss, 0, 0, false, NULL, NULL,
+         "Accept the row loss that health reports: the remaining rows become the new baseline."},
     };
     const struct ctl_spec spec = {
         .name = "scrub",
@@ -270,14 +289,14 @@ int ctl_scrub(struct ctl *ctl, int argc, char **argv)
                    "changed or lost without\na word. Without a GROUP all of them do it. shardctl "
                    "status shows how far they are and what was found.",
         .flags = rows,
-        .flag_count = 2,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_max = GROUPS_MAX,
     };
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     int count = 0;
     int code = CTL_DONE;
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
-        code = run(ctl, words, count, wait, wait_timeout_ns);
+        code = run(ctl, words, count, &options);
     }
     free(words);
     return code;

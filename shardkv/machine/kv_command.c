@@ -36,7 +36,7 @@ static bool has_group(enum kv_command_kind kind)
 static bool has_until(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_TAKE_BACK || kind == KV_COMMAND_FORGET ||
-           kind == KV_COMMAND_PULL_BEHIND || kind == KV_COMMAND_FILL;
+           kind == KV_COMMAND_PULL_BEHIND || kv_command_is_fill(kind);
 }
 
 static void put_sums(struct buf *out, const struct kv_sums *sums)
@@ -55,6 +55,36 @@ static struct kv_sums get_sums(struct reader *reader)
     return sums;
 }
 
+static void put_sample(struct buf *out, const struct key_sample *sample)
+{
+    put_u8(out, (uint8_t)sample->state);
+    put_varint(out, sample->sums.rows);
+    put_u64(out, sample->sums.checksum);
+}
+
+static struct key_sample get_sample(struct reader *reader)
+{
+    uint8_t state = get_u8(reader);
+    struct key_sample sample = {.state = (enum key_sample_state)state};
+    sample.sums.rows = get_varint(reader);
+    sample.sums.checksum = get_u64(reader);
+    reader->failed = reader->failed || state > KEY_SAMPLE_MISMATCH;
+    return sample;
+}
+
+/* A sample that is OFF is left out, which gives the encoding of older versions. */
+static void put_last_sample(struct buf *out, const struct key_sample *sample)
+{
+    if (sample->state != KEY_SAMPLE_OFF) {
+        put_sample(out, sample);
+    }
+}
+
+static struct key_sample get_last_sample(struct reader *reader)
+{
+    return !reader->failed && reader_left(reader) > 0 ? get_sample(reader) : (struct key_sample){0};
+}
+
 void kv_judgement_encode(const struct kv_judgement *judgement, struct buf *out)
 {
     put_varint(out, judgement->mark_index);
@@ -67,6 +97,7 @@ void kv_judgement_encode(const struct kv_judgement *judgement, struct buf *out)
     for (uint32_t i = 0; i < judgement->differing_count; i++) {
         put_varint(out, judgement->differing[i]);
     }
+    put_last_sample(out, &judgement->sample);
 }
 
 int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
@@ -86,6 +117,7 @@ int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
     for (uint32_t i = 0; i < out->differing_count; i++) {
         out->differing[i] = get_varint(&reader);
     }
+    out->sample = get_last_sample(&reader);
     return reader_done(&reader) ? 0 : ERR_PROTOCOL;
 }
 
@@ -114,6 +146,7 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_varint(out, command->row_count);
         put_varint(out, command->row_bytes);
         put_u64(out, command->checksum);
+        put_last_sample(out, &command->sample);
     } else if (has_group(command->kind)) {
         put_varint(out, command->group);
     } else if (command->kind == KV_COMMAND_CHANGES) {
@@ -126,7 +159,10 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
     if (has_until(command->kind)) {
         put_varint(out, command->until);
     }
-    if (command->kind == KV_COMMAND_FILL) {
+    if (command->kind == KV_COMMAND_FILL_SAMPLED) {
+        put_sample(out, &command->sample);
+    }
+    if (kv_command_is_fill(command->kind)) {
         put_varint(out, command->row_count);
         buf_append_bytes(out, command->rows);
     }
@@ -140,6 +176,7 @@ static bool is_known(uint8_t kind)
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
+           (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }
 
@@ -176,6 +213,7 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->row_count = get_varint(&reader);
         out->row_bytes = get_varint(&reader);
         out->checksum = get_u64(&reader);
+        out->sample = get_last_sample(&reader);
     } else if (has_group(out->kind)) {
         out->group = get_varint(&reader);
     } else if (kind == KV_COMMAND_CHANGES) {
@@ -186,7 +224,10 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
     }
     out->until = has_until(out->kind) ? get_varint(&reader) : out->until;
-    if (kind == KV_COMMAND_FILL) {
+    if (kind == KV_COMMAND_FILL_SAMPLED) {
+        out->sample = get_sample(&reader);
+    }
+    if (kv_command_is_fill(kind)) {
         out->row_count = get_varint(&reader);
         out->rows = get_bytes(&reader, reader_left(&reader));
     }

@@ -12,6 +12,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/key_sample.h"
 #include "shardkv/machine/kv_sums.h"
 
 enum kv_command_kind {
@@ -72,6 +73,12 @@ enum kv_command_kind {
     KV_COMMAND_SHORT_STEP = 0xb0,
     /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
+    /* From level 10 on: kv_sample.c. Each has a shard and a number, which are 0 unless named. After
+     * the first of these, INSTALL and a judgement may end with a sample. */
+    KV_COMMAND_SAMPLE_ENABLE = 0xd4,
+    KV_COMMAND_SAMPLE_MISMATCH = 0xd5, /* shard: a backup found that the stores do not match */
+    KV_COMMAND_SAMPLE_RESET = 0xd6,    /* every shard with a mismatch gets a new baseline */
+    KV_COMMAND_FILL_SAMPLED = 0xd7,    /* as FILL, with the sample of the rows before the table */
 };
 
 enum {
@@ -101,6 +108,9 @@ struct kv_judgement {
     bool has_keys;       /* `keys` are known */
     uint32_t differing_count;
     uint64_t differing[KV_DIFFERING_MAX]; /* replicas whose rows are not the majority's */
+    /* What a majority found. COUNTING: these sums are the baseline at the mark. TRACKED, MISMATCH:
+     * their stores match the shard's sample, or do not. OFF: nothing is known. */
+    struct key_sample sample;
 };
 
 struct kv_command {
@@ -120,7 +130,13 @@ struct kv_command {
     uint64_t row_count; /* INSTALL: what the source says it has. FILL: in the table */
     uint64_t row_bytes;
     uint64_t checksum;
+    struct key_sample sample; /* INSTALL: the source's. FILL_SAMPLED: of the table's rows */
 };
+
+static inline bool kv_command_is_fill(unsigned kind)
+{
+    return kind == KV_COMMAND_FILL || kind == KV_COMMAND_FILL_SAMPLED;
+}
 
 /* Not for BLOCK, whose payload is the block itself. */
 void kv_command_encode(const struct kv_command *command, struct buf *out);

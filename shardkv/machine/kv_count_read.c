@@ -24,7 +24,8 @@ void kv__read_count_begin(struct kv_machine *machine, struct kv_mark *mark, stru
         pthread_mutex_unlock(&machine->state_mutex);
         return;
     }
-    *out = (struct kv_read_count){.mark = mark, .sums = mark->sums, .passed = order == 0};
+    *out = (struct kv_read_count){
+        .machine = machine, .mark = mark, .sums = mark->sums, .passed = order == 0};
 }
 
 int kv__read_count_row(struct kv_read_count *count, struct bytes key, struct bytes value)
@@ -39,7 +40,7 @@ int kv__read_count_row(struct kv_read_count *count, struct bytes key, struct byt
     }
     buf_clear(&count->last);
     buf_append_bytes(&count->last, key);
-    return kv__mark_count_row(mark, &count->sums, key, value);
+    return kv__mark_count_row(count->machine, mark, &count->sums, key, value);
 }
 
 void kv__read_count_end(struct kv_machine *machine, struct kv_read_count *count, bool good,

@@ -31,7 +31,7 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
 size_t kv__attached_bytes(struct bytes payload)
 {
     struct kv_command command;
-    bool fills = payload.size > 0 && payload.data[0] == KV_COMMAND_FILL &&
+    bool fills = payload.size > 0 && kv_command_is_fill(payload.data[0]) &&
                  kv_command_decode(payload, &command) == 0;
     return fills ? command.rows.size : 0;
 }
@@ -51,6 +51,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
     const struct store_table table = {.bytes = command->rows, .file = of->attachment};
     int error = machine->store.ops->table_take(machine->store.store, &table);
     record->version += command->row_count;
+    kv__sample_fill(machine, command);
     kv__shard_touch(machine, command->shard);
     metric_add(&fill_row_count, command->row_count);
     return error;
@@ -103,6 +104,29 @@ static bool next_row(void *context, struct store_row *out)
     return true;
 }
 
+/* Encodes only the sampled rows, with the versions that next_row gives them. */
+static struct sample_sums sample_rows(const struct kv_machine *machine,
+                                      const struct fill_rows *rows, uint64_t version)
+{
+    struct sample_sums sums = {0};
+    struct reader reader = reader_of(rows->packed);
+    struct buf stored = {0};
+    struct fill_row row;
+    while (fill_rows_next(&reader, &row)) {
+        version++;
+        if (kv__is_sampled(machine, overlay_key_hash(rows->shard, row.key))) {
+            struct store_key key;
+            key_of_data(rows->shard, row.key, &key);
+            buf_clear(&stored);
+            data_row_encode((struct data_row){.version = version, .value = row.value}, &stored);
+            sample_sums_add(&sums, kv__sample_of_row(machine, rows->shard, store_key_view(&key),
+                                                     buf_view(&stored)));
+        }
+    }
+    buf_deinit(&stored);
+    return sums;
+}
+
 /* With the gate entered. */
 static int make_command(struct kv_machine *machine, const struct fill_rows *rows, struct buf *out,
                         uint64_t *version)
@@ -114,12 +138,17 @@ static int make_command(struct kv_machine *machine, const struct fill_rows *rows
     if (error == 0) {
         command.number = kv__shard(machine, rows->shard)->number;
         command.until = kv__shard(machine, rows->shard)->version;
+        command.kind = machine->scrub.samples_enabled ? KV_COMMAND_FILL_SAMPLED : KV_COMMAND_FILL;
     }
     kv__apply_unlock(machine);
     *version = command.until;
     error = error != 0 ? error : check_empty(machine, rows);
     if (error != 0) {
         return error;
+    }
+    if (command.kind == KV_COMMAND_FILL_SAMPLED) {
+        command.sample =
+            (struct key_sample){KEY_SAMPLE_TRACKED, sample_rows(machine, rows, command.until)};
     }
     struct table_rows table = {
         .reader = reader_of(rows->packed), .shard = rows->shard, .version = command.until};

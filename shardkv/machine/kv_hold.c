@@ -134,6 +134,7 @@ static void hold_shard(struct kv_machine *machine, uint32_t shard, const struct 
                              .view = view,
                              .shared = shared,
                              .space = KEY_SPACE_DATA,
+                             .expected = kv__sample_expected(machine, shard),
                              .version = machine->shards[shard].version,
                              .shard_ms = kv__shard_time(machine, shard),
                              .until_ms = of->time_ms + KV_HOLD_UNUSED_MS};

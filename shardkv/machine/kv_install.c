@@ -273,6 +273,8 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         .session_count = record->session_count,
         .clock_ahead_ms = record->clock_ahead_ms,
         .first_end_ms = record->first_end_ms,
+        /* The source's sample, not one of the rows received: a loss at the source stays visible. */
+        .sample = command->sample,
     };
     metric_add(&move_installed_count, 1);
     log_event(LOG_INFO, "shard.installed",
@@ -281,6 +283,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
+    kv__sample_start_if_empty(machine, command->shard);
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;
     return 0;

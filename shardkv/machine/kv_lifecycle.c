@@ -113,6 +113,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     record->clearing = record->noted_from != 0 || record->noted_to != 0;
     record->noted_to = 0;
     kv__note_end(machine, shard);
+    kv__sample_start_if_empty(machine, shard);
     trace(machine, shard, ours ? "shard.serving" : "shard.pulling");
 }
 

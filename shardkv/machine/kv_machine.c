@@ -197,6 +197,9 @@ static int write_row(struct kv_machine *machine, const struct overlay_row *row)
     key_of_data(row->shard, row->key, &key);
     bool summed = shard_record_keeps_sums(&machine->shards[row->shard]);
     int error = summed ? kv__unsum_row(machine, row->shard, &key) : 0;
+    if (error == 0 && kv__is_sampled(machine, row->hash)) {
+        error = kv__sample_write(machine, row, store_key_view(&key));
+    }
     if (error != 0) {
         return error;
     }
@@ -357,6 +360,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_NOTE:
     case KV_COMMAND_HOLD:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
+    case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return true;
     case KV_COMMAND_HAND_OVER_PARTS:
@@ -378,6 +382,9 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_NUMBER_DELETES:
     case KV_COMMAND_TIME:
     case KV_COMMAND_KEEP:
+    case KV_COMMAND_SAMPLE_ENABLE:
+    case KV_COMMAND_SAMPLE_MISMATCH:
+    case KV_COMMAND_SAMPLE_RESET:
     case KV_COMMAND_DROP_CONFIRMED: /* records in memory only */
     case KV_COMMAND_JUDGE:
         return false;
@@ -445,8 +452,13 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_judge(machine, command, answer);
     case KV_COMMAND_HOLD:
         return kv__apply_hold(machine, command, of, answer);
+    case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL:
         return kv__apply_fill(machine, command, of, answer);
+    case KV_COMMAND_SAMPLE_ENABLE:
+    case KV_COMMAND_SAMPLE_MISMATCH:
+    case KV_COMMAND_SAMPLE_RESET:
+        return kv__apply_sample(machine, command, answer);
     case KV_COMMAND_BLOCK:
         break;
     }

@@ -18,6 +18,7 @@
 #define SHARDKV_MACHINE_KV_MACHINE_H
 
 #include "base/vfs.h"
+#include "proto/key_sample.h"
 #include "proto/transaction.h"
 #include "raft/node/state_machine.h"
 #include "shardkv/machine/kv_sums.h"
@@ -52,6 +53,7 @@ struct kv_machine_options {
     uint64_t changes_bytes_max; /* of those kept; 0: KV_CHANGES_BYTES_DEFAULT */
     uint64_t noted_changes_max; /* 0: KV_NOTED_CHANGES_MAX. Tests set these two */
     uint64_t noted_silent_ms;   /* 0: KV_NOTED_SILENT_MS */
+    bool sample_all_keys;       /* for tests with few keys; must be equal in the whole cluster */
     /* Another replica was sent the whole state, or a part of it. Background thread; must not block. May be
      * NULL. */
     void (*copy_sent)(void *context);
@@ -208,6 +210,8 @@ int kv_move_scan_step(struct kv_machine *machine, struct kv_move_scan *scan,
 struct kv_mark_sums {
     struct kv_sums all;  /* keys, sessions, the shard's record */
     struct kv_sums keys; /* checksum: of proto/row_sum.h */
+    /* of the sampled keys, including expired ones that are still stored */
+    struct sample_sums sample;
 };
 /* Counts on at the newest mark, about `bytes_max` further; *bytes: how many were read. ERR_NOT_FOUND: nothing
  * is left to count. ERR_BUSY while the store is being replaced. One thread. */

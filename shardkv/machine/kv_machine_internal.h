@@ -54,6 +54,7 @@ struct kv_mark {
     uint64_t shard_ms;        /* the shard's time there */
     struct held_view *shared; /* with those of the same entry; NULL: `view` is its own */
     struct kv_mark_sums sums;
+    struct key_sample expected; /* kv__sample_expected when the view was opened */
     /* who counts only: */
     enum key_space space;
     struct buf after; /* the last store key that was counted in this space */
@@ -331,9 +332,30 @@ int kv__apply_give_up(struct kv_machine *machine, const struct kv_command *comma
 
 /* kv_scrub.c */
 int kv__load_scrub(struct kv_machine *machine);
+void kv__write_scrub(struct kv_machine *machine); /* to the batch, after machine->scrub changed */
 int kv__apply_mark(struct kv_machine *machine, const struct kv_command *command, uint64_t index,
                    int *answer);
 int kv__apply_judge(struct kv_machine *machine, const struct kv_command *command, int *answer);
+
+/* kv_sample.c */
+int kv__apply_sample(struct kv_machine *machine, const struct kv_command *command, int *answer);
+/* `key_hash`: overlay_key_hash(). This function and the next are for any thread. */
+static inline bool kv__is_sampled(const struct kv_machine *machine, uint64_t key_hash)
+{
+    return key_sample_includes(key_hash) || machine->options.sample_all_keys;
+}
+/* What a stored data row adds to its shard's sample: nothing unless its key is sampled. */
+struct sample_sums kv__sample_of_row(const struct kv_machine *machine, uint32_t shard,
+                                     struct bytes store_key, struct bytes stored);
+/* Call before a sampled row of the overlay goes into the batch. Overwrites machine->scratch. */
+int kv__sample_write(struct kv_machine *machine, const struct overlay_row *row,
+                     struct bytes store_key);
+void kv__sample_fill(struct kv_machine *machine, const struct kv_command *command);
+void kv__sample_start_if_empty(struct kv_machine *machine, uint32_t shard);
+void kv__sample_mark(struct kv_machine *machine, uint32_t shard);
+void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct key_sample *result);
+/* What a view opened now must contain. The overlay must have been written. */
+struct key_sample kv__sample_expected(const struct kv_machine *machine, uint32_t shard);
 
 /* kv_marks.c */
 /* A view for whoever goes through all rows of a shard. */
@@ -341,17 +363,20 @@ struct store_view *kv__view_of_shards(struct kv_machine *machine);
 /* Opens a view of what is written, in place of the former one: of the scrub, or of this live shard. */
 void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, bool live);
 void kv__mark_drop_live(struct kv_machine *machine, uint32_t shard);
+/* The hold, live mark or scrub mark of `shard` in entry `index`, or NULL. With state_mutex held. */
+struct kv_mark *kv__mark_find(struct kv_machine *machine, uint32_t shard, uint64_t index);
 /* Gives up a reference that the caller has. */
 void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark);
 /* No view of the store is left. With the gate held for writing, or nobody else inside. */
 void kv__marks_drop(struct kv_machine *machine);
 /* Who has mark->counting set: which store keys are to be counted next, and one of them into `sums`. */
 void kv__mark_next(const struct kv_mark *mark, struct store_key *from, struct store_key *to);
-int kv__mark_count_row(const struct kv_mark *mark, struct kv_mark_sums *sums,
-                       struct bytes store_key, struct bytes value);
+int kv__mark_count_row(const struct kv_machine *machine, const struct kv_mark *mark,
+                       struct kv_mark_sums *sums, struct bytes store_key, struct bytes value);
 
 /* kv_count_read.c */
 struct kv_read_count {
+    const struct kv_machine *machine;
     struct kv_mark *mark; /* NULL: nothing is counted */
     struct kv_mark_sums sums;
     bool passed; /* the rows that were counted earlier */

@@ -124,6 +124,7 @@ void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, b
     *mark = (struct kv_mark){
         .index = index, .shard = shard, .live = live, .references = 1, .space = KEY_SPACE_DATA};
     mark->view = kv__view_of_shards(machine);
+    mark->expected = kv__sample_expected(machine, shard);
     pthread_mutex_lock(&machine->state_mutex);
     if (live) {
         mark->next = machine->live_marks;
@@ -139,6 +140,18 @@ static struct kv_mark *find_counted(struct kv_machine *machine, uint32_t shard, 
 {
     struct kv_mark *hold = kv__hold_find(machine, shard, index);
     return hold != NULL ? hold : *find_live(machine, shard);
+}
+
+static bool is_mark_of(const struct kv_mark *mark, uint32_t shard, uint64_t index)
+{
+    return mark != NULL && mark->shard == shard && mark->index == index;
+}
+
+struct kv_mark *kv__mark_find(struct kv_machine *machine, uint32_t shard, uint64_t index)
+{
+    struct kv_mark *mark = find_counted(machine, shard, index);
+    mark = is_mark_of(mark, shard, index) ? mark : machine->mark;
+    return is_mark_of(mark, shard, index) ? mark : NULL;
 }
 
 /* ---- what was counted ---- */
@@ -200,8 +213,8 @@ static void add_key(const struct kv_mark *mark, struct kv_sums *sums, struct byt
 }
 
 /* A data row's store key without its shard, and its stored value, hash as proto/row_sum.h says. */
-int kv__mark_count_row(const struct kv_mark *mark, struct kv_mark_sums *sums,
-                       struct bytes store_key, struct bytes value)
+int kv__mark_count_row(const struct kv_machine *machine, const struct kv_mark *mark,
+                       struct kv_mark_sums *sums, struct bytes store_key, struct bytes value)
 {
     struct store_key key;
     row_key_of(store_key, &key);
@@ -214,6 +227,7 @@ int kv__mark_count_row(const struct kv_mark *mark, struct kv_mark_sums *sums,
             return error;
         }
         add_key(mark, &sums->keys, bytes_of(key.data + 1, key.size - 1), &row, checksum);
+        sample_sums_add(&sums->sample, kv__sample_of_row(machine, mark->shard, store_key, value));
     }
     return 0;
 }
@@ -253,7 +267,7 @@ static int count_piece(struct kv_machine *machine, struct kv_mark *mark, struct 
     while (error == 0 && *bytes < bytes_max && ops->iterator_valid(iterator)) {
         struct bytes key = ops->iterator_key(iterator);
         struct bytes value = ops->iterator_value(iterator);
-        error = kv__mark_count_row(mark, &mark->sums, key, value);
+        error = kv__mark_count_row(machine, mark, &mark->sums, key, value);
         *bytes += key.size + value.size;
         if (*bytes >= bytes_max) {
             buf_clear(&mark->after);

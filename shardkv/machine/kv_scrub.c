@@ -24,7 +24,7 @@ int kv__load_scrub(struct kv_machine *machine)
     return error == ERR_NOT_FOUND ? 0 : error;
 }
 
-static void write_state(struct kv_machine *machine)
+void kv__write_scrub(struct kv_machine *machine)
 {
     buf_clear(&machine->scratch);
     scrub_state_encode(&machine->scrub, &machine->scratch);
@@ -58,8 +58,9 @@ int kv__apply_mark(struct kv_machine *machine, const struct kv_command *command,
     state->mark_shard = command->shard;
     state->mark_number = record->number;
     state->mark_version = record->version;
-    write_state(machine);
+    kv__write_scrub(machine);
     kv__mark_hold(machine, index, command->shard, false);
+    kv__sample_mark(machine, command->shard);
     return 0;
 }
 
@@ -138,11 +139,12 @@ int kv__apply_judge(struct kv_machine *machine, const struct kv_command *command
                   judgement.differing[i] == judgement.replica_id);
     }
     write_agreed(machine, command->shard, &judgement);
+    kv__sample_judge(machine, command->shard, &judgement.sample);
     state->mark_index = 0;
     if (state->running) {
         step_on(machine, command->shard, judgement.time_ms);
     }
-    write_state(machine);
+    kv__write_scrub(machine);
     stop_if_refuted(machine, command->shard, &judgement);
     return 0;
 }

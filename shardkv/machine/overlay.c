@@ -45,7 +45,7 @@ void overlay_deinit(struct overlay *overlay)
     release(overlay);
 }
 
-static uint64_t hash_of(uint32_t shard, struct bytes key)
+uint64_t overlay_key_hash(uint32_t shard, struct bytes key)
 {
     return XXH3_64bits_withSeed(key.data, key.size, shard);
 }
@@ -84,7 +84,7 @@ struct overlay_row *overlay_find(const struct overlay *overlay, uint32_t shard, 
     if (overlay->count == 0) {
         return NULL;
     }
-    uint32_t slot = slot_of(overlay, hash_of(shard, key), shard, key);
+    uint32_t slot = slot_of(overlay, overlay_key_hash(shard, key), shard, key);
     return overlay->slots[slot] == 0 ? NULL : &overlay->rows[overlay->slots[slot] - 1];
 }
 
@@ -93,7 +93,7 @@ struct overlay_row *overlay_row_of(struct overlay *overlay, uint32_t shard, stru
     if (overlay->count == overlay->capacity) {
         grow(overlay);
     }
-    uint64_t hash = hash_of(shard, key);
+    uint64_t hash = overlay_key_hash(shard, key);
     uint32_t slot = slot_of(overlay, hash, shard, key);
     if (overlay->slots[slot] == 0) {
         overlay->rows[overlay->count] = (struct overlay_row){

@@ -14,7 +14,7 @@ struct overlay_row {
     struct bytes key;   /* the client's */
     struct bytes value; /* as long as nothing is written to this row */
     struct buf owned;   /* memory of `value` once it was appended to */
-    uint64_t hash;
+    uint64_t hash;      /* overlay_key_hash() */
     uint32_t note; /* the machine's newest note of it, + 1; 0: none (kv_live.c) */
 };
 
@@ -26,6 +26,9 @@ struct overlay {
     uint32_t slot_count; /* a power of two, at least twice `capacity` */
     size_t copied_bytes; /* by appends since overlay_clear: at least what the rows own */
 };
+
+/* Also selects the keys of the sample (proto/key_sample.h), so it must never change. */
+uint64_t overlay_key_hash(uint32_t shard, struct bytes key);
 
 void overlay_init(struct overlay *overlay);
 void overlay_deinit(struct overlay *overlay);

@@ -21,6 +21,9 @@ void scrub_state_encode(const struct scrub_state *state, struct buf *out)
         put_varint(out, state->differences[i].shard);
         put_varint(out, state->differences[i].replica_id);
     }
+    if (state->samples_enabled) { /* older versions cannot read this */
+        put_u8(out, 1);
+    }
 }
 
 static uint32_t get_shard(struct reader *reader)
@@ -48,6 +51,7 @@ int scrub_state_decode(struct bytes bytes, struct scrub_state *out)
         out->differences[i].shard = get_shard(&reader);
         out->differences[i].replica_id = get_varint(&reader);
     }
+    out->samples_enabled = !reader.failed && reader_left(&reader) > 0 && get_u8(&reader) != 0;
     if (!reader_done(&reader) || version != STATE_VERSION || count > SCRUB_DIFFERENCES_MAX) {
         *out = (struct scrub_state){0};
         return ERR_CORRUPT;

@@ -30,6 +30,7 @@ struct scrub_state {
     uint64_t mark_version; /* and its newest version */
     uint32_t difference_count;
     struct scrub_difference differences[SCRUB_DIFFERENCES_MAX]; /* found and not healed yet */
+    bool samples_enabled; /* since KV_COMMAND_SAMPLE_ENABLE: kv_sample.c */
 };
 
 void scrub_state_encode(const struct scrub_state *state, struct buf *out);

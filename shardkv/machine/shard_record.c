@@ -9,6 +9,63 @@
 
 enum { RECORD_VERSION = 1 };
 
+/* After its fixed fields a record has extensions: pairs of a u8 tag and a varint, for each value
+ * that is not 0. To add a field, add a tag here and a line to each of the next two functions. */
+enum extension_tag {
+    TAG_SAMPLE_STATE,
+    TAG_SAMPLE_ROWS,
+    TAG_SAMPLE_CHECKSUM,
+    TAG_COUNT,
+};
+
+static void extensions_from_record(const struct shard_record *record, uint64_t values[TAG_COUNT])
+{
+    values[TAG_SAMPLE_STATE] = record->sample.state;
+    values[TAG_SAMPLE_ROWS] = record->sample.sums.rows;
+    values[TAG_SAMPLE_CHECKSUM] = record->sample.sums.checksum;
+}
+
+/* False if a value is out of range. */
+static bool extensions_to_record(const uint64_t values[TAG_COUNT], struct shard_record *record)
+{
+    record->sample.state = (enum key_sample_state)values[TAG_SAMPLE_STATE];
+    record->sample.sums.rows = values[TAG_SAMPLE_ROWS];
+    record->sample.sums.checksum = values[TAG_SAMPLE_CHECKSUM];
+    return values[TAG_SAMPLE_STATE] <= KEY_SAMPLE_MISMATCH;
+}
+
+static bool has_extensions(const uint64_t values[TAG_COUNT])
+{
+    uint64_t any = 0;
+    for (size_t tag = 0; tag < TAG_COUNT; tag++) {
+        any |= values[tag];
+    }
+    return any != 0;
+}
+
+static void put_extensions(const uint64_t values[TAG_COUNT], struct buf *out)
+{
+    for (size_t tag = 0; tag < TAG_COUNT; tag++) {
+        if (values[tag] != 0) {
+            put_u8(out, (uint8_t)tag);
+            put_varint(out, values[tag]);
+        }
+    }
+}
+
+static bool get_extensions(struct reader *reader, struct shard_record *out)
+{
+    uint64_t values[TAG_COUNT] = {0};
+    while (!reader->failed && reader_left(reader) > 0) {
+        uint8_t tag = get_u8(reader);
+        if (tag >= TAG_COUNT) {
+            return false;
+        }
+        values[tag] = get_varint(reader);
+    }
+    return extensions_to_record(values, out);
+}
+
 void shard_record_encode(const struct shard_record *record, struct buf *out)
 {
     put_u8(out, RECORD_VERSION);
@@ -26,7 +83,9 @@ void shard_record_encode(const struct shard_record *record, struct buf *out)
     put_varint(out, record->bytes);
     put_u64(out, record->checksum);
     put_sized(out, shard_record_last_row(record));
-    bool ahead = record->ahead_number != 0;
+    uint64_t extensions[TAG_COUNT];
+    extensions_from_record(record, extensions);
+    bool ahead = record->ahead_number != 0 || has_extensions(extensions);
     bool expires = ahead || record->clock_ahead_ms != 0 || record->first_end_ms != 0;
     if (record->noted_from != 0 || record->live || record->noted_to != 0 ||
         expires) { /* else as the first release has it */
@@ -42,6 +101,7 @@ void shard_record_encode(const struct shard_record *record, struct buf *out)
         put_varint(out, record->ahead_number);
         put_varint(out, record->ahead_group);
     }
+    put_extensions(extensions, out);
 }
 
 int shard_record_decode(struct bytes bytes, struct shard_record *out)
@@ -77,6 +137,7 @@ int shard_record_decode(struct bytes bytes, struct shard_record *out)
         out->ahead_number = get_varint(&reader);
         out->ahead_group = get_varint(&reader);
     }
+    reader.failed = !get_extensions(&reader, out) || reader.failed;
     if (!reader_done(&reader) || version != RECORD_VERSION || state > SHARD_DROPPING ||
         clearing > 1 || complete > 1 || live > 1) {
         *out = (struct shard_record){0};

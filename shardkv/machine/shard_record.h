@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/config.h"
+#include "proto/key_sample.h"
 
 /* Where verbs of a move name a config, those of a copy that is made ahead of it name the job by this: no
  * config has such a number. */
@@ -58,6 +59,10 @@ struct shard_record {
     /* SERVING: it is copied ahead for this group, by the job of this name; 0: it is not. */
     uint64_t ahead_number;
     uint64_t ahead_group;
+
+    /* Fields from here on are stored as tagged extensions (shard_record.c). They must stay 0 below
+     * NODE_LEVEL_V0_3, because older versions cannot read a record that has one. */
+    struct key_sample sample; /* kv_sample.c */
 };
 
 void shard_record_encode(const struct shard_record *record, struct buf *out);

@@ -96,6 +96,7 @@ void move__finish(struct move_call *call, int error, const struct totals *totals
         response.rows = totals->sums.rows;
         response.bytes = totals->sums.bytes;
         response.checksum = totals->sums.checksum;
+        response.sample = totals->sample;
     }
     if (call->call != NULL) {
         struct buf bytes = {0};

@@ -23,6 +23,7 @@ struct totals {
     bool confirmed; /* another replica's are the same */
     bool unmarked;  /* too few replicas have this mark (any more) */
     struct kv_sums sums;
+    struct key_sample sample; /* once confirmed: what the destination takes over */
 };
 
 struct move_service {

@@ -11,6 +11,7 @@
 #include "shardkv/move/move_service_internal.h"
 
 #include "base/log.h"
+#include "shardkv/machine/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
@@ -24,6 +25,15 @@ static int check_shard(const struct move_call *call)
 {
     return kv_move_check(call->service->options.machine, call->request.shard,
                          call->request.config_number, call->request.to_group);
+}
+
+static struct key_sample own_sample(const struct move_call *call)
+{
+    struct kv_machine *machine = call->service->options.machine;
+    const struct msg_peer_move_request *request = &call->request;
+    return request->mark_index != 0
+               ? kv_sample_check(machine, request->shard, request->mark_index)
+               : kv_sample_of_frozen(machine, request->shard, request->config_number);
 }
 
 /* ---- what is known ---- */
@@ -74,7 +84,8 @@ static void totals_counted(const struct move_call *call, int error)
     pthread_mutex_unlock(&service->mutex);
 }
 
-static void totals_compared(const struct move_call *call, bool confirmed, bool unmarked)
+static void totals_compared(const struct move_call *call, bool confirmed, bool unmarked,
+                            struct key_sample sample)
 {
     struct move_service *service = call->service;
     pthread_mutex_lock(&service->mutex);
@@ -82,6 +93,7 @@ static void totals_compared(const struct move_call *call, bool confirmed, bool u
     totals->comparing = false;
     totals->confirmed = confirmed;
     totals->unmarked = unmarked;
+    totals->sample = sample;
     pthread_mutex_unlock(&service->mutex);
 }
 
@@ -133,13 +145,18 @@ static void compared(void *context, const struct group_sums *group)
     if (call->request.mark_index == 0) { /* a mark holds up nothing before HandOver */
         move__set_delay(call, MSG_DELAY_UNCONFIRMED, error != 0);
     }
-    totals_compared(call, error == 0, unmarked);
-    move__finish(call, error, &(struct totals){.sums = own->sums});
+    struct key_sample sample;
+    (void)group_sums_agreed_sample(group, &sample);
+    totals_compared(call, error == 0, unmarked, sample);
+    move__finish(call, error, &(struct totals){.sums = own->sums, .sample = sample});
 }
 
 static bool is_decided(const struct group_sums *group)
 {
-    return group_sums_judge(group) != SUMS_WAIT;
+    struct key_sample sample;
+    enum sums_verdict verdict = group_sums_judge(group);
+    return verdict == SUMS_CONFIRMED ? group_sums_agreed_sample(group, &sample)
+                                     : verdict != SUMS_WAIT;
 }
 
 /* ---- counting ---- */
@@ -173,9 +190,11 @@ static bool count_job(void *context, bool stopping)
     }
     totals_counted(call, error);
     if (call->comparison != NULL) {
+        comparison_set_own_sample(call->comparison, own_sample(call));
         comparison_add_own(call->comparison, error, &call->scan.sums);
     } else {
-        move__finish(call, error, &(struct totals){.sums = call->scan.sums});
+        move__finish(call, error,
+                     &(struct totals){.sums = call->scan.sums, .sample = own_sample(call)});
     }
     return true;
 }
@@ -197,6 +216,7 @@ static bool is_in_a_hurry(const struct move_call *call)
 static void count(struct move_call *call, const struct totals *known)
 {
     if (known->counted) {
+        comparison_set_own_sample(call->comparison, own_sample(call));
         comparison_add_own(call->comparison, 0, &known->sums);
         return;
     }
@@ -350,11 +370,12 @@ void move__count(void *context, struct rpc_call *rpc_call, struct bytes request,
     struct kv_sums sums = {0};
     int error = 0;
     if (look_up(call, &sums, &error) != COUNT_NOW) {
-        move__finish(call, error, &(struct totals){.sums = sums});
+        move__finish(call, error, &(struct totals){.sums = sums, .sample = own_sample(call)});
         return;
     }
     struct totals known = totals_begin(call, false);
     if (known.counted || known.counting) {
+        known.sample = own_sample(call);
         move__finish(call, known.counted ? 0 : ERR_BUSY, &known);
         return;
     }

@@ -154,6 +154,7 @@ struct mover_reply {
     uint64_t row_count; /* TOTALS */
     uint64_t row_bytes;
     uint64_t checksum;
+    struct key_sample sample;
     uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
 };
 

@@ -73,6 +73,7 @@ struct totals_ahead {
     uint64_t row_count;
     uint64_t row_bytes;
     uint64_t checksum;
+    struct key_sample sample;
     uint64_t waited_from_ns; /* since then commands wait; 0: not known */
 };
 

@@ -305,6 +305,7 @@ static struct totals_ahead totals_of(const struct mover_reply *reply, uint64_t n
                                  .row_count = reply->row_count,
                                  .row_bytes = reply->row_bytes,
                                  .checksum = reply->checksum,
+                                 .sample = reply->sample,
                                  .waited_from_ns =
                                      waited_ns != 0 && waited_ns < now_ns ? now_ns - waited_ns : 0};
 }
@@ -332,6 +333,9 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
 {
     task->times.totals_ns = task->times.frozen_ns != 0 ? now_ns : 0;
     task->waited_from_ns = totals.waited_from_ns;
+    if (!mover->table->scrub.samples_enabled) { /* a replica may not be able to read one yet */
+        totals.sample = (struct key_sample){0};
+    }
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = KV_COMMAND_INSTALL,
@@ -341,6 +345,7 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
                        .row_count = totals.row_count,
                        .row_bytes = totals.row_bytes,
                        .checksum = totals.checksum,
+                       .sample = totals.sample,
                    });
 }
 

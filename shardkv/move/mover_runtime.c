@@ -487,6 +487,7 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
                 .row_count = move.rows,
                 .row_bytes = move.bytes,
                 .checksum = move.checksum,
+                .sample = move.sample,
                 .waited_ms = move.waited_ms,
             };
         }

@@ -110,6 +110,48 @@ bool group_sums_complete(const struct group_sums *group)
     return true;
 }
 
+bool group_sums_most_samples_are(const struct group_sums *group, enum key_sample_state state)
+{
+    uint32_t votes = 0;
+    for (uint32_t i = 0; i < group->count; i++) {
+        const struct replica_sums *replica = &group->replicas[i];
+        votes += replica->voter && has_sums(replica) && replica->sample.state == state;
+    }
+    return votes > group->voter_count / 2;
+}
+
+bool group_sums_sample_mismatch(const struct group_sums *group)
+{
+    const struct replica_sums *own = &group->replicas[0];
+    if (group_sums_judge(group) != SUMS_CONFIRMED) {
+        return group_sums_most_samples_are(group, KEY_SAMPLE_MISMATCH);
+    }
+    for (uint32_t i = 1; i < group->count; i++) {
+        const struct replica_sums *other = &group->replicas[i];
+        if (has_sums(other) && kv_sums_equal(&other->sums, &own->sums) &&
+            other->sample.state == KEY_SAMPLE_TRACKED) {
+            return false; /* the rows are right; at most this replica's sample is not */
+        }
+    }
+    return own->sample.state == KEY_SAMPLE_MISMATCH;
+}
+
+bool group_sums_agreed_sample(const struct group_sums *group, struct key_sample *out)
+{
+    for (uint32_t i = 0; i < group->count; i++) {
+        const struct replica_sums *first = &group->replicas[i];
+        for (uint32_t j = i + 1; j < group->count && has_sums(first); j++) {
+            const struct replica_sums *second = &group->replicas[j];
+            if (has_sums(second) && sample_sums_equal(first->sample.sums, second->sample.sums)) {
+                *out = first->sample;
+                return true;
+            }
+        }
+    }
+    *out = group->replicas[0].sample;
+    return false;
+}
+
 /* The place of one who has the same as the first; 0: there is none. */
 static uint32_t find_confirming(const struct group_sums *group)
 {
@@ -129,7 +171,10 @@ enum sums_verdict group_sums_judge(const struct group_sums *group)
         return own->answered ? SUMS_OPEN : SUMS_WAIT;
     }
     struct kv_sums majority;
-    if (group_sums_majority(group, &majority)) {
+    /* A majority that has lost rows refutes nobody: this replica may have the only full copy. */
+    if (group_sums_majority(group, &majority) &&
+        (kv_sums_equal(&majority, &own->sums) ||
+         !group_sums_most_samples_are(group, KEY_SAMPLE_MISMATCH))) {
         return kv_sums_equal(&majority, &own->sums) ? SUMS_CONFIRMED : SUMS_REFUTED;
     }
     if (find_confirming(group) != 0) {
@@ -216,6 +261,13 @@ static void note_witness(const struct comparison *comparison, uint32_t place, ui
     comparer->witness_id = id;
     comparer->witness_ns = took_ns > faded_ns ? took_ns : faded_ns;
     pthread_mutex_unlock(&comparer->mutex);
+}
+
+static void set_sample(struct comparison *comparison, uint32_t replica, struct key_sample sample)
+{
+    pthread_mutex_lock(&comparison->mutex);
+    comparison->group.replicas[replica].sample = sample;
+    pthread_mutex_unlock(&comparison->mutex);
 }
 
 /* In the place of what that replica said before. True: it is decided, by this or earlier. */
@@ -352,6 +404,7 @@ static void answered(void *context, const struct rpc_result *result)
     error = error != 0 ? error : response.error;
     if (error == 0) {
         sums = (struct kv_sums){response.rows, response.bytes, response.checksum};
+        set_sample(question->comparison, question->replica, response.sample);
     }
     if (error == ERR_TIMEOUT && question->again_ns != 0) { /* he is there, and needs longer */
         error = ERR_BUSY;
@@ -531,6 +584,11 @@ struct comparison *comparison_begin(struct comparer *comparer, const struct comp
     ask_all(comparison, addresses, patience_ns < PATIENCE_MAX_NS ? patience_ns : PATIENCE_MAX_NS);
     free(status);
     return comparison;
+}
+
+void comparison_set_own_sample(struct comparison *comparison, struct key_sample sample)
+{
+    set_sample(comparison, 0, sample);
 }
 
 void comparison_add_own(struct comparison *comparison, int error, const struct kv_sums *sums)

@@ -19,6 +19,7 @@ struct replica_sums {
     int error;     /* BUSY: still counting; CONFIG_BEHIND: not there yet; UNSUPPORTED: an older
                       version, which does not count */
     struct kv_sums sums;
+    struct key_sample sample; /* with the sums: kv_sample_check or kv_sample_of_frozen */
 };
 struct group_sums {
     uint32_t count;
@@ -29,11 +30,19 @@ struct group_sums {
 /* The sums that more than half of the voters have; false: there are none (yet). */
 bool group_sums_majority(const struct group_sums *group, struct kv_sums *out);
 bool group_sums_complete(const struct group_sums *group); /* everybody has answered */
+/* Whether more than half of the voters report their key sample in this state. */
+bool group_sums_most_samples_are(const struct group_sums *group, enum key_sample_state state);
+/* Whether the first replica's rows must not be used, because they do not match the key sample and
+ * the comparison has not shown that only this replica is at fault. */
+bool group_sums_sample_mismatch(const struct group_sums *group);
+/* A replica's sample differs from the others' once it has overwritten a row that only its store had
+ * lost. Returns true and a sample that two replicas share, or false and the first replica's. */
+bool group_sums_agreed_sample(const struct group_sums *group, struct key_sample *out);
 
 enum sums_verdict {
     SUMS_WAIT = 1,  /* who has not answered may decide it */
     SUMS_CONFIRMED, /* another replica has the same, or nobody else is in the group */
-    SUMS_REFUTED,   /* the majority has other rows: this replica's disk is not to be believed */
+    SUMS_REFUTED,   /* the majority has other rows, and no sample mismatch: this disk is wrong */
     SUMS_OPEN,      /* everybody has answered, and nobody confirms it: ask again later */
 };
 /* Whether the first replica's own sums may be acted upon. A group whose other replicas are all of an
@@ -81,6 +90,8 @@ typedef void (*comparison_done_fn)(void *context, const struct group_sums *group
 struct comparison *comparison_begin(struct comparer *comparer, const struct compared_rows *rows,
                                     uint64_t timeout_ns, comparison_judge_fn judge,
                                     comparison_done_fn done, void *context);
+/* Optional, before comparison_add_own. */
+void comparison_set_own_sample(struct comparison *comparison, struct key_sample sample);
 /* takes `comparison`. An error of one's own decides it at once. */
 void comparison_add_own(struct comparison *comparison, int error, const struct kv_sums *sums);
 

@@ -7,6 +7,7 @@
  * A disk that lies may tell its reader and its counter the same. So sums are told only when another replica has
  * them, too (comparison.h); a leader that the majority refutes ends, as when a shard moves. Nothing is kept between
  * two calls but what the machine has counted. */
+#include "shardkv/machine/kv_sample.h"
 #include "shardkv/service/comparison.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
@@ -103,6 +104,9 @@ static void compared(void *context, const struct group_sums *group)
     const struct replica_sums *own = &group->replicas[0];
     char text[TEXT_BYTES_MAX] = "";
     int error = own->error;
+    if (error == 0 && group_sums_sample_mismatch(group)) {
+        error = service__report_mismatch(hold->service, hold->shard, text);
+    }
     if (error == 0) {
         switch (group_sums_judge(group)) {
         case SUMS_CONFIRMED:
@@ -136,6 +140,8 @@ static bool count_job(void *context, bool stopping)
             return false;
         }
     }
+    comparison_set_own_sample(hold->comparison,
+                              kv_sample_check(machine, hold->shard, hold->moment));
     comparison_add_own(hold->comparison, error, &hold->sums.rows);
     return true;
 }

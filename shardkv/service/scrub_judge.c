@@ -72,9 +72,11 @@ enum scrub_verdict scrub_judge(const struct group_sums *group, const struct scru
         }
     }
     struct kv_sums majority = {0};
-    bool decided = group_sums_majority(group, &majority);
+    /* A majority that has lost rows decides nothing: another replica may still have them. */
+    bool mismatch = group_sums_most_samples_are(group, KEY_SAMPLE_MISMATCH);
+    bool decided = !mismatch && group_sums_majority(group, &majority);
     bool alike = are_alike(group);
-    for (uint32_t i = 0; i < group->count && !decided && alike; i++) {
+    for (uint32_t i = 0; i < group->count && !decided && !mismatch && alike; i++) {
         if (group->replicas[i].error == ERR_NOT_FOUND) {
             return SCRUB_AGAIN; /* its process began anew meanwhile */
         }
@@ -97,6 +99,13 @@ enum scrub_verdict scrub_judge(const struct group_sums *group, const struct scru
     out->all = majority;
     out->has_keys = decided && own != NULL && kv_sums_equal(&own->all, &majority);
     out->keys = out->has_keys ? own->keys : (struct kv_sums){0};
+    if (mismatch) {
+        out->sample.state = KEY_SAMPLE_MISMATCH;
+    } else if (group_sums_most_samples_are(group, KEY_SAMPLE_TRACKED)) {
+        out->sample.state = KEY_SAMPLE_TRACKED;
+    } else if (out->has_keys && state->samples_enabled) {
+        out->sample = (struct key_sample){KEY_SAMPLE_COUNTING, own->sample};
+    }
     return SCRUB_JUDGED;
 }
 

@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/thread.h"
+#include "shardkv/machine/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
@@ -21,7 +22,7 @@ enum { SLICES_A_SECOND = 16, SLICE_BYTES_MIN = 64 * 1024 };
 #define PATIENCE_NS   (600 * NS_PER_S)  /* who is late or away may come back */
 #define COUNT_WAIT_NS (30 * NS_PER_S)   /* for one answer, which needs no work */
 #define RECHECK_NS    (60 * NS_PER_S)   /* whether who differed was healed */
-#define VERSION_NS    (60 * NS_PER_S)   /* whether all members run this version */
+#define VERSION_NS    NS_PER_S          /* whether all members run this version */
 #define FIRST_NS      (3600 * NS_PER_S) /* after a start */
 #define COPY_PAUSE_MS                                                                              \
     (3600 * 1000ull) /* after a round, before one for a member that was sent everything */
@@ -38,6 +39,8 @@ struct scrubber {
     uint64_t act_from_ns;   /* what has to do with the group */
     uint64_t recheck_from_ns;
     uint32_t recheck_shard; /* those before it had their turn */
+    uint64_t baseline_from_ns;
+    uint32_t baseline_shard; /* the next one to look at in this pass */
     uint64_t mark_index;    /* that the next is about */
     uint64_t patient_until_ns;
     uint64_t retry_ns;
@@ -170,7 +173,17 @@ static void compare(struct scrubber *scrubber, const struct scrub_state *state,
         scrubber->options.comparer,
         &(struct compared_rows){.shard = state->mark_shard, .mark_index = state->mark_index},
         COUNT_WAIT_NS, group_sums_complete, compared, scrubber);
+    comparison_set_own_sample(comparison, kv_sample_check(scrubber->options.machine,
+                                                          state->mark_shard, state->mark_index));
     comparison_add_own(comparison, 0, &own->all);
+}
+
+static bool has_mismatch(struct scrubber *scrubber)
+{
+    struct kv_table *table = kv_machine_table(scrubber->options.machine);
+    bool found = kv_sample_next_mismatch(table, 0) != SHARD_COUNT_MAX;
+    kv_table_unref(table);
+    return found;
 }
 
 static void judge(struct scrubber *scrubber, const struct scrub_state *state,
@@ -196,6 +209,9 @@ static void judge(struct scrubber *scrubber, const struct scrub_state *state,
         break;
     }
     scrubber->misses_somebody = scrub_misses_somebody(&group);
+    if (has_mismatch(scrubber)) { /* a replica that differs may have rows that the others lost */
+        judgement.replica_id = 0;
+    }
     judgement.time_ms = clock_wall_ns(scrubber->options.clock) / MS_NS;
     struct buf packed = {0};
     kv_judgement_encode(&judgement, &packed);
@@ -309,6 +325,30 @@ static bool recheck(struct scrubber *scrubber, const struct kv_table *table, uin
     return true;
 }
 
+/* Marks the next shard whose key sample has no baseline. Pauses after each pass over the shards,
+ * since replicas that disagree produce none. Returns when to call it again; UINT64_MAX: not needed. */
+static uint64_t take_baseline(struct scrubber *scrubber, const struct kv_table *table,
+                              uint64_t now_ns)
+{
+    if (!table->scrub.samples_enabled || scrubber->options.rate_bytes == 0 ||
+        kv_sample_next_incomplete(table, 0) == SHARD_COUNT_MAX) {
+        scrubber->baseline_shard = 0;
+        return UINT64_MAX;
+    }
+    if (now_ns < scrubber->baseline_from_ns) {
+        return scrubber->baseline_from_ns;
+    }
+    uint32_t shard = kv_sample_next_incomplete(table, scrubber->baseline_shard);
+    if (shard == SHARD_COUNT_MAX) {
+        scrubber->baseline_shard = 0;
+        scrubber->baseline_from_ns = now_ns + RECHECK_NS;
+        return scrubber->baseline_from_ns;
+    }
+    scrubber->baseline_shard = shard + 1;
+    propose_mark(scrubber, &table->scrub, shard, now_ns);
+    return scrubber->act_from_ns;
+}
+
 static void begin_round(struct scrubber *scrubber, const struct kv_table *table, uint64_t now_ns)
 {
     struct kv_command command;
@@ -342,7 +382,9 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
     struct kv_table *table = kv_machine_table(scrubber->options.machine);
     const struct scrub_state *state = &table->scrub;
     uint64_t due = UINT64_MAX;
-    if (state->mark_index != 0) {
+    if (!state->samples_enabled && node_members_level(scrubber->options.node) >= NODE_LEVEL_V0_3) {
+        propose(scrubber, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_ENABLE}, now_ns);
+    } else if (state->mark_index != 0) {
         settle_mark(scrubber, state, now_ns);
     } else if (state->running) {
         propose_mark(scrubber, state, next_shard(table), now_ns);
@@ -350,10 +392,16 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
         due = due_ns(scrubber, state, now_ns);
         if (due <= now_ns) {
             begin_round(scrubber, table, now_ns);
+        } else {
+            uint64_t baseline_ns = take_baseline(scrubber, table, now_ns);
+            due = baseline_ns < due ? baseline_ns : due;
         }
         if (state->difference_count > 0 && scrubber->recheck_from_ns < due) {
             due = scrubber->recheck_from_ns;
         }
+    }
+    if (!state->samples_enabled && now_ns + VERSION_NS < due) {
+        due = now_ns + VERSION_NS; /* nothing reports a change of the cluster version */
     }
     kv_table_unref(table);
     return scrubber->act_from_ns > now_ns && scrubber->act_from_ns < due ? scrubber->act_from_ns

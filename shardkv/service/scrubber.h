@@ -5,7 +5,10 @@
  *
  * A round begins `every_ns` after the one before; the first one an hour after a start at the earliest (a
  * part of every_ns when that is less), and one soon after a member was sent the whole state: what arrived
- * there counts as sound when its own disk has given the same sums. */
+ * there counts as sound when its own disk has given the same sums.
+ *
+ * The leader's scrubber also enables the key samples (shardkv/machine/kv_sample.c) once the cluster
+ * version allows it. Between rounds it marks the shards whose sample has no baseline yet. */
 #ifndef SHARDKV_SERVICE_SCRUBBER_H
 #define SHARDKV_SERVICE_SCRUBBER_H
 
@@ -57,7 +60,8 @@ struct scrub_patience {
 /* What the group's answers at state->mark_index come to; `own`: the asking replica's, NULL: not known. Pure.
  *
  * Only where more than half of the voters have the same rows is anybody told to stop, and nobody while
- * another one that differs has not been healed: never two at a time. */
+ * another one that differs has not been healed: never two at a time. A majority whose rows do not
+ * match the key sample stops nobody. */
 enum scrub_verdict scrub_judge(const struct group_sums *group, const struct scrub_state *state,
                                const struct kv_mark_sums *own, struct scrub_patience patience,
                                struct kv_judgement *out);

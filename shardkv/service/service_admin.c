@@ -225,6 +225,7 @@ static void fill_scrub(const struct kv_table *table, struct msg_scrub_status *ou
         }
     }
     out->difference_count = state->difference_count;
+    service__fill_samples(table, out);
     for (uint32_t i = 0; i < state->difference_count; i++) {
         out->differences[i] = (struct msg_scrub_difference){
             .shard = state->differences[i].shard, .replica_id = state->differences[i].replica_id};

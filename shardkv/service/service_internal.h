@@ -102,6 +102,10 @@ int service__add_operations(struct kv_service *service, struct rpc_server *serve
 int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
 int service__add_scrub(struct kv_service *service, struct rpc_server *server);
+void service__fill_samples(const struct kv_table *table, struct msg_scrub_status *out);
+/* The rows of a hold do not match the key sample. Records that in the log, so that the health check
+ * fails too, and returns the error and the text for the reader. */
+int service__report_mismatch(struct kv_service *service, uint32_t shard, char text[TEXT_BYTES_MAX]);
 int service__add_known_roles(struct kv_service *service, struct rpc_server *server);
 /* As kv_service_is_strained, for who reads a moment: see strain.h. */
 bool service__is_slowed(struct kv_service *service, uint64_t now_ns);

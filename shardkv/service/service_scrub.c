@@ -1,8 +1,60 @@
-/* Admin.Scrub, which begins a comparison of the replicas; the scrubber (scrubber.c) carries it out. */
+/* Admin.Scrub, which begins a comparison of the replicas; the scrubber (scrubber.c) carries it out.
+ * Also what Admin.Status and Kv.Hold report about the key samples. */
 #include "shardkv/service/service_internal.h"
 
 #include "proto/methods.h"
+#include "shardkv/machine/kv_sample.h"
 #include "shardkv/service/scrubber.h"
+
+#include <stdio.h>
+
+static int propose(struct kv_service *service, const struct kv_command *command, node_done_fn done,
+                   void *context)
+{
+    struct buf payload = {0};
+    kv_command_encode(command, &payload);
+    struct blob *blob = blob_take_buf(&payload);
+    int error = node_propose(service->options.node, blob_view(blob), blob, done, context);
+    blob_unref(blob);
+    return error;
+}
+
+/* ---- key samples ---- */
+
+void service__fill_samples(const struct kv_table *table, struct msg_scrub_status *out)
+{
+    for (uint32_t shard = kv_sample_next_mismatch(table, 0); shard != SHARD_COUNT_MAX;
+         shard = kv_sample_next_mismatch(table, shard + 1)) {
+        out->first_mismatch_shard = out->mismatch_count == 0 ? shard : out->first_mismatch_shard;
+        out->mismatch_count++;
+    }
+    for (uint32_t shard = kv_sample_next_incomplete(table, 0); shard != SHARD_COUNT_MAX;
+         shard = kv_sample_next_incomplete(table, shard + 1)) {
+        out->unsampled_count++;
+    }
+}
+
+static void ignore_result(void *context, int error, struct raft_position position,
+                          struct bytes result)
+{
+    (void)context;
+    (void)error;
+    (void)position;
+    (void)result;
+}
+
+int service__report_mismatch(struct kv_service *service, uint32_t shard, char text[TEXT_BYTES_MAX])
+{
+    /* If the command does not reach the log, the next scrub finds the mismatch again. */
+    (void)propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_MISMATCH, .shard = shard},
+                  ignore_result, NULL);
+    snprintf(text, TEXT_BYTES_MAX,
+             "its replicas have lost or altered rows: the stored rows do not match the key sample; "
+             "keep your earlier backups and run 'shardctl health'");
+    return ERR_CORRUPT;
+}
+
+/* ---- Admin.Scrub ---- */
 
 static void scrub_reply(struct rpc_call *call, int error, const char *text)
 {
@@ -46,12 +98,20 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
         *text = error == ERR_NOT_FOUND ? "this group has no shards to compare" : NULL;
         return error;
     }
-    struct buf payload = {0};
-    kv_command_encode(&command, &payload);
-    struct blob *blob = blob_take_buf(&payload);
-    error = node_propose(options->node, blob_view(blob), blob, scrub_marked, call);
-    blob_unref(blob);
-    return error;
+    return propose(service, &command, scrub_marked, call);
+}
+
+static int accept_loss(struct kv_service *service, struct rpc_call *call, const char **text)
+{
+    if (!node_is_leader(service->options.node)) {
+        return ERR_NOT_LEADER;
+    }
+    if (service__check_level(service, NODE_LEVEL_V0_3) != 0) {
+        *text = "the group has no key samples before 'shardctl upgrade finish'";
+        return ERR_UNSUPPORTED;
+    }
+    return propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_RESET}, scrub_marked,
+                   call);
 }
 
 static void handle_scrub(void *context, struct rpc_call *call, struct bytes request,
@@ -63,7 +123,10 @@ static void handle_scrub(void *context, struct rpc_call *call, struct bytes requ
     const char *text = NULL;
     int error = msg_scrub_request_decode(request, &message);
     error = error != 0 ? error : service__check_cluster(service, message.cluster_id);
-    error = error != 0 ? error : scrub_start(service, call, &text);
+    if (error == 0) {
+        error = message.accept_loss ? accept_loss(service, call, &text)
+                                    : scrub_start(service, call, &text);
+    }
     if (error != 0) { /* else scrub_marked answers */
         scrub_reply(call, error == ERR_EXISTS ? 0 : error, text);
     }

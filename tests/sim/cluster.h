@@ -110,6 +110,8 @@ uint32_t group_up_count(const struct group *group);
 /* Bytes of the log's files; and of the store's rows. */
 uint64_t server_log_bytes(const struct server *server);
 uint64_t server_store_bytes(const struct server *server);
+/* Fails unless the rows of each served shard match its key sample. The machine must be settled. */
+void server_check_samples(const struct server *server);
 struct group *cluster_group(struct cluster *cluster, uint64_t id);
 
 /* ---- partitions, among the servers of one group ---- */

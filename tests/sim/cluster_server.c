@@ -9,7 +9,9 @@
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/service.h"
+#include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
+#include "shardkv/machine/move_rows.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
 #include "shardkv/service/scrubber.h"
@@ -234,6 +236,7 @@ static int kv_open(struct server *server, struct kv_process *process,
         .keys_changed = keys_changed,
         .noted_changes_max = SIM_NOTED_CHANGES_MAX,
         .noted_silent_ms = 3000,
+        .sample_all_keys = true,
         .changes_bytes_max = server->cluster->options.changes_bytes_max,
         .context = process,
         .copied_bytes_max = server->replica_id % 2 == 0 ? 64 : 0,
@@ -510,6 +513,50 @@ uint64_t server_log_bytes(const struct server *server)
     int error = vfs->list(vfs->context, "data/wal", add_size, &sizes);
     SIM_CHECK_EQ(error, 0);
     return sizes.bytes;
+}
+
+static void check_sample(struct store store, uint32_t shard, const struct key_sample *sample)
+{
+    struct store_key from;
+    struct store_key to;
+    struct sample_sums stored = {0};
+    key_range(KEY_SPACE_DATA, shard, &from, &to);
+    struct store_iterator *rows =
+        store.ops->iterator_create(store.store, NULL, store_key_view(&from), store_key_view(&to));
+    for (; store.ops->iterator_valid(rows); store.ops->iterator_next(rows)) {
+        stored.rows++;
+        stored.checksum +=
+            move_row_hash(store.ops->iterator_key(rows), store.ops->iterator_value(rows));
+    }
+    store.ops->iterator_destroy(rows);
+    SIM_CHECK_EQ(sample->state, KEY_SAMPLE_TRACKED);
+    SIM_CHECK_EQ(stored.rows, sample->sums.rows);
+    SIM_CHECK_EQ(stored.checksum, sample->sums.checksum);
+}
+
+void server_check_samples(const struct server *server)
+{
+    if (server->kv == NULL) {
+        return;
+    }
+    struct store store = server->kv->store;
+    struct store_key from;
+    struct store_key to;
+    key_range_all_shards(&from, &to);
+    struct store_iterator *records =
+        store.ops->iterator_create(store.store, NULL, store_key_view(&from), store_key_view(&to));
+    for (; store.ops->iterator_valid(records); store.ops->iterator_next(records)) {
+        uint32_t shard = 0;
+        struct shard_record record;
+        bool parsed = key_parse_shard(store.ops->iterator_key(records), &shard);
+        int error = shard_record_decode(store.ops->iterator_value(records), &record);
+        SIM_CHECK(parsed && error == 0);
+        if (record.state == SHARD_SERVING && key_sample_is_complete(&record.sample)) {
+            check_sample(store, shard, &record.sample);
+        }
+        shard_record_clear(&record);
+    }
+    store.ops->iterator_destroy(records);
 }
 
 uint64_t server_store_bytes(const struct server *server)

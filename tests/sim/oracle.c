@@ -345,6 +345,7 @@ static void compare_hashes(const struct group *group)
         uint64_t hash = 0;
         int error = state.ops->hash(state.sm, &hash, &position);
         SIM_CHECK_EQ(error, 0);
+        server_check_samples(server);
         if (any && hash != first) {
             SIM_FAIL("replica %llu of group %llu holds another state at position %llu",
                      (unsigned long long)server->replica_id, (unsigned long long)group->id,
