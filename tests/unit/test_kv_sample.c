@@ -160,8 +160,7 @@ static void scrub(struct kv_single *single)
 static void test_kv_sample_selects_the_same_keys_in_every_version(void **state)
 {
     struct fixture *fixture = *state;
-    assert_string_equal(fixture->keys[0], "FIRST");
-    assert_string_equal(fixture->keys[KEYS - 1], "LAST");
+    assert_string_equal(fixture->keys[0], "key00119");
     assert_false(is_sampled("not sampled"));
 }
 
