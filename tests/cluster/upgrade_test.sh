@@ -92,4 +92,7 @@ expect 0 "row" "$ctl" get first
 expect 0 "" "$ctl" put k v --ttl=1h
 expect 0 "" "$ctl" user add bob
 ! says "upgrade finish" status || fail "status still speaks of an upgrade"
+# shellcheck disable=SC2317  # called by until_true
+has_baselines() { says "healthy:" health && ! says "no key sample yet" health; }
+until_true 30 has_baselines || fail "the existing shards get no key sample"
 [ "$failures" -eq 0 ]

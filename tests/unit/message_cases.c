@@ -615,6 +615,9 @@ static void fill_scrub_status(struct msg_scrub_status *scrub, struct rng *rng)
     scrub->finished_unix_ms = number(rng);
     scrub->shards_done = (uint32_t)rng_below(rng, SHARD_COUNT_MAX);
     scrub->shards_total = SHARD_COUNT_MAX;
+    scrub->mismatch_count = (uint32_t)rng_below(rng, SHARD_COUNT_MAX);
+    scrub->first_mismatch_shard = (uint32_t)rng_below(rng, SHARD_COUNT_MAX);
+    scrub->unsampled_count = (uint32_t)rng_below(rng, SHARD_COUNT_MAX);
     scrub->difference_count = (uint32_t)rng_below(rng, 4);
     for (uint32_t i = 0; i < scrub->difference_count; i++) {
         scrub->differences[i].shard = (uint32_t)rng_below(rng, SHARD_COUNT_MAX);
@@ -676,6 +679,7 @@ static void release_status_response(void *message)
 static void fill_scrub_request(void *message, struct rng *rng)
 {
     struct msg_scrub_request *request = message;
+    request->accept_loss = flag(rng);
     request->cluster_id = number(rng);
 }
 
@@ -752,6 +756,9 @@ static void fill_peer_move_response(void *message, struct rng *rng)
     response->checksum = number(rng);
     response->live = flag(rng);
     response->waited_ms = number(rng);
+    response->sample.state = flag(rng) ? KEY_SAMPLE_TRACKED : KEY_SAMPLE_MISMATCH;
+    response->sample.sums.rows = number(rng);
+    response->sample.sums.checksum = number(rng);
 }
 
 static void fill_peer_read_request(void *message, struct rng *rng)

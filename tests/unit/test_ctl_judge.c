@@ -143,6 +143,26 @@ static void test_rows_without_a_majority_are_the_groups_problem(void **state)
     findings_deinit(&findings);
 }
 
+/* The replica that differs may be the only one that still has the rows. */
+static void test_sample_mismatch_is_the_groups_problem_and_replaces_no_replica(void **state)
+{
+    (void)state;
+    struct findings findings = {0};
+    make_well();
+    group.statuses[0].scrub =
+        (struct msg_scrub_status){.mismatch_count = 2,
+                                  .first_mismatch_shard = 3,
+                                  .difference_count = 1,
+                                  .differences = {{.shard = 5, .replica_id = 2}}};
+    judge_group(&group.view, GROUP, 0, &findings);
+    assert_int_equal(findings.count, 1);
+    assert_false(findings.items[0].is_note);
+    assert_string_equal(findings.items[0].address, "");
+    assert_non_null(
+        strstr(findings.items[0].text, "2 shards do not match the key sample (first: shard 3)"));
+    findings_deinit(&findings);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -150,6 +170,7 @@ int main(void)
         cmocka_unit_test(test_without_a_leader_nobody_is_well),
         cmocka_unit_test(test_a_leader_that_began_anew_is_found),
         cmocka_unit_test(test_rows_without_a_majority_are_the_groups_problem),
+        cmocka_unit_test(test_sample_mismatch_is_the_groups_problem_and_replaces_no_replica),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
