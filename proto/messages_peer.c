@@ -186,6 +186,9 @@ void msg_peer_move_response_encode(const struct msg_peer_move_response *message,
     pb.waited_ms = message->waited_ms;
     pb.shard_time_ms = message->shard_time_ms;
     pb.has_history = message->has_history;
+    pb.sample_state = message->sample.state;
+    pb.sample_rows = message->sample.sums.rows;
+    pb.sample_checksum = message->sample.sums.checksum;
     wire_encode(shardkv_peer_v1_MoveResponse_fields, &pb, out);
 }
 
@@ -211,6 +214,11 @@ int msg_peer_move_response_decode(struct bytes bytes, struct msg_peer_move_respo
     out->waited_ms = pb.waited_ms;
     out->shard_time_ms = pb.shard_time_ms;
     out->has_history = pb.has_history;
+    out->sample = (struct key_sample){0};
+    if (pb.sample_state == KEY_SAMPLE_TRACKED || pb.sample_state == KEY_SAMPLE_MISMATCH) {
+        out->sample.state = (enum key_sample_state)pb.sample_state;
+        out->sample.sums = (struct sample_sums){pb.sample_rows, pb.sample_checksum};
+    }
     return 0;
 }
 

@@ -164,6 +164,7 @@ struct mover_reply {
     uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
     uint64_t shard_time_ms; /* TOTALS: the shard's clock at the source; 0: not known */
     bool has_history;       /* the source keeps changes for watchers */
+    struct key_sample sample;
 };
 
 struct mover *mover_create(const struct mover_options *options); /* gives */

@@ -313,6 +313,7 @@ static struct totals_ahead totals_of(const struct mover *mover, const struct mov
                                  .has_clock = reply->shard_time_ms != 0,
                                  .clock_offset_ms = offset_ms,
                                  .has_history = reply->has_history,
+                                 .sample = reply->sample,
                                  .waited_from_ns =
                                      waited_ns != 0 && waited_ns < now_ns ? now_ns - waited_ns : 0};
 }
@@ -340,6 +341,9 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
 {
     task->times.totals_ns = task->times.frozen_ns != 0 ? now_ns : 0;
     task->waited_from_ns = totals.waited_from_ns;
+    if (!mover->table->scrub.samples_enabled) { /* a replica may not be able to read one yet */
+        totals.sample = (struct key_sample){0};
+    }
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = mover->level >= MOVER_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK
@@ -352,6 +356,7 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
                        .row_count = totals.row_count,
                        .row_bytes = totals.row_bytes,
                        .checksum = totals.checksum,
+                       .sample = totals.sample,
                    });
 }
 

@@ -497,6 +497,7 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
                 .row_count = move.rows,
                 .row_bytes = move.bytes,
                 .checksum = move.checksum,
+                .sample = move.sample,
                 .waited_ms = move.waited_ms,
                 .shard_time_ms = move.shard_time_ms,
                 .has_history = move.has_history,
