@@ -1,5 +1,6 @@
 skv_room(NAME client
     SOURCES client.c client_blocking.c client_connection.c client_groups.c client_many.c client_rpc.c controller_client.c controller_watch.c
+            controller_identity.c router_identity.c
             router.c router_check.c router_config.c router_group.c router_reply.c
             scan.c scan_fetch.c scan_lanes.c scan_merge.c scan_range.c snapshot.c timers.c transaction.c watch.c watch_groups.c watch_parts.c watch_places.c watch_token.c txn_across.c
     USES base proto rpc)
@@ -8,7 +9,7 @@ skv_binary(NAME shardctl
             ctl/backup/follow.c ctl/backup/journal.c ctl/backup/journal_file.c ctl/backup/list.c ctl/backup/manifest.c ctl/backup/moment.c
             ctl/backup/pass.c ctl/backup/past.c ctl/backup/place.c ctl/backup/place_bucket.c ctl/backup/place_folder.c ctl/backup/prepare.c ctl/backup/prune.c
             ctl/backup/rate.c ctl/backup/restore.c ctl/backup/s3_access.c ctl/backup/s3_client.c ctl/backup/s3_xml.c ctl/backup/shard_copy.c ctl/backup/shard_file.c ctl/backup/shard_rows.c
-            ctl/backup/spread.c ctl/backup/take.c
+            ctl/backup/restore_floor.c ctl/backup/spread.c ctl/backup/take.c
             ctl/backup/turns.c ctl/backup/verify.c ctl/backup/when.c
             ctl/balance.c ctl/config.c ctl/config_file.c ctl/config_groups.c ctl/config_plan.c ctl/ctl.c ctl/dry_run.c ctl/encoding.c ctl/export.c ctl/export_shard.c ctl/health.c ctl/join_check.c ctl/jsonl.c ctl/judge.c ctl/kv.c ctl/list.c ctl/load.c ctl/main.c ctl/member.c ctl/moves.c ctl/moves_history.c ctl/moves_time.c ctl/output.c
             ctl/progress.c ctl/quota.c ctl/roles.c ctl/roles_lost.c ctl/rows/guess.c ctl/rows/json_rows.c ctl/rows/pairs.c ctl/rows/rows.c

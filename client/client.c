@@ -509,6 +509,43 @@ static int learn_config(struct skv_client *client, uint64_t deadline_ns, char *w
     return error;
 }
 
+/* *known: a controller has reported the cluster's identity. */
+static int adopt_identity(struct skv_client *client, uint64_t deadline_ns, bool *known, char *why,
+                          size_t why_size)
+{
+    struct cluster_identity identity = {0};
+    int error =
+        controller_client_identify(client->controllers, deadline_ns, &identity, why, why_size);
+    *known = identity.cluster_id != 0;
+    if (*known) {
+        client->cluster_id = identity.cluster_id;
+        router_set_cluster(client->router, identity.cluster_id);
+    }
+    return error;
+}
+
+/* If no controller reports its identity at first, waits for one to answer a query and asks again.
+ * That answer is discarded, because it may be a foreign controller's. */
+static int identify(struct skv_client *client, uint64_t deadline_ns, char *why, size_t why_size)
+{
+    bool known = false;
+    int error = adopt_identity(client, deadline_ns, &known, why, why_size);
+    if (error != 0 || known) {
+        return error;
+    }
+    struct buf request;
+    struct buf reply = {0};
+    encode_query(client, &request);
+    error = controller_client_call_wait(client->controllers, METHOD_CONTROLLER_QUERY, &request,
+                                        deadline_ns, &reply, why, why_size);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    if (error != 0 && why[0] == '\0') {
+        (void)snprintf(why, why_size, "%s", err_text(error));
+    }
+    return error != 0 ? error : adopt_identity(client, deadline_ns, &known, why, why_size);
+}
+
 static void destroy(struct skv_client *client)
 {
     pthread_mutex_lock(&client->mutex);
@@ -641,6 +678,9 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
         error =
             controller_client_create(client->rpc, client->clock, addresses, client->cluster_id,
                                      rng_seed_from_system(), &client->controllers, why, why_size);
+    }
+    if (error == 0) {
+        error = identify(client, deadline_ns, why, why_size);
     }
     if (error == 0) {
         error = learn_config(client, deadline_ns, why, why_size);

@@ -75,6 +75,7 @@ int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_
         error = find_or_make(client, id, (const char *)addresses.data, out);
     }
     if (error == 0) {
+        controller_client_expect_group((*out)->calls, router_group_instance(client->router, id));
         (*out)->users++;
         stale = take_stale(client, *out);
     }

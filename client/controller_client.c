@@ -17,6 +17,7 @@
 #include "base/assert.h"
 #include "base/flags.h"
 #include "client/client_rpc.h"
+#include "proto/instance_id.h"
 #include "proto/messages.h"
 #include <semaphore.h>
 #include <stdio.h>
@@ -98,6 +99,7 @@ int controller_client_create(struct rpc *rpc, const struct clock *clock, const c
         return error;
     }
     client->target = (uint32_t)rng_below(&client->rng, client->endpoint_count);
+    client->given_count = client->endpoint_count;
     client->hinted = UINT32_MAX;
     client->addresses = mem_strdup(addresses);
     ASSERT(pthread_mutex_init(&client->mutex, NULL) == 0);
@@ -261,6 +263,22 @@ static void call_timer_fired(void *context)
 
 enum verdict { VERDICT_FINAL, VERDICT_NEXT, VERDICT_BACK_OFF };
 
+/* A server of another cluster or group has not executed the request, and its hints are worthless. */
+static enum verdict judge_foreign(struct controller_call *call)
+{
+    struct controller_client *client = call->client;
+    if (controller__note_foreign(client, call->endpoint, call->instance_id) &&
+        !call->maybe_executed) {
+        call->last_error = ERR_WRONG_CLUSTER;
+        return VERDICT_FINAL;
+    }
+    call->last_error = ERR_UNAVAILABLE;
+    (void)snprintf(call->text, sizeof(call->text), "%s: it belongs to another cluster or group",
+                   client->endpoints[call->endpoint].address);
+    (void)controller__redirect(client, call->endpoint, "");
+    return VERDICT_NEXT;
+}
+
 /* What a controller's own answer means for the call. */
 static enum verdict judge_answer(struct controller_call *call, struct bytes reply)
 {
@@ -277,7 +295,10 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
     }
     call->last_error = answer.header.error;
     (void)snprintf(call->text, sizeof(call->text), "%s", answer.header.message);
+    client->endpoints[call->endpoint].state = ENDPOINT_OWN;
     switch (answer.header.error) {
+    case ERR_WRONG_CLUSTER:
+        return judge_foreign(call);
     case ERR_NOT_LEADER:
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);
         return VERDICT_NEXT;
@@ -311,6 +332,9 @@ static enum verdict judge_failure(struct controller_call *call, const struct rpc
         result->text != NULL && result->text[0] != '\0' ? client__plain_text(result->text)
                                                         : err_text(result->error));
     call->last_error = result->error;
+    if (result->error == ERR_WRONG_CLUSTER) {
+        return judge_foreign(call);
+    }
     call->timeouts += result->error == ERR_TIMEOUT ? 1 : 0;
     if (result->error == ERR_UNSUPPORTED || result->error == ERR_TOO_LARGE ||
         result->error == ERR_INVALID || result->error == ERR_DENIED) {
@@ -319,6 +343,7 @@ static enum verdict judge_failure(struct controller_call *call, const struct rpc
     if (result->error == ERR_BUSY) {
         return VERDICT_BACK_OFF;
     }
+    client->endpoints[call->endpoint].state = ENDPOINT_DOWN;
     if (!result->not_sent && result->error != ERR_SHUTDOWN) {
         call->maybe_executed = true;
     } else {
@@ -368,6 +393,8 @@ static void call_attempt(struct controller_call *call, uint64_t now_ns)
         struct buf copy;
         buf_init(&copy);
         buf_append_bytes(&copy, buf_view(&call->request));
+        call->instance_id = client->instance_id;
+        instance_id_append(&copy, call->instance_id);
         error = rpc_call_start(channel, call->method, &copy,
                                attempt_ns < call->deadline_ns ? attempt_ns : call->deadline_ns,
                                attempt_done, call, &call->under_way);

@@ -10,6 +10,8 @@
  *   ERR_NOT_LEADER, NO_QUORUM, BUSY, SHUTDOWN
  *                      not done: controllers answered until the deadline, none of them could take it
  *   ERR_CANCELED       unknown: the client was destroyed meanwhile
+ *   ERR_WRONG_CLUSTER  not done: most of the controllers' addresses belong to a cluster with another
+ *                      name. Short of that, a foreign server counts as an unreachable one
  *   any other          the controllers' final answer; its row in base/error.h holds */
 #ifndef CLIENT_CONTROLLER_CLIENT_H
 #define CLIENT_CONTROLLER_CLIENT_H
@@ -30,6 +32,21 @@ int controller_client_create(struct rpc *rpc, const struct clock *clock, const c
 int controller_addresses_check(const char *addresses, char *why, size_t why_size) MUST_USE;
 /* Waits: ends watches and calls under way. Never from a callback. NULL is fine. */
 void controller_client_destroy(struct controller_client *client);
+
+/* Which cluster a set of controllers belongs to. */
+struct cluster_identity {
+    uint64_t cluster_id;  /* 0: not known */
+    uint64_t instance_id; /* of the controllers (proto/instance_id.h); 0: not known */
+};
+/* Asks all given addresses at once, and adopts the identity that most of them report. A cluster ID
+ * given at creation excludes all others. Blocks until a majority agrees, all have answered, or a
+ * quarter of the time to `deadline_ns` has passed (1.5 s at most). *out stays as it is if no
+ * controller answered. ERR_WRONG_CLUSTER with `why`: two clusters are tied. */
+int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
+                               struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
+/* The addresses are replicas of the shard group with this instance ID (0: not known), not
+ * controllers. Applies from the next attempt on, also of calls in flight. */
+void controller_client_expect_group(struct controller_client *client, uint64_t instance_id);
 
 /* Asynchronous unary calls with the retry rules above. `done` runs exactly once iff OK is returned,
  * on an rpc thread, and must not block. `text` is for people. `reply`: the response message's bytes

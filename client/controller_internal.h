@@ -25,7 +25,11 @@ enum {
  * others. */
 #define CONTROLLER_WATCH_CHECK_NS (3 * NS_PER_S)
 
+/* What the last attempt at an endpoint showed. */
+enum endpoint_state { ENDPOINT_UNKNOWN, ENDPOINT_OWN, ENDPOINT_FOREIGN, ENDPOINT_DOWN };
+
 struct controller_endpoint {
+    enum endpoint_state state;
     char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel; /* made when first used */
 };
@@ -44,6 +48,7 @@ struct controller_watch {
     uint64_t foundation; /* of the controllers that gave the last config; 0: not known */
     uint64_t heard_ns;   /* when the stream last said something */
     uint32_t endpoint;
+    uint64_t instance_id; /* that this stream's request named */
     uint32_t failures; /* streams in a row that ended without a config */
     bool progressed;   /* this stream gave a config */
     bool warns;        /* logs failures that last */
@@ -67,6 +72,7 @@ struct controller_call {
     struct rpc_request *under_way; /* NULL while waiting for the timer */
     struct rpc_timer *timer;       /* made when first needed */
     uint32_t endpoint;             /* of the attempt under way */
+    uint64_t instance_id;          /* that this attempt named */
     uint32_t hops;                 /* attempts since the last back-off */
     uint32_t backoffs;
     uint32_t timeouts; /* attempts that ended without an answer */
@@ -78,17 +84,20 @@ struct controller_call {
 struct controller_client {
     struct rpc *rpc;
     const struct clock *clock;
-    uint64_t cluster_id;
     uint64_t client_id;
     char *addresses; /* as given, for messages */
 
     pthread_mutex_t mutex; /* guards all below, and the fields of calls and the watch; never held in
                               a callback */
     pthread_cond_t idle;
+    uint64_t cluster_id;  /* 0: not known */
+    uint64_t instance_id; /* sent with every request; 0: not known */
+    bool is_group;        /* the endpoints are replicas of a shard group */
     struct rng rng;
     uint64_t next_sequence;
     struct controller_endpoint endpoints[CONTROLLER_ENDPOINTS_MAX];
     uint32_t endpoint_count;
+    uint32_t given_count; /* the first endpoints; the others come from hints */
     uint32_t target; /* the endpoint believed to lead */
     /* Where a hint led last, and whose turn it is if nobody leads there: else who is behind the
      * one that gives a hint to a dead address would never be asked. */
@@ -108,6 +117,11 @@ int controller__channel(struct controller_client *client, uint32_t endpoint,
  * came from the hint. */
 bool controller__redirect(struct controller_client *client, uint32_t from, const char *hint);
 uint64_t controller__backoff_ns(struct controller_client *client, uint32_t count);
+/* The endpoint refused a request that named `instance_id` with WRONG_CLUSTER. True: most of the given
+ * addresses belong to a cluster with another name, so retrying is pointless. */
+bool controller__note_foreign(struct controller_client *client, uint32_t endpoint,
+                              uint64_t instance_id);
+void controller__set_instance(struct controller_client *client, uint64_t instance_id);
 /* Ends the watch if it is idle, or makes it end soon. */
 void controller__watch_close(struct controller_client *client);
 

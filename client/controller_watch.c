@@ -86,6 +86,14 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
     bool skipped = error == 0 && response.config != NULL && !watch->latest_only &&
                    response.config->number > watch->next;
     watch->refusal = response.header.error;
+    if (error == 0 && response.header.error == ERR_WRONG_CLUSTER) {
+        (void)controller__note_foreign(client, watch->endpoint, watch->instance_id);
+    } else if (error == 0) {
+        client->endpoints[watch->endpoint].state = ENDPOINT_OWN;
+    }
+    if (error == 0 && response.config != NULL) {
+        controller__set_instance(client, response.config->foundation);
+    }
     if (error == 0 && response.header.error != 0) {
         (void)controller__redirect(client, watch->endpoint, response.header.route.leader_address);
     }
@@ -126,6 +134,9 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
     LOG_DBG("watch.closed", "address=%s error=%s text=\"%s\"",
             client->endpoints[watch->endpoint].address, err_name(error), text);
     watch->stream = NULL;
+    if (!watch->progressed && watch->refusal == 0) {
+        client->endpoints[watch->endpoint].state = ENDPOINT_DOWN;
+    }
     if (!watch->progressed) {
         watch->failures++;
         warn(client, error, text);
@@ -169,7 +180,9 @@ static void open_stream(struct controller_client *client)
     watch->state = WATCH_OPEN;
     watch->heard_ns = clock_now_ns(client->clock);
     /* The newest comes in any case, however low its number: the controllers may be others by now. */
+    watch->instance_id = client->instance_id;
     struct msg_watch_request request = {.cluster_id = client->cluster_id,
+                                        .instance_id = watch->instance_id,
                                         .from_number = watch->latest_only ? 0 : watch->next,
                                         .latest_only = watch->latest_only,
                                         .with_roles = watch->roles_changed != NULL,

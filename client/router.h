@@ -63,8 +63,19 @@ int router_submit(struct router *router, const struct router_command *command,
 
 /* Older ones than it has are ignored, unless other controllers made them (config->foundation): then
  * numbers are not comparable, and everything is learned anew; but what is known stays until those
- * controllers know of a group at all. ERR_PROTOCOL: another shard count than before. Borrows. */
+ * controllers list a known group, or a new one at a known group's addresses. ERR_PROTOCOL: another shard count than before. Borrows. */
 int router_config(struct router *router, const struct config *config, uint64_t now_ns) MUST_USE;
+
+/* For a client that learns the cluster ID from its controllers. Before the first command. */
+void router_set_cluster(struct router *router, uint64_t cluster_id);
+struct router_identity {
+    uint64_t instance_id; /* of the controllers whose config is in use; 0: not known */
+    /* How often a new cluster has replaced the known one at the same addresses. */
+    uint64_t replacements;
+};
+struct router_identity router_identity(const struct router *router);
+/* The instance ID that requests to this group must name; 0: not known. */
+uint64_t router_group_instance(struct router *router, uint64_t group_id);
 
 /* 0 before the first config. */
 uint32_t router_shard_count(const struct router *router);

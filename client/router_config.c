@@ -104,6 +104,14 @@ static void give_to(struct router *router, struct shard *shard, struct group *ow
     set_places(router, shard, owner, sources, detour && former != NULL && former == sources[0]);
 }
 
+/* Before router__group_addresses, which has the same rule for what is outdated. */
+static void learn_instance(struct group *group, uint64_t number, uint64_t instance_id)
+{
+    if (instance_id != 0 && (group->address_count == 0 || number >= group->number)) {
+        group->instance_id = instance_id;
+    }
+}
+
 /* Of `route`: who serves the shard until its owner, or who is to give it to that one, has fetched it. */
 static void learn_source(struct router *router, struct shard *shard, const struct msg_route *route)
 {
@@ -112,6 +120,7 @@ static void learn_source(struct router *router, struct shard *shard, const struc
     for (uint32_t i = 0; i < route->address_count; i++) {
         addresses[i] = route->addresses[i];
     }
+    learn_instance(group, 0, route->instance_id);
     router__group_addresses(router, group, 0, addresses, route->address_count);
     if (group != shard->owner && group != shard->source) {
         set_places(router, shard, shard->owner, (struct group *const[2]){group, shard->source},
@@ -145,6 +154,7 @@ void router__learn_route(struct router *router, const struct msg_route *route,
             addresses[i] = route->addresses[i];
         }
         group->listed = true;
+        learn_instance(group, route->config_number, route->instance_id);
         router__group_addresses(router, group, route->config_number, addresses,
                                 route->address_count);
     }
@@ -194,6 +204,9 @@ static void take_groups(struct router *router, const struct config *config)
             addresses[k] = from->replicas[k].address;
         }
         group->listed = true;
+        if (config->number >= group->number) {
+            group->instance_id = from->foundation; /* also 0: the ID may have been reused */
+        }
         router__group_addresses(router, group, config->number, addresses, from->replica_count);
     }
 }
@@ -219,6 +232,11 @@ static bool take_foundation(struct router *router, const struct config *config)
         return false; /* their first group is still to come, and those that we know may well serve */
     }
     if (others) {
+        enum config_relation relation = router__relation(router, config);
+        if (relation == CONFIG_FOREIGN) {
+            return false;
+        }
+        router->replacements += relation == CONFIG_REPLACEMENT;
         forget_numbers(router);
     }
     if (config->foundation != 0) {

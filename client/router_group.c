@@ -527,6 +527,7 @@ static bool send_block(struct router *router, struct group *group, uint32_t kind
     struct msg_batch_request request = {
         .batch_id = batch->id,
         .cluster_id = router->options.cluster_id,
+        .instance_id = group->instance_id,
         .config_number = router->config_number,
         .reads = kind == ROUTER_READS,
         .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,

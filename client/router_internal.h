@@ -124,6 +124,7 @@ struct endpoint {
 struct group {
     uint64_t id;
     uint64_t number; /* of the config its addresses are from */
+    uint64_t instance_id; /* from the same source; 0: not known */
     bool listed;     /* in the newest full config or a newer route */
     bool serves_on;  /* scratch of the sweep: some shard may still be there */
     uint32_t address_count;
@@ -169,6 +170,7 @@ struct router {
     uint64_t slept_ns;
     uint64_t config_number;
     uint64_t foundation;  /* of the controllers whose config that is; 0: not known */
+    uint64_t replacements; /* see struct router_identity */
     uint32_t shard_count; /* 0: no config yet */
     struct shard *shards;
     struct group **groups; /* by ascending id */
@@ -257,5 +259,14 @@ void router__batch_unlink(struct router *router, struct batch *batch);
 
 /* ---- router_reply.c ---- */
 void router__batch_timed_out(struct router *router, struct batch *batch, uint64_t now_ns);
+
+/* ---- router_identity.c ---- */
+/* How a config from other controllers relates to the groups that the router knows. */
+enum config_relation {
+    CONFIG_SAME_CLUSTER, /* it lists one of these groups */
+    CONFIG_REPLACEMENT,  /* it lists new groups at their addresses */
+    CONFIG_FOREIGN,
+};
+enum config_relation router__relation(const struct router *router, const struct config *config);
 
 #endif

@@ -170,8 +170,8 @@ static void make_parts(struct skv_watch *watch)
 /* Of these it gets nowhere by waiting. */
 static bool is_final(int error)
 {
-    return error == ERR_BUSY || error == ERR_UNSUPPORTED || error == ERR_WRONG_CLUSTER ||
-           error == ERR_SHARD_RANGE || error == ERR_INVALID || error == ERR_DENIED;
+    return error == ERR_BUSY || error == ERR_UNSUPPORTED || error == ERR_SHARD_RANGE ||
+           error == ERR_INVALID || error == ERR_DENIED;
 }
 
 static bool wait_until(struct skv_watch *watch, uint64_t deadline_ns)
@@ -219,6 +219,7 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
     init_condition(&watch->changed);
     pthread_mutex_lock(&client->mutex);
     watch->shard_count = router_shard_count(client->router);
+    struct router_identity cluster = router_identity(client->router);
     pthread_mutex_unlock(&client->mutex);
     int error = take_options(given, &options, why, why_size);
     error = error != 0 ? error : take_name(watch, &options, why, why_size);
@@ -231,7 +232,7 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
         watch->ready_context = options.ready_context;
     }
     if (error == 0 && options.token != NULL) {
-        error = watch__token_decode(watch, bytes_of(options.token, options.token_size));
+        error = watch__token_decode(watch, cluster, bytes_of(options.token, options.token_size));
         if (error != 0) {
             (void)snprintf(why, why_size,
                            "the token is not one of a watch of these keys in this cluster");
@@ -321,7 +322,11 @@ const struct skv_change *skv_watch_next(struct skv_watch *watch, uint32_t timeou
 const void *skv_watch_token(struct skv_watch *watch, size_t *size)
 {
     pthread_mutex_lock(&watch->room->mutex);
-    watch__token_encode(watch, &watch->token);
+    struct skv_client *client = watch->room->client;
+    pthread_mutex_lock(&client->mutex);
+    struct router_identity cluster = router_identity(client->router);
+    pthread_mutex_unlock(&client->mutex);
+    watch__token_encode(watch, cluster, &watch->token);
     pthread_mutex_unlock(&watch->room->mutex);
     *size = watch->token.size;
     return watch->token.data;

@@ -43,6 +43,7 @@ void watch__send(struct watched_group *group, struct watch_part *part, bool canc
     }
     const struct msg_watch_keys_request request = {
         .cluster_id = group->room->client->cluster_id,
+        .instance_id = group->instance_id,
         .watch_id = part->id,
         .shard = part->shard,
         .what = cancel ? WATCH_PREFIX : watch->what,
@@ -259,6 +260,13 @@ static struct watched_group *choose_group(struct watch_room *room, struct watch_
     struct buf addresses = {0};
     struct watched_group *group = NULL;
     pthread_mutex_lock(&client->mutex);
+    uint64_t replacements = router_identity(client->router).replacements;
+    if (part->placed && part->replacements != replacements) {
+        part->after = WATCH_POSITION_LOST;
+        part->given = WATCH_POSITION_LOST;
+        part->home = 0;
+    }
+    part->replacements = replacements;
     uint64_t owner = router_server(client->router, part->shard, &addresses);
     if (part->home != 0 && part->home != owner) {
         struct buf of_home = {0};
@@ -271,9 +279,11 @@ static struct watched_group *choose_group(struct watch_room *room, struct watch_
             part->home = 0;
         }
     }
+    uint64_t instance_id = router_group_instance(client->router, owner);
     pthread_mutex_unlock(&client->mutex);
     if (owner != 0) {
         group = find_or_make(room, owner, (const char *)addresses.data);
+        group->instance_id = instance_id;
     }
     buf_deinit(&addresses);
     return group;

@@ -19,6 +19,10 @@
 
 struct watch_part;
 
+/* The position of a part whose history is gone. It is ahead of every shard, so a server of any
+ * version answers with `lost`. */
+#define WATCH_POSITION_LOST (UINT64_C(1) << 62)
+
 /* A change, or the news that some are lost, until the program has taken the next one. */
 struct taken_change {
     struct taken_change *next;
@@ -51,6 +55,7 @@ struct watch_part {
     bool held;       /* there are too many: it waits until the program has taken half */
     /* the group that knows what comes behind `after`; 0: the one that the config names */
     uint64_t home;
+    uint64_t replacements; /* router_identity's, when the part was last placed */
 };
 
 struct skv_watch {
@@ -82,6 +87,7 @@ struct watched_group {
     struct watched_group *next;
     struct watch_room *room;
     uint64_t id;
+    uint64_t instance_id; /* 0: not known */
     char *addresses;
     char leader[ADDRESS_BYTES_MAX]; /* as another replica said; "": not known */
     uint32_t turn;                  /* whose it is without that */
@@ -154,8 +160,12 @@ uint32_t watch_given_shard(const struct skv_watch *watch);
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out);
 
 /* ---- watch_token.c ---- */
-void watch__token_encode(const struct skv_watch *watch, struct buf *out); /* replaces it */
-/* Places the parts. ERR_INVALID: it is not one of a watch of these keys in this cluster. */
-int watch__token_decode(struct skv_watch *watch, struct bytes token) MUST_USE;
+/* Replaces *out. */
+void watch__token_encode(const struct skv_watch *watch, struct router_identity cluster,
+                         struct buf *out);
+/* Places the parts; at WATCH_POSITION_LOST if the token is from another cluster. ERR_INVALID: it is
+ * not a token of a watch of these keys. */
+int watch__token_decode(struct skv_watch *watch, struct router_identity cluster,
+                        struct bytes token) MUST_USE;
 
 #endif

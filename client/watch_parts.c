@@ -265,6 +265,10 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
                  struct skv_watch **ready)
 {
     int error = message->header.error;
+    if (error == ERR_WRONG_CLUSTER) {
+        group->leader[0] = '\0'; /* as if it were down: the next replica is asked */
+        return true;
+    }
     if (error == ERR_NOT_LEADER || error == ERR_LEADER_LOST || error == ERR_SHUTDOWN ||
         (error != 0 && message->watch_id == 0)) {
         (void)snprintf(group->leader, sizeof(group->leader), "%s",

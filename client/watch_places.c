@@ -44,6 +44,6 @@ void watch_token_of(const struct watch_place *places, uint32_t shard_count, stru
                                     .shard_count = shard_count,
                                     .part_count = shard_count,
                                     .parts = parts};
-    watch__token_encode(&watch, out);
+    watch__token_encode(&watch, (struct router_identity){0}, out);
     free(parts);
 }

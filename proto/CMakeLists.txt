@@ -42,7 +42,7 @@ set_source_files_properties(${proto_tables} PROPERTIES COMPILE_OPTIONS -w)
 skv_room(NAME proto
     SOURCES balance_plan.c command.c config.c config_codec.c descriptors.c fill_rows.c messages_admin.c messages_controller.c
             messages_fill.c messages_kv.c messages_parts.c messages_peer.c messages_roles.c messages_scan.c messages_standard.c messages_watch.c quota.c roles.c
-            row_sum.c shard_hash.c transaction.c wire.c
+            instance_id.c row_sum.c shard_hash.c transaction.c wire.c
             ${proto_tables} ${descriptors}
     USES base
     LIBRARIES nanopb::protobuf-nanopb-static PkgConfig::XXHASH)

@@ -44,6 +44,7 @@ struct msg_route {
     uint32_t address_count;
     char addresses[GROUP_REPLICAS_MAX][ADDRESS_BYTES_MAX];
     char leader_address[ADDRESS_BYTES_MAX]; /* "": unknown */
+    uint64_t instance_id;                   /* of `group_id`; 0: not known */
 };
 
 /* 2 KiB: `{0}` one, then fill it. */
@@ -124,6 +125,7 @@ int msg_write_response_decode(struct bytes bytes, struct msg_write_response *out
 struct msg_batch_request {
     uint64_t batch_id;
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
     bool reads;
     bool alone;              /* nothing follows before the answer */
@@ -219,6 +221,7 @@ struct msg_fill_request {
     struct bytes prefix;
     struct bytes rows; /* fill_rows.h */
     uint32_t rows_crc32c;
+    uint64_t version_floor; /* not 0: raise the shard's version instead of putting rows */
 };
 struct msg_fill_response {
     struct msg_response_header header;
@@ -236,6 +239,7 @@ int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out) 
 enum watch_what { WATCH_KEY = 0, WATCH_PREFIX = 1, WATCH_TAG = 2 };
 struct msg_watch_keys_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t watch_id; /* not 0 */
     uint32_t shard;
     enum watch_what what;
@@ -384,6 +388,7 @@ struct msg_query_response {
 };
 struct msg_watch_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t from_number;
     bool latest_only;
     bool with_roles;

@@ -490,6 +490,7 @@ void msg_watch_request_encode(const struct msg_watch_request *message, struct bu
 {
     shardkv_v1_WatchRequest pb = shardkv_v1_WatchRequest_init_zero;
     pb.cluster_id = message->cluster_id;
+    pb.instance_id = message->instance_id;
     pb.from_number = message->from_number;
     pb.latest_only = message->latest_only;
     pb.with_roles = message->with_roles;
@@ -506,6 +507,7 @@ int msg_watch_request_decode(struct bytes bytes, struct msg_watch_request *out)
         return error;
     }
     out->cluster_id = pb.cluster_id;
+    out->instance_id = pb.instance_id;
     out->from_number = pb.from_number;
     out->latest_only = pb.latest_only;
     out->with_roles = pb.with_roles;

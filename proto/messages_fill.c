@@ -6,6 +6,7 @@ void msg_fill_request_encode(const struct msg_fill_request *message, struct buf 
     shardkv_v1_FillRequest pb = shardkv_v1_FillRequest_init_zero;
     msg__put_request_header(&pb.has_header, &pb.header, &message->header);
     pb.shard = message->shard;
+    pb.version_floor = message->version_floor;
     pb.rows_crc32c = message->rows_crc32c;
     wire_put_bytes(&pb.prefix, &message->prefix);
     wire_put_bytes(&pb.rows, &message->rows);
@@ -24,6 +25,7 @@ int msg_fill_request_decode(struct bytes bytes, struct msg_fill_request *out)
     if (error == 0) {
         msg__load_request_header(&pb.header, &out->header);
         out->shard = pb.shard;
+        out->version_floor = pb.version_floor;
         out->prefix = prefix.view;
         out->rows = rows.view;
         out->rows_crc32c = pb.rows_crc32c;

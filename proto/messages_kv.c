@@ -210,6 +210,7 @@ void msg_batch_request_encode(const struct msg_batch_request *message, struct bu
     shardkv_v1_BatchRequest pb = shardkv_v1_BatchRequest_init_zero;
     pb.batch_id = message->batch_id;
     pb.cluster_id = message->cluster_id;
+    pb.instance_id = message->instance_id;
     pb.config_number = message->config_number;
     pb.reads = message->reads;
     pb.alone = message->alone;
@@ -229,6 +230,7 @@ int msg_batch_request_decode(struct bytes bytes, struct msg_batch_request *out)
     }
     out->batch_id = pb.batch_id;
     out->cluster_id = pb.cluster_id;
+    out->instance_id = pb.instance_id;
     out->config_number = pb.config_number;
     out->reads = pb.reads;
     out->alone = pb.alone;

@@ -83,6 +83,7 @@ void msg__load_route(const shardkv_v1_Route *pb, struct msg_route *out)
     out->config_number = pb->config_number;
     out->shard = pb->shard;
     out->group_id = pb->group_id;
+    out->instance_id = pb->instance_id;
 }
 
 static bool route_put_address(pb_ostream_t *stream, const pb_field_t *field, const void *context,
@@ -100,6 +101,7 @@ void msg__put_route(shardkv_v1_Route *pb, struct msg__route_out *out,
     pb->config_number = message->config_number;
     pb->shard = message->shard;
     pb->group_id = message->group_id;
+    pb->instance_id = message->instance_id;
     wire_put_parts(&pb->addresses, &out->addresses, message->address_count, route_put_address,
                    message);
     out->leader_address = wire_text_view(message->leader_address, sizeof(message->leader_address));
@@ -141,6 +143,7 @@ void msg_route_to_group(struct msg_route *route, const struct config *config, ui
     route->group_id = group_id;
     route->address_count = 0;
     const struct config_group *group = config_find_group(config, route->group_id);
+    route->instance_id = group != NULL ? group->foundation : 0;
     if (group == NULL) {
         return;
     }

@@ -19,6 +19,7 @@ void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message,
 {
     shardkv_v1_WatchKeysRequest pb = shardkv_v1_WatchKeysRequest_init_zero;
     pb.cluster_id = message->cluster_id;
+    pb.instance_id = message->instance_id;
     pb.watch_id = message->watch_id;
     pb.shard = message->shard;
     pb.what = (shardkv_v1_WatchKeysRequest_What)message->what;
@@ -46,6 +47,7 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
         return ERR_INVALID;
     }
     *out = (struct msg_watch_keys_request){.cluster_id = pb.cluster_id,
+                                           .instance_id = pb.instance_id,
                                            .watch_id = pb.watch_id,
                                            .shard = pb.shard,
                                            .what = (enum watch_what)what,

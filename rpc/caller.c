@@ -99,3 +99,9 @@ void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard)
     ASSERT(!server->started);
     server->guard = guard;
 }
+
+void rpc_server_set_filter(struct rpc_server *server, rpc_filter_fn filter, void *context)
+{
+    server->filter = filter;
+    server->filter_context = context;
+}

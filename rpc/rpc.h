@@ -201,6 +201,10 @@ struct rpc_guard {
 };
 /* Before start; it must outlive the server. */
 void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard);
+/* Sees each unary request before the guard does. Returns 0, or the error that the call fails with.
+ * Must not block. Set it before start. */
+typedef int (*rpc_filter_fn)(void *context, struct bytes request);
+void rpc_server_set_filter(struct rpc_server *server, rpc_filter_fn filter, void *context);
 
 /* Room for answers. Whoever has made an answer that may be large asks before he gives it, so that
  * clients that ask much and read little wait, and not their answers. Any thread. */

@@ -263,6 +263,8 @@ struct rpc_server {
     _Atomic uint16_t port;   /* 0 until it listens */
     uint32_t tls_generation; /* of the certificates that the core has; only its callback's */
     struct rpc_guard *guard; /* or NULL */
+    rpc_filter_fn filter;    /* or NULL */
+    void *filter_context;
     struct rpc__tag shutdown;
     _Atomic bool stopping;
     _Atomic uint32_t calls_unanswered;

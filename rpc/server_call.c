@@ -299,7 +299,11 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     }
     struct blob *owner = rpc__blob_of_buffer(call->request);
     call->request = NULL;
-    if (rpc__guard_rules(server->guard) == 0 || let_in(call, blob_view(owner))) {
+    int error =
+        server->filter != NULL ? server->filter(server->filter_context, blob_view(owner)) : 0;
+    if (error != 0) {
+        rpc_call_fail(call, error, NULL);
+    } else if (rpc__guard_rules(server->guard) == 0 || let_in(call, blob_view(owner))) {
         call->method->handler(call->method->context, call, blob_view(owner), owner);
     }
     blob_unref(owner);

@@ -81,7 +81,7 @@ static enum server_exit run(struct server *server, struct config_machine *machin
 int main(int argc, char **argv)
 {
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
-        return recover_main("shardctrler", argc - 1, argv + 1, stdin);
+        return recover_main("shardctrler", NULL, argc - 1, argv + 1, stdin);
     }
     uint64_t shards = SHARDS_DEFAULT;
     const struct flag flags[] = {

@@ -705,6 +705,7 @@ struct node_observer service_observer(struct service *service)
 int service_attach(struct service *service, struct node *node, struct rpc_server *server)
 {
     service->node = node;
+    watch_hub_set_node(service->hub, node);
     config_machine_stamp(service->machine, foundation, service);
     int error = 0;
 #define ADD(NAME, word, path, by, needs, whom)                                                     \

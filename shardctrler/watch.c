@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
+#include "raft/node/node.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -29,6 +30,7 @@ struct watch_hub {
     struct config_machine *machine;
     uint64_t cluster_id;
     struct auth *auth;
+    struct node *node; /* set before the server starts */
 
     pthread_mutex_t mutex; /* guards what follows */
     struct watcher *watchers;
@@ -45,6 +47,11 @@ struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t clus
     hub->auth = auth;
     pthread_mutex_init(&hub->mutex, NULL);
     return hub;
+}
+
+void watch_hub_set_node(struct watch_hub *hub, struct node *node)
+{
+    hub->node = node;
 }
 
 void watch_hub_destroy(struct watch_hub *hub)
@@ -191,6 +198,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     struct watcher *watcher = rpc_stream_user(stream);
     struct msg_watch_request request;
     int error = msg_watch_request_decode(message, &request);
+    error = error != 0 ? error : node_check_instance(hub->node, request.instance_id);
     const char *why = NULL;
     pthread_mutex_lock(&hub->mutex);
     if (error == 0 && request.cluster_id != 0 && request.cluster_id != hub->cluster_id) {

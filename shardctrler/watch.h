@@ -18,6 +18,9 @@ enum {
 /* `auth`: who may go on watching, and who may know the roles; NULL: everybody. gives */
 struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t cluster_id,
                                    struct auth *auth);
+struct node;
+/* Before the server starts. */
+void watch_hub_set_node(struct watch_hub *hub, struct node *node);
 void watch_hub_destroy(
     struct watch_hub *hub); /* after the server was shut down: no stream is left */
 struct rpc_stream_events watch_hub_events(void); /* the context is the hub */

@@ -375,10 +375,18 @@ static int check_controllers(const void *context, char *why, size_t why_size)
 
 static_assert((int)STORE_FAILURE_EXIT == (int)SERVER_EXIT_DISK, "one table of exit codes");
 
+/* recover_encode_fn: the versions of the discarded entries must not be issued again. */
+static void encode_recovered(struct buf *command)
+{
+    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RECOVERED,
+                                           .number = clock_wall_ns(clock_system()) / NS_PER_US},
+                      command);
+}
+
 int main(int argc, char **argv)
 {
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
-        return recover_main("shardkv", argc - 1, argv + 1, stdin);
+        return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
     }
     static struct program program; /* not on a stack that may be small */
     const uint64_t mib = 1024 * 1024;

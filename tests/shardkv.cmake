@@ -3,7 +3,7 @@ add_library(test-kv-harness STATIC lib/fake_store.c unit/kv_fixture.c)
 target_include_directories(test-kv-harness PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-kv-harness PUBLIC shardkv base test-fake-vfs PkgConfig::CMOCKA)
 
-foreach(unit change_log comparison empty_span kv_expiry kv_fill kv_hold kv_machine kv_mover kv_mover_controllers kv_strain kv_yield kv_parts kv_live kv_return kv_scan kv_scrub kv_shards kv_snapshot kv_txn kv_watch kv_txn_part
+foreach(unit change_log comparison empty_span kv_expiry kv_fill kv_floor kv_hold kv_machine kv_mover kv_mover_controllers kv_strain kv_yield kv_parts kv_live kv_return kv_scan kv_scrub kv_shards kv_snapshot kv_txn kv_watch kv_txn_part
         op_metrics row_cache row_pieces row_readers server_main server_notify server_reload server_unlink slow_calls store store_tables write_buffer write_buffer_pieces write_buffer_tables)
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c USES shardkv LIBRARIES test-kv-harness
         LABELS unit shardkv TIMEOUT 120)

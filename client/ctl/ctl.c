@@ -233,7 +233,8 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
     if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
         return ctl_fail(ctl, code, "these are no controllers: %s (%s)", ctl->controllers, text);
     }
-    if (error == ERR_WRONG_CLUSTER && ctl->cluster != NULL) {
+    if (error == ERR_WRONG_CLUSTER && ctl->cluster != NULL &&
+        strstr(text, "different clusters") == NULL) {
         return ctl_fail(ctl, code, "the servers at %s are not of cluster '%s'", ctl->controllers,
                         ctl->cluster);
     }
@@ -261,6 +262,18 @@ static int need_tls_files(const struct ctl *ctl)
     return CTL_DONE;
 }
 
+/* Adopts the identity of the cluster that most of the controllers' addresses belong to. */
+static int identify(struct ctl *ctl)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity, why,
+                                   sizeof(why)) != 0) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
+    }
+    ctl->cluster_id = ctl->identity.cluster_id != 0 ? ctl->identity.cluster_id : ctl->cluster_id;
+    return CTL_DONE;
+}
+
 int ctl_connect(struct ctl *ctl)
 {
     char why[512] = "";
@@ -285,7 +298,7 @@ int ctl_connect(struct ctl *ctl)
     }
     error = controller_client_create(ctl->rpc, ctl->clock, ctl->controllers, ctl->cluster_id,
                                      rng_seed_from_system(), &ctl->controller, why, sizeof(why));
-    return error != 0 ? ctl_usage(ctl, "%s", why) : CTL_DONE;
+    return error != 0 ? ctl_usage(ctl, "%s", why) : identify(ctl);
 }
 
 void ctl_disconnect(struct ctl *ctl)
@@ -294,6 +307,7 @@ void ctl_disconnect(struct ctl *ctl)
     if (ctl->rpc != NULL) {
         rpc_destroy(ctl->rpc);
     }
+    ctl->identity = (struct cluster_identity){0};
     ctl->controller = NULL;
     ctl->rpc = NULL;
 }
@@ -374,7 +388,11 @@ int ctl_query_more(struct ctl *ctl, struct msg_query_request query, struct msg_q
     }
     buf_deinit(&request);
     buf_deinit(&reply);
-    return error != 0 ? ctl_fail_error(ctl, error, true, text) : CTL_DONE;
+    if (error != 0) {
+        return ctl_fail_error(ctl, error, true, text);
+    }
+    /* The controllers may have been unreachable when ctl_connect asked them. */
+    return ctl->identity.cluster_id == 0 ? identify(ctl) : CTL_DONE;
 }
 
 /* ---- output ---- */

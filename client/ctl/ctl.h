@@ -36,7 +36,8 @@ struct ctl {
     const char *command; /* for messages */
     bool quiet;          /* failures are not said: they will be tried again, or do not matter */
     const struct clock *clock;
-    uint64_t cluster_id;
+    uint64_t cluster_id;                  /* of --cluster, or adopted from the controllers */
+    struct cluster_identity identity;     /* as the controllers reported it; 0: they have not */
     struct rpc *rpc;                      /* made by ctl_connect */
     struct controller_client *controller; /* likewise */
 };

@@ -47,11 +47,13 @@ static int take_view(struct ctl *ctl, uint64_t group_id, const char *moved, stru
 }
 
 /* All members anybody knows of: the config names only those the group joined with. */
-static int group_addresses(struct ctl *ctl, uint64_t group_id, const char *moved, struct buf *out)
+static int group_addresses(struct ctl *ctl, uint64_t group_id, const char *moved, struct buf *out,
+                           uint64_t *instance_id)
 {
     struct view view;
     int code = take_view(ctl, group_id, moved, &view);
     if (code == CTL_DONE) {
+        *instance_id = view_instance(&view, group_id);
         for (int answered = 1; answered >= 0; answered--) { /* those that answered first */
             for (size_t i = 0; i < view.count; i++) {
                 if (view.replicas[i].group_id == group_id &&
@@ -113,12 +115,14 @@ int ctl_call_group(struct ctl *ctl, uint64_t group_id, const char *moved, const 
     struct controller_client *group = NULL;
     struct buf addresses = {0};
     struct buf reply = {0};
-    int code = group_addresses(ctl, group_id, moved, &addresses);
+    uint64_t instance_id = 0;
+    int code = group_addresses(ctl, group_id, moved, &addresses, &instance_id);
     if (code == CTL_DONE) {
         *error = controller_client_create(ctl->rpc, ctl->clock, (const char *)addresses.data,
                                           ctl->cluster_id, rng_seed_from_system(), &group, text,
                                           text_size);
         if (*error == 0) {
+            controller_client_expect_group(group, instance_id);
             *error = controller_client_call_wait(group, method, request, ctl_deadline_ns(ctl),
                                                  &reply, text, text_size);
         }

@@ -298,18 +298,38 @@ void view_deinit(struct view *view)
     *view = (struct view){0};
 }
 
-const struct view_replica *view_leader(const struct view *view, uint64_t group_id)
+uint64_t view_instance(const struct view *view, uint64_t group_id)
+{
+    if (view->config == NULL) {
+        return 0;
+    }
+    const struct config_group *group = config_find_group(view->config, group_id);
+    return group_id == 0 ? view->config->foundation : group != NULL ? group->foundation : 0;
+}
+
+/* `instance_id` 0: of any instance. */
+static const struct view_replica *find_leader(const struct view *view, uint64_t group_id,
+                                              uint64_t instance_id)
 {
     const struct view_replica *leader = NULL;
     for (size_t i = 0; i < view->count; i++) {
         const struct view_replica *replica = &view->replicas[i];
         if (replica->group_id == group_id && replica->error == 0 &&
+            (instance_id == 0 || replica->status->foundation == instance_id) &&
             strcmp(replica->status->role, "leader") == 0 &&
             (leader == NULL || replica->status->term > leader->status->term)) {
             leader = replica; /* a former one that was cut off has the lower term */
         }
     }
     return leader;
+}
+
+/* Another instance may be a foreign group at a replica's address. It may also be the group after
+ * `recover`, before the config lists it. */
+const struct view_replica *view_leader(const struct view *view, uint64_t group_id)
+{
+    const struct view_replica *leader = find_leader(view, group_id, view_instance(view, group_id));
+    return leader != NULL ? leader : find_leader(view, group_id, 0);
 }
 
 bool view_shard_is_settled(const struct config *config, uint64_t group_id,

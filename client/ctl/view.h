@@ -34,6 +34,8 @@ int view_take(struct ctl *ctl, uint64_t timeout_ns, unsigned what, struct view *
 void view_take_with(struct ctl *ctl, struct config *config, uint64_t timeout_ns, unsigned what,
                     struct view *out);
 void view_deinit(struct view *view);
+/* The instance ID that the config has for a group (0: the controllers); 0: not known. */
+uint64_t view_instance(const struct view *view, uint64_t group_id);
 /* The leader of a group (0: the controllers) as the replicas see it; NULL: none answered as one. */
 const struct view_replica *view_leader(const struct view *view, uint64_t group_id);
 

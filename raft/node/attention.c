@@ -13,6 +13,18 @@ uint64_t node_foundation(struct node *node)
     return status.foundation;
 }
 
+int node_check_instance(struct node *node, uint64_t instance_id)
+{
+    if (instance_id == 0) {
+        return 0;
+    }
+    struct node_status status;
+    node_status(node, &status);
+    bool matches = status.foundation == 0 || instance_id == status.foundation ||
+                   instance_id == status.raft.membership.former;
+    return matches ? 0 : ERR_WRONG_CLUSTER;
+}
+
 uint32_t node_members_level(struct node *node)
 {
     struct node_status status;

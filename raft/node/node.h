@@ -229,6 +229,9 @@ uint64_t node_rounds(struct node *node);
  * never another once it is known. 0: none yet, or a group of the first release that was not given one
  * yet, as some replica still runs that. Any thread. */
 uint64_t node_foundation(struct node *node);
+/* ERR_WRONG_CLUSTER if a request for `instance_id` (proto/instance_id.h) is meant for another group.
+ * A group made by `recover` also answers for the group that it replaces. Any thread. */
+int node_check_instance(struct node *node, uint64_t instance_id) MUST_USE;
 /* enum node_level: what all members can read. Any thread. */
 uint32_t node_members_level(struct node *node);
 /* For people: what `status` says of attention, with what to do about it. "" for a sound member. */

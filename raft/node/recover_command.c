@@ -5,8 +5,10 @@
 
 #include "base/flags.h"
 #include "base/rng.h"
+#include "raft/node/attachment.h"
 #include "raft/node/damage.h"
 #include "raft/node/identity.h"
+#include "raft/node/log_entry.h"
 #include "raft/node/node.h"
 #include "raft/node/server_main.h"
 #include "raft/wal/wal.h"
@@ -18,7 +20,7 @@
 #include <sys/stat.h>
 #include <time.h>
 
-enum { WHY_BYTES = 512 };
+enum { WHY_BYTES = 512, ENTRY_READ_BYTES_MAX = 1024 * 1024 };
 
 struct survivor {
     struct identity identity;
@@ -107,25 +109,66 @@ static int members_of_one(const struct survivor *survivor, uint64_t foundation,
     return found ? 0 : ERR_INVALID;
 }
 
-static int write_members(struct survivor *survivor, struct raft_membership *members)
+/* The log time of the newest command, which the next command must not fall below. */
+static int read_log_time(const struct survivor *survivor, uint64_t *time_ms)
 {
     const struct wal_recovery *log = &survivor->log;
+    bool found = false;
+    *time_ms = survivor->identity.log_time_ms;
+    for (uint64_t index = log->last.index; index > log->base.index && !found; index--) {
+        struct raft_entry *entries;
+        size_t count;
+        struct log_entry_reader reader;
+        int error = wal_read(survivor->wal, index, index, ENTRY_READ_BYTES_MAX, &entries, &count);
+        if (error != 0) {
+            return error;
+        }
+        found = entries[0].kind == RAFT_ENTRY_COMMAND &&
+                log_entry_open(attached_log_head(&entries[0]), &reader) == 0;
+        *time_ms = found ? reader.time_ms : *time_ms;
+        wal_entries_free(entries, count);
+    }
+    return 0;
+}
+
+/* Both entries are one append, so a crash leaves both or neither. */
+static int write_members(struct survivor *survivor, struct raft_membership *members,
+                         struct bytes command)
+{
+    const struct wal_recovery *log = &survivor->log;
+    uint64_t time_ms = 0;
+    int error = command.size > 0 ? read_log_time(survivor, &time_ms) : 0;
+    if (error != 0) {
+        return error;
+    }
     struct raft_hard_state state = log->hard_state;
     state.term = (state.term > log->last.term ? state.term : log->last.term) + 1;
     state.voted_for = survivor->identity.replica_id;
     members->position = (struct raft_position){log->last.index + 1, state.term};
     struct buf payload = {0};
     raft_membership_encode(members, &payload);
-    struct raft_entry entry = {
-        .position = members->position, .kind = RAFT_ENTRY_MEMBERSHIP, .data = buf_view(&payload)};
-    struct wal_append append = {.entries = &entry, .entry_count = 1, .hard_state = &state};
-    int error = wal_write(survivor->wal, &append);
+    struct buf commands = {0};
+    if (command.size > 0) {
+        log_entry_put_header(&commands, time_ms, 1);
+        log_entry_put_command(&commands, command);
+    }
+    struct raft_entry entries[] = {
+        {.position = members->position, .kind = RAFT_ENTRY_MEMBERSHIP, .data = buf_view(&payload)},
+        {.position = {members->position.index + 1, state.term},
+         .kind = RAFT_ENTRY_COMMAND,
+         .data = buf_view(&commands)},
+    };
+    struct wal_append append = {
+        .entries = entries, .entry_count = command.size > 0 ? 2 : 1, .hard_state = &state};
+    error = wal_write(survivor->wal, &append);
     error = error != 0 ? error : wal_sync(survivor->wal);
+    buf_deinit(&commands);
     buf_deinit(&payload);
     return error;
 }
 
-int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, char *why, size_t why_size)
+int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct bytes command,
+                  char *why, size_t why_size)
 {
     struct survivor survivor;
     int error = survivor_open(vfs, dir, seed, &survivor, why, why_size);
@@ -144,7 +187,7 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, char *w
         snprintf(why, why_size, "this replica was removed from its group: use another one's disk");
         goto out;
     }
-    error = write_members(&survivor, &members);
+    error = write_members(&survivor, &members, command);
     if (error == 0) {
         survivor.identity.foundation = foundation;
         survivor.identity.peer_count = 0;
@@ -166,6 +209,7 @@ struct settings {
     const char *data;
     const char *confirm;
     bool dry_run;
+    recover_encode_fn encode;
 };
 
 /* The segment that was written to last. */
@@ -272,12 +316,18 @@ static int lock(const char *dir)
     return error != 0 ? error : vfs->lock(vfs->context, path);
 }
 
-static int force(const char *dir)
+static int force(const char *dir, recover_encode_fn encode)
 {
     char why[WHY_BYTES] = "";
     char note[VFS_PATH_BYTES_MAX];
     const struct vfs *vfs = vfs_system();
-    int error = recover_force(vfs, dir, rng_seed_from_system(), why, sizeof(why));
+    struct buf command = {0};
+    if (encode != NULL) {
+        encode(&command);
+    }
+    int error =
+        recover_force(vfs, dir, rng_seed_from_system(), buf_view(&command), why, sizeof(why));
+    buf_deinit(&command);
     if (error != 0) {
         server_main_complain("--data=%s: %s", dir, why);
         return (int)server_exit_of_error(error);
@@ -326,12 +376,12 @@ static int run(const struct settings *settings, FILE *in)
         server_main_complain("not confirmed: nothing was changed");
         return SERVER_EXIT_FAILURE;
     }
-    return force(dir);
+    return force(dir, settings->encode);
 }
 
-int recover_main(const char *program, int argc, char **argv, FILE *in)
+int recover_main(const char *program, recover_encode_fn encode, int argc, char **argv, FILE *in)
 {
-    struct settings settings = {0};
+    struct settings settings = {.encode = encode};
     const struct flag flags[] = {
         {"data", FLAG_STRING, &settings.data, 0, 0, true, "SHARDKV_DATA", "DIR",
          "the surviving replica's data directory; its process is stopped"},

@@ -25,12 +25,14 @@ int recover_survey(const struct vfs *vfs, const char *dir, struct recover_survey
                    size_t why_size) MUST_USE;
 /* From the next start on this replica is the only voter of a group with a new foundation, which holds all that
  * is in its log, committed or not. The other members are kept as those who return: each that starts with an empty
- * directory gets the data and votes again. Durable when it returns 0; cut short, nothing or all of it is done. */
-int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, char *why,
-                  size_t why_size) MUST_USE;
+ * directory gets the data and votes again. Durable when it returns 0; cut short, nothing or all of it is done.
+ * `command`, unless empty, is appended to the log: the state machine applies it before any new request. */
+int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct bytes command,
+                  char *why, size_t why_size) MUST_USE;
 
 /* The command line: argv[0] is "recover". Looks, tells, asks on `in` for the confirmation unless --confirm gives
- * it. Gives the exit code (enum server_exit). */
-int recover_main(const char *program, int argc, char **argv, FILE *in);
+ * it. Gives the exit code (enum server_exit). `encode`, unless NULL, makes the `command` of recover_force. */
+typedef void (*recover_encode_fn)(struct buf *command);
+int recover_main(const char *program, recover_encode_fn encode, int argc, char **argv, FILE *in);
 
 #endif

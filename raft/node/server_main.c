@@ -6,6 +6,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "raft/node/server_data.h"
 #include "raft/node/server_limits.h"
@@ -603,8 +604,16 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     return code;
 }
 
+/* rpc_filter_fn. It runs before authorization, so that a client of another cluster is not denied
+ * by rules that do not apply to it. */
+static int check_instance(void *node, struct bytes request)
+{
+    return node_check_instance(node, instance_id_of_request(request));
+}
+
 enum server_exit server_main_run(struct server *server, struct node *node)
 {
+    rpc_server_set_filter(server->rpc_server, check_instance, node);
     int error = rpc_server_start(server->rpc_server);
     if (error != 0) {
         server_main_complain("cannot listen on %s: %s", server->listen,

@@ -30,6 +30,11 @@ struct bytes key_keeps_changes(void)
     return bytes_of("mw", 2);
 }
 
+struct bytes key_recovered(void)
+{
+    return bytes_of("mr", 2);
+}
+
 struct bytes key_config(void)
 {
     return bytes_of("mc", 2);

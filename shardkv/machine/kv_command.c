@@ -92,6 +92,10 @@ int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
 void kv_command_encode(const struct kv_command *command, struct buf *out)
 {
     ASSERT(command->kind != KV_COMMAND_BLOCK);
+    if (is_config(command->kind) && command->clock_us != 0) {
+        put_u8(out, KV_COMMAND_CLOCK_PREFIX);
+        put_varint(out, command->clock_us);
+    }
     put_u8(out, (uint8_t)command->kind);
     if (is_config(command->kind)) {
         put_varint(out, command->number);
@@ -137,6 +141,7 @@ static bool is_known(uint8_t kind)
     return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) ||
            (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
+           kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
@@ -148,6 +153,13 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
     struct reader reader = reader_of(payload);
     uint8_t kind = get_u8(&reader);
     *out = (struct kv_command){0};
+    if (kind == KV_COMMAND_CLOCK_PREFIX) {
+        out->clock_us = get_varint(&reader);
+        kind = get_u8(&reader);
+        if (out->clock_us == 0 || !is_config((enum kv_command_kind)kind)) {
+            return ERR_PROTOCOL;
+        }
+    }
     if (reader.failed) {
         return ERR_PROTOCOL;
     }

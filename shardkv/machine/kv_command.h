@@ -72,7 +72,13 @@ enum kv_command_kind {
     KV_COMMAND_SHORT_STEP = 0xb0,
     /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
+    /* From level 10 on: kv_floor.c. */
+    KV_COMMAND_RAISE_VERSIONS = 0xd8, /* shard 0, number: the floor for all served shards */
+    KV_COMMAND_RECOVERED = 0xd9,      /* shard 0, number: Unix time of `recover` in microseconds */
 };
+
+/* From level 10 on, this byte and a varint `clock_us` may precede a config command. */
+enum { KV_COMMAND_CLOCK_PREFIX = 0xda };
 
 enum {
     KV_STEP_ROWS_MAX = 2048,
@@ -113,6 +119,7 @@ struct kv_command {
     uint64_t until;
     uint64_t noted_to; /* behind this one */
     struct bytes config;
+    uint64_t clock_us;      /* with `config`: the leader's Unix time; 0: not given */
     struct bytes after_row; /* CHUNK: what the last row here must be; empty: none */
     struct bytes last_row;
     struct bytes rows;

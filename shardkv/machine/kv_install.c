@@ -281,6 +281,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
+    kv__floor_shard_served(machine, command->shard);
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;
     return 0;

@@ -105,6 +105,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
         return; /* still not here, whatever the config after ours says */
     }
     bool ours = record->state == SHARD_FROZEN || source == 0;
+    bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
     record->state = ours ? SHARD_SERVING : SHARD_PULLING;
     record->number = config->number;
@@ -113,6 +114,9 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     record->clearing = record->noted_from != 0 || record->noted_to != 0;
     record->noted_to = 0;
     kv__note_end(machine, shard);
+    if (thaws) {
+        kv__floor_shard_served(machine, shard);
+    }
     trace(machine, shard, ours ? "shard.serving" : "shard.pulling");
 }
 
@@ -191,6 +195,7 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         machine->store.ops->batch_put(machine->batch, key_serves_from(),
                                       bytes_of(serves_from, sizeof(serves_from)));
     }
+    kv__floor_take_config(machine, command, config);
     for (uint32_t i = 0; i < config->shard_count; i++) {
         if (config->owners[i] == machine->options.group_id) {
             config_gain(machine, config, i);

@@ -112,6 +112,10 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         error = load_config(machine);
     }
     if (error == 0) {
+        what = "the last recovery (mr)";
+        error = kv__load_floor(machine);
+    }
+    if (error == 0) {
         what = "whether deletes have numbers (mn)";
         error = load_mark(machine, key_deletes_numbered(), &machine->deletes_numbered);
     }

@@ -374,6 +374,8 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_PULL_LIVE:
     case KV_COMMAND_PULL_BEHIND:
     case KV_COMMAND_PULL_ANEW:
+    case KV_COMMAND_RAISE_VERSIONS:
+    case KV_COMMAND_RECOVERED:
     case KV_COMMAND_GIVE_UP:
     case KV_COMMAND_NUMBER_DELETES:
     case KV_COMMAND_TIME:
@@ -414,6 +416,10 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_release(machine, command, answer);
     case KV_COMMAND_NUMBER_DELETES:
         return kv__apply_number_deletes(machine);
+    case KV_COMMAND_RAISE_VERSIONS:
+        return kv__apply_raise_versions(machine, command);
+    case KV_COMMAND_RECOVERED:
+        return kv__apply_recovered(machine, command);
     case KV_COMMAND_TAKE_BACK:
         return kv__apply_take_back(machine, command, answer);
     case KV_COMMAND_GIVE_UP:

@@ -76,6 +76,10 @@ struct kv_machine {
      * group goes through the configs in order, and those before tell of its past; one that had a
      * past, left, was wiped and joined again must not take the shards it owned then for its own. */
     uint64_t serves_from;
+    /* kv_floor.c: the time of the last `recover` (0: none), and the newest config that the discarded
+     * log may have reached (0: not known yet). */
+    uint64_t recovered_us;
+    uint64_t recovered_config;
     /* The log has said that deletes take change numbers: see kv__change_row. */
     bool deletes_numbered;
     bool rows_end;      /* rows may expire: see kv_command.h */
@@ -168,6 +172,16 @@ void kv__set_applied(struct kv_machine *machine, struct raft_position position);
 void kv__pending_add(struct kv_machine *machine, uint32_t shard, uint64_t number,
                      struct blob *source);
 bool kv__pending_remove(struct kv_machine *machine, uint32_t shard, uint64_t number);
+
+/* kv_floor.c */
+int kv__apply_raise_versions(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_recovered(struct kv_machine *machine, const struct kv_command *command);
+/* Before a config command changes any shard. */
+void kv__floor_take_config(struct kv_machine *machine, const struct kv_command *command,
+                           const struct config *config);
+/* The shard has just become SERVING with rows that it had before. */
+void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard);
+int kv__load_floor(struct kv_machine *machine);
 
 /* kv_load.c */
 int kv__load(struct kv_machine *machine, char *why, size_t why_size);

@@ -85,6 +85,7 @@ enum {
     MOVER_LEVEL_JOBS = 5,
     MOVER_LEVEL_MOVED = 7, /* notes are given up; configs wait for no other group */
     MOVER_LEVEL_SHORT_STEPS = 8,
+    MOVER_LEVEL_FLOOR = 10, /* config commands carry the time, for the version floor */
 };
 
 enum mover_action_kind {
@@ -124,6 +125,7 @@ struct mover_action {
     char address[ADDRESS_BYTES_MAX];
     uint32_t shard;
     uint64_t from_group;
+    uint64_t from_instance_id; /* 0: not known */
     uint64_t to_group;
     struct buf after_row;  /* READ, READ_LIVE: given */
     uint64_t after_change; /* CHANGES */
@@ -167,6 +169,8 @@ void mover_set_table(struct mover *mover,
 /* Which group this is (node_foundation; 0: not known yet), and what all its members can read
  * (node_members_level). */
 void mover_set_group(struct mover *mover, uint64_t foundation, uint32_t level);
+/* Unix time, for the version floor of shards that restart empty. */
+void mover_set_clock(struct mover *mover, uint64_t clock_us);
 /* What log time it is now (node_log_time); it goes on with `now_ns`. */
 void mover_set_log_time(struct mover *mover, uint64_t log_time_ms, uint64_t now_ns);
 /* This replica's store has more than its disk has taken (kv_machine_is_crowded). What fills it waits then, for a

@@ -100,6 +100,7 @@ static void fill_call(struct mover *mover, const struct task *task, enum mover_v
     action->shard = task->shard;
     action->number = task->number;
     action->from_group = task->source;
+    action->from_instance_id = group->foundation;
     action->to_group = mover->options.group_id;
     action->timeout_ns = mover->options.call_timeout_ns;
     /* Only what programs wait for comes in large pieces: for each change its former row is looked up here. */

@@ -25,6 +25,11 @@ void mover_set_log_time(struct mover *mover, uint64_t log_time_ms, uint64_t now_
     mover->log_time_at_ns = now_ns;
 }
 
+void mover_set_clock(struct mover *mover, uint64_t clock_us)
+{
+    mover->clock_us = clock_us != 0 ? clock_us : 1;
+}
+
 void mover_set_group(struct mover *mover, uint64_t foundation, uint32_t level)
 {
     mover->foundation = foundation;

@@ -172,6 +172,7 @@ struct mover {
     uint32_t peer_count;
     uint64_t log_time_ms; /* at log_time_at_ns */
     uint64_t log_time_at_ns;
+    uint64_t clock_us;      /* Unix time; 0: not set */
     uint32_t ended_shard;   /* where the search for expired keys goes on */
     uint64_t ended_rest_ns; /* and from when on: what expires until then is removed together */
     uint64_t now_ns;        /* of the last tick */

@@ -69,6 +69,7 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
                                    : mover->level >= MOVER_LEVEL_RETURN ? KV_COMMAND_CONFIG_LIVE
                                                                         : KV_COMMAND_CONFIG,
                            .number = mover->latest > task->number ? mover->latest : task->number,
+                           .clock_us = mover->level >= MOVER_LEVEL_FLOOR ? mover->clock_us : 0,
                            .config = buf_view(&taken)});
         buf_deinit(&taken);
     }

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "client/controller_client.h"
+#include "proto/instance_id.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include "shardkv/machine/kv_command.h"
@@ -29,6 +30,7 @@ SAME_LEVEL(EXPIRY, EXPIRY);
 SAME_LEVEL(ACROSS, ACROSS);
 SAME_LEVEL(JOBS, JOBS);
 SAME_LEVEL(MOVED, MOVED);
+SAME_LEVEL(FLOOR, V0_3);
 #undef SAME_LEVEL
 
 #define FETCH_TIMEOUT_NS (5 * NS_PER_S)
@@ -413,6 +415,7 @@ static void do_call(struct mover_runtime *runtime, const struct mover_action *ac
     event->verb = action->verb;
     struct buf request = {0};
     const char *method = encode_call(runtime, action, &request);
+    instance_id_append(&request, action->from_instance_id);
     struct rpc_channel *channel = channel_to(runtime, action->address);
     int error = channel == NULL
                     ? ERR_INVALID
@@ -586,6 +589,7 @@ static void *run(void *context)
             mover_set_newest(runtime->mover, newest);
         }
         mover_set_members(runtime->mover, &members);
+        mover_set_clock(runtime->mover, clock_wall_ns(runtime->options.clock) / NS_PER_US);
         mover_set_group(runtime->mover, node_foundation(runtime->node),
                         node_members_level(runtime->node));
         mover_set_log_time(runtime->mover, node_log_time(runtime->node), now_ns);

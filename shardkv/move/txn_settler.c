@@ -128,6 +128,9 @@ static struct asked *group_at(struct txn_settler *settler, const struct config_g
             settler->options.seed ^ group->id, &place->calls, why, sizeof(why));
         place->addresses = error == 0 ? mem_strdup(text) : NULL;
     }
+    if (place->addresses != NULL) {
+        controller_client_expect_group(place->calls, group->foundation);
+    }
     place->used = ++settler->used;
     buf_deinit(&addresses);
     return place->addresses == NULL ? NULL : place;

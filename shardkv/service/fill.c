@@ -12,6 +12,7 @@
 #include "base/crc32c.h"
 #include "proto/fill_rows.h"
 #include "proto/methods.h"
+#include "proto/version_floor.h"
 
 #include <stdlib.h>
 
@@ -132,6 +133,74 @@ static void leads(void *context, int error)
     }
 }
 
+/* ---- the version floor (shardkv/machine/kv_floor.c) ---- */
+
+/* *reached: the shard is served here, at or above the requested floor. */
+static int check_floor(const struct fill *fill, bool *reached)
+{
+    uint64_t version = 0;
+    int error =
+        kv_machine_served_version(fill->service->options.machine, fill->request.shard, &version);
+    *reached = error == 0 && version >= fill->request.version_floor;
+    return error;
+}
+
+static void floor_applied(void *context, int error, struct raft_position position,
+                          struct bytes result)
+{
+    (void)position;
+    struct fill *fill = context;
+    bool reached = false;
+    error = error != 0 ? error : kv_command_result(result);
+    error = error != 0 ? error : check_floor(fill, &reached);
+    finish(fill, error == 0 && !reached ? ERR_SHARD_MOVING : error, NULL);
+}
+
+static bool floor_job(void *context, bool stopping)
+{
+    struct fill *fill = context;
+    const struct kv_service_options *options = &fill->service->options;
+    bool reached = false;
+    int error = stopping ? ERR_SHUTDOWN : check_floor(fill, &reached);
+    if (error != 0 || reached) {
+        finish(fill, error, NULL);
+        return true;
+    }
+    /* The later of the two clocks counts, so one of them may be behind. */
+    uint64_t floor = fill->request.version_floor;
+    uint64_t clock_us = options->clock != NULL ? clock_wall_ns(options->clock) / NS_PER_US : 0;
+    floor = version_clock_is_plausible(clock_us) && clock_us > floor ? clock_us : floor;
+    struct buf command = {0};
+    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RAISE_VERSIONS, .number = floor},
+                      &command);
+    struct blob *blob = blob_take_buf(&command);
+    error = node_propose(options->node, blob_view(blob), blob, floor_applied, fill);
+    blob_unref(blob);
+    if (error != 0) {
+        finish(fill, error, NULL);
+    }
+    return true;
+}
+
+static int begin_floor(struct fill *fill, const char **why)
+{
+    struct kv_service *service = fill->service;
+    const struct msg_fill_request *request = &fill->request;
+    if (request->rows.size > 0 || request->prefix.size > 0 ||
+        request->version_floor > VERSION_FLOOR_MAX) {
+        *why = "version_floor must be at most 2^53 - 2^50, and excludes rows and a prefix";
+        return ERR_INVALID;
+    }
+    if (!node_is_leader(service->options.node)) {
+        return ERR_NOT_LEADER;
+    }
+    if (service__check_level(service, NODE_LEVEL_V0_3) != 0) {
+        *why = "the group's upgrade is not finalized; run 'shardctl upgrade finish'";
+        return ERR_UNSUPPORTED;
+    }
+    return worker_add(service->options.worker, floor_job, fill);
+}
+
 /* ---- requests ---- */
 
 static int check_group(struct kv_service *service, const char **why)
@@ -164,6 +233,13 @@ static void handle_fill(void *context, struct rpc_call *call, struct bytes reque
     const char *why = NULL;
     int error = msg_fill_request_decode(request, &fill->request);
     error = error != 0 ? error : service__check_cluster(service, fill->request.header.cluster_id);
+    if (error == 0 && fill->request.version_floor != 0) {
+        error = too_many ? ERR_BUSY : begin_floor(fill, &why);
+        if (error != 0) {
+            finish(fill, error, why);
+        }
+        return;
+    }
     error = error != 0 ? error : check_group(service, &why);
     error = error != 0 ? error
             : too_many ? ERR_BUSY

@@ -382,6 +382,7 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
 {
     struct block_header header;
     int error = service__check_cluster(service, request->cluster_id);
+    error = error != 0 ? error : node_check_instance(service->options.node, request->instance_id);
     if (error != 0) {
         return error;
     }

@@ -73,7 +73,8 @@ static int check(const struct key_watch *hub, const struct kv_table *table,
     max = max == 0 ? WATCHES_MAX : max;
     text[0] = '\0';
     bool of_another = request->cluster_id != 0 && request->cluster_id != hub->options.cluster_id;
-    int error = of_another ? ERR_WRONG_CLUSTER : 0;
+    int error = of_another ? ERR_WRONG_CLUSTER
+                           : node_check_instance(hub->options.node, request->instance_id);
     if (error == 0 && table->shard_count > 0 && request->shard >= table->shard_count) {
         (void)snprintf(text, TEXT_BYTES_MAX, "there is no shard %u: the cluster has %u",
                        (unsigned)request->shard, (unsigned)table->shard_count);

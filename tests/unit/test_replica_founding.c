@@ -453,7 +453,7 @@ static void test_founding_survivor_is_made_into_a_group(void **state)
     assert_int_equal(recover_survey(vfs, HARNESS_DIR, &survey, why, sizeof(why)), 0);
     assert_int_equal(survey.foundation, former);
     assert_int_equal(survey.members.count, 3);
-    assert_int_equal(recover_force(vfs, HARNESS_DIR, 1, why, sizeof(why)), 0);
+    assert_int_equal(recover_force(vfs, HARNESS_DIR, 1, BYTES_EMPTY, why, sizeof(why)), 0);
     assert_int_equal(harness_start(harness, 2), 0);
     assert_true(kv_put(harness, "b", "2", LIMIT_NS));
     assert_true(kv_holds(harness, 2, "a", "1"));
@@ -493,9 +493,9 @@ test_founding_given_the_log_of_a_former_group_survives_a_crash_at_every_step(voi
         }
         harness_wipe(harness, 0);
         harness_wipe(harness, 1);
-        assert_int_equal(
-            recover_force(fake_vfs_vfs(harness_disk(harness, 2)), HARNESS_DIR, 1, why, sizeof(why)),
-            0);
+        assert_int_equal(recover_force(fake_vfs_vfs(harness_disk(harness, 2)), HARNESS_DIR, 1,
+                                       BYTES_EMPTY, why, sizeof(why)),
+                         0);
         assert_int_equal(harness_start(harness, 2), 0);
         assert_int_equal(harness_start(harness, 0), 0);
         fake_vfs_halt_at(harness_disk(harness, 0), step);
@@ -643,8 +643,9 @@ static void test_founding_two_that_are_given_an_old_log_elect_nobody(void **stat
     }
     harness_wipe(harness, 0);
     harness_wipe(harness, 1);
-    assert_int_equal(
-        recover_force(fake_vfs_vfs(harness_disk(harness, 2)), HARNESS_DIR, 1, why, sizeof(why)), 0);
+    assert_int_equal(recover_force(fake_vfs_vfs(harness_disk(harness, 2)), HARNESS_DIR, 1,
+                                   BYTES_EMPTY, why, sizeof(why)),
+                     0);
     assert_int_equal(harness_start(harness, 2), 0);
     for (uint32_t slot = 0; slot < 2; slot++) {
         assert_int_equal(harness_start(harness, slot), 0);

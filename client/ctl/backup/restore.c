@@ -14,6 +14,7 @@
 #include "client/ctl/backup/commands.h"
 #include "client/ctl/backup/folder_check.h"
 #include "client/ctl/backup/pass.h"
+#include "client/ctl/backup/restore_floor.h"
 #include "client/ctl/backup/when.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -181,6 +182,9 @@ static int restore_rows(struct restorer *restorer)
         if (code == CTL_DONE && compared.other > 0) {
             return refuse(restorer, &compared);
         }
+    }
+    if (code == CTL_DONE) {
+        code = restore_raise_floor(&restorer->pass);
     }
     if (code == CTL_DONE) {
         code = run(restorer, flags->overwrite ? PASS_OVERWRITE : PASS_ADD, "rows put", &added);

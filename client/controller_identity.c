@@ -1,0 +1,215 @@
+/* Which cluster the controllers at the given addresses belong to.
+ *
+ * A client adopts the identity that most addresses report, and names the instance in every request,
+ * so a foreign controller at one address refuses the request. Controllers that were re-created
+ * after a disaster refuse it too. The client therefore forgets the instance ID when the known
+ * controllers appear to be gone, and the config watch learns the new one. The router then decides
+ * whether the new controllers manage the same cluster (router_identity.c).
+ *
+ * Thread: any. controller__ functions run with client->mutex held. */
+#include "client/controller_internal.h"
+
+#include "base/assert.h"
+#include "proto/messages.h"
+#include "proto/methods.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+/* ---- keeping an identity ---- */
+
+void controller__set_instance(struct controller_client *client, uint64_t instance_id)
+{
+    if (client->instance_id != instance_id) {
+        client->instance_id = instance_id;
+        for (uint32_t i = 0; i < client->endpoint_count; i++) {
+            client->endpoints[i].state = ENDPOINT_UNKNOWN;
+        }
+    }
+}
+
+void controller_client_expect_group(struct controller_client *client, uint64_t instance_id)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->is_group = true;
+    controller__set_instance(client, instance_id);
+    pthread_mutex_unlock(&client->mutex);
+}
+
+static uint32_t count_given(const struct controller_client *client, enum endpoint_state state)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < client->given_count; i++) {
+        count += client->endpoints[i].state == state;
+    }
+    return count;
+}
+
+bool controller__note_foreign(struct controller_client *client, uint32_t endpoint,
+                              uint64_t instance_id)
+{
+    if (client->is_group || instance_id != client->instance_id) {
+        return false;
+    }
+    client->endpoints[endpoint].state = ENDPOINT_FOREIGN;
+    uint32_t foreign = count_given(client, ENDPOINT_FOREIGN);
+    bool majority = foreign > client->given_count / 2;
+    if (instance_id == 0) {
+        return majority;
+    }
+    /* New controllers may be fewer than the old ones. Only a client that watches configs may try
+     * them, because the consumers of its configs check that these fit. */
+    bool none_left = foreign + count_given(client, ENDPOINT_DOWN) == client->given_count;
+    if (majority || (none_left && client->watch.state != WATCH_OFF)) {
+        controller__set_instance(client, 0);
+    }
+    return false;
+}
+
+/* ---- adopting one ---- */
+
+struct survey;
+
+struct vote {
+    struct survey *survey;
+    struct rpc_request *request;      /* NULL: it could not be started */
+    struct cluster_identity identity; /* cluster_id 0: no usable answer */
+};
+
+struct survey {
+    pthread_mutex_t mutex; /* guards `pending` and the votes' identities */
+    pthread_cond_t changed;
+    uint32_t pending;
+    uint32_t count;
+    struct vote votes[CONTROLLER_ADDRESSES_MAX];
+};
+
+static void vote_done(void *context, const struct rpc_result *result)
+{
+    struct vote *vote = context;
+    struct survey *survey = vote->survey;
+    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
+    bool decoded = result->error == 0 && msg_status_response_decode(result->reply, status) == 0;
+    pthread_mutex_lock(&survey->mutex);
+    if (decoded && status->header.error == 0 && status->group_id == 0) {
+        vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
+    }
+    survey->pending--;
+    pthread_cond_signal(&survey->changed);
+    pthread_mutex_unlock(&survey->mutex);
+    if (decoded) {
+        msg_status_response_deinit(status);
+    }
+    free(status);
+}
+
+/* A controller with an empty disk has no instance ID yet, and supports any of its cluster's. */
+static bool supports(struct cluster_identity vote, struct cluster_identity candidate)
+{
+    return vote.cluster_id == candidate.cluster_id &&
+           (vote.instance_id == 0 || vote.instance_id == candidate.instance_id);
+}
+
+struct tally {
+    uint32_t votes; /* of the winner; 0: there is none */
+    uint32_t winner;
+    uint32_t rival; /* an address with another identity and as many votes; else `winner` */
+};
+
+static struct tally count_votes(const struct survey *survey)
+{
+    struct tally tally = {0};
+    for (uint32_t i = 0; i < survey->count; i++) {
+        struct cluster_identity candidate = survey->votes[i].identity;
+        uint32_t votes = 0;
+        for (uint32_t k = 0; k < survey->count && candidate.cluster_id != 0; k++) {
+            votes += supports(survey->votes[k].identity, candidate);
+        }
+        if (votes > tally.votes) {
+            tally = (struct tally){.votes = votes, .winner = i, .rival = i};
+        } else if (votes > 0 && votes == tally.votes &&
+                   !supports(candidate, survey->votes[tally.winner].identity)) {
+            tally.rival = i;
+        }
+    }
+    return tally;
+}
+
+static void start_votes(struct controller_client *client, struct survey *survey,
+                        uint64_t deadline_ns)
+{
+    pthread_mutex_lock(&client->mutex);
+    const struct msg_status_request status = {.cluster_id = client->cluster_id,
+                                              .without_sizes = true};
+    survey->count = client->given_count;
+    for (uint32_t i = 0; i < survey->count; i++) {
+        struct vote *vote = &survey->votes[i];
+        struct rpc_channel *channel;
+        struct buf request = {0};
+        vote->survey = survey;
+        msg_status_request_encode(&status, &request);
+        if (controller__channel(client, i, &channel) == 0 &&
+            rpc_call_start(channel, METHOD_ADMIN_STATUS, &request, deadline_ns, vote_done, vote,
+                           &vote->request) == 0) {
+            survey->pending++;
+        } else {
+            vote->request = NULL;
+        }
+        buf_deinit(&request);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
+/* Ends: every call has a deadline. No callback is left when it returns. */
+static void run_survey(struct controller_client *client, struct survey *survey,
+                       uint64_t deadline_ns)
+{
+    pthread_mutex_lock(&survey->mutex);
+    start_votes(client, survey, deadline_ns);
+    while (survey->pending > 0 && count_votes(survey).votes <= survey->count / 2) {
+        pthread_cond_wait(&survey->changed, &survey->mutex);
+    }
+    for (uint32_t i = 0; i < survey->count; i++) {
+        if (survey->votes[i].request != NULL) {
+            rpc_request_cancel(survey->votes[i].request);
+            rpc_request_unref(survey->votes[i].request);
+        }
+    }
+    while (survey->pending > 0) {
+        pthread_cond_wait(&survey->changed, &survey->mutex);
+    }
+    pthread_mutex_unlock(&survey->mutex);
+}
+
+int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
+                               struct cluster_identity *out, char *why, size_t why_size)
+{
+    uint64_t now_ns = clock_now_ns(client->clock);
+    uint64_t span_ns = deadline_ns > now_ns ? (deadline_ns - now_ns) / 4 : 0;
+    struct survey survey = {0};
+    ASSERT(pthread_mutex_init(&survey.mutex, NULL) == 0);
+    ASSERT(pthread_cond_init(&survey.changed, NULL) == 0);
+    run_survey(client, &survey,
+               now_ns + (span_ns < CONTROLLER_ATTEMPT_NS ? span_ns : CONTROLLER_ATTEMPT_NS));
+    pthread_cond_destroy(&survey.changed);
+    pthread_mutex_destroy(&survey.mutex);
+
+    struct tally tally = count_votes(&survey);
+    int error = tally.rival != tally.winner ? ERR_WRONG_CLUSTER : 0;
+    pthread_mutex_lock(&client->mutex);
+    if (error != 0) {
+        (void)snprintf(why, why_size,
+                       "%.60s and %.60s are controllers of different clusters; remove the wrong "
+                       "address from the list",
+                       client->endpoints[tally.winner].address,
+                       client->endpoints[tally.rival].address);
+    } else if (tally.votes > 0) {
+        *out = survey.votes[tally.winner].identity;
+        client->cluster_id = out->cluster_id;
+        controller__set_instance(client, out->instance_id);
+        if (!supports(survey.votes[client->target % survey.count].identity, *out)) {
+            client->target = tally.winner;
+        }
+    }
+    pthread_mutex_unlock(&client->mutex);
+    return error;
+}

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Servers of another cluster take over the addresses of a dead replica and a dead controller. Clients must treat them
+# as dead, whether the other cluster has another name or the same one.
+#   foreign_servers_test.sh BIN_DIR
+# shellcheck source-path=SCRIPTDIR source=servers.sh
+. "$(dirname "$0")/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=watch_token.sh
+. "$(dirname "$0")/watch_token.sh"
+controllers="$(at 0),$(at 1),$(at 2)"
+group="$(at 3),$(at 4),$(at 5)"
+unset SHARDKV_CLUSTER
+export SHARDKV_CONTROLLERS=$controllers
+# A client picks one of three addresses at random, so it misses the foreign one in (2/3)^ROUNDS of the runs.
+ROUNDS=12
+
+other() { "$ctl" --controllers "$(at 2)" "$@"; }
+
+for i in 1 2 3; do
+    start "c$i" "$bin/shardctrler" --cluster ours --id "$i" --peers "$(peers "$controllers")" --shards 4
+    start "r$i" "$bin/shardkv" --cluster ours --group 1 --id "$i" --peers "$(peers "$group")"
+done
+until_true 60 "$ctl" join --wait "1=$group" || fail "group 1 does not join"
+expect 0 "" "$ctl" put who ours
+for i in 3 4 5; do until_true 30 "$ctl" health "$(at $i)" || fail "$(at $i) is not healthy"; done
+end c3 TERM
+end r3 TERM
+
+for name in theirs ours; do
+    echo "== the other cluster is named '$name'"
+    start "c-$name" "$bin/shardctrler" --cluster $name --id 1 --peers "1=$(at 2)" --shards 4
+    start "r-$name" "$bin/shardkv" --cluster $name --group 1 --id 1 --peers "1=$(at 5)" --controllers "$(at 2)"
+    until_true 60 other join --wait "1=$(at 5)" || fail "the other cluster does not start"
+    other put who theirs >/dev/null || fail "the other cluster takes no put"
+    for round in $(seq $ROUNDS); do
+        expect 0 "" "$ctl" put "$name-$round" v
+        expect 0 "ours" "$ctl" get who
+        expect 0 "$name-$round" "$ctl" ls "$name-$round"
+        expect 0 "$(at 3)" "$ctl" query
+        watch_token who
+        expect 0 "" "$ctl" put who "ours $round"
+        expect 0 "ours $round" "$ctl" watch who --from "$token" --limit 1
+    done
+    json "o['rows'] == $("$ctl" ls | wc -l)" "$ctl" backup "$work/backup-$name"
+    [ "$(other ls)" = who ] || fail "the other cluster has received writes: $(other ls)"
+    expect 1 "different clusters" "$ctl" --controllers "$(at 1),$(at 2)" query
+    expect 1 "different clusters" "$ctl" --controllers "$(at 1),$(at 2)" get who
+    end "r-$name" KILL
+    end "c-$name" KILL
+done
+exit $((failures > 0))
