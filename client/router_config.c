@@ -231,12 +231,12 @@ static bool take_foundation(struct router *router, const struct config *config)
     if (others && config->group_count == 0) {
         return false; /* their first group is still to come, and those that we know may well serve */
     }
+    enum config_relation relation = others ? router__relation(router, config) : CONFIG_SAME_CLUSTER;
+    if (relation == CONFIG_FOREIGN) {
+        return false;
+    }
+    router->replacements += relation == CONFIG_REPLACEMENT;
     if (others) {
-        enum config_relation relation = router__relation(router, config);
-        if (relation == CONFIG_FOREIGN) {
-            return false;
-        }
-        router->replacements += relation == CONFIG_REPLACEMENT;
         forget_numbers(router);
     }
     if (config->foundation != 0) {
