@@ -295,10 +295,11 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
     }
     call->last_error = answer.header.error;
     (void)snprintf(call->text, sizeof(call->text), "%s", answer.header.message);
-    client->endpoints[call->endpoint].state = ENDPOINT_OWN;
-    switch (answer.header.error) {
-    case ERR_WRONG_CLUSTER:
+    if (answer.header.error == ERR_WRONG_CLUSTER) {
         return judge_foreign(call);
+    }
+    controller__note_own(client);
+    switch (answer.header.error) {
     case ERR_NOT_LEADER:
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);
         return VERDICT_NEXT;

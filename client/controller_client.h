@@ -44,6 +44,8 @@ struct cluster_identity {
  * controller answered. ERR_WRONG_CLUSTER with `why`: two clusters are tied. */
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
+/* For a caller that already knows the controllers' instance ID. Before the first call. */
+void controller_client_expect(struct controller_client *client, uint64_t instance_id);
 /* The addresses are replicas of the shard group with this instance ID (0: not known), not
  * controllers. Applies from the next attempt on, also of calls in flight. */
 void controller_client_expect_group(struct controller_client *client, uint64_t instance_id);

@@ -15,16 +15,42 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define LOOK_AGAIN_NS (5 * NS_PER_S)
+
 /* ---- keeping an identity ---- */
+
+void controller__note_own(struct controller_client *client)
+{
+    for (uint32_t i = 0; i < client->endpoint_count; i++) {
+        client->endpoints[i].state = ENDPOINT_UNKNOWN;
+    }
+}
 
 void controller__set_instance(struct controller_client *client, uint64_t instance_id)
 {
+    if (instance_id == client->unreachable_id) {
+        client->unreachable_id = 0;
+    }
     if (client->instance_id != instance_id) {
         client->instance_id = instance_id;
-        for (uint32_t i = 0; i < client->endpoint_count; i++) {
-            client->endpoints[i].state = ENDPOINT_UNKNOWN;
-        }
+        controller__note_own(client);
     }
+}
+
+bool controller__look_again(struct controller_client *client)
+{
+    if (client->unreachable_id == 0 || clock_now_ns(client->clock) < client->look_again_ns) {
+        return false;
+    }
+    controller__set_instance(client, client->unreachable_id);
+    return true;
+}
+
+void controller_client_expect(struct controller_client *client, uint64_t instance_id)
+{
+    pthread_mutex_lock(&client->mutex);
+    controller__set_instance(client, instance_id);
+    pthread_mutex_unlock(&client->mutex);
 }
 
 void controller_client_expect_group(struct controller_client *client, uint64_t instance_id)
@@ -57,10 +83,15 @@ bool controller__note_foreign(struct controller_client *client, uint32_t endpoin
         return majority;
     }
     /* New controllers may be fewer than the old ones. Only a client that watches configs may try
-     * them, because the consumers of its configs check that these fit. */
+     * them, because the consumers of its configs check that these fit. They may also be foreign
+     * ones, so the watch keeps looking for the old ones. */
     bool none_left = foreign + count_given(client, ENDPOINT_DOWN) == client->given_count;
     if (majority || (none_left && client->watch.state != WATCH_OFF)) {
         controller__set_instance(client, 0);
+        if (!majority && client->unreachable_id == 0) {
+            client->unreachable_id = instance_id;
+            client->look_again_ns = clock_now_ns(client->clock) + LOOK_AGAIN_NS;
+        }
     }
     return false;
 }

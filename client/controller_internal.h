@@ -25,8 +25,8 @@ enum {
  * others. */
 #define CONTROLLER_WATCH_CHECK_NS (3 * NS_PER_S)
 
-/* What the last attempt at an endpoint showed. */
-enum endpoint_state { ENDPOINT_UNKNOWN, ENDPOINT_OWN, ENDPOINT_FOREIGN, ENDPOINT_DOWN };
+/* What the last attempt at an endpoint showed, since an expected server last answered. */
+enum endpoint_state { ENDPOINT_UNKNOWN, ENDPOINT_FOREIGN, ENDPOINT_DOWN };
 
 struct controller_endpoint {
     enum endpoint_state state;
@@ -92,6 +92,10 @@ struct controller_client {
     pthread_cond_t idle;
     uint64_t cluster_id;  /* 0: not known */
     uint64_t instance_id; /* sent with every request; 0: not known */
+    /* The instance that was given up only because it was unreachable, and when the watch looks for
+     * it again; 0: none. */
+    uint64_t unreachable_id;
+    uint64_t look_again_ns;
     bool is_group;        /* the endpoints are replicas of a shard group */
     struct rng rng;
     uint64_t next_sequence;
@@ -121,7 +125,11 @@ uint64_t controller__backoff_ns(struct controller_client *client, uint32_t count
  * addresses belong to a cluster with another name, so retrying is pointless. */
 bool controller__note_foreign(struct controller_client *client, uint32_t endpoint,
                               uint64_t instance_id);
+/* One of the expected servers has answered. */
+void controller__note_own(struct controller_client *client);
 void controller__set_instance(struct controller_client *client, uint64_t instance_id);
+/* True: the client expects the unreachable controllers again, so the watch must reconnect. */
+bool controller__look_again(struct controller_client *client);
 /* Ends the watch if it is idle, or makes it end soon. */
 void controller__watch_close(struct controller_client *client);
 

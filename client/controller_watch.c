@@ -89,7 +89,7 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
     if (error == 0 && response.header.error == ERR_WRONG_CLUSTER) {
         (void)controller__note_foreign(client, watch->endpoint, watch->instance_id);
     } else if (error == 0) {
-        client->endpoints[watch->endpoint].state = ENDPOINT_OWN;
+        controller__note_own(client);
     }
     if (error == 0 && response.config != NULL) {
         controller__set_instance(client, response.config->foundation);
@@ -267,6 +267,8 @@ static void watch_timer_fired(void *context)
         uint64_t due_ns = watch->heard_ns + CONTROLLER_WATCH_CHECK_NS;
         if (clock_now_ns(client->clock) < due_ns) {
             rpc_timer_set(watch->timer, due_ns);
+        } else if (controller__look_again(client)) {
+            rpc_stream_cancel(watch->stream);
         } else {
             start_check(client);
         }

@@ -177,10 +177,35 @@ static enum server_exit open_machine(struct program *program)
     return SERVER_EXIT_OK;
 }
 
+/* The instance ID of the controllers that made the group's config. A replica without a config asks
+ * at their addresses. 0: not known. */
+static uint64_t find_controllers(const struct program *program)
+{
+    struct kv_table *table = kv_machine_table(program->machine);
+    bool has_config = table->config != NULL;
+    struct cluster_identity identity = {
+        .instance_id = has_config ? config_share_get(table->config)->foundation : 0};
+    kv_table_unref(table);
+    struct controller_client *client = NULL;
+    char why[WHY_BYTES];
+    if (!has_config && strchr(program->controllers, ',') != NULL &&
+        controller_client_create(program->server.rpc, clock_system(), program->controllers,
+                                 program->server.cluster_id, rng_seed_from_system(), &client, why,
+                                 sizeof(why)) == 0 &&
+        controller_client_identify(client, clock_now_ns(clock_system()) + 2 * NS_PER_S, &identity,
+                                   why, sizeof(why)) != 0) {
+        log_event(LOG_WARN, "controllers.ambiguous", "text=\"%s\"", why);
+    }
+    controller_client_destroy(client);
+    return identity.instance_id;
+}
+
 static enum server_exit open_mover(struct program *program)
 {
     char why[WHY_BYTES] = "";
+    uint64_t controllers_id = find_controllers(program);
     struct mover_runtime_options options = {
+        .controllers_instance_id = controllers_id,
         .cluster_id = program->server.cluster_id,
         .group_id = program->group_id,
         .clock = clock_system(),
@@ -199,6 +224,7 @@ static enum server_exit open_mover(struct program *program)
                                              .clock = options.clock,
                                              .controllers = options.controllers,
                                              .cluster_id = options.cluster_id,
+                                             .controllers_instance_id = controllers_id,
                                              .group_id = options.group_id,
                                              .seed = rng_seed_from_system(),
                                              .is_new = program->new_group},

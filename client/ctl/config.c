@@ -393,7 +393,7 @@ static int check_file(const struct ctl *ctl, const char *path, const struct conf
     }
     return file->cluster_id != 0 && ctl->cluster_id != 0 && file->cluster_id != ctl->cluster_id
                ? ctl_fail(ctl, CTL_NOT_DONE, "%s was saved from another cluster than '%s'", path,
-                          ctl->cluster)
+                          ctl->cluster != NULL ? ctl->cluster : ctl->controllers)
                : CTL_DONE;
 }
 

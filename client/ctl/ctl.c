@@ -266,6 +266,9 @@ static int need_tls_files(const struct ctl *ctl)
 static int identify(struct ctl *ctl)
 {
     char why[SKV_ERROR_TEXT_BYTES];
+    if (ctl->asks_one_server) {
+        return CTL_DONE;
+    }
     if (controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity, why,
                                    sizeof(why)) != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "%s", why);

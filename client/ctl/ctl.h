@@ -38,6 +38,7 @@ struct ctl {
     const struct clock *clock;
     uint64_t cluster_id;                  /* of --cluster, or adopted from the controllers */
     struct cluster_identity identity;     /* as the controllers reported it; 0: they have not */
+    bool asks_one_server;                 /* whatever its cluster, so no identity is adopted */
     struct rpc *rpc;                      /* made by ctl_connect */
     struct controller_client *controller; /* likewise */
 };

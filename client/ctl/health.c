@@ -270,6 +270,7 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
     if (address != NULL && (ctl->controllers == NULL || ctl->controllers[0] == '\0')) {
         ctl->controllers = address; /* for the connection only */
     }
+    ctl->asks_one_server = address != NULL;
     int code = ctl_connect(ctl);
     if (code == CTL_DONE) {
         code = look_well(ctl, address, lag_ns, &view, &findings);

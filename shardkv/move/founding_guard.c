@@ -107,6 +107,7 @@ int founding_guard_create(const struct founding_guard_options *options, struct f
         free(guard);
         return error;
     }
+    controller_client_expect(guard->client, options->controllers_instance_id);
     (void)ask(guard, answered_first); /* without it the guard is only stricter */
     *out = guard;
     return 0;

@@ -19,6 +19,7 @@ struct founding_guard_options {
     const struct clock *clock;
     const char *controllers; /* "host:port,host:port" */
     uint64_t cluster_id;
+    uint64_t controllers_instance_id; /* 0: not known */
     uint64_t group_id;
     uint64_t seed;
     /* The operator's word that the group has never run. It counts only where the controllers cannot tell: those of the

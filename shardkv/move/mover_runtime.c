@@ -646,6 +646,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
         free(runtime);
         return error;
     }
+    controller_client_expect(runtime->controllers, options->controllers_instance_id);
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
     mover_options.outrun = tell_outrun;

@@ -12,6 +12,7 @@ struct mover_runtime;
 
 struct mover_runtime_options {
     uint64_t cluster_id;
+    uint64_t controllers_instance_id; /* 0: not known */
     uint64_t group_id;
     const struct clock *clock;
     struct rpc *rpc;

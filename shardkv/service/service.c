@@ -298,13 +298,27 @@ int service__check_cluster(const struct kv_service *service, uint64_t cluster_id
     return cluster_id == 0 || cluster_id == service->options.cluster_id ? 0 : ERR_WRONG_CLUSTER;
 }
 
+/* From other controllers that do not list this group. Its routes would lead clients into another
+ * cluster. */
+static bool is_foreign(const struct kv_service *service, const struct kv_table *table,
+                       const struct config *config)
+{
+    uint64_t own = table->config != NULL ? config_share_get(table->config)->foundation : 0;
+    if (own == 0 || config->foundation == 0 || config->foundation == own) {
+        return false;
+    }
+    const struct config_group *listed = config_find_group(config, table->group_id);
+    return listed == NULL || node_check_instance(service->options.node, listed->foundation) != 0;
+}
+
 struct config_share *service__newest_config(struct kv_service *service,
                                             const struct kv_table *table)
 {
     pthread_mutex_lock(&service->mutex);
     struct config_share *share = config_share_ref(service->newest);
     pthread_mutex_unlock(&service->mutex);
-    if (share == NULL || config_share_get(share)->number < table->config_number) {
+    if (share == NULL || config_share_get(share)->number < table->config_number ||
+        is_foreign(service, table, config_share_get(share))) {
         config_share_unref(share);
         share = config_share_ref(table->config);
     }

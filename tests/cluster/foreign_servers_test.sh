@@ -10,13 +10,14 @@ controllers="$(at 0),$(at 1),$(at 2)"
 group="$(at 3),$(at 4),$(at 5)"
 unset SHARDKV_CLUSTER
 export SHARDKV_CONTROLLERS=$controllers
-# A client picks one of three addresses at random, so it misses the foreign one in (2/3)^ROUNDS of the runs.
-ROUNDS=12
+# A client picks one of three addresses at random, and each round starts seven clients.
+ROUNDS=8
 
+controller() { start "c$1" "$bin/shardctrler" --cluster ours --id "$1" --peers "$(peers "$controllers")" --shards 4; }
 other() { "$ctl" --controllers "$(at 2)" "$@"; }
 
 for i in 1 2 3; do
-    start "c$i" "$bin/shardctrler" --cluster ours --id "$i" --peers "$(peers "$controllers")" --shards 4
+    controller "$i"
     start "r$i" "$bin/shardkv" --cluster ours --group 1 --id "$i" --peers "$(peers "$group")"
 done
 until_true 60 "$ctl" join --wait "1=$group" || fail "group 1 does not join"
@@ -44,7 +45,25 @@ for name in theirs ours; do
     [ "$(other ls)" = who ] || fail "the other cluster has received writes: $(other ls)"
     expect 1 "different clusters" "$ctl" --controllers "$(at 1),$(at 2)" query
     expect 1 "different clusters" "$ctl" --controllers "$(at 1),$(at 2)" get who
-    end "r-$name" KILL
-    end "c-$name" KILL
+    if [ $name = theirs ]; then
+        end "r-$name" KILL
+        end "c-$name" KILL
+    fi
 done
+
+echo "== only the foreign controller is left, and later ours return"
+watch_token who
+"$ctl" watch who --from "$token" >"$work/live" 2>&1 &
+process[live]=$!
+disown
+expect 0 "" "$ctl" put who before
+until_true 30 grep -q before "$work/live" || fail "the open watch does not start"
+for i in 1 2; do end "c$i" KILL; done
+until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || fail "no replica has met the foreign controller"
+for i in 1 2; do controller "$i"; done
+start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
+until_true 60 "$ctl" join "2=$(at 6)" || fail "group 2 does not join"
+expect 0 "" "$ctl" leave 1 --wait --timeout=50s
+expect 0 "" "$ctl" put who after
+until_true 30 grep -q after "$work/live" || fail "the open watch does not follow its shard: $(cat "$work/live")"
 exit $((failures > 0))
