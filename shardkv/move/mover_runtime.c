@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "client/controller_client.h"
+#include "proto/instance_id.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include "shardkv/machine/change_log.h"
@@ -422,6 +423,7 @@ static void do_call(struct mover_runtime *runtime, const struct mover_action *ac
     event->verb = action->verb;
     struct buf request = {0};
     const char *method = encode_call(runtime, action, &request);
+    instance_id_append(&request, action->from_instance_id);
     struct rpc_channel *channel = channel_to(runtime, action->address);
     int error = channel == NULL
                     ? ERR_INVALID
@@ -628,6 +630,7 @@ static void *run(void *context)
             mover_set_newest(runtime->mover, newest);
         }
         mover_set_members(runtime->mover, &members);
+        mover_set_clock(runtime->mover, clock_wall_ns(runtime->options.clock) / NS_PER_US);
         mover_set_group(runtime->mover, node_foundation(runtime->node),
                         node_members_level(runtime->node));
         mover_set_log_time(runtime->mover, node_log_time(runtime->node), now_ns);
@@ -693,6 +696,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
         free(runtime);
         return error;
     }
+    controller_client_expect(runtime->controllers, options->controllers_instance_id);
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
     mover_options.imported = imported_of;
