@@ -84,10 +84,9 @@ def choose(work, from_ms, to_ms):
         for time_ms, ledger in journal_changes(path):
             if ledger:
                 times[ledger.split(";")[-2].split(":")[0]].append(time_ms)
-    halves = [(max(t) - min(t), min(t)) for t in times.values() if min(t) < max(t) and from_ms <= min(t) <= to_ms]
-    assert halves, "no transfer took longer than a millisecond"
-    halves.sort()
-    print(halves[-1][1], halves[len(halves) // 2][1])
+    slowest = sorted((max(t) - min(t), min(t)) for t in times.values() if from_ms <= min(t) <= to_ms)[-3:]
+    assert slowest, "the journal has no transfer of that time"
+    print(*(began for _, began in slowest))
 
 
 def check(work, until_ms):

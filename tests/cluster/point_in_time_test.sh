@@ -52,9 +52,11 @@ three="$(at 1),$(at 2),$(at 3)"
 start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 8
 for i in 1 2 3; do start_replica "g1-$i" 1 $i "$three"; done
 start_replica g2-1 2 1 "$(at 4)"
+start_replica g3-1 3 1 "$(at 5)"
 until_true 15 "$ctl" query || fail "no controller"
 expect 0 "" "$ctl" join "1=$three" --wait
 expect 0 "" "$ctl" join "2=$(at 4)" --wait
+expect 0 "" "$ctl" join "3=$(at 5)" --wait
 for i in {0..15}; do expect 0 "" "$ctl" put "account$i" ""; done
 
 touch "$work/running" "$work/transfers"
@@ -64,10 +66,10 @@ follow
 catch_up
 
 begin_phase # migrations
-for shard in 0 7; do
-    owner=$("$ctl" query --json | python3 -c 'import json, sys
-print(json.load(sys.stdin)["owners"][int(sys.argv[1])])' $shard)
-    expect 0 "" "$ctl" move $shard $((3 - owner)) --wait
+for owner in 1 2; do
+    shard=$("$ctl" query --json | python3 -c 'import json, sys
+print(json.load(sys.stdin)["owners"].index(int(sys.argv[1])))' $owner)
+    expect 0 "" "$ctl" move "$shard" $((3 - owner)) --wait
 done
 end_phase
 
@@ -81,6 +83,9 @@ catch_up
 begin_phase # no follower, and so no snapshots
 end follow KILL
 end_phase
+# The follower must get the changes of group 3, with their transaction IDs, from the shards' new owners.
+expect 0 "" "$ctl" leave 3 --wait
+end g3-1 KILL
 follow
 catch_up
 
