@@ -177,18 +177,13 @@ static enum server_exit open_machine(struct program *program)
     return SERVER_EXIT_OK;
 }
 
-/* The instance ID of the controllers that made the group's config. A replica without a config asks
- * at their addresses. 0: not known. */
+/* The instance ID that most of the controllers' addresses report. 0: not known. */
 static uint64_t find_controllers(const struct program *program)
 {
-    struct kv_table *table = kv_machine_table(program->machine);
-    bool has_config = table->config != NULL;
-    struct cluster_identity identity = {
-        .instance_id = has_config ? config_share_get(table->config)->foundation : 0};
-    kv_table_unref(table);
+    struct cluster_identity identity = {0};
     struct controller_client *client = NULL;
     char why[WHY_BYTES];
-    if (!has_config && strchr(program->controllers, ',') != NULL &&
+    if (strchr(program->controllers, ',') != NULL &&
         controller_client_create(program->server.rpc, clock_system(), program->controllers,
                                  program->server.cluster_id, rng_seed_from_system(), &client, why,
                                  sizeof(why)) == 0 &&

@@ -677,6 +677,12 @@ int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
     runtime->node = node;
     runtime->machine = machine;
     runtime->service = service;
+    struct kv_table *table = kv_machine_table(machine);
+    if (table->config != NULL && config_share_get(table->config)->foundation != 0) {
+        /* More reliable than whichever controllers answered at startup. */
+        controller_client_expect(runtime->controllers, config_share_get(table->config)->foundation);
+    }
+    kv_table_unref(table);
     int error = thread_start(&runtime->thread, "kv-mover", run, runtime);
     if (error != 0) {
         return error;
