@@ -15,6 +15,7 @@ struct imported_change {
     struct blob *data; /* the key, then the value */
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
     uint32_t key_size;
     enum key_change_kind kind;
 };
@@ -125,6 +126,7 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
     *next_slot(shard) = (struct imported_change){.data = data,
                                                  .time_ms = change->time_ms,
                                                  .ttl_ms = change->ttl_ms,
+                                                 .txn = change->txn,
                                                  .key_size = (uint32_t)change->key.size,
                                                  .kind = change->kind};
     shard->range.last++;
@@ -161,7 +163,8 @@ void imported_changes_read(const struct imported_changes *imported, uint32_t sha
             .key = bytes_of(data.data, change->key_size),
             .value = bytes_of(data.data + change->key_size, data.size - change->key_size),
             .time_ms = change->time_ms,
-            .ttl_ms = change->ttl_ms};
+            .ttl_ms = change->ttl_ms,
+            .txn = change->txn};
         bytes += data.size;
     }
 }
