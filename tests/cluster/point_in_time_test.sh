@@ -86,6 +86,7 @@ end_phase
 # The follower must get the changes of group 3, with their transaction IDs, from the shards' new owners.
 expect 0 "" "$ctl" leave 3 --wait
 end g3-1 KILL
+start_replica g3-1 3 1 "$(at 5)" # without its history
 follow
 catch_up
 
