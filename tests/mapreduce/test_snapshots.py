@@ -257,7 +257,12 @@ class Bank(Jobs):
             worker.terminate()
             worker.wait()
         self.worker(SHARDKV_TEST_DIR=self.cluster.work)  # it does not see the file that holds tasks back
-        wait_until(lambda: json.loads(self.ctl("get", f"{{mapreduce}}moment/{job}/snapshot"))["restarts"] > 0, "the job has started over")
+
+        def has_new_snapshot() -> bool:
+            row = self.cluster.ctl("get", f"{{mapreduce}}moment/{job}/snapshot").stdout
+            return not row or json.loads(row)["restarts"] > 0 and "id" in json.loads(row)  # no row: the job has ended
+
+        wait_until(has_new_snapshot, "the job has started over")
         os.remove(hold)
         self.check_job(job)
         self.assertIn("the job's snapshot is lost", self.job("logs", job))
