@@ -132,6 +132,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
                                     .number = number,
                                     .time_ms = told->time_ms,
                                     .ttl_ms = told->ttl_ms,
+                                    .txn = told->txn,
                                     .key_size = key.size,
                                     .value_size = value.size};
     if (key.size > 0) {
@@ -265,6 +266,10 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
                  struct skv_watch **ready)
 {
     int error = message->header.error;
+    if (error == ERR_WRONG_CLUSTER) {
+        group->leader[0] = '\0'; /* as if it were down: the next replica is asked */
+        return true;
+    }
     if (error == ERR_NOT_LEADER || error == ERR_LEADER_LOST || error == ERR_SHUTDOWN ||
         (error != 0 && message->watch_id == 0)) {
         (void)snprintf(group->leader, sizeof(group->leader), "%s",

@@ -22,6 +22,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/config.h"
+#include "proto/key_sample.h"
 #include "proto/limits.h"
 #include "proto/roles.h"
 
@@ -44,6 +45,7 @@ struct msg_route {
     uint32_t address_count;
     char addresses[GROUP_REPLICAS_MAX][ADDRESS_BYTES_MAX];
     char leader_address[ADDRESS_BYTES_MAX]; /* "": unknown */
+    uint64_t instance_id;                   /* of `group_id`; 0: not known */
 };
 
 /* 2 KiB: `{0}` one, then fill it. */
@@ -124,6 +126,7 @@ int msg_write_response_decode(struct bytes bytes, struct msg_write_response *out
 struct msg_batch_request {
     uint64_t batch_id;
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
     bool reads;
     bool alone;              /* nothing follows before the answer */
@@ -219,6 +222,7 @@ struct msg_fill_request {
     struct bytes prefix;
     struct bytes rows; /* fill_rows.h */
     uint32_t rows_crc32c;
+    uint64_t version_floor; /* not 0: raise the shard's version instead of putting rows */
 };
 struct msg_fill_response {
     struct msg_response_header header;
@@ -236,6 +240,7 @@ int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out) 
 enum watch_what { WATCH_KEY = 0, WATCH_PREFIX = 1, WATCH_TAG = 2 };
 struct msg_watch_keys_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t watch_id; /* not 0 */
     uint32_t shard;
     enum watch_what what;
@@ -246,6 +251,9 @@ struct msg_watch_keys_request {
     bool positions; /* wanted, and no watch; the rest but cluster_id is 0 */
 };
 enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
+/* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
+enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
+#define CHANGE_TXN_MAX ((1ull << 61) - 1)
 struct msg_key_change {
     uint32_t watch_count; /* up to WATCHES_MAX */
     uint64_t *watch_ids;  /* a decoded one's belong to the response */
@@ -255,6 +263,7 @@ struct msg_key_change {
     struct bytes value;
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
 };
 struct msg_shard_position {
     uint32_t shard;
@@ -384,6 +393,7 @@ struct msg_query_response {
 };
 struct msg_watch_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t from_number;
     bool latest_only;
     bool with_roles;
@@ -552,6 +562,9 @@ struct msg_scrub_status {
     uint32_t shards_total; /* 0: no round is under way */
     uint32_t difference_count;
     struct msg_scrub_difference differences[SCRUB_DIFFERENCES_MAX];
+    uint32_t mismatch_count; /* shards whose stored rows do not match their key sample */
+    uint32_t first_mismatch_shard;
+    uint32_t unsampled_count; /* served shards whose key sample has no baseline yet */
 };
 struct msg_status_response {
     struct msg_response_header header;
@@ -597,6 +610,7 @@ struct msg_finish_upgrade_request {
 };
 struct msg_scrub_request {
     uint64_t cluster_id;
+    bool accept_loss;
 };
 struct msg_transfer_request {
     uint64_t cluster_id;
@@ -659,6 +673,8 @@ struct msg_frame {
     uint64_t members_index;
     bool keeps_level;
     bool little_room;
+    uint64_t leader_term; /* 0: log_time_ms is not set */
+    uint64_t log_time_ms;
     uint32_t message_count;
     struct bytes messages[FRAME_MESSAGES_MAX]; /* packed raft messages; not looked into */
 };
@@ -684,7 +700,10 @@ struct msg_peer_move_response {
     uint64_t checksum;
     bool live;
     uint64_t after_change;
-    uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t shard_time_ms; /* TOTALS; 0: not known */
+    bool has_history;
+    struct key_sample sample;
 };
 struct msg_peer_read_request {
     struct msg_peer_move_request move;
@@ -704,6 +723,7 @@ struct msg_peer_read_response {
     uint64_t to_change;
     bool frozen;
     bool strained;
+    bool has_history;
 };
 
 void msg_frame_encode(const struct msg_frame *message, struct buf *out);

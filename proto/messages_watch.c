@@ -19,6 +19,7 @@ void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message,
 {
     shardkv_v1_WatchKeysRequest pb = shardkv_v1_WatchKeysRequest_init_zero;
     pb.cluster_id = message->cluster_id;
+    pb.instance_id = message->instance_id;
     pb.watch_id = message->watch_id;
     pb.shard = message->shard;
     pb.what = (shardkv_v1_WatchKeysRequest_What)message->what;
@@ -46,6 +47,7 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
         return ERR_INVALID;
     }
     *out = (struct msg_watch_keys_request){.cluster_id = pb.cluster_id,
+                                           .instance_id = pb.instance_id,
                                            .watch_id = pb.watch_id,
                                            .shard = pb.shard,
                                            .what = (enum watch_what)what,
@@ -73,6 +75,7 @@ static bool put_change(pb_ostream_t *stream, const pb_field_t *field, const void
     wire_put_bytes(&pb.value, &change->value);
     pb.time_ms = change->time_ms;
     pb.ttl_ms = change->ttl_ms;
+    pb.txn = change->txn;
     return wire_put_message(stream, field, shardkv_v1_KeyChange_fields, &pb);
 }
 
@@ -143,6 +146,7 @@ static int take_change(void *context, struct bytes element)
                                                    .number = pb.number,
                                                    .key = key.view,
                                                    .value = value.view,
+                                                   .txn = pb.txn,
                                                    .time_ms = pb.time_ms,
                                                    .ttl_ms = pb.ttl_ms};
     return 0;

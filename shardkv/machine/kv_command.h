@@ -12,6 +12,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/key_sample.h"
 #include "shardkv/machine/kv_sums.h"
 
 enum kv_command_kind {
@@ -76,7 +77,26 @@ enum kv_command_kind {
     KV_COMMAND_PIN = 0xd0,   /* shard, number, generation: as HOLD, owned by that snapshot */
     KV_COMMAND_RENEW = 0xd1, /* shard 0, number 0, generation: its holds last another period */
     KV_COMMAND_UNPIN = 0xd2, /* shard 0, number 0, generation: its holds are released */
+    /* From level 10 on, at the destination of a migration: */
+    /* as INSTALL, then has_clock, clock_offset_ms: also sets the shard's clock (kv_expiry.c) */
+    KV_COMMAND_INSTALL_CLOCK = 0xdc,
+    /* shard, number, generation, rows: changes that the source kept for watchers (kv_watch.c) */
+    KV_COMMAND_HISTORY = 0xdd,
+    /* From level 10 on. shard: drops expiry times that no row has any more (kv_expiry.c) */
+    KV_COMMAND_PRUNE_ENDS = 0xde,
+    /* From level 10 on: kv_sample.c. Each has a shard and a number, which are 0 unless named. After
+     * the first of these, INSTALL and a judgement may end with a sample. */
+    KV_COMMAND_SAMPLE_ENABLE = 0xd4,
+    KV_COMMAND_SAMPLE_MISMATCH = 0xd5, /* shard: a backup found that the stores do not match */
+    KV_COMMAND_SAMPLE_RESET = 0xd6,    /* every shard with a mismatch gets a new baseline */
+    KV_COMMAND_FILL_SAMPLED = 0xd7,    /* as FILL, with the sample of the rows before the table */
+    /* From level 10 on: kv_floor.c. */
+    KV_COMMAND_RAISE_VERSIONS = 0xd8, /* shard 0, number: the floor for all served shards */
+    KV_COMMAND_RECOVERED = 0xd9,      /* shard 0, number: Unix time of `recover` in microseconds */
 };
+
+/* From level 10 on, this byte and a varint `clock_us` may precede a config command. */
+enum { KV_COMMAND_CLOCK_PREFIX = 0xda };
 
 enum {
     KV_STEP_ROWS_MAX = 2048,
@@ -105,6 +125,9 @@ struct kv_judgement {
     bool has_keys;       /* `keys` are known */
     uint32_t differing_count;
     uint64_t differing[KV_DIFFERING_MAX]; /* replicas whose rows are not the majority's */
+    /* What a majority found. COUNTING: these sums are the baseline at the mark. TRACKED, MISMATCH:
+     * their stores match the shard's sample, or do not. OFF: nothing is known. */
+    struct key_sample sample;
 };
 
 struct kv_command {
@@ -117,6 +140,7 @@ struct kv_command {
     uint64_t until;
     uint64_t noted_to; /* behind this one */
     struct bytes config;
+    uint64_t clock_us;      /* with `config`: the leader's Unix time; 0: not given */
     struct bytes after_row; /* CHUNK: what the last row here must be; empty: none */
     struct bytes last_row;
     struct bytes rows;
@@ -124,7 +148,16 @@ struct kv_command {
     uint64_t row_count; /* INSTALL: what the source says it has. FILL: in the table */
     uint64_t row_bytes;
     uint64_t checksum;
+    /* INSTALL_CLOCK: the shard's clock at the source minus this group's log time, modulo 2^64, if that is known */
+    bool has_clock;
+    uint64_t clock_offset_ms;
+    struct key_sample sample; /* INSTALL: the source's. FILL_SAMPLED: of the table's rows */
 };
+
+static inline bool kv_command_is_fill(unsigned kind)
+{
+    return kind == KV_COMMAND_FILL || kind == KV_COMMAND_FILL_SAMPLED;
+}
 
 /* Not for BLOCK, whose payload is the block itself. */
 void kv_command_encode(const struct kv_command *command, struct buf *out);

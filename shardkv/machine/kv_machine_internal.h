@@ -55,6 +55,7 @@ struct kv_mark {
     uint64_t owner;           /* the id of the cluster snapshot that pinned it; 0: none */
     struct held_view *shared; /* with those of the same entry; NULL: `view` is its own */
     struct kv_mark_sums sums;
+    struct key_sample expected; /* kv__sample_expected when the view was opened */
     /* who counts only: */
     enum key_space space;
     struct buf after; /* the last store key that was counted in this space */
@@ -87,15 +88,21 @@ struct kv_machine {
      * group goes through the configs in order, and those before tell of its past; one that had a
      * past, left, was wiped and joined again must not take the shards it owned then for its own. */
     uint64_t serves_from;
+    /* kv_floor.c: the time of the last `recover` (0: none), and the newest config that the discarded
+     * log may have reached (0: not known yet). */
+    uint64_t recovered_us;
+    uint64_t recovered_config;
     /* The log has said that deletes take change numbers: see kv__change_row. */
     bool deletes_numbered;
     bool rows_end;      /* rows may expire: see kv_command.h */
     bool keeps_changes; /* KV_COMMAND_KEEP */
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
-    uint64_t read_until_ms; /* see kv_machine_read_until */
-    bool read_all_well;     /* see kv_machine_read_all_well */
-    char ttl_text[24];      /* the value of the ttl that was read last */
+    _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
+    _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
+    uint64_t read_until_ms;           /* see kv_machine_read_until */
+    bool read_all_well;               /* see kv_machine_read_all_well */
+    char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. txn_changes: of prepared ones, for scans, which do not wait for the mutex */
     struct txn_table txns;
     atomic_uint txn_changes;
@@ -183,6 +190,16 @@ void kv__pending_add(struct kv_machine *machine, uint32_t shard, uint64_t number
                      struct blob *source);
 bool kv__pending_remove(struct kv_machine *machine, uint32_t shard, uint64_t number);
 
+/* kv_floor.c */
+int kv__apply_raise_versions(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_recovered(struct kv_machine *machine, const struct kv_command *command);
+/* Before a config command changes any shard. */
+void kv__floor_take_config(struct kv_machine *machine, const struct kv_command *command,
+                           const struct config *config);
+/* The shard has just become SERVING with rows that it had before. */
+void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard);
+int kv__load_floor(struct kv_machine *machine);
+
 /* kv_load.c */
 int kv__load(struct kv_machine *machine, char *why, size_t why_size);
 void kv__unload(struct kv_machine *machine);
@@ -211,6 +228,7 @@ struct kv_row_change {
     struct bytes base; /* APPEND: the value so far */
     uint64_t end_ms;   /* SET, APPEND: from when on the row is gone; 0: never */
     uint64_t filed_ms; /* the end that it had (kv_row_view), if that is known */
+    uint64_t txn;      /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     bool ended;        /* DELETE: because that was over */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
@@ -223,6 +241,8 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
 void kv__let_rows_end(struct kv_machine *machine);
 uint64_t kv__shard_time(const struct kv_machine *machine, uint32_t shard);
 bool kv__has_ended(const struct kv_machine *machine, uint32_t shard, uint64_t end_ms);
+/* For KV_COMMAND_INSTALL_CLOCK. Never sets the clock of a shard with expiring keys back. */
+void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *command);
 /* The row's end was `from_ms` and becomes `to_ms`; 0: none. */
 void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t from_ms,
                   uint64_t to_ms);
@@ -230,6 +250,7 @@ void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
 int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t *end_ms);
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
                            int *answer);
+int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer);
 
 /* kv_fill.c */
 int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
@@ -241,6 +262,7 @@ size_t kv__attached_bytes(struct bytes payload); /* of state_machine_ops */
 void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *change,
                      const struct overlay_row *row, uint64_t number);
 void kv__apply_keep(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_history(struct kv_machine *machine, const struct kv_command *command, int *answer);
 /* At a batch's end: what was kept, and then the table if it has changed, so that whoever sees there that a shard has
  * left finds its last changes. */
 void kv__publish_changes(struct kv_machine *machine);
@@ -249,9 +271,10 @@ void kv__publish_changes(struct kv_machine *machine);
 struct op;
 struct op_result;
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result);
-/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`. */
+/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`.
+ * `id`: of a cross-shard transaction; otherwise NULL. */
 int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  struct op_result *result);
+                  const struct txn_id *id, struct op_result *result);
 /* The changes of steps that were judged before. */
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result);
@@ -345,9 +368,30 @@ int kv__apply_give_up(struct kv_machine *machine, const struct kv_command *comma
 
 /* kv_scrub.c */
 int kv__load_scrub(struct kv_machine *machine);
+void kv__write_scrub(struct kv_machine *machine); /* to the batch, after machine->scrub changed */
 int kv__apply_mark(struct kv_machine *machine, const struct kv_command *command, uint64_t index,
                    int *answer);
 int kv__apply_judge(struct kv_machine *machine, const struct kv_command *command, int *answer);
+
+/* kv_sample.c */
+int kv__apply_sample(struct kv_machine *machine, const struct kv_command *command, int *answer);
+/* `key_hash`: overlay_key_hash(). This function and the next are for any thread. */
+static inline bool kv__is_sampled(const struct kv_machine *machine, uint64_t key_hash)
+{
+    return key_sample_includes(key_hash) || machine->options.sample_all_keys;
+}
+/* What a stored data row adds to its shard's sample: nothing unless its key is sampled. */
+struct sample_sums kv__sample_of_row(const struct kv_machine *machine, uint32_t shard,
+                                     struct bytes store_key, struct bytes stored);
+/* Call before a sampled row of the overlay goes into the batch. Overwrites machine->scratch. */
+int kv__sample_write(struct kv_machine *machine, const struct overlay_row *row,
+                     struct bytes store_key);
+void kv__sample_fill(struct kv_machine *machine, const struct kv_command *command);
+void kv__sample_start_if_empty(struct kv_machine *machine, uint32_t shard);
+void kv__sample_mark(struct kv_machine *machine, uint32_t shard);
+void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct key_sample *result);
+/* What a view opened now must contain. The overlay must have been written. */
+struct key_sample kv__sample_expected(const struct kv_machine *machine, uint32_t shard);
 
 /* kv_marks.c */
 /* A view for whoever goes through all rows of a shard. */
@@ -355,17 +399,20 @@ struct store_view *kv__view_of_shards(struct kv_machine *machine);
 /* Opens a view of what is written, in place of the former one: of the scrub, or of this live shard. */
 void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, bool live);
 void kv__mark_drop_live(struct kv_machine *machine, uint32_t shard);
+/* The hold, live mark or scrub mark of `shard` in entry `index`, or NULL. With state_mutex held. */
+struct kv_mark *kv__mark_find(struct kv_machine *machine, uint32_t shard, uint64_t index);
 /* Gives up a reference that the caller has. */
 void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark);
 /* No view of the store is left. With the gate held for writing, or nobody else inside. */
 void kv__marks_drop(struct kv_machine *machine);
 /* Who has mark->counting set: which store keys are to be counted next, and one of them into `sums`. */
 void kv__mark_next(const struct kv_mark *mark, struct store_key *from, struct store_key *to);
-int kv__mark_count_row(const struct kv_mark *mark, struct kv_mark_sums *sums,
-                       struct bytes store_key, struct bytes value);
+int kv__mark_count_row(const struct kv_machine *machine, const struct kv_mark *mark,
+                       struct kv_mark_sums *sums, struct bytes store_key, struct bytes value);
 
 /* kv_count_read.c */
 struct kv_read_count {
+    const struct kv_machine *machine;
     struct kv_mark *mark; /* NULL: nothing is counted */
     struct kv_mark_sums sums;
     bool passed; /* the rows that were counted earlier */
@@ -404,6 +451,8 @@ int kv__apply_forget(struct kv_machine *machine, const struct kv_command *comman
 /* A destination asks, and has all changes up to this one. `further`: and more rows than when it asked before. Any
  * thread, with the gate entered. */
 void kv__heard(struct kv_machine *machine, uint32_t shard, uint64_t change, bool further);
+/* The same, for progress that is not a change number. */
+void kv__heard_step(struct kv_machine *machine, uint32_t shard);
 void kv__heard_drop(struct kv_machine *machine); /* as kv__marks_drop */
 
 /* kv_pieces.c */

@@ -14,6 +14,7 @@
 #include "client/ctl/backup/commands.h"
 #include "client/ctl/backup/folder_check.h"
 #include "client/ctl/backup/pass.h"
+#include "client/ctl/backup/restore_floor.h"
 #include "client/ctl/backup/when.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -183,6 +184,9 @@ static int restore_rows(struct restorer *restorer)
         }
     }
     if (code == CTL_DONE) {
+        code = restore_raise_floor(&restorer->pass);
+    }
+    if (code == CTL_DONE) {
         code = run(restorer, flags->overwrite ? PASS_OVERWRITE : PASS_ADD, "rows put", &added);
         if (code != CTL_DONE) {
             fprintf(stderr, "%" PRIu64 " rows were put; the same command goes on\n", added.done);
@@ -281,6 +285,7 @@ static int restore_past(struct ctl *ctl, const struct catalog *catalog,
     if (past_read(&past, catalog, at_ms, why, sizeof(why))) {
         fprintf(stderr, "rows as they were at %s: those of backup %s, and what was changed since\n",
                 past_time_text(at_ms, moment), past.backup->name);
+        past_report(&past);
         code = restore_backup(ctl, catalog, past.backup, &past, flags);
     } else {
         code =
