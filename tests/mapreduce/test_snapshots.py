@@ -26,14 +26,16 @@ import shardkv  # noqa: E402  (found through the path above)
 ACCOUNTS = 200
 BALANCE = 1000
 PADDING = "x" * 4000  # the accounts do not fit into a pipe
-# Copies each account's balance. While the file hold-PHASE exists, only the first task of that phase proceeds.
+# Copies each account's balance. While the file hold-PHASE exists, only the first task of that phase proceeds;
+# the others wait after they have read their input.
 BALANCES = """#!/bin/sh
 cd "$SHARDKV_TEST_DIR"
+rows=$(sed 's/x*,//')
 if [ -e "hold-$1" ] && ! mkdir "first-$1" 2>/dev/null; then
     touch "waiting-$1"
     while [ -e "hold-$1" ]; do sleep 0.05; done
 fi
-exec sed 's/x*,//'
+[ -z "$rows" ] || echo "$rows"
 """
 
 
