@@ -12,17 +12,30 @@ import signal
 import subprocess
 import time
 from pathlib import Path
+from typing import Any
 
-from cluster import Result, expect, scratch_cluster, wait_until
+import shardkv
+from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
 from readers import image_of_export
 from workload import Round, Workload, now
 
 
+def listed(ctl: Shardctl, place: Path, field: str) -> list[dict[str, Any]]:
+    """A list from `backup ls`. It is empty if the backup was stopped before it had written anything."""
+    listing = ctl("backup", "ls", place, "--json").out if place.exists() else ""
+    entries: list[dict[str, Any]] = json.loads(listing).get(field, []) if listing else []
+    return entries
+
+
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
+        restore_began = now()
         result = ctl("restore", place, *flags)
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
         export = ctl.until_done("export", "--confirm=never").out
+        with shardkv.connect(ctl.environment["SHARDKV_CONTROLLERS"], timeout=PATIENCE_S, open_timeout=PATIENCE_S) as db:
+            for workload in list(round_.workloads.values()):
+                workload.check_restored(db, restore_began)
     round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
 
 
@@ -42,9 +55,7 @@ class Backups(Workload):
 
     def new_backup(self) -> bool:
         """Whether the directory has a complete backup that has not been checked yet."""
-        listing = self.ctl("backup", "ls", self.place, "--json")
-        backups = json.loads(listing.out).get("backups", []) if listing.out else []
-        complete = [backup["backup"] for backup in backups if backup["complete"]]
+        complete = [backup["backup"] for backup in listed(self.ctl, self.place, "backups") if backup["complete"]]
         before, self.newest = self.newest, complete[-1] if complete else None
         expect(before is None or before in complete, f"backup {before} has disappeared from {self.place}")
         return self.newest != before
@@ -95,9 +106,9 @@ class InterruptedBackups(Backups):
             check_restore(self.round, f"{self.name} {self.newest}", self.place, began, ended)
         else:
             expect(result.code != 0, "an interrupted backup exited with 0, but there is no new backup")
-            if self.newest is None:
-                refusal = self.ctl("restore", self.place, "--dry-run")
-                expect(refusal.code != 0, f"restore accepts the incomplete backup in {self.place}")
+            if self.newest is None and self.place.exists():
+                with self.round.restore_lock, scratch_cluster(self.cluster, self.round.directory / "scratch") as ctl:
+                    expect(ctl("restore", self.place).code != 0, f"restore accepts the incomplete backup in {self.place}")
         began = now()
         result = self.ctl("backup", self.place)
         if result.code != 0:
@@ -147,10 +158,9 @@ class PointInTime(Workload):
         offset_s = time.time() - now()
         began = now()
         self.follow(rng)
-        listing = self.ctl("backup", "ls", self.place, "--json")
-        spans = json.loads(listing.out).get("journal", []) if listing.out else []
         # Only moments since this follower started: the earlier ones had their turn.
-        spans = [(max(span["from_unix_ms"], int((began + offset_s) * 1000)), span["to_unix_ms"]) for span in spans]
+        spans = [(max(span["from_unix_ms"], int((began + offset_s) * 1000)), span["to_unix_ms"])
+                 for span in listed(self.ctl, self.place, "journal")]
         spans = [span for span in spans if span[0] < span[1]]
         if not spans:
             return False

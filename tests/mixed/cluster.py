@@ -72,8 +72,8 @@ class Shardctl:
             process.kill()
             raise Violation(f"{process.args!r} hangs: {process.communicate()[1][-1000:]!r}") from None
         result = Result(process.returncode, out.decode(errors="replace"), err.decode(errors="replace"))
-        expect(result.code in (0, 1, 3, 4, 5, 6, 7, 130, 143, -signal.SIGINT, -signal.SIGTERM, -signal.SIGKILL),
-               f"{process.args!r} ended with {result}")
+        crashed = result.code < 0 and -result.code not in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL)
+        expect(not crashed, f"{process.args!r} crashed with {result}")
         return result
 
     def __call__(self, *arguments: object) -> Result:

@@ -135,6 +135,13 @@ class Appends(Workload):
         for key in self.writes:
             self.check_key(key, image)
 
+    def check_restored(self, db: shardkv.Client, restore_began: float) -> None:
+        """Versions serve as fencing tokens, so they must also exceed those issued after the backup."""
+        for key, writes in self.writes.items():
+            issued = max((write.version or 0 for write in list(writes) if write.acknowledged < restore_began), default=0)
+            version = db.append(key, "")
+            expect(version > issued, f"after a restore {key} got version {version}, but {issued} had been issued before")
+
     def finish(self) -> None:
         for key in self.writes:
             self.read(key)

@@ -162,6 +162,7 @@ class Round:
         """A command may fail with a message while there are faults, unless it reports corruption."""
         self.note(f"{what}: {result}")
         self.count(f"{what} failed")
+        expect(result.code != 2, f"{what} refused its arguments: {result}")
         expect(result.err.strip(), f"{what} failed without a message: {result}")
         expect(not re.search("corrupt|damaged|checksum|other rows", result.err), f"{what} found corruption: {result}")
         expect(self.disturbed_s(began - RECOVERY_S) > 0, f"{what} failed although there was no fault: {result}")
@@ -203,6 +204,9 @@ class Workload:
 
     def check_image(self, image: Image) -> None:
         """Checks the rows with `prefix`. Called on other workloads' threads."""
+
+    def check_restored(self, db: shardkv.Client, restore_began: float) -> None:
+        """Checks a cluster that a backup was restored into. Called on other workloads' threads."""
 
     def finish(self) -> None:
         """The final check, after the last step."""
