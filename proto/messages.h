@@ -22,6 +22,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/config.h"
+#include "proto/key_sample.h"
 #include "proto/limits.h"
 #include "proto/roles.h"
 
@@ -44,6 +45,7 @@ struct msg_route {
     uint32_t address_count;
     char addresses[GROUP_REPLICAS_MAX][ADDRESS_BYTES_MAX];
     char leader_address[ADDRESS_BYTES_MAX]; /* "": unknown */
+    uint64_t instance_id;                   /* of `group_id`; 0: not known */
 };
 
 /* 2 KiB: `{0}` one, then fill it. */
@@ -124,6 +126,7 @@ int msg_write_response_decode(struct bytes bytes, struct msg_write_response *out
 struct msg_batch_request {
     uint64_t batch_id;
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
     bool reads;
     bool alone;              /* nothing follows before the answer */
@@ -219,6 +222,7 @@ struct msg_fill_request {
     struct bytes prefix;
     struct bytes rows; /* fill_rows.h */
     uint32_t rows_crc32c;
+    uint64_t version_floor; /* not 0: raise the shard's version instead of putting rows */
 };
 struct msg_fill_response {
     struct msg_response_header header;
@@ -236,6 +240,7 @@ int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out) 
 enum watch_what { WATCH_KEY = 0, WATCH_PREFIX = 1, WATCH_TAG = 2 };
 struct msg_watch_keys_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t watch_id; /* not 0 */
     uint32_t shard;
     enum watch_what what;
@@ -388,6 +393,7 @@ struct msg_query_response {
 };
 struct msg_watch_request {
     uint64_t cluster_id;
+    uint64_t instance_id; /* instance_id.h */
     uint64_t from_number;
     bool latest_only;
     bool with_roles;
@@ -556,6 +562,9 @@ struct msg_scrub_status {
     uint32_t shards_total; /* 0: no round is under way */
     uint32_t difference_count;
     struct msg_scrub_difference differences[SCRUB_DIFFERENCES_MAX];
+    uint32_t mismatch_count; /* shards whose stored rows do not match their key sample */
+    uint32_t first_mismatch_shard;
+    uint32_t unsampled_count; /* served shards whose key sample has no baseline yet */
 };
 struct msg_status_response {
     struct msg_response_header header;
@@ -601,6 +610,7 @@ struct msg_finish_upgrade_request {
 };
 struct msg_scrub_request {
     uint64_t cluster_id;
+    bool accept_loss;
 };
 struct msg_transfer_request {
     uint64_t cluster_id;
@@ -693,6 +703,7 @@ struct msg_peer_move_response {
     uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
     uint64_t shard_time_ms; /* TOTALS; 0: not known */
     bool has_history;
+    struct key_sample sample;
 };
 struct msg_peer_read_request {
     struct msg_peer_move_request move;

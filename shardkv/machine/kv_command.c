@@ -47,7 +47,7 @@ static bool has_group(enum kv_command_kind kind)
 static bool has_until(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_TAKE_BACK || kind == KV_COMMAND_FORGET ||
-           kind == KV_COMMAND_PULL_BEHIND || kind == KV_COMMAND_FILL;
+           kind == KV_COMMAND_PULL_BEHIND || kv_command_is_fill(kind);
 }
 
 static void put_sums(struct buf *out, const struct kv_sums *sums)
@@ -66,6 +66,36 @@ static struct kv_sums get_sums(struct reader *reader)
     return sums;
 }
 
+static void put_sample(struct buf *out, const struct key_sample *sample)
+{
+    put_u8(out, (uint8_t)sample->state);
+    put_varint(out, sample->sums.rows);
+    put_u64(out, sample->sums.checksum);
+}
+
+static struct key_sample get_sample(struct reader *reader)
+{
+    uint8_t state = get_u8(reader);
+    struct key_sample sample = {.state = (enum key_sample_state)state};
+    sample.sums.rows = get_varint(reader);
+    sample.sums.checksum = get_u64(reader);
+    reader->failed = reader->failed || state > KEY_SAMPLE_MISMATCH;
+    return sample;
+}
+
+/* A sample that is OFF is left out, which gives the encoding of older versions. */
+static void put_last_sample(struct buf *out, const struct key_sample *sample)
+{
+    if (sample->state != KEY_SAMPLE_OFF) {
+        put_sample(out, sample);
+    }
+}
+
+static struct key_sample get_last_sample(struct reader *reader)
+{
+    return !reader->failed && reader_left(reader) > 0 ? get_sample(reader) : (struct key_sample){0};
+}
+
 void kv_judgement_encode(const struct kv_judgement *judgement, struct buf *out)
 {
     put_varint(out, judgement->mark_index);
@@ -78,6 +108,7 @@ void kv_judgement_encode(const struct kv_judgement *judgement, struct buf *out)
     for (uint32_t i = 0; i < judgement->differing_count; i++) {
         put_varint(out, judgement->differing[i]);
     }
+    put_last_sample(out, &judgement->sample);
 }
 
 int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
@@ -97,12 +128,17 @@ int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
     for (uint32_t i = 0; i < out->differing_count; i++) {
         out->differing[i] = get_varint(&reader);
     }
+    out->sample = get_last_sample(&reader);
     return reader_done(&reader) ? 0 : ERR_PROTOCOL;
 }
 
 void kv_command_encode(const struct kv_command *command, struct buf *out)
 {
     ASSERT(command->kind != KV_COMMAND_BLOCK);
+    if (is_config(command->kind) && command->clock_us != 0) {
+        put_u8(out, KV_COMMAND_CLOCK_PREFIX);
+        put_varint(out, command->clock_us);
+    }
     put_u8(out, (uint8_t)command->kind);
     if (is_config(command->kind)) {
         put_varint(out, command->number);
@@ -138,10 +174,16 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_u8(out, command->has_clock ? 1 : 0);
         put_u64(out, command->clock_offset_ms);
     }
+    if (is_install(command->kind)) {
+        put_last_sample(out, &command->sample);
+    }
     if (has_until(command->kind)) {
         put_varint(out, command->until);
     }
-    if (command->kind == KV_COMMAND_FILL) {
+    if (command->kind == KV_COMMAND_FILL_SAMPLED) {
+        put_sample(out, &command->sample);
+    }
+    if (kv_command_is_fill(command->kind)) {
         put_varint(out, command->row_count);
         buf_append_bytes(out, command->rows);
     }
@@ -153,9 +195,11 @@ static bool is_known(uint8_t kind)
            (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_PRUNE_ENDS) ||
+           kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
+           (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }
 
@@ -164,6 +208,13 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
     struct reader reader = reader_of(payload);
     uint8_t kind = get_u8(&reader);
     *out = (struct kv_command){0};
+    if (kind == KV_COMMAND_CLOCK_PREFIX) {
+        out->clock_us = get_varint(&reader);
+        kind = get_u8(&reader);
+        if (out->clock_us == 0 || !is_config((enum kv_command_kind)kind)) {
+            return ERR_PROTOCOL;
+        }
+    }
     if (reader.failed) {
         return ERR_PROTOCOL;
     }
@@ -205,8 +256,14 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->has_clock = get_u8(&reader) != 0;
         out->clock_offset_ms = get_u64(&reader);
     }
+    if (is_install(out->kind)) {
+        out->sample = get_last_sample(&reader);
+    }
     out->until = has_until(out->kind) ? get_varint(&reader) : out->until;
-    if (kind == KV_COMMAND_FILL) {
+    if (kind == KV_COMMAND_FILL_SAMPLED) {
+        out->sample = get_sample(&reader);
+    }
+    if (kv_command_is_fill(kind)) {
         out->row_count = get_varint(&reader);
         out->rows = get_bytes(&reader, reader_left(&reader));
     }

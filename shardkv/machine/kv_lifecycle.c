@@ -108,6 +108,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     if (ours && record->state != SHARD_FROZEN) {
         change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
     }
+    bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
     record->state = ours ? SHARD_SERVING : SHARD_PULLING;
     record->number = config->number;
@@ -116,6 +117,10 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     record->clearing = record->noted_from != 0 || record->noted_to != 0;
     record->noted_to = 0;
     kv__note_end(machine, shard);
+    kv__sample_start_if_empty(machine, shard);
+    if (thaws) {
+        kv__floor_shard_served(machine, shard);
+    }
     trace(machine, shard, ours ? "shard.serving" : "shard.pulling");
 }
 
@@ -194,6 +199,7 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         machine->store.ops->batch_put(machine->batch, key_serves_from(),
                                       bytes_of(serves_from, sizeof(serves_from)));
     }
+    kv__floor_take_config(machine, command, config);
     for (uint32_t i = 0; i < config->shard_count; i++) {
         if (config->owners[i] == machine->options.group_id) {
             config_gain(machine, config, i);
