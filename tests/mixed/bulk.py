@@ -57,7 +57,7 @@ class Bulk(Workload):
         self.seed_rows |= rows
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        ballast = key_in(rng.randrange(SHARD_COUNT), "ballast/", "")  # grows the log, but not the backups
+        ballast = key_in(rng.randrange(SHARD_COUNT), "volume/", "")  # grows the log, but not the backups
         Write().perform(lambda: self.db.put(ballast, rng.randbytes(BALLAST_BYTES)))
         Write().perform(lambda: self.db.delete(ballast))
         if len(self.live) > LIVE_BATCHES:

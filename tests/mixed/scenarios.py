@@ -42,8 +42,8 @@ def load_young_group(round_: Round, with_backup: bool) -> None:
     try:
         wait_until(lambda: any(place.rglob("*.rows*")) or backup.poll() is not None, 10)
         for _ in range(20):
-            Write().perform(lambda: bulk.db.put("ballast", rng.randbytes(1 << 20), timeout=PATIENCE_S))
-        Write().perform(lambda: bulk.db.delete("ballast", timeout=PATIENCE_S))
+            Write().perform(lambda: bulk.db.put("volume/first", rng.randbytes(1 << 20), timeout=PATIENCE_S))
+        Write().perform(lambda: bulk.db.delete("volume/first", timeout=PATIENCE_S))
     finally:
         backup.kill()  # leaves the snapshot pinned
         cluster.ctl.finish(backup)
