@@ -71,6 +71,7 @@ uint32_t router_shard_count(const struct router *router);
 /* Who serves a shard, as far as is known, for questions that do not go through the router: the group's id,
  * and its replicas' addresses, "host:port,host:port" and a NUL, appended. 0: nobody. */
 uint64_t router_server(const struct router *router, uint32_t shard, struct buf *addresses);
+bool router_group_has_departed(struct router *router, uint64_t group_id);
 /* The addresses of a group that may not serve anything any more; false: the config does not list it. */
 bool router_group(struct router *router, uint64_t group_id, struct buf *addresses);
 /* That group has answered such a question with WRONG_GROUP or SHARD_MOVING, or, with any other error, not at all:

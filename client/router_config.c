@@ -194,6 +194,7 @@ static void take_groups(struct router *router, const struct config *config)
             addresses[k] = from->replicas[k].address;
         }
         group->listed = true;
+        group->departed = from->departed;
         router__group_addresses(router, group, config->number, addresses, from->replica_count);
     }
 }
@@ -346,6 +347,12 @@ uint64_t router_server(const struct router *router, uint32_t shard, struct buf *
     ASSERT_CMP(shard, <, router->shard_count);
     const struct group *group = router__shard_server(&router->shards[shard]);
     return put_addresses(group, addresses) ? group->id : 0;
+}
+
+bool router_group_has_departed(struct router *router, uint64_t group_id)
+{
+    const struct group *group = router__group_find(router, group_id);
+    return group != NULL && group->departed;
 }
 
 bool router_group(struct router *router, uint64_t group_id, struct buf *addresses)

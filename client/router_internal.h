@@ -125,6 +125,7 @@ struct group {
     uint64_t id;
     uint64_t number; /* of the config its addresses are from */
     bool listed;     /* in the newest full config or a newer route */
+    bool departed;   /* it has left the cluster, as of the newest full config */
     bool serves_on;  /* scratch of the sweep: some shard may still be there */
     uint32_t address_count;
     char addresses[GROUP_REPLICAS_MAX][ADDRESS_BYTES_MAX];

@@ -96,10 +96,12 @@ static void doubt(struct watch_room *room, struct watch_part *part,
                   const struct watched_group *group)
 {
     struct skv_client *client = room->client;
-    if (part->home == group->id && group->failures % FAILURES_HOME == 0) {
+    pthread_mutex_lock(&client->mutex);
+    /* A group that has left may be shut down, and the new owner has the shard's history. */
+    if (part->home == group->id && (group->failures % FAILURES_HOME == 0 ||
+                                    router_group_has_departed(client->router, group->id))) {
         part->home = 0;
     }
-    pthread_mutex_lock(&client->mutex);
     router_server_declined(client->router, part->shard, group->id, ERR_UNAVAILABLE, NULL);
     pthread_mutex_unlock(&client->mutex);
 }

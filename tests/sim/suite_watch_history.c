@@ -191,11 +191,17 @@ static void history_outlives_its_source(void)
 {
     struct scene *scene = scene_open();
     replace_group(scene, 100, 101);
+    follower_open(scene, &scene->resuming); /* its token now names group 101 */
+    follower_drain(scene, &scene->resuming);
+    follower_close(&scene->resuming);
     replace_group(scene, 101, 102);
     group_crash(shard_test_group(scene->test, 100));
     group_crash(shard_test_group(scene->test, 101));
     server_crash(group_wait_leader(shard_test_group(scene->test, 102)));
+    uint64_t began_ns = sim_now_ns();
     scene_check(scene);
+    SIM_CHECK_CMP(sim_now_ns() - began_ns, <,
+                  15 * SIM_S); /* no long wait for a group that has left */
     for (uint64_t id = 100; id <= 102; id++) {
         group_start(shard_test_group(scene->test, id));
     }
