@@ -68,6 +68,7 @@ static int use_and_unlock(struct skv_client *client, uint64_t id, const char *ad
     struct asked_group *stale = NULL;
     int error = id != 0 ? find_or_make(client, id, addresses, out) : ERR_UNAVAILABLE;
     if (error == 0) {
+        controller_client_expect_group((*out)->calls, router_group_instance(client->router, id));
         (*out)->users++;
         stale = take_stale(client, *out);
     }
