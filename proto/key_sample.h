@@ -8,8 +8,9 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* A key is sampled if the top KEY_SAMPLE_BITS bits of its hash are zero: one key in 128. */
-enum { KEY_SAMPLE_BITS = 7 };
+/* A key is sampled if the top KEY_SAMPLE_BITS bits of its hash are zero: one key in 256.
+ * A write to such a key costs a read of the store, so the rate bounds what the check costs. */
+enum { KEY_SAMPLE_BITS = 8 };
 
 /* `key_hash`: XXH3_64bits of the key, seeded with its shard number. */
 static inline bool key_sample_includes(uint64_t key_hash)
