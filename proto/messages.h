@@ -247,6 +247,9 @@ struct msg_watch_keys_request {
     bool positions; /* wanted, and no watch; the rest but cluster_id is 0 */
 };
 enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
+/* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
+enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
+#define CHANGE_TXN_MAX ((1ull << 61) - 1)
 struct msg_key_change {
     uint32_t watch_count; /* up to WATCHES_MAX */
     uint64_t *watch_ids;  /* a decoded one's belong to the response */
@@ -256,6 +259,7 @@ struct msg_key_change {
     struct bytes value;
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
 };
 struct msg_shard_position {
     uint32_t shard;
@@ -664,6 +668,8 @@ struct msg_frame {
     uint64_t members_index;
     bool keeps_level;
     bool little_room;
+    uint64_t leader_term; /* 0: log_time_ms is not set */
+    uint64_t log_time_ms;
     uint32_t message_count;
     struct bytes messages[FRAME_MESSAGES_MAX]; /* packed raft messages; not looked into */
 };
@@ -689,7 +695,9 @@ struct msg_peer_move_response {
     uint64_t checksum;
     bool live;
     uint64_t after_change;
-    uint64_t waited_ms; /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t waited_ms;     /* TOTALS, DROP: since the shard froze; 0: not known */
+    uint64_t shard_time_ms; /* TOTALS; 0: not known */
+    bool has_history;
     struct key_sample sample;
 };
 struct msg_peer_read_request {
@@ -710,6 +718,7 @@ struct msg_peer_read_response {
     uint64_t to_change;
     bool frozen;
     bool strained;
+    bool has_history;
 };
 
 void msg_frame_encode(const struct msg_frame *message, struct buf *out);

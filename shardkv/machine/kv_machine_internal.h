@@ -94,9 +94,11 @@ struct kv_machine {
     bool keeps_changes; /* KV_COMMAND_KEEP */
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
-    uint64_t read_until_ms; /* see kv_machine_read_until */
-    bool read_all_well;     /* see kv_machine_read_all_well */
-    char ttl_text[24];      /* the value of the ttl that was read last */
+    _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
+    _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
+    uint64_t read_until_ms;           /* see kv_machine_read_until */
+    bool read_all_well;               /* see kv_machine_read_all_well */
+    char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. txn_changes: of prepared ones, for scans, which do not wait for the mutex */
     struct txn_table txns;
     atomic_uint txn_changes;
@@ -212,6 +214,7 @@ struct kv_row_change {
     struct bytes base; /* APPEND: the value so far */
     uint64_t end_ms;   /* SET, APPEND: from when on the row is gone; 0: never */
     uint64_t filed_ms; /* the end that it had (kv_row_view), if that is known */
+    uint64_t txn;      /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     bool ended;        /* DELETE: because that was over */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
@@ -224,6 +227,8 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
 void kv__let_rows_end(struct kv_machine *machine);
 uint64_t kv__shard_time(const struct kv_machine *machine, uint32_t shard);
 bool kv__has_ended(const struct kv_machine *machine, uint32_t shard, uint64_t end_ms);
+/* For KV_COMMAND_INSTALL_CLOCK. Never sets the clock of a shard with expiring keys back. */
+void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *command);
 /* The row's end was `from_ms` and becomes `to_ms`; 0: none. */
 void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t from_ms,
                   uint64_t to_ms);
@@ -231,6 +236,7 @@ void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
 int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t *end_ms);
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
                            int *answer);
+int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer);
 
 /* kv_fill.c */
 int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
@@ -242,6 +248,7 @@ size_t kv__attached_bytes(struct bytes payload); /* of state_machine_ops */
 void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *change,
                      const struct overlay_row *row, uint64_t number);
 void kv__apply_keep(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_history(struct kv_machine *machine, const struct kv_command *command, int *answer);
 /* At a batch's end: what was kept, and then the table if it has changed, so that whoever sees there that a shard has
  * left finds its last changes. */
 void kv__publish_changes(struct kv_machine *machine);
@@ -250,9 +257,10 @@ void kv__publish_changes(struct kv_machine *machine);
 struct op;
 struct op_result;
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result);
-/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`. */
+/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`.
+ * `id`: of a cross-shard transaction; otherwise NULL. */
 int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  struct op_result *result);
+                  const struct txn_id *id, struct op_result *result);
 /* The changes of steps that were judged before. */
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result);
@@ -429,6 +437,8 @@ int kv__apply_forget(struct kv_machine *machine, const struct kv_command *comman
 /* A destination asks, and has all changes up to this one. `further`: and more rows than when it asked before. Any
  * thread, with the gate entered. */
 void kv__heard(struct kv_machine *machine, uint32_t shard, uint64_t change, bool further);
+/* The same, for progress that is not a change number. */
+void kv__heard_step(struct kv_machine *machine, uint32_t shard);
 void kv__heard_drop(struct kv_machine *machine); /* as kv__marks_drop */
 
 /* kv_pieces.c */
