@@ -134,7 +134,11 @@ static void reroute(struct run *run, const struct snapshot_part *part)
 static bool call_round(struct run *run)
 {
     uint64_t began_ns = clock_now_ns(run->client->clock);
-    uint64_t deadline_ns = began_ns + ROUND_NS;
+    /* A short timeout still leaves time for an attempt at the group that replaced a dead one. */
+    uint64_t left_ns =
+        run->wanted->deadline_ns > began_ns ? run->wanted->deadline_ns - began_ns : 0;
+    uint64_t round_ns = left_ns / 2 > NS_PER_S ? left_ns / 2 : NS_PER_S;
+    uint64_t deadline_ns = began_ns + (round_ns < ROUND_NS ? round_ns : ROUND_NS);
     deadline_ns = deadline_ns < run->wanted->deadline_ns ? deadline_ns : run->wanted->deadline_ns;
     const struct snapshot_part *failed =
         snapshot__call_all(run->parts, run->part_count, deadline_ns);
@@ -392,15 +396,9 @@ static void undo(struct run *run)
 static enum outcome attempt(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
-    uint32_t read_count = 0;
     for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        read_count += run->read[shard];
-    }
-    /* A barrier over shards does not watch PREPAREs, so any coordinator could finish a transaction
-     * in one of the shards and not in another. */
-    bool all = wanted->key_count == 0 && read_count > 1;
-    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        run->coordinators[shard] = all;
+        /* Asking the shards that are read at once saves the round that would discover them. */
+        run->coordinators[shard] = wanted->key_count == 0 && run->read[shard];
         run->part_of[shard] = 0;
     }
     run->id = rng_seed_from_system() | 1;

@@ -13,6 +13,7 @@
 
 #include "base/assert.h"
 #include "proto/limits.h"
+#include "shardkv/machine/imported_changes.h"
 
 #include <assert.h>
 #include <pthread.h>
@@ -24,7 +25,6 @@ enum {
     /* what appends copy in one batch of commands must not pile up */
     WAITING_BYTES_MAX = 1024 * 1024,
     ENTRY_OVERHEAD_BYTES = 32, /* of an entry and its place */
-    PIECE_BYTES = 1024 * 1024,
     HEAD_ALIGNMENT = 8,
     CHUNK_BYTES_MAX = 4 * 1024 * 1024,
     CHUNK_BYTES_MIN = 64 * 1024,
@@ -36,6 +36,7 @@ struct head {
     uint64_t number;
     uint64_t time_ms;
     uint64_t ttl_ms;
+    uint64_t txn;
     uint32_t shard;
     uint32_t kind;
     uint32_t key_size;
@@ -82,6 +83,7 @@ struct change_log {
     uint64_t bytes_all; /* ever published */
     struct shard_changes *shards;
     uint32_t shard_count;
+    struct imported_changes imported;
 };
 
 static uint32_t ring_slot(const struct ring *ring, uint32_t index)
@@ -115,6 +117,7 @@ struct change_log *change_log_create(uint64_t bytes_max)
 {
     struct change_log *log = mem_calloc(1, sizeof(*log));
     log->bytes_max = bytes_max;
+    log->imported.bytes_max = bytes_max;
     log->chunk_bytes = bytes_max / CHUNKS < CHUNK_BYTES_MIN   ? CHUNK_BYTES_MIN
                        : bytes_max / CHUNKS > CHUNK_BYTES_MAX ? CHUNK_BYTES_MAX
                                                               : bytes_max / CHUNKS;
@@ -159,6 +162,7 @@ void change_log_clear(struct change_log *log)
     while (log->ring.count > 0) {
         drop_oldest(log);
     }
+    imported_changes_clear(&log->imported);
     free(log->entries);
     log->entries = NULL;
     log->ring = (struct ring){0};
@@ -204,6 +208,7 @@ static struct kept_change change_at(const uint8_t *at)
                                 .number = head->number,
                                 .time_ms = head->time_ms,
                                 .ttl_ms = head->ttl_ms,
+                                .txn = head->txn,
                                 .key = bytes_of(key, head->key_size),
                                 .value = bytes_of(key + head->key_size, head->value_size)};
 }
@@ -313,6 +318,7 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
     const struct head head = {.number = change->number,
                               .time_ms = change->time_ms,
                               .ttl_ms = change->ttl_ms,
+                              .txn = change->txn,
                               .shard = change->shard,
                               .kind = (uint32_t)change->kind,
                               .key_size = (uint32_t)change->key.size,
@@ -334,6 +340,25 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
     if (log->used - log->published >= WAITING_BYTES_MAX) {
         publish_waiting(log);
     }
+}
+
+void change_log_import(struct change_log *log, const struct kept_change *change)
+{
+    pthread_mutex_lock(&log->mutex);
+    imported_changes_add(&log->imported, change);
+    pthread_mutex_unlock(&log->mutex);
+}
+
+void change_log_forget_shard(struct change_log *log, uint32_t shard)
+{
+    publish_waiting(log);
+    pthread_mutex_lock(&log->mutex);
+    if (shard < log->shard_count) {
+        log->shards[shard].ring.count = 0;
+        log->shards[shard].gone = 0;
+    }
+    imported_changes_forget(&log->imported, shard);
+    pthread_mutex_unlock(&log->mutex);
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
@@ -359,7 +384,7 @@ static bool take(const struct change_log *log, uint64_t place, size_t *bytes,
     }
     out->count++;
     *bytes += entry->bytes;
-    return out->count < CHANGE_PIECE_MAX && *bytes < PIECE_BYTES;
+    return out->count < CHANGE_PIECE_MAX && *bytes < CHANGE_PIECE_BYTES;
 }
 
 uint64_t change_log_end(struct change_log *log)
@@ -397,15 +422,63 @@ bool change_log_read(struct change_log *log, uint64_t *at, struct change_piece *
     return there;
 }
 
+/* ---- one shard's history, own and imported ---- */
+
+static struct kept_range range_of(const struct change_log *log, uint32_t shard)
+{
+    if (shard >= log->shard_count) {
+        return (struct kept_range){0};
+    }
+    const struct shard_changes *changes = &log->shards[shard];
+    return (struct kept_range){changes->gone,
+                               changes->ring.count > 0 ? last_number(changes) : changes->gone};
+}
+
+static bool has_next(struct kept_range range, uint64_t after)
+{
+    return range.gone <= after && after < range.last;
+}
+
+/* The log has the change after `after`. */
+static void take_shard(const struct change_log *log, uint32_t shard, uint64_t after,
+                       uint64_t before, struct change_piece *out)
+{
+    const struct shard_changes *changes = &log->shards[shard];
+    size_t bytes = 0;
+    bool more = true;
+    for (uint64_t i = after + 1 - changes->first_number; more && i < changes->ring.count; i++) {
+        uint64_t place = changes->places[ring_slot(&changes->ring, (uint32_t)i)];
+        more = place < before && take(log, place, &bytes, out);
+    }
+}
+
+/* With the mutex held; as change_log_read_shard. */
+static bool read_shard(const struct change_log *log, uint32_t shard, uint64_t after,
+                       uint64_t before, struct change_piece *out)
+{
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
+    if (has_next(own, after)) {
+        take_shard(log, shard, after, before, out);
+    } else if (has_next(imported, after)) {
+        imported_changes_read(&log->imported, shard, after, out);
+    } else {
+        return own.gone <= after && imported.gone <= after;
+    }
+    return true;
+}
+
 bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    bool covers =
-        after == newest || (after < newest && changes != NULL && changes->ring.count > 0 &&
-                            changes->gone <= after && last_number(changes) >= newest);
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
     pthread_mutex_unlock(&log->mutex);
-    return covers;
+    uint64_t reached = after;
+    while (has_next(own, reached) || has_next(imported, reached)) {
+        reached = has_next(own, reached) ? own.last : imported.last;
+    }
+    return after <= newest && reached >= newest;
 }
 
 bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t after, uint64_t before,
@@ -413,27 +486,41 @@ bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t afte
 {
     change_piece_release(out);
     pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    bool whole = changes == NULL || changes->gone <= after;
-    if (whole && changes != NULL && changes->ring.count > 0 && after < last_number(changes)) {
-        size_t bytes = 0;
-        bool more = true;
-        for (uint64_t i = after + 1 - changes->first_number; more && i < changes->ring.count; i++) {
-            uint64_t place = changes->places[ring_slot(&changes->ring, (uint32_t)i)];
-            more = place < before && take(log, place, &bytes, out);
-        }
-    }
+    bool whole = read_shard(log, shard, after, before, out);
     pthread_mutex_unlock(&log->mutex);
     return whole;
+}
+
+void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
+                       struct change_piece *out)
+{
+    change_piece_release(out);
+    pthread_mutex_lock(&log->mutex);
+    uint64_t own_gone = range_of(log, shard).gone;
+    uint64_t imported_gone = imported_changes_range(&log->imported, shard).gone;
+    while (!read_shard(log, shard, after, UINT64_MAX, out)) { /* skips to the next range */
+        bool own_first = own_gone > after && (imported_gone <= after || own_gone < imported_gone);
+        after = own_first ? own_gone : imported_gone;
+    }
+    pthread_mutex_unlock(&log->mutex);
 }
 
 uint64_t change_log_newest(struct change_log *log, uint32_t shard)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    uint64_t newest = changes != NULL && changes->ring.count > 0 ? last_number(changes) : 0;
+    struct kept_range own = range_of(log, shard);
+    struct kept_range imported = imported_changes_range(&log->imported, shard);
     pthread_mutex_unlock(&log->mutex);
-    return newest;
+    uint64_t newest = own.last > own.gone ? own.last : 0;
+    return imported.last > imported.gone && imported.last > newest ? imported.last : newest;
+}
+
+uint64_t change_log_imported(struct change_log *log, uint32_t shard)
+{
+    pthread_mutex_lock(&log->mutex);
+    uint64_t last = imported_changes_range(&log->imported, shard).last;
+    pthread_mutex_unlock(&log->mutex);
+    return last;
 }
 
 uint64_t change_log_capacity(const struct change_log *log)

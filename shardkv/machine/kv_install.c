@@ -266,6 +266,9 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         return 0;
     }
     remember_drop(machine, command->shard, record);
+    if (command->kind == KV_COMMAND_INSTALL_CLOCK) {
+        kv__set_shard_clock(machine, command);
+    }
     struct shard_record serving = {
         .state = SHARD_SERVING,
         .number = record->number,
@@ -273,6 +276,8 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         .session_count = record->session_count,
         .clock_ahead_ms = record->clock_ahead_ms,
         .first_end_ms = record->first_end_ms,
+        /* The source's sample, not one of the rows received: a loss at the source stays visible. */
+        .sample = command->sample,
     };
     metric_add(&move_installed_count, 1);
     log_event(LOG_INFO, "shard.installed",
@@ -281,6 +286,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
+    kv__sample_start_if_empty(machine, command->shard);
     kv__floor_shard_served(machine, command->shard);
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;

@@ -105,6 +105,9 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
         return; /* still not here, whatever the config after ours says */
     }
     bool ours = record->state == SHARD_FROZEN || source == 0;
+    if (ours && record->state != SHARD_FROZEN) {
+        change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
+    }
     bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
     record->state = ours ? SHARD_SERVING : SHARD_PULLING;
@@ -114,6 +117,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     record->clearing = record->noted_from != 0 || record->noted_to != 0;
     record->noted_to = 0;
     kv__note_end(machine, shard);
+    kv__sample_start_if_empty(machine, shard);
     if (thaws) {
         kv__floor_shard_served(machine, shard);
     }

@@ -197,6 +197,9 @@ static int write_row(struct kv_machine *machine, const struct overlay_row *row)
     key_of_data(row->shard, row->key, &key);
     bool summed = shard_record_keeps_sums(&machine->shards[row->shard]);
     int error = summed ? kv__unsum_row(machine, row->shard, &key) : 0;
+    if (error == 0 && kv__is_sampled(machine, row->hash)) {
+        error = kv__sample_write(machine, row, store_key_view(&key));
+    }
     if (error != 0) {
         return error;
     }
@@ -350,6 +353,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_STEP:
     case KV_COMMAND_SHORT_STEP:
     case KV_COMMAND_FORGET:
+    case KV_COMMAND_PRUNE_ENDS:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
@@ -358,12 +362,14 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_HOLD:
     case KV_COMMAND_PIN:
         return kv__has_unwritten_rows(machine) || keeps_back(machine);
+    case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return true;
     case KV_COMMAND_HAND_OVER_PARTS:
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
     case KV_COMMAND_TAKE_BACK:
+    case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return machine->overlay.count > 0;
     case KV_COMMAND_CONFIG:
@@ -383,6 +389,10 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_RENEW:
     case KV_COMMAND_UNPIN:
     case KV_COMMAND_KEEP:
+    case KV_COMMAND_HISTORY:
+    case KV_COMMAND_SAMPLE_ENABLE:
+    case KV_COMMAND_SAMPLE_MISMATCH:
+    case KV_COMMAND_SAMPLE_RESET:
     case KV_COMMAND_DROP_CONFIRMED: /* records in memory only */
     case KV_COMMAND_JUDGE:
         return false;
@@ -429,8 +439,13 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_give_up(machine, command, answer);
     case KV_COMMAND_CHUNK:
         return kv__apply_chunk(machine, command, time_ms, answer);
+    case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return kv__apply_install(machine, command, answer);
+    case KV_COMMAND_PRUNE_ENDS:
+        return kv__apply_prune_ends(machine, command, answer);
+    case KV_COMMAND_HISTORY:
+        return kv__apply_history(machine, command, answer);
     case KV_COMMAND_DROP:
         return kv__apply_drop(machine, command, answer);
     case KV_COMMAND_STEP:
@@ -461,8 +476,13 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_UNPIN:
         kv__pin_drop(machine, command->generation);
         return 0;
+    case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL:
         return kv__apply_fill(machine, command, of, answer);
+    case KV_COMMAND_SAMPLE_ENABLE:
+    case KV_COMMAND_SAMPLE_MISMATCH:
+    case KV_COMMAND_SAMPLE_RESET:
+        return kv__apply_sample(machine, command, answer);
     case KV_COMMAND_BLOCK:
         break;
     }
@@ -531,6 +551,7 @@ static int apply(void *sm, const struct sm_batch *batch)
     }
     if (error == 0) {
         session_cache_trim(&machine->sessions);
+        atomic_store(&machine->applied_time_ms, machine->time_ms);
         kv__set_applied(machine, batch->last);
         kv__publish_changes(machine);
     }

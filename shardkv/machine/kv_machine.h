@@ -18,6 +18,7 @@
 #define SHARDKV_MACHINE_KV_MACHINE_H
 
 #include "base/vfs.h"
+#include "proto/key_sample.h"
 #include "proto/transaction.h"
 #include "raft/node/state_machine.h"
 #include "shardkv/machine/kv_sums.h"
@@ -52,6 +53,7 @@ struct kv_machine_options {
     uint64_t changes_bytes_max; /* of those kept; 0: KV_CHANGES_BYTES_DEFAULT */
     uint64_t noted_changes_max; /* 0: KV_NOTED_CHANGES_MAX. Tests set these two */
     uint64_t noted_silent_ms;   /* 0: KV_NOTED_SILENT_MS */
+    bool sample_all_keys;       /* for tests with few keys; must be equal in the whole cluster */
     /* Another replica was sent the whole state, or a part of it. Background thread; must not block. May be
      * NULL. */
     void (*copy_sent)(void *context);
@@ -76,6 +78,10 @@ struct kv_table *kv_machine_table(struct kv_machine *machine);
 
 /* The newest changes of keys, while the log says that they are kept (kv_watch.c). Lives as long as the machine. */
 struct change_log *kv_machine_changes(struct kv_machine *machine);
+/* Grows whenever the log asks for changes to be kept, also if they are kept already. */
+uint64_t kv_machine_keep_requests(struct kv_machine *machine);
+/* Log time of the newest command that this process has applied; 0: none yet. */
+uint64_t kv_machine_applied_time_ms(struct kv_machine *machine);
 
 /* Answers a block of reads (checked before by block_check) as of now: appends what a
  * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. */
@@ -208,6 +214,8 @@ int kv_move_scan_step(struct kv_machine *machine, struct kv_move_scan *scan,
 struct kv_mark_sums {
     struct kv_sums all;  /* keys, sessions, the shard's record */
     struct kv_sums keys; /* checksum: of proto/row_sum.h */
+    /* of the sampled keys, including expired ones that are still stored */
+    struct sample_sums sample;
 };
 /* Counts on at the newest mark, about `bytes_max` further; *bytes: how many were read. ERR_NOT_FOUND: nothing
  * is left to count. ERR_BUSY while the store is being replaced. One thread. */
@@ -288,6 +296,17 @@ struct kv_live_changes {
  * any more, so the copy has to begin anew. */
 int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                     uint64_t after, size_t bytes_max, struct kv_live_changes *out) MUST_USE;
+/* The changes after number `after` that are kept for watchers, packed for KV_COMMAND_HISTORY; it skips those that are
+ * gone. `now_ms` is the log time. Sets all of `out` but `to`. Errors of kv_live_check. */
+struct kv_history_request {
+    uint32_t shard;
+    uint64_t number, to_group;
+    uint64_t after;
+    uint64_t now_ms;
+    size_t bytes_max; /* at least one change is returned, whatever its size */
+};
+int kv_history_read(struct kv_machine *machine, const struct kv_history_request *request,
+                    struct kv_live_changes *out) MUST_USE;
 /* The keys at the mark in entry `index` of the log, counted from this disk: as kv_mark_sums, kv_mark_count. Of a
  * hold, too. ERR_BUSY also while another thread counts the same. */
 int kv_live_sums(struct kv_machine *machine, uint32_t shard, uint64_t index,
