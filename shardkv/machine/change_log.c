@@ -13,6 +13,7 @@
 
 #include "base/assert.h"
 #include "proto/limits.h"
+#include "proto/version_floor.h"
 #include "shardkv/machine/imported_changes.h"
 
 #include <assert.h>
@@ -63,6 +64,7 @@ struct shard_changes {
     uint64_t *places;
     uint64_t first_number; /* of places[ring.first]; meaningless while there are none */
     uint64_t gone; /* the newest number that was here, or passed unseen, and is not any more */
+    uint64_t gap_end; /* `gone` when the numbers last jumped */
 };
 
 struct change_log {
@@ -233,6 +235,7 @@ static void append_to_shard(struct change_log *log, const struct head *change, u
         shard->ring.count = 0;
         shard->first_number = change->number;
         shard->gone = change->number - 1;
+        shard->gap_end = shard->gone;
     }
     if (shard->ring.count == shard->ring.capacity) {
         shard->places = ring_grow(&shard->ring, shard->places, sizeof(*shard->places));
@@ -503,6 +506,16 @@ void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
         after = own_first ? own_gone : imported_gone;
     }
     pthread_mutex_unlock(&log->mutex);
+}
+
+uint64_t change_log_floor(struct change_log *log, uint32_t shard)
+{
+    pthread_mutex_lock(&log->mutex);
+    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
+    bool whole = changes != NULL && changes->ring.count > 0 && changes->gone == changes->gap_end;
+    uint64_t floor = whole && changes->gone > VERSION_CLOCK_MIN_US ? changes->gone : 0;
+    pthread_mutex_unlock(&log->mutex);
+    return floor;
 }
 
 uint64_t change_log_newest(struct change_log *log, uint32_t shard)

@@ -74,6 +74,8 @@ bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t afte
 /* The shard's oldest changes after number `after` that are still here. An empty piece: there are none. */
 void change_log_export(struct change_log *log, uint32_t shard, uint64_t after,
                        struct change_piece *out);
+/* If the shard's numbers jumped to a version floor and every change since is here: that floor. Else 0. */
+uint64_t change_log_floor(struct change_log *log, uint32_t shard);
 /* The newest of the shard, if it is here; 0: none is. */
 uint64_t change_log_newest(struct change_log *log, uint32_t shard);
 /* Of the shard's changes before this place, the last one's number. `newest`: of all that there were when the caller

@@ -195,8 +195,10 @@ static void lose(struct key_watch *hub, struct watch *watch, const struct kv_tab
         return;
     }
     metric_add(&watch_lost_count, 1);
-    watch->after = newest;
-    struct msg_watch_keys_response response = {.after = newest, .lost = true};
+    /* After a jump to a version floor it resumes at the floor, and so sees every restored row. */
+    uint64_t floor = change_log_floor(hub->changes, watch->shard);
+    watch->after = floor > watch->after ? floor : newest;
+    struct msg_watch_keys_response response = {.after = watch->after, .lost = true};
     watch__answer(hub, watch, 0, NULL, &response);
 }
 
