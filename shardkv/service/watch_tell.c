@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "proto/version_floor.h"
 
 #include <stdlib.h>
 
@@ -286,12 +287,37 @@ static void end_those_of(struct key_watch *hub, uint32_t shard, const struct kv_
     }
 }
 
+/* All changes before `table` are told, so a higher version there is a version floor. Watches learn of
+ * it now, not with the shard's next change, which may never come. */
+static void tell_floor(struct key_watch *hub, uint32_t shard, const struct kv_table *table)
+{
+    uint64_t floor = table->shards[shard].version;
+    if (floor <= VERSION_CLOCK_MIN_US || !hub->told[shard].known ||
+        hub->told[shard].number >= floor) {
+        return;
+    }
+    hub->told[shard].number = floor;
+    for (struct watcher *watcher = hub->watchers; watcher != NULL; watcher = watcher->next) {
+        for (struct watch *watch = watcher->watches; watch != NULL;
+             watch = watch->next_of_watcher) {
+            if (watch->state == WATCH_LIVE && watch->shard == shard && watch->after < floor) {
+                struct msg_watch_keys_response response = {.after = floor, .lost = true};
+                metric_add(&watch_lost_count, 1);
+                watch->after = floor;
+                watch__answer(hub, watch, 0, NULL, &response);
+            }
+        }
+    }
+}
+
 static void end_left(struct key_watch *hub, const struct kv_table *table)
 {
     for (uint32_t shard = 0; shard < table->shard_count && hub->index.count > 0; shard++) {
         int error = hub->index.by_shard[shard] > 0 ? kv_table_serves(table, shard) : 0;
         if (error != 0) {
             end_those_of(hub, shard, table, error);
+        } else if (hub->index.by_shard[shard] > 0) {
+            tell_floor(hub, shard, table);
         }
     }
 }

@@ -114,7 +114,17 @@ echo "== restore into a new cluster"
 highest=$(version)
 watch_token --tag t
 new_cluster 4
+: >"$work/live"
+"$ctl" watch --prefix "" --tokens --json >>"$work/live" 2>&1 &
+process[live]=$!
+disown
+until_true 30 grep -q '"token"' "$work/live" || fail "the open watch does not start"
 expect 0 "" "$ctl" restore "$work/first"
+# shellcheck disable=SC2317  # called by until_true
+lost_in_every_shard() { [ "$(grep -c '"lost"' "$work/live")" = 4 ]; } # also in those without rows
+until_true 30 lost_in_every_shard || fail "the open watch is not told 'lost' once per shard"
+until_true 30 grep -q '"value 1"' "$work/live" || fail "the open watch misses the restored row"
+end live KILL
 expect_new_history "after a restore"
 
 echo "== an incremental backup over the old history has the new rows"
