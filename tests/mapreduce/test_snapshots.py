@@ -26,14 +26,16 @@ import shardkv  # noqa: E402  (found through the path above)
 ACCOUNTS = 200
 BALANCE = 1000
 PADDING = "x" * 4000  # the accounts do not fit into a pipe
-# Copies each account's balance. While the file hold-PHASE exists, only the first task of that phase proceeds.
+# Copies each account's balance. While the file hold-PHASE exists, only the first task of that phase proceeds;
+# the others wait after they have read their input.
 BALANCES = """#!/bin/sh
 cd "$SHARDKV_TEST_DIR"
+rows=$(sed 's/x*,//')
 if [ -e "hold-$1" ] && ! mkdir "first-$1" 2>/dev/null; then
     touch "waiting-$1"
     while [ -e "hold-$1" ]; do sleep 0.05; done
 fi
-exec sed 's/x*,//'
+[ -z "$rows" ] || echo "$rows"
 """
 
 
@@ -257,7 +259,12 @@ class Bank(Jobs):
             worker.terminate()
             worker.wait()
         self.worker(SHARDKV_TEST_DIR=self.cluster.work)  # it does not see the file that holds tasks back
-        wait_until(lambda: json.loads(self.ctl("get", f"{{mapreduce}}moment/{job}/snapshot"))["restarts"] > 0, "the job has started over")
+
+        def has_new_snapshot() -> bool:
+            row = self.cluster.ctl("get", f"{{mapreduce}}moment/{job}/snapshot").stdout
+            return not row or json.loads(row)["restarts"] > 0 and "id" in json.loads(row)  # no row: the job has ended
+
+        wait_until(has_new_snapshot, "the job has started over")
         os.remove(hold)
         self.check_job(job)
         self.assertIn("the job's snapshot is lost", self.job("logs", job))
