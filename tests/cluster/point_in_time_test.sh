@@ -85,8 +85,8 @@ end follow KILL
 end_phase
 # The follower must get the changes of group 3, with their transaction IDs, from the shards' new owners.
 expect 0 "" "$ctl" leave 3 --wait
-end g3-1 KILL
-start_replica g3-1 3 1 "$(at 5)" # without its history
+end g3-1 TERM # after a kill it would rebuild its history from its log
+start_replica g3-1 3 1 "$(at 5)"
 follow
 catch_up
 
