@@ -61,8 +61,8 @@ class Backups(Workload):
         return self.newest != before
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        began = now()
         with self.active():
+            began = now()
             result = self.take(rng)
         ended = now()
         if result.code != 0:
@@ -95,8 +95,8 @@ class InterruptedBackups(Backups):
     name = "aborted-backups"
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        began = now()
         with self.active():
+            began = now()
             process = self.ctl.start("backup", self.place, "--whole", "--rate=2MB/s")
             wait_until(lambda: process.poll() is not None, rng.uniform(0.1, 2.5))
             process.send_signal(rng.choice([signal.SIGINT, signal.SIGTERM, signal.SIGKILL]))
@@ -109,8 +109,9 @@ class InterruptedBackups(Backups):
             if self.newest is None and self.place.exists():
                 with self.round.restore_lock, scratch_cluster(self.cluster, self.round.directory / "scratch") as ctl:
                     expect(ctl("restore", self.place).code != 0, f"restore accepts the incomplete backup in {self.place}")
-        began = now()
-        result = self.ctl("backup", self.place)
+        with self.active():
+            began = now()
+            result = self.ctl("backup", self.place)
         if result.code != 0:
             self.round.tolerate("backup after an interrupted one", result, began)
             return False
@@ -139,8 +140,8 @@ class PointInTime(Workload):
         return self.round.lull or self.round.watchers_away or self.round.aborted.is_set()
 
     def follow(self, rng: random.Random) -> None:
-        began = now()
         with self.active():
+            began = now()
             follower = self.follower = self.ctl.start("backup", self.place, "--follow")
             duration_s = rng.uniform(6, 20)
             wait_until(lambda: follower.poll() is not None or self.must_stop()

@@ -31,6 +31,10 @@ class Matrix:
             with self._lock:
                 self._active[name] -= 1
 
+    def is_idle(self) -> bool:
+        with self._lock:
+            return not +self._active
+
     def count(self, first: str, second: str) -> int:
         with self._lock:
             return self._counts[frozenset((first, second))]

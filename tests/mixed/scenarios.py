@@ -159,23 +159,28 @@ class Scenarios:
         shutil.rmtree(place, ignore_errors=True)
 
     def lull(self, rng: random.Random) -> None:
-        """All workloads rest. A TTL must keep running through a restart and a leader transfer in an idle group."""
+        """All workloads rest. A TTL in an idle group must keep running through a restart and a leader transfer."""
         assert isinstance(self.ttls, Ttls)
         shard = rng.randrange(SHARD_WITHOUT_TTLS)
         group = self.cluster.groups[self.cluster.owners()[shard]]
-        self.round.note(f"lull: group {group.id} is idle, then a restarted follower takes over", show=True)
+        whole_group = self.round.counts["lull"] % 2
+        self.round.note(f"lull: group {group.id} is idle, then {'it' if whole_group else 'a follower'} restarts", show=True)
         self.round.count("lull")
         self.round.lull = True
         try:
+            wait_until(self.round.matrix.is_idle, 40)
             lease = self.ttls.new_lease(shard, 600)
             lease.write.perform(lambda: self.ttls.db.put(lease.key, VALUE, ttl=lease.ttl_s, timeout=PATIENCE_S))
             time.sleep(QUIET_S)
             follower = group.servers[(self.cluster.leader(group) or group.servers[0]).id % 3]
-            self.cluster.stop(follower)
-            self.cluster.start(follower)
+            restarted, began = group.servers if whole_group else [follower], now()
+            for server in restarted:
+                self.cluster.stop(server, signal.SIGKILL if whole_group else signal.SIGTERM)
+            for server in restarted:
+                self.cluster.start(server)
             self.ctl.until_done("transfer", group.id, f"--to={follower.id}", done_if="already")
             with self.round.reporting("lull"):
-                self.ttls.check_remaining(lease, paused_s=0)
+                self.ttls.check_remaining(lease, paused_s=now() - began if whole_group else 0)
             self.snapshot_expiring_keys(rng)
         finally:
             self.round.lull = False

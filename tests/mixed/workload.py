@@ -101,7 +101,7 @@ class Round:
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
         self.ending = threading.Event()  # the faults are over
-        self.lull = False  # workloads must not start a step
+        self.lull = False  # workloads must leave the cluster alone
         self.watchers_away = False  # watches must disconnect
         upgrading = cluster.server_bin_dir != cluster.bin_dir
         self.new_binaries_since = math.inf if upgrading else 0.0
@@ -215,6 +215,9 @@ class Workload:
         """Releases processes and clients, also after a failure."""
 
     def active(self) -> contextlib.AbstractContextManager[None]:
+        """Marks the time in which the workload uses the cluster. It waits for the end of a lull first."""
+        while self.round.lull and not self.round.aborted.is_set():
+            time.sleep(0.1)
         return self.round.matrix.active(self.name)
 
     def loop(self, thread: int) -> None:
@@ -240,6 +243,6 @@ class Workload:
         deadline = now() + seconds
         time.sleep(min(seconds, 2 if not self.round.ending.is_set() else 0.1))
         while not self.round.ending.is_set() and not self.round.aborted.is_set():
-            if not self.round.lull and (now() >= deadline or self.round.matrix.wants(self.name)):
+            if now() >= deadline or self.round.matrix.wants(self.name):
                 return
             time.sleep(0.1)
