@@ -286,7 +286,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
-    kv__sample_start_if_empty(machine, command->shard);
+    kv__sample_start_if_unwritten(machine, command->shard);
     kv__floor_shard_served(machine, command->shard);
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;

@@ -107,6 +107,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     bool ours = record->state == SHARD_FROZEN || source == 0;
     if (ours && record->state != SHARD_FROZEN) {
         change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
+        kv__sample_start_empty(machine, shard);
     }
     bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
@@ -117,7 +118,6 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     record->clearing = record->noted_from != 0 || record->noted_to != 0;
     record->noted_to = 0;
     kv__note_end(machine, shard);
-    kv__sample_start_if_empty(machine, shard);
     if (thaws) {
         kv__floor_shard_served(machine, shard);
     }

@@ -387,7 +387,9 @@ struct sample_sums kv__sample_of_row(const struct kv_machine *machine, uint32_t 
 int kv__sample_write(struct kv_machine *machine, const struct overlay_row *row,
                      struct bytes store_key);
 void kv__sample_fill(struct kv_machine *machine, const struct kv_command *command);
-void kv__sample_start_if_empty(struct kv_machine *machine, uint32_t shard);
+/* For a shard that has no rows, so that it needs no baseline. Version 0 proves that. */
+void kv__sample_start_empty(struct kv_machine *machine, uint32_t shard);
+void kv__sample_start_if_unwritten(struct kv_machine *machine, uint32_t shard);
 void kv__sample_mark(struct kv_machine *machine, uint32_t shard);
 void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct key_sample *result);
 /* What a view opened now must contain. The overlay must have been written. */

@@ -1,7 +1,7 @@
 /* Maintains the key sample of each shard; see kv_sample.h. Apply thread, except for the functions
  * of that header.
  *
- *   OFF      -> TRACKED    the shard has never had a row        kv__sample_start_if_empty
+ *   OFF      -> TRACKED    the shard is known to be empty       kv__sample_start_empty
  *   OFF      -> TRACKED    a migration brings the sample along  kv__apply_install
  *   OFF      -> COUNTING   the scrub marks the shard            kv__sample_mark
  *   COUNTING -> TRACKED    the replicas agree on the mark       kv__sample_judge
@@ -85,12 +85,19 @@ static bool has_mismatch(const struct shard_record *record)
     return has_all_rows(record) && record->sample.state == KEY_SAMPLE_MISMATCH;
 }
 
-void kv__sample_start_if_empty(struct kv_machine *machine, uint32_t shard)
+void kv__sample_start_empty(struct kv_machine *machine, uint32_t shard)
+{
+    if (machine->scrub.samples_enabled) {
+        set_sample(machine, shard, (struct key_sample){.state = KEY_SAMPLE_TRACKED});
+    }
+}
+
+void kv__sample_start_if_unwritten(struct kv_machine *machine, uint32_t shard)
 {
     const struct shard_record *record = &machine->shards[shard];
-    if (machine->scrub.samples_enabled && record->state == SHARD_SERVING && record->version == 0 &&
+    if (record->state == SHARD_SERVING && record->version == 0 &&
         record->sample.state == KEY_SAMPLE_OFF) {
-        set_sample(machine, shard, (struct key_sample){.state = KEY_SAMPLE_TRACKED});
+        kv__sample_start_empty(machine, shard);
     }
 }
 
@@ -148,7 +155,7 @@ static void enable(struct kv_machine *machine)
     machine->scrub.samples_enabled = true;
     kv__write_scrub(machine);
     for (uint32_t shard = 0; shard < machine->shard_count; shard++) {
-        kv__sample_start_if_empty(machine, shard);
+        kv__sample_start_if_unwritten(machine, shard);
     }
 }
 

@@ -290,6 +290,26 @@ static void test_kv_sample_of_a_shard_from_an_older_group_needs_a_baseline(void 
     kv_single_close(&destination);
 }
 
+static void test_kv_sample_tracks_a_shard_that_starts_empty_at_a_version_floor(void **state)
+{
+    (void)state;
+    struct kv_single single = {0};
+    kv_single_open(&single, OTHER);
+    run(&single, KV_COMMAND_SAMPLE_ENABLE);
+    configure(&single, 1, GROUP, 0);
+    struct config *config = test_config(2, 1, (const uint64_t[]){OTHER}, (const uint64_t[]){0});
+    struct buf bytes = {0};
+    config_encode(config, &bytes);
+    const struct kv_command command = {
+        .kind = KV_COMMAND_CONFIG, .clock_us = 1800000000000000, .config = buf_view(&bytes)};
+    assert_int_equal(kv_single_run(&single, &command), 0);
+    assert_true(kv_machine_shard_version(single.replica.machine, 0) > 0);
+    assert_int_equal(state_of(&single), KEY_SAMPLE_TRACKED);
+    buf_deinit(&bytes);
+    config_free(config);
+    kv_single_close(&single);
+}
+
 /* ---- losses ---- */
 
 static void test_kv_sample_mismatch_survives_writes_and_restarts_until_it_is_reset(void **state)
@@ -408,6 +428,7 @@ int main(void)
         TEST(test_kv_sample_baseline_includes_writes_made_while_it_is_counted),
         TEST(test_kv_sample_is_not_checked_while_its_shard_is_deleted),
         TEST(test_kv_sample_of_a_shard_from_an_older_group_needs_a_baseline),
+        cmocka_unit_test(test_kv_sample_tracks_a_shard_that_starts_empty_at_a_version_floor),
         TEST(test_kv_sample_mismatch_survives_writes_and_restarts_until_it_is_reset),
         TEST(test_kv_sample_of_a_hold_exposes_an_altered_row),
         cmocka_unit_test(test_kv_sample_mismatch_of_a_majority_stops_no_replica),
