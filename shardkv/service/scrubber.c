@@ -41,7 +41,7 @@ struct scrubber {
     uint32_t recheck_shard; /* those before it had their turn */
     uint64_t baseline_from_ns;
     uint32_t baseline_shard; /* the next one to look at in this pass */
-    uint64_t mark_index;    /* that the next is about */
+    uint64_t mark_index;     /* that the next is about */
     uint64_t patient_until_ns;
     uint64_t retry_ns;
     bool misses_somebody; /* at the last mark: nobody waits for him again */
