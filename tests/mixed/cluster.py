@@ -211,6 +211,13 @@ class Cluster:
                 self.start(server)
             for server in group.servers:
                 self.await_healthy(server)
+            if self.server_bin_dir != self.bin_dir:
+                # Release 0.2 loses rows if a backup pins a database whose only SST file was ingested. An orderly
+                # restart makes the first write go through RocksDB's memtable instead.
+                for server in group.servers:
+                    self.stop(server)
+                    self.start(server)
+                    self.await_healthy(server)
         finally:
             group.claim.release()
         return group

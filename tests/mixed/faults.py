@@ -67,12 +67,9 @@ class Faults:
 
     def join(self, rng: random.Random) -> None:
         with self.injecting("join", "a new group"):
-            group = self.cluster.start_group(self.buffer_mib(rng))
+            group = self.cluster.start_group(buffer_mib=rng.choice([1, 2]))
             self.cluster.join(group)
         self.members.append(group.id)
-
-    def buffer_mib(self, rng: random.Random) -> int:
-        return rng.choice([1, 2]) if self.cluster.server_bin_dir == self.cluster.bin_dir else 1
 
     def leave(self, rng: random.Random) -> None:
         group = self.cluster.groups[rng.choice(self.members)]

@@ -93,8 +93,7 @@ def start_thread(round_: Round, name: str, target: object, *arguments: object, f
 def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: contextlib.ExitStack) -> None:
     cluster = round_.cluster
     cluster.start_controllers()
-    # The old release loses rows if its first SST file is ingested, which the smallest memtable rules out.
-    cluster.join(cluster.start_group(1 if arguments.old else 2))
+    cluster.join(cluster.start_group(buffer_mib=2))
     enable_authorization(cluster)
     db = cleanup.enter_context(cluster.connect())
 
@@ -119,8 +118,12 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     round_.ending.set()
     deadline = now() + 2 * PATIENCE_S
     for thread in threads:
-        thread.join(max(0, deadline - now()))
+        thread.join(5)
+        if thread.is_alive():
+            round_.note(f"waiting for {thread.name}", show=True)
+            thread.join(max(0, deadline - now()))
         expect(not thread.is_alive(), f"{thread.name} makes no progress, although the faults are over")
+    round_.note("final checks of the workloads", show=True)
     for workload in running:
         if not round_.aborted.is_set() and not any(failure.startswith(workload.name) for failure in round_.failures):
             with round_.reporting(workload.name):
@@ -130,6 +133,7 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
 
 
 def check_final_state(round_: Round) -> None:
+    round_.note("final export, scrub and health check", show=True)
     ctl, began = round_.cluster.ctl, now()
     export = ctl.until_done("export", "--confirm=always").out
     round_.check_image(image_of_export("the final export", export, began, now(), True))
@@ -137,6 +141,7 @@ def check_final_state(round_: Round) -> None:
     expect(scrub.code == 0, f"the final scrub failed: {scrub.out} {scrub}")
     ctl.until_done("health")
     round_.cluster.check_processes()
+    round_.note("the round is over", show=True)
 
 
 def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matrix, seed: int, seconds: float) -> bool:

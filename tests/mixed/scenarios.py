@@ -78,7 +78,7 @@ class Scenarios:
             wait_until(lambda: not isinstance(watches, Watches) or watches.all_past(moment), 10)
 
         with self.faults.injecting("unwatched-join", "a new group joins while the watchers are away"):
-            group = self.cluster.start_group(self.faults.buffer_mib(rng))
+            group = self.cluster.start_group(buffer_mib=1)
             caught_up()
             self.round.watchers_away = True
             try:
