@@ -67,7 +67,7 @@ write_past_the_token() {
     local old=$token
     watch_token other
     token=$old
-    write 8
+    write 16
 }
 expect_new_history() { # WHEN
     local now
