@@ -49,10 +49,10 @@ struct controller_watch {
     uint64_t heard_ns;   /* when the stream last said something */
     uint32_t endpoint;
     uint64_t instance_id; /* that this stream's request named */
-    uint32_t failures; /* streams in a row that ended without a config */
-    bool progressed;   /* this stream gave a config */
-    bool warns;        /* logs failures that last */
-    int refusal;       /* what this stream's controller answered instead of a config; 0: nothing */
+    uint32_t failures;    /* streams in a row that ended without a config */
+    bool progressed;      /* this stream gave a config */
+    bool warns;           /* logs failures that last */
+    int refusal; /* what this stream's controller answered instead of a config; 0: nothing */
     struct rpc_stream *stream;
     struct rpc_timer *timer;
     controller_config_fn changed;
@@ -96,13 +96,13 @@ struct controller_client {
      * it again; 0: none. */
     uint64_t unreachable_id;
     uint64_t look_again_ns;
-    bool is_group;        /* the endpoints are replicas of a shard group */
+    bool is_group; /* the endpoints are replicas of a shard group */
     struct rng rng;
     uint64_t next_sequence;
     struct controller_endpoint endpoints[CONTROLLER_ENDPOINTS_MAX];
     uint32_t endpoint_count;
     uint32_t given_count; /* the first endpoints; the others come from hints */
-    uint32_t target; /* the endpoint believed to lead */
+    uint32_t target;      /* the endpoint believed to lead */
     /* Where a hint led last, and whose turn it is if nobody leads there: else who is behind the
      * one that gives a hint to a dead address would never be asked. */
     uint32_t hinted;

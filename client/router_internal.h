@@ -123,11 +123,11 @@ struct endpoint {
 
 struct group {
     uint64_t id;
-    uint64_t number; /* of the config its addresses are from */
+    uint64_t number;      /* of the config its addresses are from */
     uint64_t instance_id; /* from the same source; 0: not known */
-    bool listed;     /* in the newest full config or a newer route */
-    bool departed;   /* it has left the cluster, as of the newest full config */
-    bool serves_on;  /* scratch of the sweep: some shard may still be there */
+    bool listed;          /* in the newest full config or a newer route */
+    bool departed;        /* it has left the cluster, as of the newest full config */
+    bool serves_on;       /* scratch of the sweep: some shard may still be there */
     uint32_t address_count;
     char addresses[GROUP_REPLICAS_MAX][ADDRESS_BYTES_MAX];
     struct endpoint *leader; /* believed; NULL: take the next in turn */
@@ -170,9 +170,9 @@ struct router {
     struct timers timers;
     uint64_t slept_ns;
     uint64_t config_number;
-    uint64_t foundation;  /* of the controllers whose config that is; 0: not known */
+    uint64_t foundation;   /* of the controllers whose config that is; 0: not known */
     uint64_t replacements; /* see struct router_identity */
-    uint32_t shard_count; /* 0: no config yet */
+    uint32_t shard_count;  /* 0: no config yet */
     struct shard *shards;
     struct group **groups; /* by ascending id */
     uint32_t group_count, group_capacity;

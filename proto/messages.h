@@ -241,7 +241,7 @@ enum watch_what { WATCH_KEY = 0, WATCH_PREFIX = 1, WATCH_TAG = 2 };
 struct msg_watch_keys_request {
     uint64_t cluster_id;
     uint64_t instance_id; /* instance_id.h */
-    uint64_t watch_id; /* not 0 */
+    uint64_t watch_id;    /* not 0 */
     uint32_t shard;
     enum watch_what what;
     struct bytes name; /* the key, prefix or tag; only a prefix may be empty */

@@ -49,7 +49,7 @@ enum node_level {
      * for who was given a shard; controllers: CONFIG_LEVEL_MOVED */
     NODE_LEVEL_MOVED = 7,
     NODE_LEVEL_SHORT_STEPS = 8, /* kv: a step of deleting a shard is bounded in bytes */
-    NODE_LEVEL_FILL = 9, /* kv: whole tables of rows, which lie beside the log (attachment.h) */
+    NODE_LEVEL_FILL = 9,  /* kv: whole tables of rows, which lie beside the log (attachment.h) */
     NODE_LEVEL_V0_3 = 10, /* all log commands and stored formats that version 0.3 adds */
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_3,
 };

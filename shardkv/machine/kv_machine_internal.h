@@ -433,7 +433,7 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
                    const struct sm_command *of, int *answer);
 /* Apply thread: lets go of what nobody has asked for since long before this log time. */
 void kv__holds_expire(struct kv_machine *machine, uint64_t time_ms);
-void kv__holds_drop(struct kv_machine *machine); /* all; as kv__marks_drop */
+void kv__holds_drop(struct kv_machine *machine);            /* all; as kv__marks_drop */
 void kv__pin_drop(struct kv_machine *machine, uint64_t id); /* apply thread, or gate entered */
 /* With state_mutex held; NULL: there is none (any more). */
 struct kv_mark *kv__hold_find(struct kv_machine *machine, uint32_t shard, uint64_t moment);

@@ -244,7 +244,8 @@ int service__check_level(const struct kv_service *service, uint32_t level)
 
 int service__view_error(const struct kv_service *service, int error)
 {
-    return error == ERR_NOT_FOUND && !node_is_leader(service->options.node) ? ERR_NOT_LEADER : error;
+    return error == ERR_NOT_FOUND && !node_is_leader(service->options.node) ? ERR_NOT_LEADER
+                                                                            : error;
 }
 
 /* ---- time ---- */
