@@ -12,6 +12,10 @@
 
 #include "base/bytes.h"
 
+/* `recover` gives a group a new instance ID that keeps these bits. Clients and other groups may
+ * still name any earlier ID, and the group must recognize it after any number of recoveries. */
+#define INSTANCE_ID_LINEAGE_MASK UINT64_C(0xffffffff)
+
 /* Appends the field to an encoded request. Does nothing for 0. */
 void instance_id_append(struct buf *request, uint64_t instance_id);
 /* 0: the request names no instance, or is malformed. */

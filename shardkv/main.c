@@ -28,6 +28,7 @@ struct program {
     struct server server;
     uint64_t group_id;
     const char *controllers;
+    uint64_t controllers_id; /* their instance ID at startup; 0: not known */
     bool new_group;
     struct store_rocksdb_options store_options;
     uint64_t row_cache_bytes;
@@ -198,9 +199,9 @@ static uint64_t find_controllers(const struct program *program)
 static enum server_exit open_mover(struct program *program)
 {
     char why[WHY_BYTES] = "";
-    uint64_t controllers_id = find_controllers(program);
+    program->controllers_id = find_controllers(program);
     struct mover_runtime_options options = {
-        .controllers_instance_id = controllers_id,
+        .controllers_instance_id = program->controllers_id,
         .cluster_id = program->server.cluster_id,
         .group_id = program->group_id,
         .clock = clock_system(),
@@ -219,7 +220,7 @@ static enum server_exit open_mover(struct program *program)
                                              .clock = options.clock,
                                              .controllers = options.controllers,
                                              .cluster_id = options.cluster_id,
-                                             .controllers_instance_id = controllers_id,
+                                             .controllers_instance_id = program->controllers_id,
                                              .group_id = options.group_id,
                                              .seed = rng_seed_from_system(),
                                              .is_new = program->new_group},
@@ -310,6 +311,7 @@ static enum server_exit open_services(struct program *program)
                        : quota_exchange_create(
                              &(struct quota_exchange_options){
                                  .cluster_id = program->server.cluster_id,
+                                 .controllers_instance_id = program->controllers_id,
                                  .group_id = program->group_id,
                                  .clock = clock_system(),
                                  .rpc = program->server.rpc,

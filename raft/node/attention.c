@@ -2,6 +2,7 @@
 #include "raft/node/node.h"
 
 #include "base/assert.h"
+#include "proto/instance_id.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,8 +21,9 @@ int node_check_instance(struct node *node, uint64_t instance_id)
     }
     struct node_status status;
     node_status(node, &status);
-    bool matches = status.foundation == 0 || instance_id == status.foundation ||
-                   instance_id == status.raft.membership.former;
+    uint64_t former = status.raft.membership.former;
+    bool is_ancestor = former != 0 && ((instance_id ^ former) & INSTANCE_ID_LINEAGE_MASK) == 0;
+    bool matches = status.foundation == 0 || instance_id == status.foundation || is_ancestor;
     return matches ? 0 : ERR_WRONG_CLUSTER;
 }
 

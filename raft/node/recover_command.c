@@ -5,6 +5,7 @@
 
 #include "base/flags.h"
 #include "base/rng.h"
+#include "proto/instance_id.h"
 #include "raft/node/attachment.h"
 #include "raft/node/damage.h"
 #include "raft/node/identity.h"
@@ -179,7 +180,8 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct 
     rng_init(&rng, seed);
     uint64_t foundation = 0;
     while (foundation == 0 || foundation == survivor.identity.foundation) {
-        foundation = rng_next(&rng);
+        uint64_t kept = survivor.identity.foundation != 0 ? INSTANCE_ID_LINEAGE_MASK : 0;
+        foundation = (rng_next(&rng) & ~kept) | (survivor.identity.foundation & kept);
     }
     struct raft_membership members;
     error = members_of_one(&survivor, foundation, &members);

@@ -99,7 +99,14 @@ static bool may_have_been_served(const struct kv_machine *machine, uint64_t conf
 
 void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard)
 {
-    if (may_have_been_served(machine, machine->shards[shard].number)) {
+    if (!may_have_been_served(machine, machine->shards[shard].number)) {
+        return;
+    }
+    /* A shard may arrive with a later floor than this recovery. That does not show a wrong clock,
+     * and a margin would put its versions ahead of the floor of the next restore. */
+    if (version_clock_is_plausible(machine->recovered_us)) {
+        raise_shard(machine, shard, machine->recovered_us);
+    } else {
         raise_recovered(machine, shard);
     }
 }

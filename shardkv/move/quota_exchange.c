@@ -85,6 +85,7 @@ int quota_exchange_create(const struct quota_exchange_options *options, struct q
         free(exchange);
         return error;
     }
+    controller_client_expect(exchange->controllers, options->controllers_instance_id);
     pthread_mutex_init(&exchange->mutex, NULL);
     exchange->timer = rpc_timer_create(options->rpc, second_is_over, exchange);
     again(exchange);

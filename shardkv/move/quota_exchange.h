@@ -11,6 +11,7 @@ struct quota_exchange;
 
 struct quota_exchange_options {
     uint64_t cluster_id;
+    uint64_t controllers_instance_id; /* 0: not known */
     uint64_t group_id;
     const struct clock *clock;
     struct rpc *rpc;

@@ -182,4 +182,12 @@ confirmed config rebuild --force --without=2
 for shard in 0 1 2 3; do expect 0 "" "$ctl" move "$shard" 1; done
 write 1
 expect_new_history "in a shard that restarted empty"
+
+echo "== a group is recovered twice, and the config names its first instance ID"
+remember
+end g1 TERM
+for _ in 1 2; do expect 0 "Done." "$bin/shardkv" recover --data "$work/g1" --confirm=recover; done
+replica 1
+write 1
+expect_new_history "after two recoveries"
 exit $((failures > 0))

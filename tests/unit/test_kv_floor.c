@@ -92,7 +92,7 @@ static void test_lost_shard_restarts_above_the_floor(void **state)
 }
 
 /* Group 1 is recovered under config 1. Shard 1 then arrives from group 2 under config 3. */
-static uint64_t version_after_arrival(uint64_t newest_at_recovery)
+static uint64_t version_after_arrival(uint64_t newest_at_recovery, uint64_t source_floor)
 {
     struct kv_single groups[2] = {0};
     for (uint32_t i = 0; i < 2; i++) {
@@ -101,6 +101,7 @@ static uint64_t version_after_arrival(uint64_t newest_at_recovery)
         assert_int_equal(put(&groups[i], i), 1);
     }
     run(&groups[0], KV_COMMAND_RECOVERED, NOW_US);
+    run(&groups[1], KV_COMMAND_RAISE_VERSIONS, source_floor);
     assert_int_equal(put(&groups[0], 0), NOW_US + 1);
     for (uint32_t i = 0; i < 2; i++) {
         restart(&groups[i]);
@@ -119,13 +120,15 @@ static uint64_t version_after_arrival(uint64_t newest_at_recovery)
 static void test_recover_raises_shards_that_the_lost_log_may_have_served(void **state)
 {
     (void)state;
-    assert_int_equal(version_after_arrival(3), NOW_US + 1);
+    assert_int_equal(version_after_arrival(3, 0), NOW_US + 1);
+    /* The source was recovered later. A margin would be above the floor of the next restore. */
+    assert_int_equal(version_after_arrival(3, NOW_US + 50), NOW_US + 51);
 }
 
 static void test_recover_leaves_later_migrations_without_a_gap(void **state)
 {
     (void)state;
-    assert_int_equal(version_after_arrival(2), 2);
+    assert_int_equal(version_after_arrival(2, 0), 2);
 }
 
 static void test_recover_raises_a_frozen_shard_that_returns(void **state)
