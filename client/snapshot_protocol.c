@@ -20,9 +20,12 @@
 
 enum {
     OBSERVE_ROUNDS_MAX = 5, /* of one attempt */
-    /* A pause lasts as long as the attempt, a few log commits. It is limited to this, or to
-     * PAUSE_COMMITS commits where those are slow, in case the client or another group stalls. */
+    /* A pause lasts as long as the attempt, a few log commits. It is limited to this, in case the
+     * client or another group stalls. */
     PAUSE_MS_MIN = 10,
+    /* After this many conflicts of a cluster snapshot, commits are taken to be slow in general.
+     * The limit then becomes PAUSE_COMMITS of the fastest round, and keeps growing. */
+    SHORT_PAUSE_CONFLICTS = 4,
     PAUSE_COMMITS = 4,
     CONFLICTS_PER_DOUBLING = 2,
 };
@@ -38,7 +41,7 @@ struct run {
     uint32_t *key_shards; /* [key_count] */
     bool *read;           /* [shard_count] */
     uint32_t conflicts;   /* attempts that ended with one */
-    uint64_t round_ns;    /* how long the last round took */
+    uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
     int error;
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     /* Of the current attempt: */
@@ -142,7 +145,6 @@ static bool call_round(struct run *run)
     deadline_ns = deadline_ns < run->wanted->deadline_ns ? deadline_ns : run->wanted->deadline_ns;
     const struct snapshot_part *failed =
         snapshot__call_all(run->parts, run->part_count, deadline_ns);
-    run->round_ns = clock_now_ns(run->client->clock) - began_ns;
     for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
         if (part->pending) {
             part->has_barrier = part->error == 0 && !part->response.conflict;
@@ -197,9 +199,14 @@ static bool place_shard(struct run *run, uint32_t shard)
 
 static uint32_t pause_ms(const struct run *run)
 {
+    /* An application waits for a key snapshot, so that one grows its limit at once. */
+    uint32_t short_pauses = run->wanted->key_count == 0 ? SHORT_PAUSE_CONFLICTS : 0;
+    if (run->conflicts < short_pauses) {
+        return PAUSE_MS_MIN;
+    }
     uint64_t limit_ms = PAUSE_COMMITS * run->round_ns / NS_PER_MS;
     limit_ms = limit_ms > PAUSE_MS_MIN ? limit_ms : PAUSE_MS_MIN;
-    uint32_t doublings = run->conflicts / CONFLICTS_PER_DOUBLING;
+    uint32_t doublings = (run->conflicts - short_pauses) / CONFLICTS_PER_DOUBLING;
     limit_ms <<= doublings < 8 ? doublings : 8;
     return limit_ms < SNAPSHOT_PAUSE_MS_MAX ? (uint32_t)limit_ms : SNAPSHOT_PAUSE_MS_MAX;
 }
@@ -287,9 +294,12 @@ static struct observed examine(struct run *run)
 static enum outcome observe(struct run *run)
 {
     for (uint32_t round = 0; round < OBSERVE_ROUNDS_MAX; round++) {
+        uint64_t began_ns = clock_now_ns(run->client->clock);
         if (!prepare_observe(run) || !call_round(run)) {
             return OUTCOME_ERROR;
         }
+        uint64_t took_ns = clock_now_ns(run->client->clock) - began_ns;
+        run->round_ns = run->round_ns == 0 || took_ns < run->round_ns ? took_ns : run->round_ns;
         if (any_conflict(run)) {
             return OUTCOME_CONFLICT;
         }
