@@ -31,6 +31,7 @@ struct taken_change {
     uint64_t number;
     uint64_t time_ms, ttl_ms;
     uint64_t txn; /* as msg_key_change.txn */
+    uint32_t locked_ms;
     size_t key_size;
     size_t value_size;
     uint8_t bytes[]; /* key, value */
@@ -48,6 +49,7 @@ struct watch_part {
     bool placed;                     /* `after` is known */
     /* by its group's clock, when it was placed: what was acknowledged by then is not behind. 0: unsaid */
     uint64_t asked_ms;
+    bool prepared;   /* as msg_watch_keys_response.prepared, when the part was placed */
     bool begun;      /* at this group */
     uint64_t after;  /* everything up to it was received, */
     uint64_t given;  /* and the program has everything up to this one */
@@ -155,10 +157,14 @@ void watch_places(struct skv_watch *watch, struct watch_place *out);
 /* What was acknowledged by this moment is not behind the places at which the watch began; unix time, of the group whose
  * clock is the last. 0: a server did not say. */
 uint64_t watch_begun_ms(struct skv_watch *watch);
+/* Whether a transaction was prepared in some shard when the watch began. If so, it may be an exception to the above. */
+bool watch_begun_with_prepared(struct skv_watch *watch);
 /* Of the last change given, which may be one that says that some are lost. */
 uint32_t watch_given_shard(const struct skv_watch *watch);
 /* The transaction that made that change, as msg_key_change.txn. */
 uint64_t watch_given_txn(const struct skv_watch *watch);
+/* As msg_key_change.locked_ms of that change. */
+uint32_t watch_given_locked_ms(const struct skv_watch *watch);
 /* The token of a watch of all keys that stands there; replaces *out. */
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out);
 

@@ -133,6 +133,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
                                     .time_ms = told->time_ms,
                                     .ttl_ms = told->ttl_ms,
                                     .txn = told->txn,
+                                    .locked_ms = told->locked_ms,
                                     .key_size = key.size,
                                     .value_size = value.size};
     if (key.size > 0) {
@@ -213,6 +214,7 @@ static void part_begun(struct watch_part *part, const struct msg_watch_keys_resp
         part->after = message->after;
         part->given = message->after;
         part->asked_ms = message->time_ms;
+        part->prepared = message->prepared;
         watch->unplaced--;
         pthread_cond_signal(&watch->changed);
     } else if (message->lost) {

@@ -28,6 +28,17 @@ uint64_t watch_begun_ms(struct skv_watch *watch)
     return begun_ms;
 }
 
+bool watch_begun_with_prepared(struct skv_watch *watch)
+{
+    bool found = false;
+    pthread_mutex_lock(&watch->room->mutex);
+    for (uint32_t i = 0; i < watch->part_count && !found; i++) {
+        found = watch->parts[i].prepared;
+    }
+    pthread_mutex_unlock(&watch->room->mutex);
+    return found;
+}
+
 uint32_t watch_given_shard(const struct skv_watch *watch)
 {
     ASSERT(watch->given != NULL);
@@ -38,6 +49,12 @@ uint64_t watch_given_txn(const struct skv_watch *watch)
 {
     ASSERT(watch->given != NULL);
     return watch->given->txn;
+}
+
+uint32_t watch_given_locked_ms(const struct skv_watch *watch)
+{
+    ASSERT(watch->given != NULL);
+    return watch->given->locked_ms;
 }
 
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out)

@@ -264,6 +264,7 @@ struct msg_key_change {
     uint64_t time_ms;
     uint64_t ttl_ms;
     uint64_t txn;
+    uint32_t locked_ms;
 };
 struct msg_shard_position {
     uint32_t shard;
@@ -281,6 +282,7 @@ struct msg_watch_keys_response {
     struct msg_shard_position *told;
     bool positions;
     uint64_t time_ms;
+    bool prepared;
 };
 
 void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message, struct buf *out);

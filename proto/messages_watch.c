@@ -76,6 +76,7 @@ static bool put_change(pb_ostream_t *stream, const pb_field_t *field, const void
     pb.time_ms = change->time_ms;
     pb.ttl_ms = change->ttl_ms;
     pb.txn = change->txn;
+    pb.locked_ms = change->locked_ms;
     return wire_put_message(stream, field, shardkv_v1_KeyChange_fields, &pb);
 }
 
@@ -103,6 +104,7 @@ void msg_watch_keys_response_encode(const struct msg_watch_keys_response *messag
     pb.next_group = message->next_group;
     pb.positions = message->positions;
     pb.time_ms = message->time_ms;
+    pb.prepared = message->prepared;
     wire_put_parts(&pb.changes, &changes, message->change_count, put_change, message);
     wire_put_parts(&pb.told, &told, message->told_count, put_told, message);
     wire_encode(shardkv_v1_WatchKeysResponse_fields, &pb, out);
@@ -147,6 +149,7 @@ static int take_change(void *context, struct bytes element)
                                                    .key = key.view,
                                                    .value = value.view,
                                                    .txn = pb.txn,
+                                                   .locked_ms = pb.locked_ms,
                                                    .time_ms = pb.time_ms,
                                                    .ttl_ms = pb.ttl_ms};
     return 0;
@@ -196,6 +199,7 @@ int msg_watch_keys_response_decode(struct bytes bytes, struct msg_watch_keys_res
     out->next_group = pb.next_group;
     out->positions = pb.positions;
     out->time_ms = pb.time_ms;
+    out->prepared = pb.prepared;
     out->change_count = changes_in.count;
     out->changes = changes_in.items;
     out->told_count = told_in.count;

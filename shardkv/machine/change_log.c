@@ -38,12 +38,14 @@ struct head {
     uint64_t time_ms;
     uint64_t ttl_ms;
     uint64_t txn;
-    uint32_t shard;
-    uint32_t kind;
+    uint32_t locked_ms;
+    uint16_t shard;
+    uint16_t kind;
     uint32_t key_size;
     uint32_t value_size;
 };
 static_assert(alignof(struct head) <= HEAD_ALIGNMENT, "heads are read where they lie");
+static_assert(SHARD_COUNT_MAX <= UINT16_MAX, "a shard number fits in a head");
 
 struct entry {
     const uint8_t *at;
@@ -63,7 +65,7 @@ struct shard_changes {
     struct ring ring;
     uint64_t *places;
     uint64_t first_number; /* of places[ring.first]; meaningless while there are none */
-    uint64_t gone; /* the newest number that was here, or passed unseen, and is not any more */
+    uint64_t gone;    /* the newest number that was here, or passed unseen, and is not any more */
     uint64_t gap_end; /* `gone` when the numbers last jumped */
 };
 
@@ -211,6 +213,7 @@ static struct kept_change change_at(const uint8_t *at)
                                 .time_ms = head->time_ms,
                                 .ttl_ms = head->ttl_ms,
                                 .txn = head->txn,
+                                .locked_ms = head->locked_ms,
                                 .key = bytes_of(key, head->key_size),
                                 .value = bytes_of(key + head->key_size, head->value_size)};
 }
@@ -322,8 +325,9 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
                               .time_ms = change->time_ms,
                               .ttl_ms = change->ttl_ms,
                               .txn = change->txn,
-                              .shard = change->shard,
-                              .kind = (uint32_t)change->kind,
+                              .locked_ms = change->locked_ms,
+                              .shard = (uint16_t)change->shard,
+                              .kind = (uint16_t)change->kind,
                               .key_size = (uint32_t)change->key.size,
                               .value_size = (uint32_t)change->value.size};
     uint32_t size = size_of(&head);

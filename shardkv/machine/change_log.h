@@ -26,9 +26,10 @@ struct kept_change {
     uint64_t number;
     struct bytes key;
     struct bytes value;
-    uint64_t time_ms; /* log time of its entry */
-    uint64_t ttl_ms;  /* that the key had then; 0: it does not expire */
-    uint64_t txn;     /* as msg_key_change.txn */
+    uint64_t time_ms;   /* log time of its entry */
+    uint64_t ttl_ms;    /* that the key had then; 0: it does not expire */
+    uint64_t txn;       /* as msg_key_change.txn */
+    uint32_t locked_ms; /* as msg_key_change.locked_ms */
 };
 
 struct change_log *change_log_create(uint64_t bytes_max); /* gives */

@@ -16,6 +16,7 @@ struct imported_change {
     uint64_t time_ms;
     uint64_t ttl_ms;
     uint64_t txn;
+    uint32_t locked_ms;
     uint32_t key_size;
     enum key_change_kind kind;
 };
@@ -127,6 +128,7 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
                                                  .time_ms = change->time_ms,
                                                  .ttl_ms = change->ttl_ms,
                                                  .txn = change->txn,
+                                                 .locked_ms = change->locked_ms,
                                                  .key_size = (uint32_t)change->key.size,
                                                  .kind = change->kind};
     shard->range.last++;
@@ -164,7 +166,8 @@ void imported_changes_read(const struct imported_changes *imported, uint32_t sha
             .value = bytes_of(data.data + change->key_size, data.size - change->key_size),
             .time_ms = change->time_ms,
             .ttl_ms = change->ttl_ms,
-            .txn = change->txn};
+            .txn = change->txn,
+            .locked_ms = change->locked_ms};
         bytes += data.size;
     }
 }

@@ -58,9 +58,12 @@ void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *co
     }
     /* A prepared transaction finishes as of the shard time at which it was prepared. A shard without expiring keys
      * arrives without its clock. If this group's log time were earlier, the transaction would take a key that it has
-     * just written with a TTL for expired. */
+     * just written with a TTL for expired. If it were later, the transaction would seem older than it is. */
     const struct txn_entry *entry =
         txn_table_has(&machine->txns, shard) ? machine->txns.shards[shard].prepared : NULL;
+    if (entry != NULL && record->first_end_ms == 0) {
+        now_ms = command->has_clock ? source_ms : 0;
+    }
     for (; entry != NULL; entry = entry->next) {
         now_ms = entry->number > now_ms ? entry->number : now_ms;
     }

@@ -168,6 +168,8 @@ struct kv_due_txns {
  * has. */
 bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv_due_txns *out);
 void kv_due_txns_clear(struct kv_due_txns *due);
+/* Whether a transaction is prepared in the shard. Any thread. */
+bool kv_machine_has_prepared(struct kv_machine *machine, uint32_t shard);
 
 /* ---- the source's side of a move, once the shard is frozen: any thread ----
  *

@@ -225,11 +225,12 @@ struct kv_row_change {
     uint32_t shard;
     struct bytes key; /* borrowed until the batch is written, as is the value */
     struct bytes value;
-    struct bytes base; /* APPEND: the value so far */
-    uint64_t end_ms;   /* SET, APPEND: from when on the row is gone; 0: never */
-    uint64_t filed_ms; /* the end that it had (kv_row_view), if that is known */
-    uint64_t txn;      /* for the change log, as msg_key_change.txn; 0: not in a transaction */
-    bool ended;        /* DELETE: because that was over */
+    struct bytes base;  /* APPEND: the value so far */
+    uint64_t end_ms;    /* SET, APPEND: from when on the row is gone; 0: never */
+    uint64_t filed_ms;  /* the end that it had (kv_row_view), if that is known */
+    uint64_t txn;       /* for the change log, as msg_key_change.txn; 0: not in a transaction */
+    uint32_t locked_ms; /* the same, as msg_key_change.locked_ms */
+    bool ended;         /* DELETE: because that was over */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
  * back. The first release gave none to deletes (then: 0), and its replicas apply the same log: so deletes take

@@ -16,7 +16,8 @@
 struct txn_run {
     struct kv_machine *machine;
     uint32_t shard;
-    uint64_t txn; /* in its changes */
+    uint64_t txn;       /* in its changes */
+    uint32_t locked_ms; /* the same */
     struct txn_step steps[TXN_STEPS_MAX];
     uint32_t count;
     size_t sizes[TXN_STEPS_MAX]; /* of the key's value after each step that writes */
@@ -128,6 +129,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
                                                                     : KV_ROW_SET,
                                  .shard = run->shard,
                                  .txn = run->txn,
+                                 .locked_ms = run->locked_ms,
                                  .key = step->key,
                                  .value = step->value};
     struct kv_row_view row = {0};
@@ -208,6 +210,7 @@ static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
     run->shard = shard;
     run->txn = change_txn(machine, shard, id);
     run->copied = 0;
+    run->locked_ms = 0;
     return run;
 }
 
@@ -231,11 +234,23 @@ int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps
     return error;
 }
 
+/* How long ago the entry was prepared. A shard that migrated without its clock has no offset to the log time. Its
+ * entries count from their arrival, because too large a result would date a transaction before it was sent. */
+static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_entry *entry)
+{
+    bool has_own_clock = machine->shards[entry->shard].clock_ahead_ms != 0;
+    uint64_t since_ms = has_own_clock ? entry->number : entry->since_ms;
+    uint64_t now_ms = kv__shard_time(machine, entry->shard);
+    uint64_t locked_ms = now_ms > since_ms ? now_ms - since_ms : 0;
+    return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
+}
+
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result)
 {
     struct txn_run *run = run_create(machine, entry->shard, &entry->id);
     run->count = entry->step_count;
+    run->locked_ms = locked_ms_of(machine, entry);
     memcpy(run->steps, entry->steps, entry->step_count * sizeof(run->steps[0]));
     int error = make_changes(run, result);
     free(run);

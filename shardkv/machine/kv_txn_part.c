@@ -1,4 +1,4 @@
-/* One shard's part in a transaction over several (proto/transaction.h). Apply thread, but for kv_machine_txns_due.
+/* One shard's part in a transaction over several (proto/transaction.h). Apply thread, but for kv_machine_*.
  *
  *   at another shard                                at the home
  *   (nothing) --PREPARE--> PREPARED                 (nothing) --DECIDE--> DECIDED --FORGET--> (nothing)
@@ -247,6 +247,18 @@ bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv
     atomic_store(&machine->txns_told, any);
     kv__apply_unlock(machine);
     return any;
+}
+
+bool kv_machine_has_prepared(struct kv_machine *machine, uint32_t shard)
+{
+    if (!atomic_load(&machine->txns_told)) {
+        return false;
+    }
+    kv__apply_lock(machine);
+    bool found =
+        txn_table_has(&machine->txns, shard) && machine->txns.shards[shard].prepared != NULL;
+    kv__apply_unlock(machine);
+    return found;
 }
 
 void kv_due_txns_clear(struct kv_due_txns *due)

@@ -9,7 +9,7 @@
  * The destination's leader fetches it (kv_history_read) and proposes it as KV_COMMAND_HISTORY, which gives it to every
  * replica and makes the group keep changes. The history is packed as a sequence of
  *
- *     varint number, u8 kind, varint age_ms, varint ttl_ms, varint txn, sized key, sized value
+ *     varint number, u8 kind, varint age_ms, varint ttl_ms, varint txn, varint locked_ms, sized key, sized value
  *
  * with an age instead of a time, because the log times of two groups are unrelated. */
 #include "shardkv/machine/kv_machine_internal.h"
@@ -42,6 +42,7 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
                                                            .key = change->key,
                                                            .value = row->value,
                                                            .txn = txn,
+                                                           .locked_ms = change->locked_ms,
                                                            .time_ms = machine->time_ms,
                                                            .ttl_ms = ttl_ms});
     metric_add(&watch_change_count, 1);
@@ -93,7 +94,7 @@ uint64_t kv_machine_keep_requests(struct kv_machine *machine)
 
 /* ---- history of a migrating shard ---- */
 
-enum { PACKED_CHANGE_OVERHEAD_BYTES_MAX = 6 * 10 + 1 };
+enum { PACKED_CHANGE_OVERHEAD_BYTES_MAX = 7 * 10 + 1 };
 
 /* False: the change does not fit, and nothing was appended. */
 static bool pack_change(const struct kept_change *change, const struct kv_history_request *request,
@@ -110,6 +111,7 @@ static bool pack_change(const struct kept_change *change, const struct kv_histor
     put_varint(out, age_ms > 0 ? (uint64_t)age_ms : 0);
     put_varint(out, change->ttl_ms);
     put_varint(out, change->txn);
+    put_varint(out, change->locked_ms);
     put_sized(out, change->key);
     put_sized(out, change->value);
     return true;
@@ -126,6 +128,7 @@ static bool unpack_change(struct reader *reader, uint32_t shard, uint64_t now_ms
     out->time_ms = now_ms - get_varint(reader);
     out->ttl_ms = get_varint(reader);
     out->txn = get_varint(reader);
+    out->locked_ms = (uint32_t)get_varint(reader);
     out->key = get_sized(reader, KEY_BYTES_MAX);
     out->value = get_sized(reader, VALUE_BYTES_MAX);
     return !reader->failed && out->number != 0 && out->key.size > 0 &&

@@ -191,6 +191,7 @@ struct served {
     uint32_t shard;
     int error;
     uint64_t newest;
+    bool prepared;
 };
 
 static void begin(struct key_watch *hub, struct watch *watch, const struct kv_table *table,
@@ -215,7 +216,7 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
     watch->state = WATCH_BEHIND;
     watch__list_add(&hub->behind, watch);
     struct msg_watch_keys_response response = {
-        .after = watch->after, .lost = lost, .time_ms = hub->read_ms};
+        .after = watch->after, .lost = lost, .time_ms = hub->read_ms, .prepared = served->prepared};
     watch__answer(hub, watch, 0, NULL, &response);
 }
 
@@ -230,6 +231,8 @@ static void begin_all(struct key_watch *hub, const struct kv_table *table)
         struct served *served = watch->shard < table->shard_count ? &shards[watch->shard] : &none;
         if (served->error == 0 && served->shard == 0) {
             served->shard = watch->shard + 1; /* it was looked at */
+            /* Before the version, so that a transaction that finishes meanwhile is in one of them. */
+            served->prepared = kv_machine_has_prepared(machine, watch->shard);
             served->error = kv_machine_served_version(machine, watch->shard, &served->newest);
         }
         begin(hub, watch, table, served);

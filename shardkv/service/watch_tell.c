@@ -128,6 +128,7 @@ static void put_change(const struct key_watch *hub, const struct kept_change *ch
                                   .key = change->key,
                                   .value = change->value,
                                   .txn = change->txn,
+                                  .locked_ms = change->locked_ms,
                                   .time_ms = timed ? hub->log_begun_ms + change->time_ms : 0,
                                   .ttl_ms = change->ttl_ms};
     const struct msg_watch_keys_response response = {.change_count = 1, .changes = &told};

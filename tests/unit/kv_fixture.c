@@ -315,8 +315,8 @@ int kv_single_config(struct kv_single *single, uint64_t number, uint32_t shard_c
     return answer;
 }
 
-int kv_copy_shard(struct kv_single *from, struct kv_single *to, uint32_t shard, uint64_t number,
-                  size_t bytes_max)
+static int copy_shard(struct kv_single *from, struct kv_single *to, uint32_t shard, uint64_t number,
+                      size_t bytes_max, bool with_clock)
 {
     struct kv_move_rows rows = {0};
     uint64_t to_group = to->replica.group_id;
@@ -350,16 +350,31 @@ int kv_copy_shard(struct kv_single *from, struct kv_single *to, uint32_t shard, 
         assert_int_equal(kv_move_scan_step(from->replica.machine, &scan, 3), 0);
     }
     struct kv_table *table = kv_machine_table(to->replica.machine);
-    answer = kv_single_run(to, &(struct kv_command){
-                                   .kind = KV_COMMAND_INSTALL,
-                                   .shard = shard,
-                                   .number = number,
-                                   .generation = table->shards[shard].generation,
-                                   .row_count = scan.sums.rows,
-                                   .row_bytes = scan.sums.bytes,
-                                   .checksum = scan.sums.checksum,
-                               });
+    answer =
+        kv_single_run(to, &(struct kv_command){
+                              .kind = with_clock ? KV_COMMAND_INSTALL_CLOCK : KV_COMMAND_INSTALL,
+                              .has_clock = with_clock,
+                              .clock_offset_ms = from->log.time_ms - to->log.time_ms,
+                              .shard = shard,
+                              .number = number,
+                              .generation = table->shards[shard].generation,
+                              .row_count = scan.sums.rows,
+                              .row_bytes = scan.sums.bytes,
+                              .checksum = scan.sums.checksum,
+                          });
     kv_table_unref(table);
     kv_move_scan_deinit(&scan);
     return answer;
+}
+
+int kv_copy_shard(struct kv_single *from, struct kv_single *to, uint32_t shard, uint64_t number,
+                  size_t bytes_max)
+{
+    return copy_shard(from, to, shard, number, bytes_max, false);
+}
+
+int kv_copy_shard_with_clock(struct kv_single *from, struct kv_single *to, uint32_t shard,
+                             uint64_t number, size_t bytes_max)
+{
+    return copy_shard(from, to, shard, number, bytes_max, true);
 }

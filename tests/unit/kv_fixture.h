@@ -97,6 +97,9 @@ int kv_single_config(struct kv_single *single, uint64_t number, uint32_t shard_c
  * destination's last answer. */
 int kv_copy_shard(struct kv_single *from, struct kv_single *to, uint32_t shard, uint64_t number,
                   size_t bytes_max);
+/* As version 0.3 does it, with KV_COMMAND_INSTALL_CLOCK. The shard must use the log time of `from`. */
+int kv_copy_shard_with_clock(struct kv_single *from, struct kv_single *to, uint32_t shard,
+                             uint64_t number, size_t bytes_max);
 
 #define KEY(text) bytes_of_string(text)
 

@@ -24,6 +24,8 @@ struct options {
     bool torn_backups;       /* as version 0.2 takes them */
     /* Before this step, as version 0.2: no transaction IDs and no snapshots. */
     uint32_t upgrade_step;
+    /* Every other transfer has a coordinator shard without writes, so its commit makes no change. */
+    bool silent_commits;
 };
 
 struct change {
@@ -31,6 +33,7 @@ struct change {
     int64_t balance;
     uint64_t txn;
     uint64_t time_ms;
+    uint32_t locked_ms;
 };
 
 struct bank {
@@ -40,11 +43,12 @@ struct bank {
     struct rng rng;
     uint32_t step;
 
-    int64_t history[STEPS][ACCOUNTS]; /* after each step; a transfer counts from its first change */
+    int64_t history[STEPS][ACCOUNTS]; /* after each step; a transfer counts from its commit */
     int64_t committed[ACCOUNTS];
     int64_t stored[ACCOUNTS];
     uint64_t versions[ACCOUNTS];
     uint64_t locked_by[ACCOUNTS]; /* the transaction that has yet to change it; 0: none */
+    uint32_t locked_step[ACCOUNTS];
     struct change changes[SHARDS][4 * STEPS];
     uint64_t change_counts[SHARDS];
 
@@ -113,11 +117,13 @@ static uint32_t shard_of(uint8_t account)
 static void store(struct bank *bank, uint8_t account, uint64_t txn)
 {
     uint32_t shard = shard_of(account);
+    bool prepared = bank->options.silent_commits && bank->locked_by[account] != 0;
     bank->stored[account] = bank->committed[account];
     bank->changes[shard][bank->change_counts[shard]++] =
         (struct change){.account = account,
                         .balance = bank->stored[account],
                         .txn = is_upgraded(bank) ? txn : CHANGE_TXN_UNKNOWN,
+                        .locked_ms = prepared ? bank->step - bank->locked_step[account] : 0,
                         .time_ms = now_ms(bank) + (uint64_t)bank->options.skew_ms[shard]};
     bank->versions[account] = bank->change_counts[shard];
 }
@@ -153,7 +159,14 @@ static void run_clients(struct bank *bank)
         bank->committed[from] -= amount;
         bank->committed[to] += amount;
         bank->locked_by[to] = txn;
-        store(bank, from, txn);
+        /* Often earlier than the commit, at which the transfer must still be dated. */
+        bank->locked_step[to] = bank->step - (uint32_t)(bank->step % 3 == 0);
+        if (bank->options.silent_commits && bank->step % 2 == 0) {
+            bank->locked_by[from] = txn;
+            bank->locked_step[from] = bank->step;
+        } else {
+            store(bank, from, txn);
+        }
     }
     finish_transfer(bank, random_account(bank));
     bank->committed[0]++;
@@ -230,6 +243,7 @@ static void record_shard(struct bank *bank, uint32_t shard)
                                               .number = bank->places[shard].after,
                                               .time_ms = change->time_ms,
                                               .txn = change->txn,
+                                              .locked_ms = change->locked_ms,
                                               .key = bytes_of(&change->account, 1),
                                               .value = bytes_of(&change->balance, sizeof(int64_t)),
                                           });
@@ -354,6 +368,19 @@ static void test_restore_with_synchronized_clocks_is_exact(void **state)
     assert_true(tally.completed > tally.restores / 2);
 }
 
+static void test_restore_has_transactions_that_committed_without_a_change(void **state)
+{
+    struct tally tally = restore_all(*state, &(struct options){.seed = 7, .silent_commits = true});
+    assert_int_equal(tally.warned, 0);
+    assert_int_equal(tally.inexact, 0);
+}
+
+static void test_restore_of_such_transactions_with_skew_splits_nothing(void **state)
+{
+    const struct options options = {.seed = 8, .silent_commits = true, .skew_ms = {-40, -25, 3}};
+    assert_int_equal(restore_all(*state, &options).warned, 0);
+}
+
 static void test_restore_with_small_skew_splits_nothing(void **state)
 {
     struct tally tally = restore_all(*state, &(struct options){.seed = 2, .skew_ms = {-9, 0, 14}});
@@ -396,6 +423,8 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(test_restore_with_synchronized_clocks_is_exact),
+        TEST(test_restore_has_transactions_that_committed_without_a_change),
+        TEST(test_restore_of_such_transactions_with_skew_splits_nothing),
         TEST(test_restore_with_small_skew_splits_nothing),
         TEST(test_restore_with_large_skew_splits_nothing),
         TEST(test_restore_completes_transactions_of_a_torn_backup),

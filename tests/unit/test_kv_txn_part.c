@@ -444,6 +444,76 @@ static void test_moves_with_its_shard(void **state)
     kv_single_close(&to.single);
 }
 
+/* ---- the age of a prepared transaction, for point-in-time recovery ---- */
+
+enum { LOCKED_MS = 5000, ENTRIES_MS = 50 /* each log entry takes a millisecond */ };
+
+/* Finishes transaction 1, and returns locked_ms of its change. */
+static uint32_t finish_locked_ms(struct fixture *fixture)
+{
+    struct kv_machine *machine = fixture->single.replica.machine;
+    struct kv_command keep = {.kind = KV_COMMAND_KEEP, .number = 1};
+    assert_int_equal(kv_single_run(&fixture->single, &keep), 0);
+    assert_true(kv_machine_has_prepared(machine, 0));
+    assert_false(kv_machine_has_prepared(machine, 1));
+    uint64_t number = part(fixture, TXN_FINISH, 1, 0, NULL).version;
+    assert_false(kv_machine_has_prepared(machine, 0));
+    assert_int_equal(kv_single_put(&fixture->single, 0, fixture->here[0], "x").error, 0);
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    assert_true(
+        change_log_read_shard(kv_machine_changes(machine), 0, number - 1, UINT64_MAX, piece));
+    assert_int_equal(piece->count, 2);
+    assert_int_equal(piece->changes[1].locked_ms, 0);
+    uint32_t locked_ms = piece->changes[0].locked_ms;
+    change_piece_release(piece);
+    free(piece);
+    return locked_ms;
+}
+
+static void test_finished_change_has_the_time_since_the_prepare(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step step = put_of(fixture->here[0], "new");
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &step).error, 0);
+    fixture->single.log.time_ms += LOCKED_MS;
+    assert_in_range(finish_locked_ms(fixture), LOCKED_MS, LOCKED_MS + ENTRIES_MS);
+}
+
+/* The transaction is prepared for LOCKED_MS at each group. The destination's log time is an hour later. */
+static uint32_t locked_ms_after_migration(struct fixture *from, bool with_clock)
+{
+    struct fixture to = *from;
+    kv_single_open(&to.single, 2);
+    to.sequence = 1000;
+    to.single.log.time_ms += 3600 * 1000;
+    const uint64_t before[] = {1, 1};
+    const uint64_t after[] = {2, 1};
+    struct txn_step step = put_of(from->here[0], "new");
+    assert_int_equal(part(from, TXN_PREPARE, 1, 0, &step).error, 0);
+    from->single.log.time_ms += LOCKED_MS;
+    assert_int_equal(kv_single_config(&to.single, 1, SHARDS, before, (const uint64_t[]){0, 0}), 0);
+    assert_int_equal(kv_single_config(&from->single, 2, SHARDS, after, before), 0);
+    assert_int_equal(kv_single_config(&to.single, 2, SHARDS, after, before), 0);
+    int error = with_clock ? kv_copy_shard_with_clock(&from->single, &to.single, 0, 2, 64)
+                           : kv_copy_shard(&from->single, &to.single, 0, 2, 64);
+    assert_int_equal(error, 0);
+    to.single.log.time_ms += LOCKED_MS;
+    uint32_t locked_ms = finish_locked_ms(&to);
+    kv_single_close(&to.single);
+    return locked_ms;
+}
+
+static void test_time_since_the_prepare_survives_a_migration(void **state)
+{
+    assert_in_range(locked_ms_after_migration(*state, true), 2 * LOCKED_MS,
+                    2 * LOCKED_MS + ENTRIES_MS);
+}
+
+static void test_time_since_the_prepare_restarts_without_the_shard_clock(void **state)
+{
+    assert_in_range(locked_ms_after_migration(*state, false), LOCKED_MS, LOCKED_MS + ENTRIES_MS);
+}
+
 /* ---- bounds ---- */
 
 static void test_too_many_locked_steps_wait(void **state)
@@ -523,6 +593,9 @@ int main(void)
         TEST(test_due_when_the_owners_time_is_over),
         TEST(test_scan_stops_before_a_locked_key),
         TEST(test_moves_with_its_shard),
+        TEST(test_finished_change_has_the_time_since_the_prepare),
+        TEST(test_time_since_the_prepare_survives_a_migration),
+        TEST(test_time_since_the_prepare_restarts_without_the_shard_clock),
         TEST(test_too_many_locked_steps_wait),
         TEST(test_damaged_parts_are_refused),
     };

@@ -5,8 +5,8 @@
  *   marker    takes a mark every second (mark.h). When the recorder has reached it, the journal is complete up to the
  *             mark's time, and the recorder writes a consistent point (journal_file.h)
  *
- * A mark is a cluster snapshot only if a transaction was recorded since the last snapshot. Otherwise the recorder's own
- * position is consistent, so a cluster without transactions gets no log entries.
+ * A mark is a cluster snapshot only if a transaction is prepared, or was recorded since the last snapshot. Otherwise the
+ * recorder's own position is consistent, so a cluster without transactions gets no log entries.
  *
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
@@ -207,6 +207,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
                                .shard = shard,
                                .number = change->version,
                                .txn = txn,
+                               .locked_ms = watch_given_locked_ms(follower->watch),
                                .time_ms = bound_time(follower, change->time_ms),
                                .ttl_ms = change->ttl_ms,
                                .key = bytes_of(change->key, change->key_size),
@@ -269,7 +270,7 @@ static bool write_mark(struct follower *follower, const struct mark *mark)
             }
         }
         item.ahead = ahead;
-    } else if (has_open_txns(follower)) {
+    } else if (has_open_txns(follower) || mark->prepared) {
         if (mark->kind == MARK_POSITIONS) {
             return false;
         }

@@ -23,7 +23,7 @@ enum {
 };
 
 /* The low bits of the number of a JOURNAL_WHOLE item; see journal_file.h. */
-enum extension { EXTENSION_NONE, EXTENSION_TXN, EXTENSION_AHEAD, EXTENSION_POINT };
+enum extension { EXTENSION_LOCKED, EXTENSION_TXN, EXTENSION_AHEAD, EXTENSION_POINT };
 enum { EXTENSION_BITS = 2, EXTENSION_MASK = (1 << EXTENSION_BITS) - 1 };
 static_assert(CHANGE_TXN_MAX <= UINT64_MAX >> EXTENSION_BITS, "an ID fits beside these bits");
 
@@ -166,6 +166,10 @@ void journal_writer_put(struct journal_writer *writer, const struct journal_item
         const struct journal_item txn = extension_item(EXTENSION_TXN, item->txn);
         put_item(writer, &txn);
         writer->txn = item->txn;
+    }
+    if (journal_is_change(item->kind) && item->locked_ms != 0) {
+        const struct journal_item locked = extension_item(EXTENSION_LOCKED, item->locked_ms);
+        put_item(writer, &locked);
     }
     put_item(writer, item);
 }
@@ -392,8 +396,9 @@ static bool decode_extension(struct journal_reader *reader, struct journal_item 
             .kind = JOURNAL_POINT, .time_ms = item->time_ms, .ahead = reader->ahead};
         reader->ahead_used = true;
         break;
-    case EXTENSION_NONE:
-        break;
+    case EXTENSION_LOCKED:
+        reader->locked_ms = (uint32_t)payload;
+        return payload == 0; /* a plain JOURNAL_WHOLE */
     }
     return true;
 }
@@ -411,6 +416,8 @@ enum journal_step journal_reader_next(struct journal_reader *reader, struct jour
              !decode_extension(reader, item));
     if (step == JOURNAL_ITEM && journal_is_change(item->kind)) {
         item->txn = reader->txn;
+        item->locked_ms = reader->locked_ms;
+        reader->locked_ms = 0;
     }
     return step;
 }

@@ -26,6 +26,7 @@
  * `number`. Version 0.2 ignores that field, so it can still read and continue the journal after a rollback.
  *
  *   number & 3   number >> 2
+ *   0            milliseconds, > 0  the next change has this journal_item.locked_ms; time_ms is 0
  *   1            a transaction ID   the following changes of this file have this journal_item.txn; time_ms is 0
  *   2            a count            the shard's last so many changes are not in the next point; time_ms is 0
  *   3            0                  a consistent point
@@ -58,7 +59,8 @@ struct journal_item {
     uint64_t ttl_ms;  /* PUT: how long the key had to live then; 0: it does not expire */
     struct bytes key;
     struct bytes value;
-    uint64_t txn; /* of a change: as msg_key_change.txn */
+    uint64_t txn;       /* of a change: as msg_key_change.txn */
+    uint32_t locked_ms; /* of a change: as msg_key_change.locked_ms */
     /* POINT: [shard_count], how many of each shard's last changes are not in it; NULL: all are */
     const uint64_t *ahead;
 };
@@ -115,6 +117,7 @@ struct journal_reader {
     size_t at;                  /* in it */
     uint32_t items_left;        /* in it */
     uint64_t txn;               /* of the next change */
+    uint32_t locked_ms;         /* the same */
     uint64_t *ahead;            /* [head.shard_count], of the next point */
     bool ahead_used;            /* by the point that was returned last */
     char why[BACKUP_WHY_BYTES]; /* what is wrong, with the offset; "" if nothing is */

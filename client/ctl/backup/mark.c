@@ -49,6 +49,7 @@ static bool take_positions(struct mark_source *source, struct mark *out, char *w
         out->versions[i] = places[i].after;
     }
     free(places);
+    out->prepared = watch_begun_with_prepared(watch);
     uint64_t server_ms = watch_begun_ms(watch);
     if (server_ms != 0) {
         check_skew(source, out->time_ms, server_ms);
@@ -93,8 +94,9 @@ bool mark_take(struct mark_source *source, bool wants_snapshot, struct mark *out
     char why[BACKUP_WHY_BYTES] = "";
     /* Positions come first even if a snapshot is wanted. While a group is down, a snapshot would fail, and would pause
      * transactions in the other groups for nothing. */
-    bool taken = take_positions(source, out, why, sizeof(why)) &&
-                 (!wants_snapshot || take_snapshot(source, out, why, sizeof(why)));
+    bool taken =
+        take_positions(source, out, why, sizeof(why)) &&
+        (!(wants_snapshot || out->prepared) || take_snapshot(source, out, why, sizeof(why)));
     if (!taken && !source->reported_failure) {
         fprintf(stderr, "note: %s; later times cannot be restored until all groups answer\n", why);
     }

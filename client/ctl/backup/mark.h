@@ -15,6 +15,7 @@ struct mark {
     enum mark_kind kind;
     uint64_t time_ms;   /* Unix time by this machine's clock */
     uint64_t *versions; /* [shard_count]: the newest change of each shard */
+    bool prepared; /* a transaction was prepared: only a snapshot has it if it was acknowledged */
 };
 
 struct mark_source {

@@ -186,6 +186,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
 {
     struct past *past = reading->past;
     uint64_t known = reading->manifest->shards[item->shard].change;
+    bool locked = item->time_ms <= past->at_ms + item->locked_ms;
     item->time_ms = time_of(reading->times, item);
     if (item->number <= known) {
         reading->behind -= item->number == known;
@@ -209,7 +210,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
         txn_cut_include(&reading->cut, item);
         reading->added[item->shard] = item->number;
     } else {
-        txn_cut_defer(&reading->cut, change, item->txn);
+        txn_cut_defer(&reading->cut, change, item->txn, locked && item->locked_ms != 0);
     }
     return FOUND;
 }
@@ -278,7 +279,8 @@ static enum found walk_changes(struct reading *reading, struct journal_walk *wal
         found = take_item(reading, &walk->now, &item, why, why_size);
     }
     if (found == FOUND) {
-        bool whole = txn_cut_complete(&reading->cut, add_completing, past) && reading->closed;
+        const uint64_t *point = reading->closed ? reading->point : NULL;
+        bool whole = txn_cut_complete(&reading->cut, point, add_completing, past) && point != NULL;
         past->may_split = backup_suffices ? !reading->manifest->consistent : !whole;
     }
     return found;

@@ -14,6 +14,7 @@ struct deferred_change {
     uint64_t txn;
     struct past_change *change;
     struct deferred_change *previous; /* of the same key; set by txn_cut_complete */
+    bool locked;
     bool selected;
 };
 
@@ -64,7 +65,7 @@ void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *plac
     cut->included_count = 0;
 }
 
-void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn)
+void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn, bool locked)
 {
     ASSERT(txn != CHANGE_TXN_NONE);
     if (txn == CHANGE_TXN_UNKNOWN) {
@@ -74,7 +75,8 @@ void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn
     }
     cut->deferred =
         grow(cut->deferred, cut->deferred_count, &cut->deferred_capacity, sizeof(*cut->deferred));
-    cut->deferred[cut->deferred_count++] = (struct deferred_change){.txn = txn, .change = change};
+    cut->deferred[cut->deferred_count++] =
+        (struct deferred_change){.txn = txn, .change = change, .locked = locked};
 }
 
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions)
@@ -165,7 +167,24 @@ static void select_txn(struct txn_cut *cut, uint64_t txn, struct selection *sele
     }
 }
 
-bool txn_cut_complete(struct txn_cut *cut, txn_cut_restore_fn *restore, void *context)
+/* Rule 3. Of a transaction after the point, some changes may not have been read. */
+static void select_locked(struct txn_cut *cut, const uint64_t *point, struct selection *selection)
+{
+    for (size_t i = 0; i < cut->deferred_count;) {
+        uint64_t txn = cut->deferred[i].txn;
+        bool wanted = true;
+        for (; i < cut->deferred_count && cut->deferred[i].txn == txn; i++) {
+            const struct past_change *change = cut->deferred[i].change;
+            wanted = wanted && cut->deferred[i].locked && change->number <= point[change->shard];
+        }
+        if (wanted) {
+            select_txn(cut, txn, selection);
+        }
+    }
+}
+
+bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restore_fn *restore,
+                      void *context)
 {
     struct selection selection = {.items = mem_calloc(cut->deferred_count + 1, sizeof(size_t))};
     if (cut->deferred_count > 0) {
@@ -173,6 +192,9 @@ bool txn_cut_complete(struct txn_cut *cut, txn_cut_restore_fn *restore, void *co
     }
     for (size_t i = 0; i < cut->included_count; i++) {
         select_txn(cut, cut->included[i].txn, &selection);
+    }
+    if (point != NULL) {
+        select_locked(cut, point, &selection);
     }
     for (size_t i = 0; i < selection.count; i++) { /* the selection grows meanwhile */
         struct deferred_change *selected = &cut->deferred[selection.items[i]];
@@ -189,7 +211,7 @@ bool txn_cut_complete(struct txn_cut *cut, txn_cut_restore_fn *restore, void *co
         included_unknown = included_unknown || cut->unknown[i] != 0;
     }
     if (cut->deferred_unknown) {
-        return !included_unknown && cut->included_count == 0;
+        return !included_unknown && cut->included_count == 0 && selection.count == 0;
     }
     return !included_unknown || selection.count == cut->deferred_count;
 }

@@ -4,11 +4,15 @@
  * It stops at a consistent point (journal_file.h) that covers every included change. All changes of an included
  * transaction have then been read, and txn_cut_complete selects the smallest set of deferred changes such that
  *
- *   1. a transaction with one restored change has all of its changes restored, and
- *   2. a restored change of a key follows every transaction that changed the key before it.
+ *   1. a transaction with one restored change has all of its changes restored,
+ *   2. a restored change of a key follows every transaction that changed the key before it, and
+ *   3. a transaction in the consistent point is restored if all keys that it changes were locked at the cut.
  *
  * A transaction locks its keys before it makes its first change. So rule 2 selects a further transaction only if the
- * servers' clocks disagree. No clock affects either rule. Pure; one thread. */
+ * servers' clocks disagree. No clock affects rules 1 and 2.
+ *
+ * Rule 3 is for a transaction whose coordinator shard has only conditions. Its commit makes no change, and the client
+ * may acknowledge it long before a participant makes one. Pure; one thread. */
 #ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
 #define CLIENT_CTL_BACKUP_TXN_CUT_H
 
@@ -43,15 +47,18 @@ void txn_cut_deinit(struct txn_cut *cut);
 void txn_cut_include(struct txn_cut *cut, const struct journal_item *change);
 /* Includes all changes up to `places`, without knowing their transactions. */
 void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *places);
-/* takes `change`. `txn` is as journal_item.txn, but not CHANGE_TXN_NONE: such a change is never needed. */
-void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn);
+/* takes `change`. `txn` is as journal_item.txn, but not CHANGE_TXN_NONE: such a change is never needed.
+ * `locked`: the transaction had prepared this change by the time of the cut. */
+void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn, bool locked);
 /* Forgets the transactions that the consistent point shows to be complete. `versions`: [shard_count]. */
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions);
 
 /* Takes the change. */
 typedef void txn_cut_restore_fn(void *context, struct past_change *change);
 /* Passes the selected changes to `restore`, in any order; call it once, at the end. Returns false if a transaction may
- * remain split because some changes do not identify theirs. */
-bool txn_cut_complete(struct txn_cut *cut, txn_cut_restore_fn *restore, void *context) MUST_USE;
+ * remain split because some changes do not identify theirs. `point`: [shard_count], the consistent point at which the
+ * caller stopped; NULL: there is none, and rule 3 does not apply. */
+bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restore_fn *restore,
+                      void *context) MUST_USE;
 
 #endif
