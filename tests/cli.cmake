@@ -9,6 +9,9 @@ add_test(NAME cluster.Backup COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/backup_
 set_tests_properties(cluster.Backup PROPERTIES LABELS cluster TIMEOUT 420)
 add_test(NAME cluster.PointInTime COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/point_in_time_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(cluster.PointInTime PROPERTIES LABELS cluster TIMEOUT 300)
+add_test(NAME cluster.PointInTimeUnfinished
+         COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/point_in_time_unfinished_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+set_tests_properties(cluster.PointInTimeUnfinished PROPERTIES LABELS cluster TIMEOUT 300)
 add_test(NAME cluster.RestoreAsTables COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/restore_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(cluster.RestoreAsTables PROPERTIES LABELS cluster TIMEOUT 420)
 add_test(NAME cluster.BackupChecks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/backup_checks_test.sh ${SHARDKV_RELEASE_DIR}/bin)
