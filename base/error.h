@@ -31,7 +31,7 @@ enum err_outcome { OUTCOME_DONE, OUTCOME_NOT_DONE, OUTCOME_UNKNOWN };
     X(UNSUPPORTED,       14, NOT_DONE, "not supported by this version")                               \
     X(DENIED,            15, NOT_DONE, "no right to do this: not executed")                           \
     X(SLOW_DOWN,         16, NOT_DONE, "over a quota of operations a second: not executed, try again")\
-    X(SNAPSHOT_LOST,     19, NOT_DONE, "the servers no longer have the snapshot: start again")        \
+    X(SNAPSHOT_LOST,     17, NOT_DONE, "the servers no longer have the snapshot: start again")        \
     X(NOT_LEADER,        20, NOT_DONE, "this replica is not the leader")                              \
     X(LEADER_LOST,       21, UNKNOWN,  "leadership was lost while the command was in flight")         \
     X(WRONG_GROUP,       22, NOT_DONE, "this group does not own the shard")                           \
