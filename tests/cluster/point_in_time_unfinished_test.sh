@@ -15,8 +15,8 @@ catch_up() { until_true 60 reaches "$(now)" || fail "the journal does not advanc
 
 # One step of "if session is present, put cart new" (proto/transaction.h). The library would send FINISH at once.
 send_part() { # prepare | decide
-    python3 - "$1" >"$work/request" <<'PY'
-import struct, sys
+    python3 - "$1" "$(at 1)" <<'PY' || fail "cannot $1"
+import socket, struct, sys
 
 def sized(data):
     return bytes([len(data)]) + data
@@ -31,10 +31,28 @@ else:
     part = b"\x02" + txn_id + b"\x00\x02" + sized(key) + sized(b"cart") + b"\x01\x03" + sized(key)
 header = b"\x11" + struct.pack("<Q", client) + b"\x18\x01"  # client_id, sequence
 request = b"\x0a" + sized(header) + b"\x12" + sized(key) + b"\x1a" + sized(part)
-sys.stdout.buffer.write(struct.pack(">BI", 0, len(request)) + request)
+
+# One gRPC call, in HTTP/2 frames on stream 1.
+DATA, HEADERS, SETTINGS, END_STREAM, END_HEADERS = 0, 1, 4, 1, 4
+
+def frame(kind, flags, stream, payload):
+    return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
+
+fields = {":method": "POST", ":scheme": "http", ":authority": sys.argv[2], ":path": "/shardkv.v1.Kv/TransactPart",
+          "content-type": "application/grpc", "te": "trailers"}
+block = b"".join(b"\x00" + sized(name.encode()) + sized(value.encode()) for name, value in fields.items())
+host, port = sys.argv[2].split(":")
+with socket.create_connection((host, int(port)), timeout=20) as server:
+    server.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"") + frame(HEADERS, END_HEADERS, 1, block)
+                   + frame(DATA, END_STREAM, 1, struct.pack(">BI", 0, len(request)) + request))
+    replies = server.makefile("rb")
+    for _ in range(100):
+        head = replies.read(9)
+        replies.read(int.from_bytes(head[:3], "big"))
+        if head[3] == HEADERS and head[4] & END_STREAM:
+            sys.exit(0)
+sys.exit(1)
 PY
-    curl -sS --noproxy '*' --max-time 20 --http2-prior-knowledge -H 'content-type: application/grpc' -H 'te: trailers' \
-        --data-binary "@$work/request" -o "$work/response" "http://$(at 1)/shardkv.v1.Kv/TransactPart" || fail "cannot $1"
 }
 expect_restored() { # UNIX_MS VALUE
     expect 0 "" "$ctl" del cart
