@@ -10,6 +10,7 @@ from keys import SHARD_COUNT, key_in
 from workload import RECOVERY_S, Image, Workload, Write, check_transient, now
 
 SETTLE_S = 20  # of fault-free time, for a change that is documented to take a second or two
+RECOUNT_S = 60  # stored bytes are counted at least this often
 
 
 def enable_authorization(cluster: Cluster) -> None:
@@ -136,14 +137,14 @@ class Quotas(Workload):
         if not denied:
             if len(self.stored) * len(self.VALUE) <= self.LIMIT_BYTES:
                 self.phase_began = now()
-            elif calm_s > SETTLE_S:
+            elif calm_s > SETTLE_S + RECOUNT_S:
                 raise Violation(f"{len(self.stored)} rows of 4 KiB passed a quota of {self.LIMIT_BYTES} bytes")
             self.stored.append(key)
             expect(denied is None or str(self.db.get(key) or "") == self.VALUE, f"the acknowledged row {key} is missing")
             return False
         self.refused.add(key)
         if not self.stored:
-            expect(calm_s < SETTLE_S + 60, "the quota is still full long after its rows were deleted")
+            expect(calm_s < SETTLE_S + RECOUNT_S, "the quota is still full long after its rows were deleted")
             return False
         while self.stored:
             if not Write().perform(lambda: self.db.delete(self.stored[-1])):

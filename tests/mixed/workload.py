@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 now = time.monotonic
+SLOW_STEP_S = 50  # reported, but no failure
 RECOVERY_S = 12  # after a fault, abandoned locks last up to ten seconds
 
 
@@ -224,12 +225,14 @@ class Workload:
         """Ends with the first successful step that finishes after the faults are over."""
         rng = self.round.random(f"{self.name} {thread}")
         while not self.round.aborted.is_set():
-            succeeded = False
+            succeeded, began = False, now()
             try:
                 with self.active() if self.whole_step_is_active else contextlib.nullcontext():
                     succeeded = self.step(rng, thread)
             except shardkv.NotDone as error:
                 check_transient(error)
+            if now() - began > SLOW_STEP_S:
+                self.round.note(f"a step of {self.name} took {now() - began:.0f} s", show=True)
             if succeeded:
                 self.progress += 1
                 if self.round.ending.is_set():
