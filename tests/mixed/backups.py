@@ -86,7 +86,8 @@ class SlowBackups(Backups):
     name = "slow-backups"
 
     def take(self, rng: random.Random) -> Result:
-        return self.ctl("backup", self.place, "--whole", f"--rate={rng.choice([500, 1000, 2000])}kB/s")
+        # A backup starts over only after waiting this long for a group that has left and was shut down.
+        return self.ctl("backup", self.place, "--whole", f"--rate={rng.choice([500, 1000, 2000])}kB/s", "--timeout=20s")
 
 
 class InterruptedBackups(Backups):

@@ -54,7 +54,7 @@ class Schedule:
 
         def weight(names: list[str]) -> int:
             gain = sum(bool(set(pair) & set(names)) and set(pair) <= running | set(names) for pair in missing)
-            return (3 if names[0] in scenarios.NAMES else 1) + 20 * min(gain, 2)
+            return (3 if names[0] in scenarios.NAMES else 1) + 20 * min(gain, 2) + 200 * (sorted(names) in missing)
 
         return self.rng.choices(candidates, [weight(names) for names in candidates])[0]
 
