@@ -20,6 +20,8 @@ both_wait() {
     "$ctl" health >"$work/out" 2>&1
     [ $? -eq 1 ] && [ "$(grep -c "has no data.*recover" "$work/out")" -eq 2 ]
 }
+# shellcheck disable=SC2317  # called by until_true
+first_does_not_lead() { [[ "$(grep " raft.role " "$work/r1.log" | tail -n 1)" != *role=leader* ]]; }
 add_rows() { # PREFIX
     seq -f "{\"key\":\"$1-%g\",\"value\":\"of $1\"}" 100 | tee -a "$work/rows" >"$work/new"
     expect 0 "" "$ctl" load "$work/new"
@@ -48,6 +50,8 @@ mv "$work/r2" "$work/r2.former"
 rm "$work/r2.log"
 add_rows second # which replica 1 so must have
 wipe 3
+# A leader that has not noticed its loss yet would start to take replica 2 back as a learner.
+until_true 30 first_does_not_lead || fail "replica 1 leads without a majority"
 for i in 2 3; do replica $i; done
 until_true 30 both_wait || fail "the empty ones do not say what they wait for"
 expect 6 "" "$ctl" get first-1 --timeout=500ms # a new group would say 'not found'
