@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import shardkv
+from bank import Bank
 from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
 from readers import image_of_export
 from workload import Round, Workload, now
@@ -126,7 +127,7 @@ class InterruptedBackups(Backups):
 
 
 class PointInTime(Workload):
-    """Runs `backup --follow` for a while, then restores a random moment that its journal covers."""
+    """Runs `backup --follow` for a while, then restores some moments that its journal covers."""
 
     name = "pitr"
     pause_s = 2
@@ -154,6 +155,16 @@ class PointInTime(Workload):
         if exited:
             self.round.tolerate("backup --follow", result, began)
 
+    def choose_moments(self, rng: random.Random, first_ms: int, last_ms: int, offset_s: float) -> list[int]:
+        """Unix times at which a transfer was probably committing, since a random time rarely splits one."""
+        bank = self.round.workloads[Bank.name]
+        assert isinstance(bank, Bank)
+        done = [write for writes in bank.transfers for write in writes[-2000:] if write.acknowledged < now()]
+        moments = [int((write.sent + rng.uniform(0.5, 0.9) * (write.acknowledged - write.sent) + offset_s) * 1000)
+                   for write in done]
+        moments = [moment for moment in moments if first_ms <= moment <= last_ms]
+        return rng.sample(moments, min(3, len(moments))) or [rng.randint(first_ms, last_ms)]
+
     def step(self, rng: random.Random, thread: int) -> bool:
         if self.must_stop():
             return False
@@ -166,11 +177,11 @@ class PointInTime(Workload):
         spans = [span for span in spans if span[0] < span[1]]
         if not spans:
             return False
-        moment_s = rng.randint(*rng.choice(spans)) / 1000
-        until = datetime.datetime.fromtimestamp(moment_s, datetime.timezone.utc).isoformat(timespec="milliseconds")
-        moment = moment_s - offset_s
-        check_restore(self.round, f"restore --until={until}", self.place, moment - self.CLOCK_S, moment + self.CLOCK_S,
-                      f"--until={until}")
+        for moment_ms in self.choose_moments(rng, *rng.choice(spans), offset_s):
+            until = datetime.datetime.fromtimestamp(moment_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
+            moment = moment_ms / 1000 - offset_s
+            check_restore(self.round, f"restore --until={until}", self.place, moment - self.CLOCK_S, moment + self.CLOCK_S,
+                          f"--until={until}")
         if rng.random() < 0.5:  # otherwise the next follower resumes this journal
             shutil.rmtree(self.place)
         return True
