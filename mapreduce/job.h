@@ -106,7 +106,7 @@ int job_change_task(struct skv_client *client, const struct task_name *name, tas
  * again. SKV_OK also when somebody else has done that. */
 int job_rerun_maps(struct skv_client *client, const struct task_name *reduce, const char *worker);
 
-/* The phase has no open task: goes on to the next one. Somebody else may have done that, or the snapshot has changed
+/* The phase has no open task: goes on to the next one. Another worker may have done that, or the snapshot has changed
  * (`snapshot_version` as in task_name): SKV_OK. */
 int job_advance(struct skv_client *client, const char *id, enum job_phase phase,
                 uint64_t snapshot_version);

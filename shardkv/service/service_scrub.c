@@ -8,17 +8,6 @@
 
 #include <stdio.h>
 
-static int propose(struct kv_service *service, const struct kv_command *command, node_done_fn done,
-                   void *context)
-{
-    struct buf payload = {0};
-    kv_command_encode(command, &payload);
-    struct blob *blob = blob_take_buf(&payload);
-    int error = node_propose(service->options.node, blob_view(blob), blob, done, context);
-    blob_unref(blob);
-    return error;
-}
-
 /* ---- key samples ---- */
 
 void service__fill_samples(const struct kv_table *table, struct msg_scrub_status *out)
@@ -46,8 +35,9 @@ static void ignore_result(void *context, int error, struct raft_position positio
 int service__report_mismatch(struct kv_service *service, uint32_t shard, char text[TEXT_BYTES_MAX])
 {
     /* If the command does not reach the log, the next scrub finds the mismatch again. */
-    (void)propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_MISMATCH, .shard = shard},
-                  ignore_result, NULL);
+    const struct kv_command command = {.kind = KV_COMMAND_SAMPLE_MISMATCH, .shard = shard};
+    int error = service__propose(service, &command, ignore_result, NULL);
+    (void)error;
     snprintf(text, TEXT_BYTES_MAX,
              "its replicas have lost or altered rows: the stored rows do not match the key sample; "
              "keep your earlier backups and run 'shardctl health'");
@@ -98,7 +88,7 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
         *text = error == ERR_NOT_FOUND ? "this group has no shards to compare" : NULL;
         return error;
     }
-    return propose(service, &command, scrub_marked, call);
+    return service__propose(service, &command, scrub_marked, call);
 }
 
 static int accept_loss(struct kv_service *service, struct rpc_call *call, const char **text)
@@ -110,7 +100,7 @@ static int accept_loss(struct kv_service *service, struct rpc_call *call, const 
         *text = "the group has no key samples before 'shardctl upgrade finish'";
         return ERR_UNSUPPORTED;
     }
-    return propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_RESET}, scrub_marked,
+    return service__propose(service, &(struct kv_command){.kind = KV_COMMAND_SAMPLE_RESET}, scrub_marked,
                    call);
 }
 

@@ -288,7 +288,7 @@ static void end_those_of(struct key_watch *hub, uint32_t shard, const struct kv_
     }
 }
 
-/* All changes before `table` are told, so a higher version there is a version floor. Watches learn of
+/* All changes before `table` are delivered, so a higher version there is a version floor. Watches learn of
  * it now, not with the shard's next change, which may never come. */
 static void tell_floor(struct key_watch *hub, uint32_t shard, const struct kv_table *table)
 {

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 
 from jobs import BIN, BUILD, SOURCE, Jobs, main, wait_until
 
+# isort: split
 from cluster import CLUSTER, Cluster, free_ports
 
 os.environ["SHARDKV_LIBRARY"] = os.path.join(BUILD, "lib", "libshardkv.so.0")

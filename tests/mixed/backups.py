@@ -14,11 +14,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-import shardkv
 from bank import Bank
 from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
 from readers import image_of_export
 from workload import Round, Workload, now
+
+import shardkv
 
 
 def listed(ctl: Shardctl, place: Path, field: str) -> list[dict[str, Any]]:

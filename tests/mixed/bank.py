@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import random
 
-import shardkv
 from cluster import expect
 from keys import SHARD_COUNT, key_in
 from workload import Image, Workload, Write, now
+
+import shardkv
 
 PREFIX = "bank/"
 OPENING_BALANCE = 1000

@@ -10,10 +10,11 @@ import json
 import random
 from dataclasses import dataclass, field
 
-import shardkv
 from cluster import expect
 from keys import SHARD_COUNT, key_in
 from workload import Image, Outcome, Workload, Write
+
+import shardkv
 
 LIVE_BATCHES = 8
 BALLAST_BYTES = 300_000
@@ -33,7 +34,7 @@ class Batch:
     creation: Write = field(default_factory=Write)
     deletions: list[Write] = field(default_factory=list)
 
-    def keys(self) -> list[str]:
+    def row_keys(self) -> list[str]:
         return [f"{self.prefix}/{i}" for i in range(self.rows)]
 
 
@@ -63,12 +64,12 @@ class Bulk(Workload):
         if len(self.live) > LIVE_BATCHES:
             batch, deletion = self.live[0], Write()
             batch.deletions.append(deletion)
-            if not deletion.perform(lambda: self.db.txn(*map(shardkv.then_delete, batch.keys()))):
+            if not deletion.perform(lambda: self.db.txn(*map(shardkv.then_delete, batch.row_keys()))):
                 return False
             self.live.pop(0)
         batch = Batch(key_in(rng.randrange(SHARD_COUNT), self.prefix, len(self.batches)), *rng.choice(SHAPES))
         self.batches[batch.prefix] = batch
-        steps = [shardkv.then_put(key, value_of(key, batch.value_bytes)) for key in batch.keys()]
+        steps = [shardkv.then_put(key, value_of(key, batch.value_bytes)) for key in batch.row_keys()]
         if batch.creation.perform(lambda: self.db.txn(*steps)):
             self.live.append(batch)
         return batch.creation.outcome == Outcome.DONE

@@ -17,9 +17,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-import shardkv
 from keys import SHARD_COUNT
 from network import HOST_COUNT, Network
+
+import shardkv
 
 PATIENCE_S = 120  # for anything that must happen eventually
 CONTROLLERS = 0  # their group ID

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from ports import free_ports  # noqa: E402
+from ports import free_ports
 
 HOST_COUNT = 15  # three controllers and four groups of three
 _INSIDE = "SHARDKV_MIXED_NAMESPACE"

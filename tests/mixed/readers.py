@@ -6,9 +6,10 @@ import random
 import shutil
 
 import bank
-import shardkv
 from cluster import Violation, expect
 from workload import RECOVERY_S, Image, Workload, now
+
+import shardkv
 
 
 def image_of_export(source: str, text: str, began: float, ended: float, consistent: bool, prefix: str = "") -> Image:
@@ -29,7 +30,7 @@ class Scans(Workload):
 
     name = "scans"
     pause_s = 1.5
-    prefixes = ["bulk/", "append/", "append/"]
+    prefixes = ("bulk/", "append/", "append/")
     consistent = False
 
     def step(self, rng: random.Random, thread: int) -> bool:

@@ -8,10 +8,11 @@ import subprocess
 import threading
 import time
 
-import shardkv
 from cluster import expect
 from keys import SHARD_COUNT, key_in
 from workload import Image, Outcome, Workload, Write, check_transient, now
+
+import shardkv
 
 
 class Registers(Workload):
@@ -25,7 +26,7 @@ class Registers(Workload):
     def set_up(self) -> None:
         self.keys = [key_in(shard, self.prefix, "") for shard in range(SHARD_COUNT)]
         self.path = self.round.directory / "registers.jsonl"
-        self.history = open(self.path, "w", encoding="utf-8")
+        self.history = open(self.path, "w", encoding="utf-8")  # noqa: SIM115  (open for the whole round)
         self.lock = threading.Lock()
         self.values = itertools.count()
 

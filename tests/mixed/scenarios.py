@@ -9,7 +9,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import bank
-import shardkv
 from backups import PointInTime, check_restore
 from bulk import Bulk
 from cluster import PATIENCE_S, expect, wait_until
@@ -18,6 +17,8 @@ from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from ttl import VALUE, Ttls
 from watches import Watches
 from workload import Round, Write, now
+
+import shardkv
 
 NAMES = ["unwatched-join", "txn-migration", "group-crash", "lull"]
 YOUNG_BACKUP = "young-backup"  # runs once, at the start of a round

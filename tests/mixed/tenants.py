@@ -4,10 +4,11 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-import shardkv
 from cluster import Cluster, Violation, expect
 from keys import SHARD_COUNT, key_in
 from workload import RECOVERY_S, Image, Workload, Write, check_transient, now
+
+import shardkv
 
 SETTLE_S = 20  # of fault-free time, for a change that is documented to take a second or two
 RECOUNT_S = 60  # stored bytes are counted at least this often

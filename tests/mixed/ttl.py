@@ -6,10 +6,11 @@ import math
 import random
 from dataclasses import dataclass, field
 
-import shardkv
 from cluster import expect
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from workload import RECOVERY_S, Image, Outcome, Workload, Write, now
+
+import shardkv
 
 PREFIX = "ttl/"
 LATE_S = 3.0  # the guarantee is about a second; the rest is for a loaded machine

@@ -10,10 +10,11 @@ import itertools
 import random
 from typing import Any
 
-import shardkv
 from cluster import PATIENCE_S, expect
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, TAGS, key_in, shard_of
 from workload import Outcome, Round, Workload, Write, check_transient, now
+
+import shardkv
 
 PREFIX = "watch/"
 Event = tuple[str, str, str]  # kind, key, value

@@ -20,9 +20,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-import shardkv
 from cluster import Cluster, Result, Violation, expect
 from matrix import Matrix
+
+import shardkv
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -132,7 +133,7 @@ class Round:
         """Turns an exception into a failure of the round."""
         try:
             yield
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001  (any error fails the round)
             if not self.aborted.is_set():  # later errors are consequences of the teardown
                 self.failures.append(f"{name}: {error if isinstance(error, Violation) else traceback.format_exc()}")
                 self.note(f"FAILED {self.failures[-1]}", show=True)
