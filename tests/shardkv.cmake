@@ -18,7 +18,7 @@ skv_test(NAME test_store_views SOURCES unit/test_store_views.c USES shardkv LIBR
     LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_failure SOURCES unit/test_store_failure.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 60)
-foreach(unit kv_service kv_service_batch kv_service_fill kv_service_quota kv_service_slow kv_service_watch)
+foreach(unit kv_service kv_service_batch kv_service_fill kv_service_quota kv_service_slow kv_service_views kv_service_watch)
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c unit/kv_service_fixture.c USES shardkv
         LIBRARIES test-kv-harness LABELS unit shardkv TIMEOUT 120)
 endforeach()

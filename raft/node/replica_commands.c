@@ -171,6 +171,10 @@ static size_t entry_commands(const struct replica *replica, const struct command
         }
         *bytes += more;
         taken++;
+        if (replica->sm.ops->ends_entry != NULL &&
+            replica->sm.ops->ends_entry(commands[taken - 1].payload)) {
+            break;
+        }
     }
     return taken;
 }

@@ -42,6 +42,9 @@ struct state_machine_ops {
     /* So many of a command's last bytes are better kept in a file of their own than in the log; mostly 0. A pure function,
      * for any thread. May be NULL. */
     size_t (*attached_bytes)(struct bytes payload);
+    /* True for a command that is named by the index of its log entry. The leader ends the entry after it, so no two
+     * such commands share an index. A pure function, for any thread. May be NULL. */
+    bool (*ends_entry)(struct bytes payload);
     /* The last of the reads that are served at one moment has had its callback. On the apply
      * thread, which has done nothing but reads since the first of them. May be NULL. */
     void (*reads_end)(void *sm);

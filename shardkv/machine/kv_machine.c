@@ -639,6 +639,7 @@ static const struct state_machine_ops machine_ops = {
     .apply = apply,
     .apply_waits = apply_waits,
     .attached_bytes = kv__attached_bytes,
+    .ends_entry = kv__opens_view,
     .reads_end = kv__reads_end,
     .applied = get_applied,
     .durable = get_durable,

@@ -397,6 +397,7 @@ void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct k
 struct key_sample kv__sample_expected(const struct kv_machine *machine, uint32_t shard);
 
 /* kv_marks.c */
+bool kv__opens_view(struct bytes payload); /* state_machine_ops.ends_entry */
 /* A view for whoever goes through all rows of a shard. */
 struct store_view *kv__view_of_shards(struct kv_machine *machine);
 /* Opens a view of what is written, in place of the former one: of the scrub, or of this live shard. */

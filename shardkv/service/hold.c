@@ -80,11 +80,10 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
                 "with this version, then `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
-    service__propose_hold(
+    return service__propose(
         hold->service,
         &(struct kv_command){.kind = KV_COMMAND_HOLD, .shard = hold->shard, .number = until_shard},
         held, hold);
-    return 0;
 }
 
 /* ---- what the replicas count there ---- */

@@ -40,7 +40,6 @@ struct kv_service {
     struct scan *scans_first;       /* that wait for the next read: see scan.c */
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
-    struct queued_hold *holds;      /* hold_queue.c: the first one is in flight */
     struct strain strain;
 };
 
@@ -106,10 +105,6 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,
                              struct buf *out, char message[TEXT_BYTES_MAX]);
 void service__refusals_free(struct refusals *refusals); /* NULL is fine */
-
-/* hold_queue.c. Proposes a HOLD or a PIN. `done` runs exactly once, perhaps before this returns. */
-void service__propose_hold(struct kv_service *service, const struct kv_command *command,
-                           node_done_fn done, void *context);
 
 /* Each in the file of its methods: service_unary.c, service_batch.c, service_admin.c, service_scrub.c, scan.c, hold.c,
  * fill.c; that of Kv.Watch in service.c. */

@@ -128,8 +128,7 @@ static int validate(struct snapshot_call *call)
                                    .shard = (uint32_t)shards->items[0],
                                    .number = shards->items[shards->count - 1] + 1,
                                    .generation = request->id};
-    service__propose_hold(call->service, &pin, validated, call);
-    return 0;
+    return service__propose(call->service, &pin, validated, call);
 }
 
 /* ---- RENEW and UNPIN ---- */
