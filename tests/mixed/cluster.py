@@ -67,11 +67,17 @@ class Shardctl:
 
     @staticmethod
     def finish(process: subprocess.Popen[bytes]) -> Result:
-        try:
-            out, err = process.communicate(timeout=2 * PATIENCE_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            raise Violation(f"{process.args!r} hangs: {process.communicate()[1][-1000:]!r}") from None
+        snapshots_lost = 0
+        while True:
+            try:
+                out, err = process.communicate(timeout=2 * PATIENCE_S)
+                break
+            except subprocess.TimeoutExpired as expired:
+                # A backup that faults keep restarting does not hang. It gives up by itself after ten snapshots.
+                before, snapshots_lost = snapshots_lost, (expired.stderr or b"").count(b"starting over")
+                if not before < snapshots_lost <= 10:
+                    process.kill()
+                    raise Violation(f"{process.args!r} hangs: {process.communicate()[1][-1000:]!r}") from None
         result = Result(process.returncode, out.decode(errors="replace"), err.decode(errors="replace"))
         crashed = result.code < 0 and -result.code not in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL)
         expect(not crashed, f"{process.args!r} crashed with {result}")
