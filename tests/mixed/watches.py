@@ -77,8 +77,12 @@ class Watcher:
             write = self.optional.pop(event)
         else:
             expect(event in self.due[shard], f"{self.name} delivered {event}, which was not done or was delivered before")
-            oldest, write = self.due[shard].popitem(last=False)
-            expect(oldest == event, f"{self.name} skipped {oldest} without reporting 'lost'")
+            for earlier, write in self.due[shard].items():
+                if earlier == event:
+                    break
+                # An unfinished transaction locks only its own keys. It stays due.
+                expect(write.unfinished and earlier[1] != event[1], f"{self.name} skipped {earlier} without reporting 'lost'")
+            write = self.due[shard].pop(event)
         expect(write.version in (None, change.version), f"{event} has version {write.version}, but {change.version} in the watch")
         self.positions[shard] = max(self.positions[shard], write.sent)
 
@@ -129,6 +133,7 @@ class Watches(Workload):
         elif how == "transaction":
             other = key_in(rng.randrange(SHARD_COUNT), "unwatched/", "")
             write.perform(lambda: self.db.txn(shardkv.then_put(other, value), shardkv.then_put(key, value)))
+            write.unfinished = write.version == 0
             write.version = None  # a transaction returns the version of only one of its rows
         elif write.perform(lambda: self.db.put(key, value, ttl=0.5 if how == "expiring" else None)):
             if how in ("create", "delete"):

@@ -54,6 +54,7 @@ class Write:
     acknowledged: float = math.inf
     outcome: Outcome = Outcome.UNKNOWN
     version: int | None = None
+    unfinished: bool = False  # a transaction that was acknowledged before the key's shard had applied it
 
     def perform(self, call: Callable[[], int | None]) -> bool:
         self.sent = now()
