@@ -61,6 +61,8 @@ until_true 30 grep -q before "$work/live" || fail "the open watch does not start
 for i in 1 2; do end "c$i" KILL; done
 until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || fail "no replica has met the foreign controller"
 for i in 1 2; do controller "$i"; done
+# A new server or client has nothing to tell the two clusters apart by while only the foreign controller answers.
+until_true 60 "$ctl" --controllers "$(at 0),$(at 1)" query || fail "our controllers do not return"
 start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
 until_true 60 "$ctl" join "2=$(at 6)" || fail "group 2 does not join"
 expect 0 "" "$ctl" leave 1 --wait --timeout=50s
