@@ -163,6 +163,8 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_u64(out, command->checksum);
     } else if (has_group(command->kind)) {
         put_varint(out, command->group);
+    } else if (command->kind == KV_COMMAND_PIN) {
+        put_u64(out, command->user);
     } else if (command->kind == KV_COMMAND_CHANGES) {
         put_varint(out, command->noted_to);
         put_varint(out, command->until);
@@ -245,6 +247,8 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->checksum = get_u64(&reader);
     } else if (has_group(out->kind)) {
         out->group = get_varint(&reader);
+    } else if (kind == KV_COMMAND_PIN) {
+        out->user = get_u64(&reader);
     } else if (kind == KV_COMMAND_CHANGES) {
         out->noted_to = get_varint(&reader);
         out->until = get_varint(&reader);

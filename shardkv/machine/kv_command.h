@@ -74,7 +74,7 @@ enum kv_command_kind {
     /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
     /* From NODE_LEVEL_V0_3 on: kv_hold.c. `generation` is the id of a cluster snapshot. */
-    KV_COMMAND_PIN = 0xd0,   /* shard, number, generation: as HOLD, owned by that snapshot */
+    KV_COMMAND_PIN = 0xd0,   /* shard, number, generation, user: as HOLD, owned by that snapshot */
     KV_COMMAND_RENEW = 0xd1, /* shard 0, number 0, generation: its holds last another period */
     KV_COMMAND_UNPIN = 0xd2, /* shard 0, number 0, generation: its holds are released */
     /* From level 10 on, at the destination of a migration: */
@@ -136,6 +136,7 @@ struct kv_command {
     uint64_t number;
     uint64_t generation;
     uint64_t group;
+    uint64_t user; /* PIN: kv_pin.user */
     /* TAKE_BACK: a config. FORGET, PULL_BEHIND, FILL: a change. CHANGES: these are all up to this one, */
     uint64_t until;
     uint64_t noted_to; /* behind this one */

@@ -81,18 +81,33 @@ void kv__holds_drop(struct kv_machine *machine)
     } while (hold != NULL);
 }
 
-/* One entry's holds, all with one view. */
-static uint32_t count_moments(struct kv_machine *machine)
+/* The moment to release so that another fits; 0: there is room. It is the least recently used one
+ * of the user who has the most, so that one user's snapshots cannot evict another's backup. With
+ * state_mutex held. */
+static uint64_t moment_to_evict(const struct kv_machine *machine)
 {
+    const struct kv_mark *moments[KV_HOLDS_MAX];
     uint32_t count = 0;
-    uint64_t last = 0;
-    pthread_mutex_lock(&machine->state_mutex);
-    for (const struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
-        count += hold->index != last; /* they stand behind each other */
-        last = hold->index;
+    for (const struct kv_mark *hold = machine->holds; hold != NULL && count < KV_HOLDS_MAX;
+         hold = hold->next) {
+        if (count == 0 || moments[count - 1]->index != hold->index) { /* they are adjacent */
+            moments[count++] = hold;
+        }
     }
-    pthread_mutex_unlock(&machine->state_mutex);
-    return count;
+    const struct kv_mark *found = NULL;
+    uint32_t most = 0;
+    for (uint32_t i = 0; count == KV_HOLDS_MAX && i < count; i++) { /* newer ones come first */
+        uint32_t same_user = 0;
+        for (uint32_t other = 0; other < count; other++) {
+            same_user += moments[other]->user == moments[i]->user;
+        }
+        if (found == NULL || same_user > most ||
+            (same_user == most && moments[i]->until_ms <= found->until_ms)) {
+            found = moments[i];
+            most = same_user;
+        }
+    }
+    return found != NULL ? found->index : 0;
 }
 
 static void drop_moment(struct kv_machine *machine, uint64_t moment)
@@ -114,13 +129,10 @@ static void drop_moment(struct kv_machine *machine, uint64_t moment)
 
 static void make_room(struct kv_machine *machine)
 {
-    if (atomic_load(&machine->hold_count) > 0 && count_moments(machine) >= KV_HOLDS_MAX) {
-        pthread_mutex_lock(&machine->state_mutex);
-        const struct kv_mark *hold = oldest(machine);
-        uint64_t moment = hold != NULL ? hold->index : 0;
-        pthread_mutex_unlock(&machine->state_mutex);
-        drop_moment(machine, moment);
-    }
+    pthread_mutex_lock(&machine->state_mutex);
+    uint64_t moment = moment_to_evict(machine);
+    pthread_mutex_unlock(&machine->state_mutex);
+    drop_moment(machine, moment);
 }
 
 static void hold_shard(struct kv_machine *machine, uint32_t shard, const struct sm_command *of,
@@ -171,7 +183,8 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
     }
     pthread_mutex_unlock(&machine->state_mutex);
     if (command->kind == KV_COMMAND_PIN) {
-        kv_pin_adopt(machine, (struct kv_pin){command->generation, of->position.index});
+        kv_pin_adopt(machine,
+                     (struct kv_pin){command->generation, of->position.index, command->user});
     }
     return 0;
 }
@@ -256,6 +269,7 @@ void kv_pin_adopt(struct kv_machine *machine, struct kv_pin pin)
     for (struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
         if (hold->index == pin.moment) {
             hold->owner = pin.id;
+            hold->user = pin.user;
             hold->read = true;
         }
     }

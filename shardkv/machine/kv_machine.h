@@ -235,7 +235,7 @@ int kv_machine_agreed(struct kv_machine *machine, uint32_t shard, struct agreed_
  * entry's index, at which the group served the shard. Whoever reads it need not care what becomes of the shard
  * meanwhile. Each replica can count it, so that a reader need not believe one disk. */
 enum {
-    KV_HOLDS_MAX = 64, /* moments; for one more, that which was not used for longest is let go */
+    KV_HOLDS_MAX = 64, /* moments; one more evicts one of the user who has the most */
     KV_HOLD_UNUSED_MS = 10 * 60 * 1000 /* of log time, after which it is let go, too */
 };
 struct kv_hold_sums {
@@ -264,6 +264,7 @@ int kv_hold_version(struct kv_machine *machine, uint32_t shard, uint64_t moment,
 struct kv_pin {
     uint64_t id; /* of the snapshot; not 0 */
     uint64_t moment;
+    uint64_t user; /* a hash of the name of the user who took the snapshot; 0: none */
 };
 void kv_pin_adopt(struct kv_machine *machine, struct kv_pin pin);
 void kv_pin_renew(struct kv_machine *machine, uint64_t id, uint64_t time_ms);

@@ -7,8 +7,10 @@
 #include "shardkv/store/store_failure.h"
 
 #include "proto/methods.h"
+#include "proto/row_sum.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 struct snapshot_call {
     struct kv_service *service;
@@ -18,6 +20,7 @@ struct snapshot_call {
     struct msg_snapshot_response response;
     struct buf values;
     uint32_t shard; /* that a refusal is about */
+    uint64_t user;  /* kv_pin.user */
 };
 
 /* takes `call` */
@@ -51,6 +54,13 @@ static void finish(struct snapshot_call *call, int error, const char *text)
 static bool replicates_pins(const struct snapshot_call *call)
 {
     return service__check_level(call->service, NODE_LEVEL_V0_3) == 0;
+}
+
+static uint64_t user_of(const struct snapshot_call *call)
+{
+    char name[ROLES_NAME_BYTES_MAX];
+    auth_user_of(call->service->options.auth, rpc_call_caller(call->call), name);
+    return name[0] != '\0' ? row_sum(bytes_of(name, strlen(name)), 0, BYTES_EMPTY) : 0;
 }
 
 /* ---- OBSERVE ---- */
@@ -100,7 +110,7 @@ static void validated(void *context, int error, struct raft_position position, s
         error = kv_barrier_validate(machine, &call->request, &call->response, &call->values);
         error = error == ERR_INVALID ? error : store_failure_stop(error, "snapshot");
         if (call->request.pin) {
-            kv_pin_adopt(machine, (struct kv_pin){call->request.id, position.index});
+            kv_pin_adopt(machine, (struct kv_pin){call->request.id, position.index, call->user});
             take_pinned_versions(call, position.index);
         }
     }
@@ -124,10 +134,12 @@ static int validate(struct snapshot_call *call)
         return service__propose(call->service, &(struct kv_command){.kind = KV_COMMAND_TIME},
                                 validated, call);
     }
+    call->user = user_of(call);
     const struct kv_command pin = {.kind = replicates_pins(call) ? KV_COMMAND_PIN : KV_COMMAND_HOLD,
                                    .shard = (uint32_t)shards->items[0],
                                    .number = shards->items[shards->count - 1] + 1,
-                                   .generation = request->id};
+                                   .generation = request->id,
+                                   .user = call->user};
     return service__propose(call->service, &pin, validated, call);
 }
 

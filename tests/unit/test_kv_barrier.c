@@ -417,6 +417,31 @@ static void test_pin_lasts_while_its_owner_renews_it(void **state)
     assert_false(is_pinned(f, renewed));
 }
 
+static uint64_t pin_as(struct fixture *f, uint64_t user)
+{
+    const struct kv_command command = {.kind = KV_COMMAND_PIN,
+                                       .number = SHARDS,
+                                       .generation = ID + f->single.log.last_index,
+                                       .user = user};
+    assert_int_equal(kv_single_run(&f->single, &command), 0);
+    return f->single.log.last_index;
+}
+
+static void test_pins_of_one_user_do_not_evict_those_of_another(void **state)
+{
+    struct fixture *f = *state;
+    uint64_t backup = pin_as(f, 1);
+    uint64_t first_scan = pin_as(f, 2);
+    uint64_t last_scan = 0;
+    for (int i = 0; i < 2 * KV_HOLDS_MAX; i++) {
+        pass_time(f, 10);
+        last_scan = pin_as(f, 2);
+    }
+    assert_true(is_pinned(f, backup));
+    assert_true(is_pinned(f, last_scan));
+    assert_false(is_pinned(f, first_scan));
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
@@ -438,6 +463,7 @@ int main(void)
         TEST(test_pause_of_keys_is_narrow_and_bounded),
         TEST(test_pause_of_shards_holds_back_transactions_only),
         TEST(test_pin_lasts_while_its_owner_renews_it),
+        TEST(test_pins_of_one_user_do_not_evict_those_of_another),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
