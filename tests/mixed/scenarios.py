@@ -20,7 +20,7 @@ from workload import Round, Write, now
 
 import shardkv
 
-NAMES = ["unwatched-join", "txn-migration", "group-crash", "lull"]
+NAMES = ["unwatched-join", "txn-migration", "group-crash", "no-owner", "lull"]
 YOUNG_BACKUP = "young-backup"  # runs once, at the start of a round
 QUIET_S = 7
 
@@ -62,7 +62,7 @@ class Scenarios:
     def is_possible(self, name: str) -> bool:
         if name == "unwatched-join":
             return self.faults.is_possible("join")
-        needs_groups = {"txn-migration": 3, "group-crash": 2}.get(name, 1)
+        needs_groups = {"txn-migration": 3, "group-crash": 2, "no-owner": 2}.get(name, 1)
         return len(self.faults.members) >= needs_groups and now() > self.round.upgraded_since
 
     def place(self, shard: int, group: int) -> None:
@@ -158,6 +158,19 @@ class Scenarios:
         else:
             self.round.tolerate("the backup after a group crash", result, began)
         shutil.rmtree(place, ignore_errors=True)
+
+    def no_owner(self, rng: random.Random) -> None:
+        """All groups leave, which freezes every shard, and join again. A TTL must keep running meanwhile."""
+        assert isinstance(self.ttls, Ttls)
+        shard = rng.randrange(SHARD_WITHOUT_TTLS)
+        with self.faults.injecting("no-owner", f"all groups leave for {QUIET_S} s"):
+            lease, source = self.ttls.new_lease(shard, 600), self.cluster.owners()[shard]
+            lease.write.perform(lambda: self.ttls.db.put(lease.key, VALUE, ttl=lease.ttl_s, timeout=PATIENCE_S))
+            self.ctl.until_done("leave", "--force", *self.faults.members, done_if="already|no group|not in")
+            time.sleep(QUIET_S)
+            for group in sorted(self.faults.members, key=lambda group: group == source):  # another group gets the shard
+                self.cluster.join(self.cluster.groups[group])
+            self.ttls.check_remaining(lease, paused_s=0)
 
     def lull(self, rng: random.Random) -> None:
         """All workloads rest. A TTL in an idle group must keep running through a restart and a leader transfer."""

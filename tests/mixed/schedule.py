@@ -10,8 +10,8 @@ from faults import Faults
 from workload import Round, now
 
 # Ordered so that the cluster has enough groups for each step.
-TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["kill", "migration"],
-        ["wipe", "partition"], ["rolling-restart", "leave"]]
+TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
+        ["kill", "migration"], ["wipe", "partition"], ["rolling-restart", "leave"]]
 
 
 class Schedule:
