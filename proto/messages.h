@@ -254,6 +254,8 @@ enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
 /* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
 enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
 #define CHANGE_TXN_MAX ((1ull << 61) - 1)
+/* KeyChange.locked_ms: the transaction was prepared before a restart, and the duration is unknown. */
+#define CHANGE_LOCKED_UNKNOWN UINT32_MAX
 struct msg_key_change {
     uint32_t watch_count; /* up to WATCHES_MAX */
     uint64_t *watch_ids;  /* a decoded one's belong to the response */

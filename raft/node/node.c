@@ -366,6 +366,11 @@ uint64_t node_log_time(struct node *node)
     return replica_log_time(node->replica);
 }
 
+uint64_t node_joined_log_time(struct node *node)
+{
+    return replica_joined_log_time(node->replica);
+}
+
 bool node_is_leader(struct node *node)
 {
     return atomic_load_explicit(&node->leader, memory_order_acquire);

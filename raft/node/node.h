@@ -222,6 +222,9 @@ struct node_waits {
 struct node_waits node_waits(const struct node *node);
 /* The log time (state_machine.h) that an entry would carry if this replica led and made it now. Any thread. */
 uint64_t node_log_time(struct node *node);
+/* The log time at which this process first heard from a leader or proposed an entry; 0: not yet. Log time stands still
+ * while all replicas are down, so an interval that contains this time may have lasted longer. Any thread. */
+uint64_t node_joined_log_time(struct node *node);
 /* How many rounds the loop has run. Asks for one more, so that the number is higher a moment later
  * if the loop lives, however quiet its group is. Any thread, no waiting. */
 uint64_t node_rounds(struct node *node);

@@ -183,6 +183,8 @@ void replica_status(struct replica *replica, struct node_status *out);
 bool replica_awaits(const struct replica *replica, uint64_t peer);
 enum node_role replica_role(const struct replica *replica);
 uint64_t replica_log_time(const struct replica *replica); /* node_log_time; any thread */
+/* node_joined_log_time; any thread */
+uint64_t replica_joined_log_time(const struct replica *replica);
 /* In Raft's sense: also before it has committed anything in its term, when no role tells. It did at
  * the last poll, and nothing that came since has ended it. */
 bool replica_leads(const struct replica *replica);

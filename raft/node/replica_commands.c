@@ -81,6 +81,18 @@ void replica__log_time_stamp(struct replica *replica)
     }
 }
 
+static void log_time_join(struct replica *replica, uint64_t time_ms)
+{
+    if (atomic_load_explicit(&replica->joined_log_time_ms, memory_order_relaxed) == 0) {
+        atomic_store(&replica->joined_log_time_ms, time_ms);
+    }
+}
+
+uint64_t replica_joined_log_time(const struct replica *replica)
+{
+    return atomic_load(&replica->joined_log_time_ms);
+}
+
 /* Within a term, a frame sets the time back by one millisecond at most. That corrects a local
  * clock that runs fast, and a frame that was delayed does no harm. */
 void replica__log_time_receive(struct replica *replica, const struct msg_frame *frame)
@@ -98,6 +110,7 @@ void replica__log_time_receive(struct replica *replica, const struct msg_frame *
     replica->leader_time_term = frame->leader_term;
     replica->leader_time_offset_ns = time_ns - now_ns;
     log_time_adopt(replica);
+    log_time_join(replica, frame->log_time_ms);
 }
 
 uint64_t replica_log_time(const struct replica *replica)
@@ -199,6 +212,7 @@ static int propose_entry(struct replica *replica, struct command *commands, size
     buf_init(&entry);
     buf_reserve(&entry, bytes);
     uint64_t time_ms = replica__log_time(replica);
+    log_time_join(replica, time_ms);
     log_entry_put_header(&entry, time_ms, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
         log_entry_put_command(&entry, commands[i].payload);

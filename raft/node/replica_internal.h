@@ -199,6 +199,8 @@ struct replica {
     bool log_time_behind_install; /* learnt from an entry that came after the last snapshot */
     /* both as one number, modulo 2^64, for other threads */
     _Atomic uint64_t log_time_less_clock_ns;
+    /* see node_joined_log_time */
+    _Atomic uint64_t joined_log_time_ms;
     uint64_t log_time_floor_ms;     /* of the newest entry: log time is never set below it */
     uint64_t leader_time_term;      /* the last term whose leader sent its log time; 0: none */
     uint64_t leader_time_offset_ns; /* that log time minus the monotonic clock, modulo 2^64 */

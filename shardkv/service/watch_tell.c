@@ -117,6 +117,18 @@ static void found(void *context, struct watch *watch)
     watcher->ids[watcher->id_count++] = watch->id;
 }
 
+/* locked_ms is in log time, which omits an outage of all replicas. Every such outage precedes this process's start. */
+static uint32_t locked_ms_of(const struct key_watch *hub, const struct kept_change *change)
+{
+    if (change->locked_ms == 0) {
+        return 0;
+    }
+    uint64_t joined_ms = node_joined_log_time(hub->options.node);
+    bool spans_restart =
+        change->time_ms >= joined_ms && change->time_ms - joined_ms < change->locked_ms;
+    return spans_restart && joined_ms != 0 ? CHANGE_LOCKED_UNKNOWN : change->locked_ms;
+}
+
 static void put_change(const struct key_watch *hub, const struct kept_change *change, uint64_t *ids,
                        uint32_t id_count, struct buf *out)
 {
@@ -128,7 +140,7 @@ static void put_change(const struct key_watch *hub, const struct kept_change *ch
                                   .key = change->key,
                                   .value = change->value,
                                   .txn = change->txn,
-                                  .locked_ms = change->locked_ms,
+                                  .locked_ms = locked_ms_of(hub, change),
                                   .time_ms = timed ? hub->log_begun_ms + change->time_ms : 0,
                                   .ttl_ms = change->ttl_ms};
     const struct msg_watch_keys_response response = {.change_count = 1, .changes = &told};

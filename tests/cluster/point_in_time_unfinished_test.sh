@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A transaction commits at a coordinator shard that has only a condition, and its FINISH comes seconds later. A restore
-# to a time in between must have it.
+# to a time in between must have it, also if the participant was down at that time.
 #   point_in_time_unfinished_test.sh BIN_DIR
 # shellcheck source-path=SCRIPTDIR source=servers.sh
 . "$(dirname "$0")/servers.sh"
@@ -14,20 +14,21 @@ sys.exit(0 if json.load(sys.stdin)["journal"][0]["to_unix_ms"] > int(sys.argv[1]
 catch_up() { until_true 60 reaches "$(now)" || fail "the journal does not advance: $(cat "$work/follow.log")"; }
 
 # One step of "if session is present, put cart new" (proto/transaction.h). The library would send FINISH at once.
-send_part() { # prepare | decide
-    python3 - "$1" "$(at 1)" <<'PY' || fail "cannot $1"
+send_part() { # prepare | decide, ADDRESS, NUMBER of the transaction
+    python3 - "$@" <<'PY' || fail "cannot $1"
 import socket, struct, sys
 
 def sized(data):
     return bytes([len(data)]) + data
 
-txn_id = struct.pack(">QQ", 1, 2)
+number = int(sys.argv[3])
+txn_id = struct.pack(">QQ", 1, number)
 if sys.argv[1] == "prepare":
     owner_ms = b"\x88\x27"  # 5000: the group's leader sends FINISH after that
-    client, key = 1, b"cart"
+    client, key = 2 * number, b"cart"
     part = b"\x01" + txn_id + owner_ms + sized(b"session") + b"\x01\x10" + sized(key) + sized(b"new")
 else:
-    client, key = 2, b"session"
+    client, key = 2 * number + 1, b"session"
     part = b"\x02" + txn_id + b"\x00\x02" + sized(key) + sized(b"cart") + b"\x01\x03" + sized(key)
 header = b"\x11" + struct.pack("<Q", client) + b"\x18\x01"  # client_id, sequence
 request = b"\x0a" + sized(header) + b"\x12" + sized(key) + b"\x1a" + sized(part)
@@ -54,18 +55,23 @@ with socket.create_connection((host, int(port)), timeout=20) as server:
 sys.exit(1)
 PY
 }
-expect_restored() { # UNIX_MS VALUE
+expect_restored() { # UNIX_MS VALUE [NOTE]
     expect 0 "" "$ctl" del cart
-    expect 0 "" "$ctl" restore "$work/backup" --overwrite --until "$(date -u -d "@${1%???}.${1: -3}" +%FT%T.%3NZ)"
+    expect 0 "${3:-}" "$ctl" restore "$work/backup" --overwrite --until "$(date -u -d "@${1%???}.${1: -3}" +%FT%T.%3NZ)"
+    [ -n "${3:-}" ] || ! grep -q "may have committed" "$work/err" || fail "a needless note at $1"
     [ "$("$ctl" get cart)" = "$2" ] || fail "cart is not '$2' at $1"
 }
 
 export SHARDKV_CLUSTER=unfinished SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
 start c "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 16
-start g "$bin/shardkv" --group 1 --id 1 --peers "1=$(at 1)" --controllers "$SHARDKV_CONTROLLERS"
+start_group() { start "g$1" "$bin/shardkv" --group "$1" --id 1 --peers "1=$(at "$1")" --controllers "$SHARDKV_CONTROLLERS"; }
+start_group 1
+start_group 2
 until_true 15 "$ctl" query || fail "no controller"
-expect 0 "" "$ctl" join "1=$(at 1)" --wait
+expect 0 "" "$ctl" join "1=$(at 1)" "2=$(at 2)" --wait
+expect 0 "" "$ctl" move --wait 1 1
+expect 0 "" "$ctl" move --wait 2 2
 expect 0 "" "$ctl" put session open # shard 1
 expect 0 "" "$ctl" put cart old     # shard 2
 "$ctl" backup "$work/backup" --follow --rate=none >"$work/follow.log" 2>&1 &
@@ -76,15 +82,43 @@ catch_up # the follower now takes no snapshots
 
 before=$(now)
 sleep 0.1 # more than the resolution of the journal
-send_part prepare
-send_part decide
+send_part prepare "$(at 2)" 1
+send_part decide "$(at 1)" 1
 sleep 0.1
 committed=$(now)
 catch_up
 [ "$("$ctl" get cart --timeout 30s)" = new ] || fail "the transaction did not commit"
 catch_up
+
+# The participant is down from before the commit until after the time that is restored.
+expect 0 "" "$ctl" put cart older
+sleep 0.1
+before_outage=$(now)
+catch_up
+send_part prepare "$(at 2)" 2
+end g2 KILL
+send_part decide "$(at 1)" 2
+sleep 0.1
+in_outage=$(now)
+sleep 2 # the group's log time lacks this
+start_group 2
+[ "$("$ctl" get cart --timeout 30s)" = new ] || fail "the transaction did not commit after the outage"
+catch_up
+
+# A transaction after the restart has its exact time again.
+expect 0 "" "$ctl" put cart oldest
+sleep 0.1
+after_outage=$(now)
+sleep 0.1
+send_part prepare "$(at 2)" 3
+send_part decide "$(at 1)" 3
+[ "$("$ctl" get cart --timeout 30s)" = new ] || fail "the last transaction did not commit"
+catch_up
 end follow TERM
 
 expect_restored "$committed" new
 expect_restored "$before" old
+expect_restored "$in_outage" new "1 of the included transactions may have committed after"
+expect_restored "$before_outage" older
+expect_restored "$after_outage" oldest
 [ "$failures" -eq 0 ]

@@ -140,6 +140,13 @@ bool __wrap_node_stores_more(struct node *node)
 }
 
 /* Ahead of what was applied, as a quiet group's is. */
+uint64_t __wrap_node_joined_log_time(struct node *node);
+uint64_t __wrap_node_joined_log_time(struct node *node)
+{
+    (void)node;
+    return 0; /* this host never restarts */
+}
+
 uint64_t __wrap_node_log_time(struct node *node);
 uint64_t __wrap_node_log_time(struct node *node)
 {

@@ -231,6 +231,12 @@ struct node_waits __wrap_node_waits(const struct node *node)
     return replica_waits(node->replica);
 }
 
+uint64_t __wrap_node_joined_log_time(struct node *node);
+uint64_t __wrap_node_joined_log_time(struct node *node)
+{
+    return replica_joined_log_time(node->replica);
+}
+
 uint64_t __wrap_node_log_time(struct node *node);
 uint64_t __wrap_node_log_time(struct node *node)
 {

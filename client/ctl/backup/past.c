@@ -181,12 +181,21 @@ struct reading {
     uint64_t *limit; /* no later change is added; outlives the pass */
 };
 
+static enum txn_cut_lock lock_at(const struct journal_item *item, uint64_t at_ms)
+{
+    if (item->locked_ms == CHANGE_LOCKED_UNKNOWN) {
+        return TXN_CUT_LOCK_UNKNOWN;
+    }
+    bool locked = item->locked_ms != 0 && item->time_ms <= at_ms + item->locked_ms;
+    return locked ? TXN_CUT_LOCKED : TXN_CUT_UNLOCKED;
+}
+
 static enum found take_change(struct reading *reading, struct journal_item *item, char *why,
                               size_t why_size)
 {
     struct past *past = reading->past;
     uint64_t known = reading->manifest->shards[item->shard].change;
-    bool locked = item->time_ms <= past->at_ms + item->locked_ms;
+    enum txn_cut_lock lock = lock_at(item, past->at_ms);
     item->time_ms = time_of(reading->times, item);
     if (item->number <= known) {
         reading->behind -= item->number == known;
@@ -210,7 +219,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
         txn_cut_include(&reading->cut, item);
         reading->added[item->shard] = item->number;
     } else {
-        txn_cut_defer(&reading->cut, change, item->txn, locked && item->locked_ms != 0);
+        txn_cut_defer(&reading->cut, change, item->txn, lock);
     }
     return FOUND;
 }
@@ -281,6 +290,7 @@ static enum found walk_changes(struct reading *reading, struct journal_walk *wal
     if (found == FOUND) {
         const uint64_t *point = reading->closed ? reading->point : NULL;
         bool whole = txn_cut_complete(&reading->cut, point, add_completing, past) && point != NULL;
+        past->undated = reading->cut.undated_count;
         past->may_split = backup_suffices ? !reading->manifest->consistent : !whole;
     }
     return found;
@@ -438,6 +448,13 @@ void past_report(const struct past *past)
                 "%" PRIu64 " later changes are included to complete transactions that were "
                 "committing at that time\n",
                 past->completed);
+    }
+    if (past->undated > 0) {
+        fprintf(stderr,
+                "note: %" PRIu64 " of the included transactions may have committed after that "
+                "time. A restart of their group lost the time at which they were prepared, and "
+                "they are included in case they were already acknowledged\n",
+                past->undated);
     }
 }
 

@@ -15,6 +15,8 @@ struct past {
     const struct catalog_entry *backup; /* that its rows begin with */
     bool may_split;     /* the journal lacks what is needed to keep transactions whole */
     uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
+    /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
+    uint64_t undated;
     size_t count;
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */

@@ -14,7 +14,7 @@ struct deferred_change {
     uint64_t txn;
     struct past_change *change;
     struct deferred_change *previous; /* of the same key; set by txn_cut_complete */
-    bool locked;
+    enum txn_cut_lock lock;
     bool selected;
 };
 
@@ -65,7 +65,8 @@ void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *plac
     cut->included_count = 0;
 }
 
-void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn, bool locked)
+void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn,
+                   enum txn_cut_lock lock)
 {
     ASSERT(txn != CHANGE_TXN_NONE);
     if (txn == CHANGE_TXN_UNKNOWN) {
@@ -76,7 +77,7 @@ void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn
     cut->deferred =
         grow(cut->deferred, cut->deferred_count, &cut->deferred_capacity, sizeof(*cut->deferred));
     cut->deferred[cut->deferred_count++] =
-        (struct deferred_change){.txn = txn, .change = change, .locked = locked};
+        (struct deferred_change){.txn = txn, .change = change, .lock = lock};
 }
 
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions)
@@ -172,12 +173,16 @@ static void select_locked(struct txn_cut *cut, const uint64_t *point, struct sel
 {
     for (size_t i = 0; i < cut->deferred_count;) {
         uint64_t txn = cut->deferred[i].txn;
-        bool wanted = true;
+        bool wanted = !cut->deferred[i].selected;
+        bool undated = false;
         for (; i < cut->deferred_count && cut->deferred[i].txn == txn; i++) {
             const struct past_change *change = cut->deferred[i].change;
-            wanted = wanted && cut->deferred[i].locked && change->number <= point[change->shard];
+            wanted = wanted && cut->deferred[i].lock != TXN_CUT_UNLOCKED &&
+                     change->number <= point[change->shard];
+            undated = undated || cut->deferred[i].lock == TXN_CUT_LOCK_UNKNOWN;
         }
         if (wanted) {
+            cut->undated_count += undated;
             select_txn(cut, txn, selection);
         }
     }

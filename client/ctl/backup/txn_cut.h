@@ -12,7 +12,8 @@
  * servers' clocks disagree. No clock affects rules 1 and 2.
  *
  * Rule 3 is for a transaction whose coordinator shard has only conditions. Its commit makes no change, and the client
- * may acknowledge it long before a participant makes one. Pure; one thread. */
+ * may acknowledge it long before a participant makes one. If the participant restarted in between, it cannot tell when it
+ * locked the keys. They then count as locked, so that no acknowledged transaction is omitted. Pure; one thread. */
 #ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
 #define CLIENT_CTL_BACKUP_TXN_CUT_H
 
@@ -39,7 +40,12 @@ struct txn_cut {
     struct deferred_change *deferred; /* of transactions */
     size_t deferred_count, deferred_capacity;
     bool deferred_unknown; /* a change was deferred whose transaction is unknown */
+    /* Set by txn_cut_complete: transactions that rule 3 selected although the time of a lock is unknown. */
+    uint64_t undated_count;
 };
+
+/* Whether a transaction had prepared a change by the time of the cut. */
+enum txn_cut_lock { TXN_CUT_UNLOCKED, TXN_CUT_LOCKED, TXN_CUT_LOCK_UNKNOWN };
 
 void txn_cut_init(struct txn_cut *cut, uint32_t shard_count);
 void txn_cut_deinit(struct txn_cut *cut);
@@ -47,9 +53,9 @@ void txn_cut_deinit(struct txn_cut *cut);
 void txn_cut_include(struct txn_cut *cut, const struct journal_item *change);
 /* Includes all changes up to `places`, without knowing their transactions. */
 void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *places);
-/* takes `change`. `txn` is as journal_item.txn, but not CHANGE_TXN_NONE: such a change is never needed.
- * `locked`: the transaction had prepared this change by the time of the cut. */
-void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn, bool locked);
+/* takes `change`. `txn` is as journal_item.txn, but not CHANGE_TXN_NONE: such a change is never needed. */
+void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn,
+                   enum txn_cut_lock lock);
 /* Forgets the transactions that the consistent point shows to be complete. `versions`: [shard_count]. */
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions);
 
