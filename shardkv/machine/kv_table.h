@@ -18,6 +18,7 @@ struct kv_table {
     bool keeps_changes;    /* of keys, for those who watch: kv_watch.c */
     uint32_t shard_count;  /* 0 before the first config */
     struct shard_record *shards;
+    uint64_t *ttl_prepared_ms; /* by shard: txn_table_ttl_prepared_ms if it is PULLING, else 0 */
     uint32_t pending_count; /* by shard, then number */
     struct pending_drop *pending;
     struct scrub_state scrub;

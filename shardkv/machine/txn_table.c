@@ -96,6 +96,41 @@ bool txn_row_is_valid(struct bytes store_key, struct bytes value)
     return valid;
 }
 
+static uint64_t ttl_prepared_ms(const struct txn_entry *entry)
+{
+    for (uint32_t i = 0; i < entry->step_count; i++) {
+        if (entry->steps[i].kind == TXN_PUT_TTL) {
+            return entry->number;
+        }
+    }
+    return 0;
+}
+
+uint64_t txn_row_ttl_prepared_ms(struct bytes store_key, struct bytes value)
+{
+    struct txn_entry entry;
+    struct bytes packed;
+    if (read_row(store_key, value, &entry, &packed) != 0 || entry.role != TXN_ROLE_PREPARED ||
+        open_packed(&entry, packed) != 0) {
+        return 0;
+    }
+    uint64_t time_ms = ttl_prepared_ms(&entry);
+    free(entry.steps);
+    return time_ms;
+}
+
+uint64_t txn_table_ttl_prepared_ms(const struct txn_table *table, uint32_t shard)
+{
+    uint64_t latest_ms = 0;
+    const struct txn_entry *entry =
+        shard < table->shard_count ? table->shards[shard].prepared : NULL;
+    for (; entry != NULL; entry = entry->next) {
+        uint64_t time_ms = ttl_prepared_ms(entry);
+        latest_ms = time_ms > latest_ms ? time_ms : latest_ms;
+    }
+    return latest_ms;
+}
+
 /* ---- entries ---- */
 
 static struct txn_entry **list_of(const struct txn_table *table, uint32_t shard, enum txn_role role)

@@ -56,6 +56,10 @@ void txn_table_deinit(struct txn_table *table);
 void txn_entry_encode(const struct txn_entry *entry, struct buf *out);
 /* Whether this can be such a row. */
 bool txn_row_is_valid(struct bytes store_key, struct bytes value);
+/* The shard time of the row's PREPARE if that transaction writes a TTL; 0 for any other row. */
+uint64_t txn_row_ttl_prepared_ms(struct bytes store_key, struct bytes value);
+/* The latest such time in a shard. */
+uint64_t txn_table_ttl_prepared_ms(const struct txn_table *table, uint32_t shard);
 /* Adds what the row says; `since_ms` 0: as it says. ERR_CORRUPT. A second row of the same key takes the place of the
  * first. */
 int txn_table_load(struct txn_table *table, uint32_t shard_count, struct bytes store_key,

@@ -230,6 +230,7 @@ static void begin_attempt(struct task *task, uint64_t generation)
     task->last_change = 0;
     task->round_bytes = 0;
     task->last_round_bytes = 0;
+    task->ttl_prepared_ms = 0;
     task->generation = generation;
 }
 

@@ -158,6 +158,8 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
     if (task->number >= KV_JOB_NAMES) {
         mover__count_copied(mover, task, rows.size, now_ns);
     }
+    struct buf scratch = {0};
+    rows = mover__add_clock(mover, task, rows, &scratch);
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = KV_COMMAND_CHUNK,
@@ -169,6 +171,7 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
                        .rows = rows,
                        .end = end,
                    });
+    buf_deinit(&scratch);
     task->piece_id = task->waiting_id;
     if (!end) {
         mover__ask_ahead(mover, task, task->verb, last_row, now_ns);

@@ -345,6 +345,7 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
     if (!mover->table->scrub.samples_enabled) { /* a replica may not be able to read one yet */
         totals.sample = (struct key_sample){0};
     }
+    mover__correct_totals(mover, task->shard, &totals);
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = mover->level >= MOVER_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK

@@ -10,6 +10,17 @@
 
 enum { LONG_TTL_MS = 3600 * 1000, LATE_MS_MAX = 1000, ROUNDS = 20 };
 
+/* Leaders are told no higher cluster version than this, as before `shardctl upgrade finish`. */
+static uint32_t level_max = NODE_LEVEL_NEWEST;
+
+uint32_t __real_node_members_level(struct node *node);
+uint32_t __wrap_node_members_level(struct node *node);
+uint32_t __wrap_node_members_level(struct node *node)
+{
+    uint32_t level = __real_node_members_level(node);
+    return level < level_max ? level : level_max;
+}
+
 static int64_t ttl_of(struct clerk *clerk, const char *key)
 {
     struct skv_result result;
@@ -231,8 +242,34 @@ static void cut_coordinator(struct shard_test *test, bool cut)
     cluster_cut(home, shard_test_group(test, 101), cut);
 }
 
+static bool has_all_rows(void *context)
+{
+    const struct server *leader = group_leader(context);
+    if (leader == NULL) {
+        return false;
+    }
+    struct kv_table *table = kv_machine_table(server_machine(leader));
+    bool complete = table->shards[1].state == SHARD_PULLING && table->shards[1].complete;
+    kv_table_unref(table);
+    return complete;
+}
+
+/* The destination's leader crashes after the last chunk, so another one installs the shard. */
+static void move_with_failover(struct shard_test *test, uint32_t shard, uint64_t id)
+{
+    struct owner_wait wait = {.group = shard_test_group(test, id), .shard = shard};
+    (void)cluster_move(test->cluster, shard, id);
+    SIM_CHECK(sim_run_until(SETTLE_NS, has_all_rows, shard_test_group(test, id)));
+    struct server *leader = group_leader(wait.group);
+    server_crash(leader);
+    server_start(leader);
+    SIM_CHECK(sim_run_until(SETTLE_NS, job_owner_serves, &wait));
+}
+
+typedef void (*move_fn)(struct shard_test *test, uint32_t shard, uint64_t id);
+
 /* Shard 1 starts at group `from`, and changes sides `moves` times while the transaction is prepared there. */
-static void migrate_prepared(struct shard_test *test, uint64_t from, uint32_t moves)
+static void migrate_prepared(struct shard_test *test, uint64_t from, uint32_t moves, move_fn move)
 {
     char home[SIM_NAME_BYTES_MAX];
     char lease[SIM_NAME_BYTES_MAX];
@@ -253,7 +290,7 @@ static void migrate_prepared(struct shard_test *test, uint64_t from, uint32_t mo
     start_txn(&test->clerk, steps, 3, &answer);
     sim_run(100 * SIM_MS);
     for (uint32_t i = 1; i <= moves; i++) {
-        move_and_wait(test, 1, from ^ (i % 2));
+        move(test, 1, from ^ (i % 2));
     }
     SIM_CHECK(!answer.ended);
     cut_coordinator(test, false);
@@ -271,14 +308,31 @@ static void prepared_transaction_migrates(void)
     clerk_key_in_shard(1, SHARD_TEST_SHARDS, 1, other);
     move_and_wait(test, 0, 102);
     for (uint32_t i = 0; i < 4; i++) {
-        migrate_prepared(test, 100 + i % 2, 1 + i / 2);
+        migrate_prepared(test, 100 + i % 2, 1 + i / 2, move_and_wait);
     }
     struct timed_key key = put_timed(&test->clerk, other); /* now the shard has an expiring key */
     for (uint32_t i = 0; i < 4; i++) {
-        migrate_prepared(test, 100 + i % 2, 1 + i / 2);
+        migrate_prepared(test, 100 + i % 2, 1 + i / 2, move_and_wait);
     }
     check_timed(&test->clerk, &key, LATE_MS_MAX);
     shard_test_close(test);
+}
+
+static void prepared_transaction_migrates_before_upgrade(void)
+{
+    level_max = NODE_LEVEL_V0_3 - 1;
+    prepared_transaction_migrates();
+    level_max = NODE_LEVEL_NEWEST;
+}
+
+static void prepared_transaction_outlives_failover_before_upgrade(void)
+{
+    level_max = NODE_LEVEL_V0_3 - 1;
+    struct shard_test *test = open_with_a_younger_group();
+    move_and_wait(test, 0, 102);
+    migrate_prepared(test, 100, 1, move_with_failover);
+    shard_test_close(test);
+    level_max = NODE_LEVEL_NEWEST;
 }
 
 struct suite_list suite_clock(void)
@@ -290,6 +344,10 @@ struct suite_list suite_clock(void)
         {.name = "sim.TicksStopWithTheLastTtl", .run = ticks_stop_with_the_last_ttl},
         {.name = "sim.TtlRunsWhileFrozen", .run = ttl_runs_while_frozen},
         {.name = "sim.PreparedTransactionMigrates", .run = prepared_transaction_migrates},
+        {.name = "sim.PreparedTransactionMigratesBeforeUpgrade",
+         .run = prepared_transaction_migrates_before_upgrade},
+        {.name = "sim.PreparedTransactionOutlivesFailoverBeforeUpgrade",
+         .run = prepared_transaction_outlives_failover_before_upgrade},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }
