@@ -1,6 +1,7 @@
 /* Raises shards to a version floor (proto/version_floor.h) when history was discarded:
  *
- *   restore                 RAISE_VERSIONS, before the first restored row
+ *   restore                 RAISE_VERSIONS, before the first restored row; below NODE_LEVEL_V0_3,
+ *                           one FILL for each shard (kv_fill_make_floor)
  *   recover                 RECOVERED, which `recover` appends to the surviving log
  *   a lost shard restarts   a config other than the first gives a shard that has no source
  *
@@ -22,12 +23,17 @@
 
 enum { RECOVERED_ROW_BYTES = 2 * sizeof(uint64_t) };
 
+void kv__floor_log_raise(uint32_t shard, uint64_t from, uint64_t to)
+{
+    log_event(LOG_INFO, "shard.versions_raised", "shard=%u from=%" PRIu64 " to=%" PRIu64,
+              (unsigned)shard, from, to);
+}
+
 static void raise_shard(struct kv_machine *machine, uint32_t shard, uint64_t floor)
 {
     struct shard_record *record = &machine->shards[shard];
     if (record->version < floor) {
-        log_event(LOG_INFO, "shard.versions_raised", "shard=%u from=%" PRIu64 " to=%" PRIu64,
-                  (unsigned)shard, record->version, floor);
+        kv__floor_log_raise(shard, record->version, floor);
         record->version = floor;
         kv__shard_touch(machine, shard);
         machine->table_dirty = true;

@@ -144,6 +144,10 @@ bool kv_machine_session_count(struct kv_machine *machine, uint64_t *count);
  * ERR_UNSUPPORTED: somebody needs to hear of each change. *version: the shard's, before its rows were looked at. */
 int kv_fill_make(struct kv_machine *machine, const struct fill_rows *rows, struct buf *command,
                  uint64_t *version) MUST_USE;
+/* Appends a command that raises the shard's version to `floor` and changes no key. It replaces
+ * KV_COMMAND_RAISE_VERSIONS below NODE_LEVEL_V0_3. Errors and answers as above, except ERR_EXISTS. */
+int kv_fill_make_floor(struct kv_machine *machine, uint32_t shard, uint64_t floor,
+                       struct buf *out) MUST_USE;
 /* *same: from their first key to their last the store has these rows and no others, and none expires. */
 int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same) MUST_USE;
 

@@ -191,6 +191,7 @@ void kv__pending_add(struct kv_machine *machine, uint32_t shard, uint64_t number
 bool kv__pending_remove(struct kv_machine *machine, uint32_t shard, uint64_t number);
 
 /* kv_floor.c */
+void kv__floor_log_raise(uint32_t shard, uint64_t from, uint64_t to);
 int kv__apply_raise_versions(struct kv_machine *machine, const struct kv_command *command);
 int kv__apply_recovered(struct kv_machine *machine, const struct kv_command *command);
 /* Before a config command changes any shard. */

@@ -145,6 +145,15 @@ static int check_floor(const struct fill *fill, bool *reached)
     return error;
 }
 
+static void finish_floor(struct fill *fill, int error)
+{
+    bool in_use = error == ERR_UNSUPPORTED || error == ERR_VERSION_MISMATCH;
+    finish(fill, error,
+           in_use ? "the shard is in use, and the group's upgrade is not finalized; run 'shardctl "
+                    "upgrade finish'"
+                  : NULL);
+}
+
 static void floor_applied(void *context, int error, struct raft_position position,
                           struct bytes result)
 {
@@ -153,7 +162,7 @@ static void floor_applied(void *context, int error, struct raft_position positio
     bool reached = false;
     error = error != 0 ? error : kv_command_result(result);
     error = error != 0 ? error : check_floor(fill, &reached);
-    finish(fill, error == 0 && !reached ? ERR_SHARD_MOVING : error, NULL);
+    finish_floor(fill, error == 0 && !reached ? ERR_SHARD_MOVING : error);
 }
 
 static bool floor_job(void *context, bool stopping)
@@ -171,13 +180,19 @@ static bool floor_job(void *context, bool stopping)
     uint64_t clock_us = options->clock != NULL ? clock_wall_ns(options->clock) / NS_PER_US : 0;
     floor = version_clock_is_plausible(clock_us) && clock_us > floor ? clock_us : floor;
     struct buf command = {0};
-    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RAISE_VERSIONS, .number = floor},
-                      &command);
+    if (service__check_level(fill->service, NODE_LEVEL_V0_3) == 0) {
+        kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RAISE_VERSIONS, .number = floor},
+                          &command);
+    } else {
+        error = kv_fill_make_floor(options->machine, fill->request.shard, floor, &command);
+    }
     struct blob *blob = blob_take_buf(&command);
-    error = node_propose(options->node, blob_view(blob), blob, floor_applied, fill);
+    if (error == 0) {
+        error = node_propose(options->node, blob_view(blob), blob, floor_applied, fill);
+    }
     blob_unref(blob);
     if (error != 0) {
-        finish(fill, error, NULL);
+        finish_floor(fill, error);
     }
     return true;
 }
@@ -194,7 +209,7 @@ static int begin_floor(struct fill *fill, const char **why)
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(service, NODE_LEVEL_V0_3) != 0) {
+    if (service__check_level(service, NODE_LEVEL_FILL) != 0) {
         *why = "the group's upgrade is not finalized; run 'shardctl upgrade finish'";
         return ERR_UNSUPPORTED;
     }

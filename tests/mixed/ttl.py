@@ -74,8 +74,8 @@ class Ttls(Workload):
 
     def create(self, rng: random.Random) -> bool:
         lease = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), rng.choice([0.02, 0.1, 0.3, 1, 2, 3]))
-        # Before the upgrade is finished, a migration can drop the put of a prepared transaction.
-        if rng.random() < 0.6 and now() > self.round.upgraded_since:
+        # A migration to a leader of version 0.2 can drop the put of a prepared transaction.
+        if rng.random() < 0.6 and now() > self.round.new_binaries_since:
             done = lease.write.perform(lambda: self.db.txn(*lease.steps(rng.randrange(SHARD_COUNT))))
         else:
             done = lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s))

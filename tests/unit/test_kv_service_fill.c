@@ -7,6 +7,7 @@
 #include "proto/fill_rows.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
+#include "proto/version_floor.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -155,6 +156,47 @@ static void test_no_table_is_logged_that_a_member_could_not_read(void **state)
     assert_refused(response, ERR_UNSUPPORTED, "upgrade is not finished");
 }
 
+static struct msg_fill_response raise_at(struct service_fixture *fixture, uint32_t group_level,
+                                         uint64_t floor)
+{
+    char tag[8];
+    struct buf rows = {0};
+    const struct msg_fill_request request = {.shard = shard_of_tag(tag, true),
+                                             .version_floor = floor};
+    level = group_level;
+    struct msg_fill_response response = fill(fixture, request, &rows);
+    level = NODE_LEVEL_NEWEST;
+    return response;
+}
+
+static void test_a_floor_is_set_before_the_upgrade_is_finalized(void **state)
+{
+    const uint64_t floor = VERSION_FLOOR_MAX - 10; /* ahead of the leader's clock */
+    struct service_fixture *fixture = *state;
+    char key[16];
+    char value[64];
+    uint32_t shard = shard_of_tag(key, true);
+    assert_int_equal(
+        service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}), 0);
+    assert_true(fill_letters(fixture, "a", bytes_of_string("old")).same);
+    assert_refused(raise_at(fixture, NODE_LEVEL_FILL - 1, floor), ERR_UNSUPPORTED,
+                   "upgrade finish");
+
+    assert_int_equal(raise_at(fixture, NODE_LEVEL_FILL, floor).header.error, 0);
+    assert_int_equal(kv_machine_shard_version(fixture->machine, shard), floor);
+    /* RAISE_VERSIONS, which older replicas cannot apply, would raise all shards. */
+    assert_int_equal(kv_machine_shard_version(fixture->machine, shard ^ 2), 0);
+    assert_true(fill_letters(fixture, "b", bytes_of_string("new")).same);
+    memcpy(key + strlen(key), "a", 2);
+    assert_int_equal(service_get(fixture, key, value).version, 1);
+    key[strlen(key) - 1] = 'b';
+    assert_int_equal(service_get(fixture, key, value).version, floor + 1);
+
+    assert_int_equal(
+        service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1}), 0);
+    assert_refused(raise_at(fixture, NODE_LEVEL_FILL, floor + 5), ERR_UNSUPPORTED, "in use");
+}
+
 /* With a service of its own, under these. */
 static void assert_one_by_one(bool audit_writes, bool quota)
 {
@@ -205,6 +247,7 @@ int main(void)
         SERVICE_TEST(test_wrong_rows_are_refused_with_what_would_be_right),
         SERVICE_TEST(test_the_most_that_may_come_fits_the_log),
         SERVICE_TEST(test_no_table_is_logged_that_a_member_could_not_read),
+        SERVICE_TEST(test_a_floor_is_set_before_the_upgrade_is_finalized),
         cmocka_unit_test(test_no_row_gets_past_a_quota_or_the_audit_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

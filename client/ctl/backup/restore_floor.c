@@ -11,6 +11,9 @@
 #define PAUSE_NS   (50 * NS_PER_MS)
 #define US_PER_MS  (NS_PER_MS / NS_PER_US)
 
+/* Before the upgrade is finalized, a concurrent write to a shard defeats an attempt to raise it. */
+enum { CONFLICTS_MAX = 10 };
+
 static uint64_t max_of(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
@@ -80,9 +83,13 @@ static int raise_shard(const struct pass *pass, uint32_t shard, uint64_t floor,
                        char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     uint64_t deadline_ns = ctl_deadline_ns(pass->ctl);
-    for (;;) {
+    for (uint32_t conflicts = 0;;) {
         int error = ask_group(pass, shard, floor, text);
-        if (error == 0 || is_refusal(error) || clock_now_ns(pass->ctl->clock) >= deadline_ns) {
+        bool late = clock_now_ns(pass->ctl->clock) >= deadline_ns;
+        if (error == ERR_VERSION_MISMATCH && (++conflicts == CONFLICTS_MAX || late)) {
+            return ERR_UNSUPPORTED;
+        }
+        if (error == 0 || is_refusal(error) || late) {
             return error;
         }
         (void)nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
