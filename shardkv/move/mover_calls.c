@@ -2,6 +2,7 @@
  * which the next one is asked for while the one before it gets into the log. */
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "shardkv/machine/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>
@@ -159,7 +160,9 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
         mover__count_copied(mover, task, rows.size, now_ns);
     }
     struct buf scratch = {0};
-    rows = mover__add_clock(mover, task, rows, &scratch);
+    if (mover->level < MOVER_LEVEL_V0_3) {
+        rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
+    }
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = KV_COMMAND_CHUNK,

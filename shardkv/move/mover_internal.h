@@ -114,7 +114,7 @@ struct task {
     /* of them, since the end was reached last; and until then, from the time before */
     uint64_t round_bytes;
     uint64_t last_round_bytes;
-    uint64_t ttl_prepared_ms; /* as in struct kv_table, including chunks that are not applied yet */
+    uint64_t ttl_prepared_ms; /* PULL: the state of kv_move_clock_add */
     struct piece_ahead ahead;
     struct totals_ahead totals;
     struct history_copy history;
@@ -226,14 +226,6 @@ uint64_t mover__backoff_ns(struct mover *mover, uint32_t failures);
 /* mover_reply.c */
 /* All of the shard is here. False: its totals have to be asked for. */
 bool mover__install(struct mover *mover, struct task *task, uint64_t now_ns);
-
-/* mover_clock.c */
-/* Returns the rows to propose for a chunk: `rows`, or a changed copy in the empty `scratch`. Must
- * see every chunk that the task proposes. */
-struct bytes mover__add_clock(const struct mover *mover, struct task *task, struct bytes rows,
-                              struct buf *scratch);
-/* Accounts for what any leader's mover__add_clock changed. All rows of the shard must be applied. */
-void mover__correct_totals(const struct mover *mover, uint32_t shard, struct totals_ahead *totals);
 
 /* mover_history.c */
 /* True: the task copies watch history now, and `next` has to wait. */

@@ -4,6 +4,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "shardkv/machine/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -345,7 +346,10 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
     if (!mover->table->scrub.samples_enabled) { /* a replica may not be able to read one yet */
         totals.sample = (struct key_sample){0};
     }
-    mover__correct_totals(mover, task->shard, &totals);
+    /* At any level: the upgrade may have been finalized since the last chunk. */
+    struct kv_sums sums = {
+        .rows = totals.row_count, .bytes = totals.row_bytes, .checksum = totals.checksum};
+    sums = kv_move_clock_totals(mover->table, task->shard, sums);
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = mover->level >= MOVER_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK
@@ -355,9 +359,9 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
                        .shard = task->shard,
                        .number = task->number,
                        .generation = task->generation,
-                       .row_count = totals.row_count,
-                       .row_bytes = totals.row_bytes,
-                       .checksum = totals.checksum,
+                       .row_count = sums.rows,
+                       .row_bytes = sums.bytes,
+                       .checksum = sums.checksum,
                        .sample = totals.sample,
                    });
 }

@@ -54,7 +54,7 @@ HEADERS = {
 # What a room of shardkv shows to the others; the rest is for its own files.
 DOORS = {
     "shardkv/store": {"store.h", "store_failure.h", "write_buffer.h"},
-    "shardkv/machine": {"kv_machine.h", "kv_command.h", "change_log.h", "kv_barrier.h", "kv_sample.h"},
+    "shardkv/machine": {"kv_machine.h", "kv_command.h", "change_log.h", "kv_barrier.h", "kv_sample.h", "kv_move_clock.h"},
     "shardkv/service": {"service.h", "comparison.h", "scrubber.h", "strain.h"},
     "shardkv/move": {"move_service.h", "mover_runtime.h", "founding_guard.h", "quota_exchange.h"},
 }
