@@ -2,6 +2,7 @@
  * which the next one is asked for while the one before it gets into the log. */
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "shardkv/machine/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>
@@ -158,6 +159,10 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
     if (task->number >= KV_JOB_NAMES) {
         mover__count_copied(mover, task, rows.size, now_ns);
     }
+    struct buf scratch = {0};
+    if (mover->level < MOVER_LEVEL_V0_3) {
+        rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
+    }
     mover__propose(mover, task,
                    &(struct kv_command){
                        .kind = KV_COMMAND_CHUNK,
@@ -169,6 +174,7 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
                        .rows = rows,
                        .end = end,
                    });
+    buf_deinit(&scratch);
     task->piece_id = task->waiting_id;
     if (!end) {
         mover__ask_ahead(mover, task, task->verb, last_row, now_ns);
