@@ -36,6 +36,7 @@ struct asked_group {
     char *addresses;
     struct controller_client *calls;
     uint32_t users;
+    uint64_t view_read_ns; /* when it last answered a read of a pinned view; 0: never */
 };
 
 struct skv_client {

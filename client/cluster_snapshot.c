@@ -121,3 +121,29 @@ int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_s
     }
     return ERR_INVALID;
 }
+
+bool cluster_snapshot_is_silence(int error)
+{
+    return error == ERR_UNAVAILABLE || error == ERR_TIMEOUT || error == ERR_NOT_LEADER ||
+           error == ERR_NO_QUORUM || error == ERR_SHUTDOWN || error == ERR_WRONG_CLUSTER;
+}
+
+bool cluster_snapshot_group_has_left(struct skv_client *client, const struct asked_group *group)
+{
+    pthread_mutex_lock(&client->mutex);
+    bool member = router_group_is_member(client->router, group->id);
+    pthread_mutex_unlock(&client->mutex);
+    return !member;
+}
+
+bool cluster_snapshot_note_read(struct skv_client *client, struct asked_group *group,
+                                uint64_t sent_ns, int error)
+{
+    pthread_mutex_lock(&client->mutex);
+    if (error == 0) {
+        group->view_read_ns = clock_now_ns(client->clock);
+    }
+    bool silent = cluster_snapshot_is_silence(error) && group->view_read_ns < sent_ns;
+    pthread_mutex_unlock(&client->mutex);
+    return silent && cluster_snapshot_group_has_left(client, group);
+}

@@ -11,7 +11,8 @@
  * read or a renewal; it then answers ERR_NOT_FOUND. The caller must then discard what it has read
  * and take a new snapshot, or fail: shards of two snapshots do not fit together.
  *
- * All functions block. Call them on an application thread, never on a thread of the library. */
+ * Functions block unless they say otherwise. Call those on an application thread, never on a thread
+ * of the library. */
 #ifndef CLIENT_CLUSTER_SNAPSHOT_H
 #define CLIENT_CLUSTER_SNAPSHOT_H
 
@@ -74,5 +75,21 @@ void cluster_snapshot_free(struct cluster_snapshot *snapshot);
  * with a snapshot that another process took and passed on. */
 int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_snapshot *snapshot,
                                uint32_t shard, struct asked_group **out) MUST_USE;
+
+/* A group that has left the cluster may be shut down at any time. Its views count as lost once it
+ * has not answered a read for this long. A group that is still a member is waited for. */
+#define CLUSTER_SNAPSHOT_SILENCE_NS (3 * NS_PER_S)
+
+/* Whether `error` means that no server of a group has served a call. */
+bool cluster_snapshot_is_silence(int error);
+
+/* Does not block. */
+bool cluster_snapshot_group_has_left(struct skv_client *client, const struct asked_group *group);
+
+/* Records the result of a read of a pinned view, which was sent at `sent_ns` with a timeout of at
+ * least CLUSTER_SNAPSHOT_SILENCE_NS. Returns whether the view is lost because the group has left
+ * and has answered no read since then. Does not block; any thread. */
+bool cluster_snapshot_note_read(struct skv_client *client, struct asked_group *group,
+                                uint64_t sent_ns, int error);
 
 #endif

@@ -452,6 +452,23 @@ int controller_client_call(struct controller_client *client, const char *method,
     return error;
 }
 
+void controller_client_expire(struct controller_client *client, const void *context)
+{
+    pthread_mutex_lock(&client->mutex);
+    for (struct controller_call *call = client->calls; call != NULL; call = call->next) {
+        if (call->context != context) {
+            continue;
+        }
+        call->deadline_ns = 0;
+        if (call->under_way != NULL) {
+            rpc_request_cancel(call->under_way);
+        } else {
+            rpc_timer_set(call->timer, 0);
+        }
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
 struct call_waiter {
     sem_t done;
     int error;

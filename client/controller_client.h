@@ -60,6 +60,8 @@ typedef void (*controller_done_fn)(void *context, int error, const char *text, s
 int controller_client_call(struct controller_client *client, const char *method,
                            struct buf *request, uint64_t deadline_ns, controller_done_fn done,
                            void *context) MUST_USE;
+/* Ends the calls in flight that have this `context`, as if their deadline had passed. Does not wait. */
+void controller_client_expire(struct controller_client *client, const void *context);
 /* Blocking form, for command lines. Appends the response to `reply`. */
 int controller_client_call_wait(struct controller_client *client, const char *method,
                                 struct buf *request, uint64_t deadline_ns, struct buf *reply,

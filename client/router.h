@@ -83,6 +83,8 @@ uint32_t router_shard_count(const struct router *router);
  * and its replicas' addresses, "host:port,host:port" and a NUL, appended. 0: nobody. */
 uint64_t router_server(const struct router *router, uint32_t shard, struct buf *addresses);
 bool router_group_has_departed(struct router *router, uint64_t group_id);
+/* The config lists it, and not as departed. */
+bool router_group_is_member(struct router *router, uint64_t group_id);
 /* The addresses of a group that may not serve anything any more; false: the config does not list it. */
 bool router_group(struct router *router, uint64_t group_id, struct buf *addresses);
 /* That group has answered such a question with WRONG_GROUP or SHARD_MOVING, or, with any other error, not at all:

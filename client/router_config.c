@@ -373,6 +373,12 @@ bool router_group_has_departed(struct router *router, uint64_t group_id)
     return group != NULL && group->departed;
 }
 
+bool router_group_is_member(struct router *router, uint64_t group_id)
+{
+    const struct group *group = router__group_find(router, group_id);
+    return group != NULL && group->listed && !group->departed;
+}
+
 bool router_group(struct router *router, uint64_t group_id, struct buf *addresses)
 {
     return put_addresses(router__group_find(router, group_id), addresses);

@@ -18,6 +18,7 @@
 /* A question that nobody answers for so long is asked anew, as the shard's owner or its addresses may be
  * others by now. But slow is not silent: then it is given twice as much. */
 #define QUESTION_NS (3 * NS_PER_S)
+_Static_assert(QUESTION_NS >= CLUSTER_SNAPSHOT_SILENCE_NS, "one failed read shows a lost view");
 enum { QUESTION_DOUBLINGS = 3 };
 #define BYTES_MAX_DEFAULT (64ull * 1024 * 1024)
 
@@ -49,6 +50,7 @@ struct question {
     struct skv_scan *scan;
     struct asked_group *group;
     uint32_t shard;
+    uint64_t sent_ns;
 };
 
 /* Mutex held; it is released. */
@@ -114,6 +116,8 @@ static void answered(void *context, int error, const char *text, struct bytes re
         buf_append_bytes(&bytes, reply); /* the rows lie in it */
         error = msg_scan_response_decode(buf_view(&bytes), &response);
     }
+    bool group_gone = scan->consistent && cluster_snapshot_note_read(scan->client, question->group,
+                                                                     question->sent_ns, error);
     client__group_release(scan->client, question->group, question->shard, error,
                           routed ? &refusal.header.route : NULL);
     if (error == ERR_DENIED) {
@@ -130,7 +134,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
             scan_merge_failed(scan->merge, question->shard, now_ns);
         }
         note_error(scan, error, text);
-        if (scan->consistent && error == ERR_NOT_FOUND) {
+        if (group_gone || (scan->consistent && error == ERR_NOT_FOUND)) {
             scan->failure = ERR_SNAPSHOT_LOST;
         }
         pthread_cond_signal(&scan->changed);
@@ -166,7 +170,8 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
     struct buf request = {0};
     msg_scan_request_encode(&message, &request);
     struct question *question = mem_alloc(sizeof(*question));
-    *question = (struct question){.scan = scan, .group = group, .shard = fetch->shard};
+    *question =
+        (struct question){.scan = scan, .group = group, .shard = fetch->shard, .sent_ns = now_ns};
     scan->references++;
     error = controller_client_call(group->calls, METHOD_KV_SCAN, &request,
                                    now_ns + (QUESTION_NS << scan->timeouts), answered, question);

@@ -231,10 +231,11 @@ class Bank(Jobs):
         self.check_backups(1)
 
     def test_LostSnapshotKeepsUnchangedShards(self) -> None:
-        """The group with the views has left and is shut down. The readers complete from a new snapshot."""
-        backup = self.paused_backup("--timeout=4s")
+        """The group with the views has left and is shut down. The readers complete from a new snapshot,
+        long before their timeout."""
+        backup = self.paused_backup("--timeout=10m")
         written = {path: os.stat(path).st_mtime_ns for path in glob.glob(self.path("backup", "shard-*"))}
-        export = self.stalled_export("--timeout=4s")
+        export = self.stalled_export("--timeout=10m")
         self.ctl("leave", "2", "--wait")
         self.stop_group_2()
         self.check_export("{" + self.finish(export)[0])

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import random
 import shutil
 import signal
@@ -12,7 +13,7 @@ from pathlib import Path
 from cluster import Group, Server
 from keys import SHARD_COUNT
 from network import HOST_COUNT
-from workload import Round
+from workload import Round, now
 
 NAMES = ["migration", "join", "leave", "kill", "pause", "partition", "wipe", "rolling-restart"]
 GROUPS_MIN, GROUPS_MAX = 2, 4
@@ -75,8 +76,10 @@ class Faults:
         group = self.cluster.groups[rng.choice(self.members)]
         self.members.remove(group.id)
         with self.injecting("leave", f"group {group.id}"):
+            self.round.group_left_at = math.inf
             self.ctl.until_done("leave", group.id, done_if="already|no group|not in")
             self.cluster.await_migrations()
+            self.round.group_left_at = now()
         self.departed.append(group)
 
     def remove_departed(self) -> None:

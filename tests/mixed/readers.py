@@ -56,7 +56,8 @@ class ConsistentScans(Scans):
             old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
             self.cluster.read_logs()
             restarted = self.cluster.history_dropped_at > began - RECOVERY_S
-            lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and restarted
+            left = self.round.group_left_at > began  # a pause or a partition can then pass for a shutdown
+            lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and (restarted or left)
             if old_leader or lost_pin:
                 return False
             raise

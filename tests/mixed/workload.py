@@ -104,6 +104,7 @@ class Round:
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
         self.ending = threading.Event()  # the faults are over
+        self.group_left_at = 0.0  # infinite while a group is leaving
         self.lull = False  # workloads must leave the cluster alone
         self.watchers_away = False  # watches must disconnect
         upgrading = cluster.server_bin_dir != cluster.bin_dir

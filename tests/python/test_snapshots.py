@@ -219,6 +219,23 @@ class Snapshots(unittest.TestCase):
                 list(scan)
             self.assertEqual(caught.exception.code, shardkv.Code.SNAPSHOT_LOST)
 
+    def test_scan_fails_when_its_group_has_left_and_stopped(self):
+        scan, _ = self.open_long_scan()
+        self.ctl("leave", "--wait", "2")
+        self.stop_second()
+        with self.assertRaises(shardkv.NotDone) as caught:
+            list(scan)
+        self.assertEqual(caught.exception.code, shardkv.Code.SNAPSHOT_LOST)
+
+    def test_scan_waits_for_a_silent_member(self):
+        scan, keys = self.open_long_scan()
+        second = self.cluster.processes["second"]
+        second.send_signal(signal.SIGSTOP)
+        resume = threading.Timer(4, second.send_signal, [signal.SIGCONT])  # a group that has left gets 3 seconds
+        resume.start()
+        self.addCleanup(resume.join)
+        self.assertEqual([row.key for row in scan], keys[1:])
+
     def test_scan_of_one_shard_needs_no_other_group(self):
         self.move(2, 1)
         self.db.put("{cart}1", "x")

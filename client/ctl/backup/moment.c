@@ -3,11 +3,14 @@
 
 #include "base/assert.h"
 #include "proto/methods.h"
+#include <errno.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <time.h>
 
 #define PAUSE_NS (50 * NS_PER_MS) /* before a shard's owner is looked up again */
 
+enum { GROUP_CHECK_S = 1 };     /* between checks whether the group of a pinned view is gone */
 enum { COUNT_NS_A_BYTE = 100 }; /* 10 MB a second: a count gives way to programs */
 
 /* ---- questions ---- */
@@ -36,12 +39,70 @@ static int ask(struct moment *moment, struct moment_question *question, const ch
     return error;
 }
 
-/* What came of it; the answer is in question->reply. Ends: every call has its deadline. */
+/* Ends the call, if there is one, and drops its answer. */
+static void cancel(struct moment *moment, struct moment_question *question)
+{
+    if (question->asked) {
+        controller_client_expire(moment->group->calls, question);
+        while (sem_wait(&question->answered) != 0) {
+            /* EINTR: a signal */
+        }
+        question->asked = false;
+    }
+}
+
+/* Whether the group has left the cluster and stopped answering. A call that takes long does not
+ * show that, because a checksum may take minutes; so this reads one key of the view. */
+static bool group_is_gone(struct moment *moment)
+{
+    if (!cluster_snapshot_group_has_left(moment->client, moment->group)) {
+        return false;
+    }
+    struct buf request = {0};
+    struct buf reply = {0};
+    const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
+                                             .shard = moment->shard,
+                                             .after_key = moment->range.after,
+                                             .before_key = moment->range.before,
+                                             .prefix = moment->range.prefix,
+                                             .rows_max = 1,
+                                             .keys_only = true,
+                                             .moment = moment->index};
+    msg_scan_request_encode(&message, &request);
+    uint64_t sent_ns = clock_now_ns(moment->clock);
+    int error = controller_client_call_wait(moment->group->calls, METHOD_KV_SCAN, &request,
+                                            sent_ns + CLUSTER_SNAPSHOT_SILENCE_NS, &reply, NULL, 0);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    return cluster_snapshot_note_read(moment->client, moment->group, sent_ns, error);
+}
+
+/* False: the group of a pinned view is gone, and the call is still in flight. */
+static bool await_answer(struct moment *moment, struct moment_question *question)
+{
+    for (;;) { /* every call has its deadline */
+        struct timespec until;
+        (void)clock_gettime(CLOCK_MONOTONIC, &until);
+        until.tv_sec += GROUP_CHECK_S;
+        if (sem_clockwait(&question->answered, CLOCK_MONOTONIC, &until) == 0) {
+            return true;
+        }
+        if (errno == ETIMEDOUT && moment->pinned && group_is_gone(moment)) {
+            return sem_trywait(&question->answered) == 0;
+        }
+    }
+}
+
+/* What came of it; the answer is in question->reply. */
 static int wait_for(struct moment *moment, struct moment_question *question)
 {
     ASSERT(question->asked);
-    while (sem_wait(&question->answered) != 0) {
-        /* EINTR: a signal */
+    if (!await_answer(moment, question)) {
+        cancel(moment, question);
+        question->error = ERR_NOT_FOUND;
+        (void)snprintf(question->text, sizeof(question->text),
+                       "group %" PRIu64 " has left the cluster and does not answer",
+                       moment->group->id);
     }
     question->asked = false;
     if (question->error != 0) {
@@ -162,9 +223,7 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
 
 bool moment_is_lost(const struct moment *moment, int error)
 {
-    bool silent = error == ERR_UNAVAILABLE || error == ERR_TIMEOUT || error == ERR_NOT_LEADER ||
-                  error == ERR_NO_QUORUM || error == ERR_SHUTDOWN || error == ERR_WRONG_CLUSTER;
-    return error == ERR_NOT_FOUND || (moment->pinned && silent);
+    return error == ERR_NOT_FOUND || (moment->pinned && cluster_snapshot_is_silence(error));
 }
 
 /* ---- rows ---- */
@@ -253,7 +312,9 @@ void moment_close(struct moment *moment)
         return;
     }
     for (size_t i = 0; i < sizeof(questions) / sizeof(questions[0]); i++) {
-        if (questions[i]->asked) {
+        if (moment->pinned) {
+            cancel(moment, questions[i]); /* its group may be gone, and nothing is released below */
+        } else if (questions[i]->asked) {
             (void)wait_for(moment, questions[i]);
         }
     }

@@ -70,7 +70,8 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
                        const struct cluster_snapshot *snapshot, uint32_t shard,
                        uint64_t timeout_ns) MUST_USE;
 /* Whether `error`, from reading or counting, means that only a new view can help. For a pinned view
- * that includes a group that stays silent: it may have left the cluster and been shut down. */
+ * that includes a group that stays silent until the timeout. A silent group that has left the
+ * cluster is not waited for that long: reading and counting fail with ERR_NOT_FOUND. */
 bool moment_is_lost(const struct moment *moment, int error);
 /* The next piece into moment->rows, good until the next call; after one with rows.end there is none. */
 int moment_read(struct moment *moment) MUST_USE;
