@@ -44,6 +44,7 @@ struct run {
     uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
     int error;
     char why[RPC_ERROR_TEXT_BYTES_MAX];
+    bool why_is_silence; /* `why` names a group that did not answer */
     /* Of the current attempt: */
     uint64_t id;
     bool pause;
@@ -153,9 +154,11 @@ static bool call_round(struct run *run)
             reroute(run, part);
         }
     }
-    if (failed != NULL) {
+    run->error = failed != NULL ? failed->error : run->error;
+    /* After a silent group the shards' previous owner is asked, whose refusal explains nothing. */
+    if (failed != NULL && !(run->why_is_silence && failed->error == ERR_WRONG_GROUP)) {
         const char *text = failed->text[0] != '\0' ? failed->text : err_text(failed->error);
-        run->error = failed->error;
+        run->why_is_silence = failed->error == ERR_UNAVAILABLE || failed->error == ERR_TIMEOUT;
         (void)snprintf(run->why, sizeof(run->why), "group %" PRIu64 "%s: %s", failed->group->id,
                        failed->error == ERR_UNSUPPORTED ? " cannot take snapshots yet" : "", text);
     }

@@ -2,8 +2,13 @@
 add_executable(lose_row cluster/lose_row.c)
 set_target_properties(lose_row PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_link_libraries(lose_row PRIVATE RocksDB::rocksdb-shared)
+add_library(stall-sync SHARED cluster/stall_sync.c)
+set_target_properties(stall-sync PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+target_compile_options(stall-sync PRIVATE -fno-sanitize=all -fvisibility=default)
+target_link_options(stall-sync PRIVATE -fno-sanitize=all)
 add_test(NAME cluster.Export
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/export_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/export_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>
+        $<TARGET_FILE:stall-sync>)
 add_test(NAME cluster.LostRows
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_rows_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
 add_test(NAME cluster.LostDisks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_disks_test.sh ${SHARDKV_RELEASE_DIR}/bin)

@@ -96,6 +96,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     const char *prefix = "";
     bool keys_only = false;
     bool per_shard = false;
+    bool consistent = false;
     const char *format = "jsonl";
     const char *confirm = "auto";
     const struct flag rows[] = {
@@ -108,6 +109,9 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
          "Compare the rows with what a second replica counts. auto: where that can be, and not "
          "with --prefix or --keys-only; always: or fail."},
+        {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
+         "Fail if the cluster cannot provide a snapshot. Without it, each shard is then read "
+         "separately, with a warning."},
         {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
          "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
@@ -129,9 +133,12 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         struct exporter exporter = {.ctl = ctl,
                                     .prefix = bytes_of_string(prefix),
                                     .keys_only = keys_only,
-                                    .per_shard = per_shard};
+                                    .per_shard = per_shard,
+                                    .consistent = consistent};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is known", format);
+        } else if (consistent && per_shard) {
+            code = ctl_usage(ctl, "--consistent and --per-shard exclude each other");
         } else if (!choose_confirm(&exporter, confirm)) {
             code = ctl_usage(ctl, "--confirm=%s: auto, always or never", confirm);
         } else {

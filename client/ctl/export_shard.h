@@ -27,6 +27,7 @@ struct exporter {
     struct bytes prefix;
     bool keys_only;
     bool per_shard;                             /* no cluster snapshot is wanted */
+    bool consistent;                            /* fail if there is none */
     char no_snapshot_why[SKV_ERROR_TEXT_BYTES]; /* not empty: the cluster could not provide one */
     enum export_confirm confirm;
     struct turns turns;

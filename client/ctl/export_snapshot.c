@@ -2,6 +2,7 @@
 #include "client/ctl/export_snapshot.h"
 
 #include "client/ctl/backup/pin.h"
+#include "client/ctl/export_probe.h"
 #include "client/ctl/jsonl.h"
 
 #include <errno.h>
@@ -22,12 +23,16 @@ struct shard_output {
     bool complete;           /* printed to its end, and confirmed if that is wanted */
     bool expires;            /* a row has a TTL, so it can vanish without a new shard version */
     uint64_t version;        /* of the shard, once complete */
+    uint64_t first_version;  /* of the shard in the snapshot from which the output began */
 };
 
 struct export_run {
     struct exporter *exporter;
     struct pin pin;
     struct shard_output *shards;
+    /* In every snapshot so far, the shards that were not complete had their `first_version`. The
+     * output then continues the first snapshot, whatever has changed in the complete shards. */
+    bool continues_first;
     struct buf last_key; /* of the row printed last */
     char why[RPC_ERROR_TEXT_BYTES_MAX];
 };
@@ -205,7 +210,7 @@ static int export_one(struct export_run *run, uint32_t shard)
     struct exporter *exporter = run->exporter;
     struct shard_output *output = &run->shards[shard];
     const struct snapshot_shard *pinned = &run->pin.snapshot.shards[shard];
-    if (pinned->group == 0 ||
+    if (pinned->group == 0 || (output->complete && run->continues_first) ||
         (output->complete && !output->expires && output->version == pinned->version)) {
         return CTL_DONE;
     }
@@ -230,11 +235,36 @@ static bool is_refusal(int error)
     return error == ERR_UNSUPPORTED || error == ERR_NO_SPACE;
 }
 
+/* Whether the snapshot has timed out because of groups that serve reads but cannot commit. */
+static bool has_stalled_groups(struct exporter *exporter)
+{
+    size_t size = exporter->config->shard_count * sizeof(bool);
+    bool *stalled = mem_calloc(1, size);
+    bool found = export_find_stalled_groups(exporter, stalled);
+    if (found && exporter->confirm == EXPORT_CONFIRM_AUTO) {
+        /* Confirmation needs a commit too, and would wait for another timeout. */
+        memcpy(exporter->without_moment, stalled, size);
+        (void)snprintf(exporter->unconfirmed_why, sizeof(exporter->unconfirmed_why),
+                       "their group cannot write to its log");
+    }
+    free(stalled);
+    return found;
+}
+
+static bool may_read_separately(struct exporter *exporter, int error)
+{
+    if (exporter->consistent || exporter->rows > 0) {
+        return false;
+    }
+    return is_refusal(error) ||
+           (error != ERR_DENIED && error != ERR_CANCELED && has_stalled_groups(exporter));
+}
+
 static int handle_take_error(struct export_run *run, int error)
 {
     struct exporter *exporter = run->exporter;
     const char *why = run->pin.why[0] != '\0' ? run->pin.why : err_text(error);
-    if (is_refusal(error) && exporter->rows == 0) {
+    if (may_read_separately(exporter, error)) {
         (void)snprintf(exporter->no_snapshot_why, sizeof(exporter->no_snapshot_why), "%s", why);
         return CTL_DONE;
     }
@@ -251,6 +281,22 @@ static int handle_take_error(struct export_run *run, int error)
                     run->why[0] != '\0' ? "new " : "", why);
 }
 
+static void compare_with_first_snapshot(struct export_run *run)
+{
+    const struct exporter *exporter = run->exporter;
+    bool first = exporter->rows == 0;
+    run->continues_first |= first;
+    for (uint32_t i = 0; i < exporter->config->shard_count; i++) {
+        struct shard_output *output = &run->shards[i];
+        uint64_t version = run->pin.snapshot.shards[i].version;
+        if (first) {
+            *output = (struct shard_output){.first_version = version};
+        } else if (!output->complete && version != output->first_version) {
+            run->continues_first = false;
+        }
+    }
+}
+
 static int export_from_new_snapshot(struct export_run *run)
 {
     struct exporter *exporter = run->exporter;
@@ -259,6 +305,7 @@ static int export_from_new_snapshot(struct export_run *run)
     if (error != 0) {
         return handle_take_error(run, error);
     }
+    compare_with_first_snapshot(run);
     int code = CTL_DONE;
     for (uint32_t i = 0; code == CTL_DONE && i < exporter->config->shard_count; i++) {
         code = export_one(run, i);

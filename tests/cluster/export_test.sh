@@ -1,17 +1,21 @@
 #!/usr/bin/env bash
 # An export has all rows once, or fails: with a leader whose disk lacks a row, and with kills and moves while a pipe is full.
-#   export_test.sh BIN_DIR LOSE_ROW
+#   export_test.sh BIN_DIR LOSE_ROW STALL_SYNC_LIBRARY
 # shellcheck source-path=SCRIPTDIR source=servers.sh
 # shellcheck disable=SC2317  # functions are called by until_true and amid
 . "$(dirname "$0")/servers.sh"
 lose_row=$2
+stall_sync=$3
 group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=export SHARDKV_CONTROLLERS
 
 # No scrub: it would find the missing row first.
 replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --scrub-rate=0; }
-single() { start single "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)"; }
+single() {
+    start single env LD_PRELOAD="$stall_sync" STALL_SYNC_FILE="$work/stall" ASAN_OPTIONS=verify_asan_link_order=0 \
+        "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)"
+}
 lead() {
     until_true 30 "$ctl" health "$(at "$1")" || fail "replica $1 is not well"
     until_true 30 "$ctl" transfer 1 --to "$1" || fail "replica $1 does not lead"
@@ -29,15 +33,16 @@ heal() {
     until_true 30 "$ctl" health || fail "it does not get its rows back"
 }
 # amid CODE command...: runs it while an export waits for its pipe in the first shard, which is of several pieces.
+# With $bytes, the export has printed that much by then.
 amid() {
-    local want=$1 line pipe
+    local want=$1 pipe
     shift
     timeout 60 "$ctl" export >"$work/pipe" 2>"$work/said" &
     local id=$!
     exec {pipe}<"$work/pipe"
-    read -r line <&"$pipe"
+    head -c "${bytes:-1}" <&"$pipe" >"$work/piped"
     "$@"
-    { echo "$line"; cat <&"$pipe"; } >"$work/piped"
+    cat <&"$pipe" >>"$work/piped"
     exec {pipe}<&-
     wait $id
     [ $? -eq "$want" ] || fail "an export amid '$*' does not end with $want: $(cat "$work/said")"
@@ -91,6 +96,22 @@ move_all() {
 }
 confirmed_amid move_all
 
+echo "== a group serves reads, but cannot write to its log"
+touch "$work/stall"
+expect 0 "transactions across shards may be split" "$ctl" export --timeout=2s --output "$work/stalled"
+grep -q "2 of the shards unconfirmed" "$work/err" || fail "its rows pass for confirmed"
+all_rows "$work/stalled" "from a group that cannot commit"
+expect 6 "cannot take a snapshot of the cluster: group 2" "$ctl" export --timeout=2s --consistent
+expect 2 "exclude each other" "$ctl" export --consistent --per-shard
+rm "$work/stall"
+
+echo "== an outage that ends just after the timeout does not lead to an export without a snapshot"
+kill -STOP "${process[single]}"
+{ sleep 2; kill -CONT "${process[single]}"; } &
+"$ctl" export --timeout=1s >"$work/out" 2>"$work/err"
+! grep -q "read separately" "$work/err" || fail "the export falls back"
+wait $!
+
 echo "== the moment is lost"
 restart() {
     end single TERM
@@ -99,9 +120,11 @@ restart() {
 confirmed_amid restart
 first=$(head -1 "$work/piped" | cut -d'"' -f4)
 change_and_restart() {
-    expect 0 "" "$ctl" put "$first" other
+    expect 0 "" "$ctl" put "$first" "other $((++changes))"
     restart
 }
+changes=0
+bytes=3600000 confirmed_amid change_and_restart # the first shard is complete, and the second is unchanged
 amid 1 change_and_restart
 grep -q "rows that were already printed have changed" "$work/said" || fail "two snapshots are mixed: $(cat "$work/said")"
 

@@ -69,11 +69,11 @@ class Exports(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, began = rng.choice(["", bank.PREFIX]), now()
-        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []))
+        consistent = began > self.round.new_binaries_since
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), *(["--consistent"] if consistent else []))
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False
-        consistent = began > self.round.new_binaries_since
         self.round.check_image(image_of_export("export", result.out, began, now(), consistent, prefix))
         return True
 
