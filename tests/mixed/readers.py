@@ -56,7 +56,8 @@ class ConsistentScans(Scans):
             old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
             self.cluster.read_logs()
             restarted = self.cluster.history_dropped_at > began - RECOVERY_S
-            lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and restarted
+            left = self.round.group_left_at > began  # a pause or a partition can then pass for a shutdown
+            lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and (restarted or left)
             if old_leader or lost_pin:
                 return False
             raise
@@ -68,11 +69,11 @@ class Exports(Workload):
 
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, began = rng.choice(["", bank.PREFIX]), now()
-        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []))
+        consistent = began > self.round.new_binaries_since
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), *(["--consistent"] if consistent else []))
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False
-        consistent = began > self.round.new_binaries_since
         self.round.check_image(image_of_export("export", result.out, began, now(), consistent, prefix))
         return True
 
