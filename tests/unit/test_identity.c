@@ -75,14 +75,15 @@ struct token_side {
 };
 
 /* Where a watch resumes that stood after change 30. */
-static uint64_t resumed_at(struct token_side from, struct token_side to)
+static uint64_t resumed_in_group(struct token_side from, struct token_side to, uint64_t group_id,
+                                 uint8_t format)
 {
-    struct watch_part part = {.given = 30, .home = 1};
+    struct watch_part part = {.given = 30, .home = group_id};
     struct skv_watch watch = {
         .what = WATCH_TAG, .shard_count = from.shard_count, .part_count = 1, .parts = &part};
     struct buf token = {0};
     watch__token_encode(&watch, from.cluster, &token);
-    assert_int_equal(token.data[0], from.cluster.instance_id != 0 ? 2 : 1);
+    assert_int_equal(token.data[0], format);
     part = (struct watch_part){0};
     watch.shard_count = to.shard_count;
     for (size_t size = 0; size < token.size; size++) {
@@ -91,7 +92,17 @@ static uint64_t resumed_at(struct token_side from, struct token_side to)
     }
     assert_int_equal(watch__token_decode(&watch, to.cluster, buf_view(&token)), 0);
     buf_deinit(&token);
+    assert_true(part.after == WATCH_POSITION_LOST || part.home == group_id);
     return part.after;
+}
+
+/* Format 1, which version 0.2 reads, unless the group ID is too large. Both resume alike. */
+static uint64_t resumed_at(struct token_side from, struct token_side to)
+{
+    uint64_t after = resumed_in_group(from, to, (1u << 20) - 1, 1);
+    assert_int_equal(resumed_in_group(from, to, 1u << 20, from.cluster.instance_id != 0 ? 2 : 1),
+                     after);
+    return after;
 }
 
 static void test_token_of_another_history_is_lost(void **state)
@@ -99,7 +110,7 @@ static void test_token_of_another_history_is_lost(void **state)
     (void)state;
     const struct token_side ours = {{0xc1, 0}, 16};
     assert_int_equal(resumed_at(ours, ours), 30);
-    assert_int_equal(resumed_at((struct token_side){{0, 0}, 16}, ours), 30); /* format 1 */
+    assert_int_equal(resumed_at((struct token_side){{0, 0}, 16}, ours), 30); /* of version 0.2 */
     assert_int_equal(resumed_at((struct token_side){{0xc2, 0}, 16}, ours), WATCH_POSITION_LOST);
     assert_int_equal(resumed_at((struct token_side){{0, 0}, 4}, ours), WATCH_POSITION_LOST);
     /* Taken after the cluster was replaced, and before the part was placed again. */
