@@ -19,6 +19,7 @@
 #include "client/client_rpc.h"
 #include "proto/instance_id.h"
 #include "proto/messages.h"
+#include "proto/methods.h"
 #include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -198,6 +199,9 @@ static int expired_error(struct controller_call *call)
     char last[RPC_ERROR_TEXT_BYTES_MAX];
     (void)snprintf(last, sizeof(last), "%.160s", call->text);
     int error = call->maybe_executed ? ERR_TIMEOUT : call->last_error;
+    if (!call->maybe_executed && controller__explain_unconfirmed(call)) {
+        return ERR_UNAVAILABLE;
+    }
     if (error == 0) {
         error = ERR_TIMEOUT;
         (void)snprintf(last, sizeof(last), "no answer");
@@ -299,6 +303,9 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
         return judge_foreign(call);
     }
     controller__note_own(client);
+    if (answer.header.error == 0) {
+        client->unconfirmed = false; /* it serves this client, but hides its status from it */
+    }
     switch (answer.header.error) {
     case ERR_NOT_LEADER:
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);
@@ -354,6 +361,29 @@ static enum verdict judge_failure(struct controller_call *call, const struct rpc
     return VERDICT_NEXT;
 }
 
+/* A probe executes nothing. If the endpoint refuses it, the request itself is sent, so that the
+ * caller gets the refusal of what it asked for. */
+static enum verdict judge_probe(struct controller_call *call, const struct rpc_result *result)
+{
+    int error = result->error == 0 ? controller__note_probe(call, result->reply) : result->error;
+    if (error == 0 || error == ERR_DENIED || error == ERR_UNSUPPORTED) {
+        call->skips_probe = error != 0;
+        call->hops = error == 0 ? 0 : call->hops;
+        return VERDICT_NEXT;
+    }
+    if (result->error != 0) {
+        struct rpc_result harmless = *result;
+        harmless.not_sent = true;
+        return judge_failure(call, &harmless);
+    }
+    if (error == ERR_WRONG_CLUSTER) {
+        return judge_foreign(call);
+    }
+    call->last_error = error;
+    (void)controller__redirect(call->client, call->endpoint, "");
+    return VERDICT_NEXT;
+}
+
 static void attempt_done(void *context, const struct rpc_result *result)
 {
     struct controller_call *call = context;
@@ -362,8 +392,9 @@ static void attempt_done(void *context, const struct rpc_result *result)
     ASSERT(call->under_way != NULL);
     rpc_request_unref(call->under_way);
     call->under_way = NULL;
-    enum verdict verdict =
-        result->error == 0 ? judge_answer(call, result->reply) : judge_failure(call, result);
+    enum verdict verdict = call->probing        ? judge_probe(call, result)
+                           : result->error == 0 ? judge_answer(call, result->reply)
+                                                : judge_failure(call, result);
     int error = call->last_error;
     bool over = true;
     if (verdict == VERDICT_FINAL) {
@@ -383,6 +414,8 @@ static void call_attempt(struct controller_call *call, uint64_t now_ns)
 {
     struct controller_client *client = call->client;
     struct rpc_channel *channel;
+    call->probing = client->unconfirmed && !(call->skips_probe && call->endpoint == client->target);
+    call->skips_probe = false;
     call->endpoint = client->target;
     int error = controller__channel(client, call->endpoint, &channel);
     if (error == 0) {
@@ -393,10 +426,14 @@ static void call_attempt(struct controller_call *call, uint64_t now_ns)
                               call->request.size * CONTROLLER_ATTEMPT_NS_A_BYTE;
         struct buf copy;
         buf_init(&copy);
-        buf_append_bytes(&copy, buf_view(&call->request));
+        if (call->probing) {
+            controller__encode_probe(client, &copy);
+        } else {
+            buf_append_bytes(&copy, buf_view(&call->request));
+        }
         call->instance_id = client->instance_id;
         instance_id_append(&copy, call->instance_id);
-        error = rpc_call_start(channel, call->method, &copy,
+        error = rpc_call_start(channel, call->probing ? METHOD_ADMIN_STATUS : call->method, &copy,
                                attempt_ns < call->deadline_ns ? attempt_ns : call->deadline_ns,
                                attempt_done, call, &call->under_way);
         if (error != 0) {

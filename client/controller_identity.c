@@ -1,6 +1,10 @@
 /* Which cluster the controllers at the given addresses belong to.
  *
- * A client adopts the identity that most addresses report, and names the instance in every request,
+ * A cluster is confirmed when at least half of the given addresses report it or are in its
+ * controllers' member lists. Until then, each attempt of a call is a probe (Admin.Status) and the
+ * request stays unsent.
+ *
+ * A client adopts the confirmed identity, and names the instance in every request,
  * so a foreign controller at one address refuses the request. Controllers that were re-created
  * after a disaster refuse it too. The client therefore forgets the instance ID when the known
  * controllers appear to be gone, and the config watch learns the new one. The router then decides
@@ -14,6 +18,7 @@
 #include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define LOOK_AGAIN_NS (5 * NS_PER_S)
 
@@ -28,6 +33,7 @@ void controller__note_own(struct controller_client *client)
 
 void controller__set_instance(struct controller_client *client, uint64_t instance_id)
 {
+    client->unconfirmed = client->unconfirmed && instance_id == 0;
     if (instance_id == client->unreachable_id) {
         client->unreachable_id = 0;
     }
@@ -96,6 +102,129 @@ bool controller__note_foreign(struct controller_client *client, uint32_t endpoin
     return false;
 }
 
+/* ---- confirming one ---- */
+
+static_assert(CONTROLLER_ADDRESSES_MAX <= 32, "controller_report.members has a bit for each");
+
+/* With one or two addresses, any answer comes from half of them. */
+static bool needs_confirmation(const struct controller_client *client)
+{
+    return client->given_count > 2 && client->instance_id == 0 && client->confirmed.cluster_id == 0;
+}
+
+void controller_client_confirm_first(struct controller_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->unconfirmed = needs_confirmation(client);
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void controller__encode_probe(const struct controller_client *client, struct buf *out)
+{
+    const struct msg_status_request status = {.cluster_id = client->cluster_id,
+                                              .without_sizes = true};
+    msg_status_request_encode(&status, out);
+}
+
+/* Needs no mutex: the given addresses never change. */
+static struct controller_report report_of(const struct controller_client *client,
+                                          const struct msg_status_response *status)
+{
+    struct controller_report report = {0};
+    if (status->foundation == 0 && status->commit == 0) {
+        return report;
+    }
+    report.identity = (struct cluster_identity){status->cluster_id, status->foundation};
+    for (uint32_t i = 0; i < client->given_count; i++) {
+        for (uint32_t k = 0; k < status->member_count; k++) {
+            if (strcmp(status->members[k].address, client->endpoints[i].address) == 0) {
+                report.members |= 1u << i;
+            }
+        }
+    }
+    return report;
+}
+
+static bool same_identity(struct cluster_identity a, struct cluster_identity b)
+{
+    return a.cluster_id == b.cluster_id && a.instance_id == b.instance_id;
+}
+
+/* Whether the reports confirm the cluster of the controller at `endpoint`. */
+static bool is_confirmed(const struct controller_client *client, uint32_t endpoint)
+{
+    struct cluster_identity candidate = client->endpoints[endpoint].report.identity;
+    uint32_t own = 0;
+    uint32_t others = 0;
+    for (uint32_t i = 0; i < client->given_count; i++) {
+        const struct controller_report *report = &client->endpoints[i].report;
+        if (same_identity(report->identity, candidate)) {
+            own |= report->members | 1u << i;
+        } else if (report->identity.cluster_id != 0) {
+            others |= 1u << i;
+        }
+    }
+    uint32_t twice = 2 * (uint32_t)__builtin_popcount(own & ~others);
+    return candidate.cluster_id != 0 &&
+           (client->cluster_id == 0 || client->cluster_id == candidate.cluster_id) &&
+           (twice > client->given_count || (twice == client->given_count && others == 0));
+}
+
+static bool try_confirm(struct controller_client *client, uint32_t endpoint)
+{
+    if (!is_confirmed(client, endpoint)) {
+        return false;
+    }
+    client->confirmed = client->endpoints[endpoint].report.identity;
+    client->unconfirmed = false;
+    client->cluster_id = client->confirmed.cluster_id;
+    controller__set_instance(client, client->confirmed.instance_id);
+    if (!same_identity(client->endpoints[client->target].report.identity, client->confirmed)) {
+        client->target = endpoint;
+    }
+    return true;
+}
+
+int controller__note_probe(struct controller_call *call, struct bytes reply)
+{
+    struct controller_client *client = call->client;
+    struct controller_endpoint *endpoint = &client->endpoints[call->endpoint];
+    if (!client->unconfirmed) {
+        return 0;
+    }
+    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
+    int error = ERR_PROTOCOL;
+    endpoint->report = (struct controller_report){0};
+    if (msg_status_response_decode(reply, status) == 0) {
+        error = status->header.error;
+        error = error == 0 && status->group_id != 0 ? ERR_UNSUPPORTED : error;
+        if (error == 0) {
+            endpoint->report = report_of(client, status);
+            error = try_confirm(client, call->endpoint) ? 0 : ERR_NOT_LEADER;
+        }
+        msg_status_response_deinit(status);
+    }
+    free(status);
+    (void)snprintf(call->text, sizeof(call->text), "%s: %s", endpoint->address, err_text(error));
+    return error;
+}
+
+bool controller__explain_unconfirmed(struct controller_call *call)
+{
+    const struct controller_client *client = call->client;
+    for (uint32_t i = 0; i < client->given_count && client->unconfirmed; i++) {
+        if (client->endpoints[i].report.identity.cluster_id != 0) {
+            (void)snprintf(call->text, sizeof(call->text),
+                           "%.60s may belong to another cluster: most of the given controller "
+                           "addresses are not its members; start the other controllers, or "
+                           "correct the list",
+                           client->endpoints[i].address);
+            return true;
+        }
+    }
+    return false;
+}
+
 /* ---- adopting one ---- */
 
 struct survey;
@@ -104,9 +233,11 @@ struct vote {
     struct survey *survey;
     struct rpc_request *request;      /* NULL: it could not be started */
     struct cluster_identity identity; /* cluster_id 0: no usable answer */
+    struct controller_report report;
 };
 
 struct survey {
+    const struct controller_client *client;
     pthread_mutex_t mutex; /* guards `pending` and the votes' identities */
     pthread_cond_t changed;
     uint32_t pending;
@@ -123,6 +254,7 @@ static void vote_done(void *context, const struct rpc_result *result)
     pthread_mutex_lock(&survey->mutex);
     if (decoded && status->header.error == 0 && status->group_id == 0) {
         vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
+        vote->report = report_of(survey->client, status);
     }
     survey->pending--;
     pthread_cond_signal(&survey->changed);
@@ -169,15 +301,13 @@ static void start_votes(struct controller_client *client, struct survey *survey,
                         uint64_t deadline_ns)
 {
     pthread_mutex_lock(&client->mutex);
-    const struct msg_status_request status = {.cluster_id = client->cluster_id,
-                                              .without_sizes = true};
     survey->count = client->given_count;
     for (uint32_t i = 0; i < survey->count; i++) {
         struct vote *vote = &survey->votes[i];
         struct rpc_channel *channel;
         struct buf request = {0};
         vote->survey = survey;
-        msg_status_request_encode(&status, &request);
+        controller__encode_probe(client, &request);
         if (controller__channel(client, i, &channel) == 0 &&
             rpc_call_start(channel, METHOD_ADMIN_STATUS, &request, deadline_ns, vote_done, vote,
                            &vote->request) == 0) {
@@ -211,12 +341,30 @@ static void run_survey(struct controller_client *client, struct survey *survey,
     pthread_mutex_unlock(&survey->mutex);
 }
 
+/* Mutex held. True: a cluster is confirmed, now or from before. */
+static bool confirm_by_survey(struct controller_client *client, const struct survey *survey)
+{
+    if (client->confirmed.cluster_id != 0) {
+        return true;
+    }
+    for (uint32_t i = 0; i < survey->count; i++) {
+        client->endpoints[i].report = survey->votes[i].report;
+    }
+    for (uint32_t i = 0; i < survey->count; i++) {
+        if (try_confirm(client, i)) {
+            return true;
+        }
+    }
+    client->unconfirmed = needs_confirmation(client);
+    return false;
+}
+
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size)
 {
     uint64_t now_ns = clock_now_ns(client->clock);
     uint64_t span_ns = deadline_ns > now_ns ? (deadline_ns - now_ns) / 4 : 0;
-    struct survey survey = {0};
+    struct survey survey = {.client = client};
     ASSERT(pthread_mutex_init(&survey.mutex, NULL) == 0);
     ASSERT(pthread_cond_init(&survey.changed, NULL) == 0);
     run_survey(client, &survey,
@@ -227,13 +375,16 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
     struct tally tally = count_votes(&survey);
     int error = tally.rival != tally.winner ? ERR_WRONG_CLUSTER : 0;
     pthread_mutex_lock(&client->mutex);
-    if (error != 0) {
+    if (survey.count > 2 && confirm_by_survey(client, &survey)) {
+        *out = client->confirmed;
+        error = 0;
+    } else if (error != 0) {
         (void)snprintf(why, why_size,
                        "%.60s and %.60s are controllers of different clusters; remove the wrong "
                        "address from the list",
                        client->endpoints[tally.winner].address,
                        client->endpoints[tally.rival].address);
-    } else if (tally.votes > 0) {
+    } else if (survey.count <= 2 && tally.votes > 0) {
         *out = survey.votes[tally.winner].identity;
         client->cluster_id = out->cluster_id;
         controller__set_instance(client, out->instance_id);

@@ -28,7 +28,14 @@ enum {
 /* What the last attempt at an endpoint showed, since an expected server last answered. */
 enum endpoint_state { ENDPOINT_UNKNOWN, ENDPOINT_FOREIGN, ENDPOINT_DOWN };
 
+/* What a controller's Admin.Status says about its cluster. */
+struct controller_report {
+    struct cluster_identity identity; /* cluster_id 0: none, or it is not bootstrapped yet */
+    uint32_t members;                 /* bit i: given address i is in its member list */
+};
+
 struct controller_endpoint {
+    struct controller_report report; /* the latest; only while the client is unconfirmed */
     enum endpoint_state state;
     char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel; /* made when first used */
@@ -52,6 +59,7 @@ struct controller_watch {
     uint32_t failures;    /* streams in a row that ended without a config */
     bool progressed;      /* this stream gave a config */
     bool warns;           /* logs failures that last */
+    uint64_t warned_ns;   /* when it last logged that the client is unconfirmed */
     int refusal; /* what this stream's controller answered instead of a config; 0: nothing */
     struct rpc_stream *stream;
     struct rpc_timer *timer;
@@ -76,6 +84,8 @@ struct controller_call {
     uint32_t hops;                 /* attempts since the last back-off */
     uint32_t backoffs;
     uint32_t timeouts; /* attempts that ended without an answer */
+    bool probing;      /* this attempt asks for the endpoint's identity instead */
+    bool skips_probe;  /* the endpoint will not report an identity, so it gets the request */
     bool maybe_executed;
     int last_error;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
@@ -96,7 +106,11 @@ struct controller_client {
      * it again; 0: none. */
     uint64_t unreachable_id;
     uint64_t look_again_ns;
-    bool is_group; /* the endpoints are replicas of a shard group */
+    /* No cluster accounts for enough of the given addresses yet. Calls only probe, and the watch
+     * waits. */
+    bool unconfirmed;
+    struct cluster_identity confirmed; /* what ended that state */
+    bool is_group;                     /* the endpoints are replicas of a shard group */
     struct rng rng;
     uint64_t next_sequence;
     struct controller_endpoint endpoints[CONTROLLER_ENDPOINTS_MAX];
@@ -130,6 +144,14 @@ void controller__note_own(struct controller_client *client);
 void controller__set_instance(struct controller_client *client, uint64_t instance_id);
 /* True: the client expects the unreachable controllers again, so the watch must reconnect. */
 bool controller__look_again(struct controller_client *client);
+/* Appends the Admin.Status request that asks a controller for its identity. */
+void controller__encode_probe(const struct controller_client *client, struct buf *out);
+/* True, with the reason in call->text: a controller answers, but its cluster is not confirmed. */
+bool controller__explain_unconfirmed(struct controller_call *call);
+/* Takes the reply to the probe of `call`, and may confirm the client. OK: the call can send its
+ * request now. Otherwise the reason, with a sentence in call->text; ERR_UNSUPPORTED: the endpoint is
+ * not a controller. */
+int controller__note_probe(struct controller_call *call, struct bytes reply) MUST_USE;
 /* Ends the watch if it is idle, or makes it end soon. */
 void controller__watch_close(struct controller_client *client);
 

@@ -18,6 +18,9 @@
 #include "proto/messages.h"
 #include "proto/methods.h"
 
+#define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)
+#define UNCONFIRMED_WARN_NS (30 * NS_PER_S)
+
 static void wait_and_reopen(struct controller_client *client)
 {
     struct controller_watch *watch = &client->watch;
@@ -201,13 +204,20 @@ static void check_done(void *context, int error, const char *text, struct bytes 
 {
     struct controller_client *client = context;
     struct controller_watch *watch = &client->watch;
-    (void)text;
     struct msg_query_response response = {0};
     /* That there is no such config yet is an answer, too. */
     bool answered = (error == 0 || error == ERR_CONFIG_UNKNOWN) &&
                     msg_query_response_decode(reply, &response) == 0;
     pthread_mutex_lock(&client->mutex);
     watch->checking = false;
+    if (client->unconfirmed && watch->warns && !client->closing &&
+        log_rate_limit(&watch->warned_ns, clock_now_ns(client->clock), UNCONFIRMED_WARN_NS)) {
+        log_event(LOG_WARN, "controllers.no_config", "address=%.200s error=%s text=\"%s\"",
+                  client->addresses, err_name(error), text);
+    }
+    if (client->unconfirmed && watch->state == WATCH_WAITING && !client->closing) {
+        rpc_timer_set(watch->timer, clock_now_ns(client->clock) + CONTROLLER_BACKOFF_MAX_NS / 4);
+    }
     bool newer = answered && response.config != NULL && response.config->number >= watch->next;
     newer = newer || (answered && watch->roles_changed != NULL &&
                       response.roles_version > watch->roles_version);
@@ -260,6 +270,12 @@ static void watch_timer_fired(void *context)
         if (client->closing) {
             watch->state = WATCH_OFF;
             pthread_cond_broadcast(&client->idle);
+        } else if (client->unconfirmed) {
+            /* The check's call probes the addresses until a cluster is confirmed. */
+            rpc_timer_set(watch->timer, clock_now_ns(client->clock) + UNCONFIRMED_POLL_NS);
+            if (!watch->checking) {
+                start_check(client);
+            }
         } else {
             open_stream(client);
         }

@@ -178,7 +178,7 @@ static enum server_exit open_machine(struct program *program)
     return SERVER_EXIT_OK;
 }
 
-/* The instance ID that most of the controllers' addresses report. 0: not known. */
+/* The instance ID of the confirmed controllers. 0: not known yet. */
 static uint64_t find_controllers(const struct program *program)
 {
     struct cluster_identity identity = {0};

@@ -108,6 +108,7 @@ int founding_guard_create(const struct founding_guard_options *options, struct f
         return error;
     }
     controller_client_expect(guard->client, options->controllers_instance_id);
+    controller_client_confirm_first(guard->client);
     (void)ask(guard, answered_first); /* without it the guard is only stricter */
     *out = guard;
     return 0;

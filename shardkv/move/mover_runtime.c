@@ -697,6 +697,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
         return error;
     }
     controller_client_expect(runtime->controllers, options->controllers_instance_id);
+    controller_client_confirm_first(runtime->controllers);
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
     mover_options.imported = imported_of;

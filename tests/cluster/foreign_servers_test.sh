@@ -60,12 +60,27 @@ expect 0 "" "$ctl" put who before
 until_true 30 grep -q before "$work/live" || fail "the open watch does not start"
 for i in 1 2; do end "c$i" KILL; done
 until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || fail "no replica has met the foreign controller"
-for i in 1 2; do controller "$i"; done
-# A new server or client has nothing to tell the two clusters apart by while only the foreign controller answers.
-until_true 60 "$ctl" --controllers "$(at 0),$(at 1)" query || fail "our controllers do not return"
 start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
+expect 6 "may belong to another cluster" "$ctl" put stray v --timeout=2s
+expect 6 "may belong to another cluster" "$ctl" join --force "3=$(at 7)" --timeout=2s
+[ "$(other ls)" = who ] || fail "the other cluster has received writes: $(other ls)"
+until_true 30 grep -q "no_config.*may belong to another cluster" "$work/g2.log" || fail "the new server does not wait"
+"$ctl" put patient v --timeout=60s >"$work/patient" 2>&1 &
+patient=$!
+for i in 1 2; do controller "$i"; done
+wait $patient || fail "a waiting client does not find our controllers: $(cat "$work/patient")"
+expect 0 "v" "$ctl" get patient
+# Aliases count by their answers, and unreachable addresses by the member list of a controller that answers.
+expect 0 "v" "$ctl" --controllers "localhost:${ports[0]},localhost:${ports[1]},$(at 7)" get patient
+expect 0 "v" "$ctl" --controllers "$(at 0),$(at 7)" get patient
 until_true 60 "$ctl" join "2=$(at 6)" || fail "group 2 does not join"
 expect 0 "" "$ctl" leave 1 --wait --timeout=50s
 expect 0 "" "$ctl" put who after
 until_true 30 grep -q after "$work/live" || fail "the open watch does not follow its shard: $(cat "$work/live")"
+
+echo "== one recovered controller is left, and its member list accounts for the other addresses"
+for name in c1 c2 c-ours; do end $name TERM; done
+expect 0 "" "$bin/shardctrler" recover --data "$work/c1" --confirm=recover
+controller 1
+expect 0 "$(at 6)" "$ctl" query --timeout=30s
 exit $((failures > 0))
