@@ -1,8 +1,8 @@
 /* Which cluster the controllers at the given addresses belong to.
  *
  * A cluster is confirmed when at least half of the given addresses report it or are in its
- * controllers' member lists. Until then, each attempt of a call is a probe (Admin.Status) and the
- * request stays unsent.
+ * controllers' member lists or --peers. Until then, each attempt of a call is a probe
+ * (Admin.Status) and the request stays unsent.
  *
  * A client adopts the confirmed identity, and names the instance in every request,
  * so a foreign controller at one address refuses the request. Controllers that were re-created
@@ -126,6 +126,24 @@ void controller__encode_probe(const struct controller_client *client, struct buf
     msg_status_request_encode(&status, out);
 }
 
+/* Whether the address is a member's, or was one when the controller's --peers was written. */
+static bool lists_address(const struct msg_status_response *status, const char *address)
+{
+    for (uint32_t i = 0; i < status->member_count; i++) {
+        if (strcmp(status->members[i].address, address) == 0) {
+            return true;
+        }
+    }
+    for (const char *at = status->peers; *at != '\0'; at += *at == ',') {
+        size_t size = strcspn(at, ",");
+        if (size == strlen(address) && memcmp(at, address, size) == 0) {
+            return true;
+        }
+        at += size;
+    }
+    return false;
+}
+
 /* Needs no mutex: the given addresses never change. */
 static struct controller_report report_of(const struct controller_client *client,
                                           const struct msg_status_response *status)
@@ -136,10 +154,8 @@ static struct controller_report report_of(const struct controller_client *client
     }
     report.identity = (struct cluster_identity){status->cluster_id, status->foundation};
     for (uint32_t i = 0; i < client->given_count; i++) {
-        for (uint32_t k = 0; k < status->member_count; k++) {
-            if (strcmp(status->members[k].address, client->endpoints[i].address) == 0) {
-                report.members |= 1u << i;
-            }
+        if (lists_address(status, client->endpoints[i].address)) {
+            report.members |= 1u << i;
         }
     }
     return report;

@@ -31,7 +31,7 @@ enum endpoint_state { ENDPOINT_UNKNOWN, ENDPOINT_FOREIGN, ENDPOINT_DOWN };
 /* What a controller's Admin.Status says about its cluster. */
 struct controller_report {
     struct cluster_identity identity; /* cluster_id 0: none, or it is not bootstrapped yet */
-    uint32_t members;                 /* bit i: given address i is in its member list */
+    uint32_t members;                 /* bit i: given address i is a member, or in its --peers */
 };
 
 struct controller_endpoint {

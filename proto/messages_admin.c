@@ -191,6 +191,7 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     struct bytes leader_address =
         wire_text_view(message->leader_address, sizeof(message->leader_address));
     struct msg__text_out attention;
+    struct msg__text_out peers;
     struct wire_parts members;
     struct wire_parts shards;
     struct wire_parts differences;
@@ -200,6 +201,7 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     msg__put_text(&pb.version, &version, message->version, sizeof(message->version));
     msg__put_text(&pb.role, &role, message->role, sizeof(message->role));
     msg__put_text(&pb.attention, &attention, message->attention, sizeof(message->attention));
+    msg__put_text(&pb.peers, &peers, message->peers, sizeof(message->peers));
     wire_put_bytes(&pb.leader_address, &leader_address);
     status_put_scrub(&pb, &differences, &message->scrub);
     status_put_operations(&pb, counts, &message->operations);
@@ -423,6 +425,7 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     struct wire_text role;
     struct wire_text leader_address;
     struct wire_text attention;
+    struct wire_text peers;
     struct wire_list differences;
     struct wire_list members;
     struct shards_in shards_in = {0};
@@ -439,6 +442,7 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
                    sizeof(out->leader_address));
     wire_bind_text(&pb.attention, &attention, &decoder, WIRE_TEXT, out->attention,
                    sizeof(out->attention));
+    wire_bind_text(&pb.peers, &peers, &decoder, WIRE_TEXT, out->peers, sizeof(out->peers));
     wire_bind_list(&pb.scrub.differences, &differences, &decoder, status_take_difference,
                    &out->scrub);
     wire_bind_list(&pb.members, &members, &decoder, status_take_member, out);

@@ -269,6 +269,17 @@ static void create_parts(struct node *node, const struct node_options *options)
     }
 }
 
+static void list_peers(const struct node_options *options, char *out, size_t size)
+{
+    size_t used = 0;
+    for (size_t i = 0; i < options->member_count && options->group_id == 0; i++) {
+        const char *address = options->members[i].address;
+        if (used + 1 + strlen(address) < size) {
+            used += (size_t)snprintf(out + used, size - used, "%s%s", used > 0 ? "," : "", address);
+        }
+    }
+}
+
 int node_create(const struct node_options *options, const struct state_machine *sm,
                 const struct node_observer *observer, struct rpc *rpc, struct node **out, char *why,
                 size_t why_size)
@@ -281,6 +292,7 @@ int node_create(const struct node_options *options, const struct state_machine *
     struct node *node = mem_calloc(1, sizeof(*node));
     node->options = *options;
     node->options.members = NULL; /* borrowed for this call */
+    list_peers(options, node->peers, sizeof(node->peers));
     node->rpc = rpc;
     node__locks_init(node);
     create_parts(node, options);
@@ -445,6 +457,7 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     out->log_last = status.raft.last.index;
     out->log_bytes = status.log_bytes;
     out->foundation = status.foundation;
+    memcpy(out->peers, node->peers, sizeof(out->peers));
     out->level = status.raft.membership.level;
     out->reads_level = NODE_LEVEL_NEWEST;
     out->keeps_level = node->options.keeps_level;

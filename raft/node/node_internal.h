@@ -9,6 +9,7 @@
 #define RAFT_NODE_NODE_INTERNAL_H
 
 #include "base/queue.h"
+#include "proto/limits.h"
 #include "raft/node/node.h"
 #include "raft/node/replica.h"
 #include "raft/node/transport.h"
@@ -98,7 +99,8 @@ struct in_passing {
 struct node {
     struct node_options options;
     struct node_observer observer;
-    char *dir; /* ours */
+    char peers[TEXT_BYTES_MAX]; /* StatusResponse.peers */
+    char *dir;                  /* ours */
     struct rpc *rpc;
     struct replica *replica;
     struct transport *transport;

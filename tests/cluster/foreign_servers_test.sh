@@ -83,4 +83,8 @@ for name in c1 c2 c-ours; do end $name TERM; done
 expect 0 "" "$bin/shardctrler" recover --data "$work/c1" --confirm=recover
 controller 1
 expect 0 "$(at 6)" "$ctl" query --timeout=30s
+
+echo "== the other two are removed, and only its --peers accounts for their addresses"
+for i in 2 3; do until_true 30 "$ctl" member remove 0 $i || fail "controller $i is not removed"; done
+expect 0 "after" "$ctl" get who
 exit $((failures > 0))
