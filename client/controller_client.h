@@ -41,13 +41,13 @@ struct cluster_identity {
 /* Asks all given addresses at once, and adopts the identity that most of them report. A cluster ID
  * given at creation excludes all others. Blocks until a majority agrees, all have answered, or a
  * quarter of the time to `deadline_ns` has passed (1.5 s at most). *out stays as it is if no
- * cluster is confirmed; controller_client_confirm_first then applies. ERR_WRONG_CLUSTER with `why`:
- * two clusters are tied. */
+ * cluster is confirmed; controller_client_confirm_first then applies, but waits for no more than
+ * that quarter. ERR_WRONG_CLUSTER with `why`: two clusters are tied. */
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
 /* Calls and the watch wait until a cluster is confirmed: at least half of the given addresses report
- * it or are in its controllers' member lists. Calls keep asking until their deadline, and then fail
- * with ERR_UNAVAILABLE. No effect once an instance ID is known. Before the first call. */
+ * it or are in its controllers' member lists, or it has been the only one to answer for 15 s. Calls
+ * keep asking until their deadline, and then fail with ERR_UNAVAILABLE. No effect once an instance ID is known. Before the first call. */
 void controller_client_confirm_first(struct controller_client *client);
 /* For a caller that already knows the controllers' instance ID. Before the first call. */
 void controller_client_expect(struct controller_client *client, uint64_t instance_id);

@@ -2,7 +2,9 @@
  *
  * A cluster is confirmed when at least half of the given addresses report it or are in its
  * controllers' member lists or --peers. Until then, each attempt of a call is a probe
- * (Admin.Status) and the request stays unsent.
+ * (Admin.Status) and the request stays unsent. A list of mostly obsolete addresses looks the same
+ * as a foreign controller among ours that are down, and such a list must keep working. So after a
+ * grace period, a cluster is also confirmed if no other one answers.
  *
  * A client adopts the confirmed identity, and names the instance in every request,
  * so a foreign controller at one address refuses the request. Controllers that were re-created
@@ -14,6 +16,7 @@
 #include "client/controller_internal.h"
 
 #include "base/assert.h"
+#include "base/log.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
@@ -21,6 +24,7 @@
 #include <string.h>
 
 #define LOOK_AGAIN_NS (5 * NS_PER_S)
+#define GRACE_MAX_NS  (15 * NS_PER_S)
 
 /* ---- keeping an identity ---- */
 
@@ -116,6 +120,7 @@ void controller_client_confirm_first(struct controller_client *client)
 {
     pthread_mutex_lock(&client->mutex);
     client->unconfirmed = needs_confirmation(client);
+    client->grace_ns = GRACE_MAX_NS;
     pthread_mutex_unlock(&client->mutex);
 }
 
@@ -166,8 +171,10 @@ static bool same_identity(struct cluster_identity a, struct cluster_identity b)
     return a.cluster_id == b.cluster_id && a.instance_id == b.instance_id;
 }
 
-/* Whether the reports confirm the cluster of the controller at `endpoint`. */
-static bool is_confirmed(const struct controller_client *client, uint32_t endpoint)
+enum support { SUPPORT_NONE, SUPPORT_UNOPPOSED_MINORITY, SUPPORT_MAJORITY };
+
+/* What the reports say about the cluster of the controller at `endpoint`. */
+static enum support support_of(const struct controller_client *client, uint32_t endpoint)
 {
     struct cluster_identity candidate = client->endpoints[endpoint].report.identity;
     uint32_t own = 0;
@@ -181,9 +188,33 @@ static bool is_confirmed(const struct controller_client *client, uint32_t endpoi
         }
     }
     uint32_t twice = 2 * (uint32_t)__builtin_popcount(own & ~others);
-    return candidate.cluster_id != 0 &&
-           (client->cluster_id == 0 || client->cluster_id == candidate.cluster_id) &&
-           (twice > client->given_count || (twice == client->given_count && others == 0));
+    if (candidate.cluster_id == 0 ||
+        (client->cluster_id != 0 && client->cluster_id != candidate.cluster_id)) {
+        return SUPPORT_NONE;
+    }
+    if (twice > client->given_count || (twice == client->given_count && others == 0)) {
+        return SUPPORT_MAJORITY;
+    }
+    return others == 0 ? SUPPORT_UNOPPOSED_MINORITY : SUPPORT_NONE;
+}
+
+static bool is_confirmed(struct controller_client *client, uint32_t endpoint)
+{
+    enum support support = support_of(client, endpoint);
+    if (support != SUPPORT_UNOPPOSED_MINORITY) {
+        return support == SUPPORT_MAJORITY;
+    }
+    uint64_t now_ns = clock_now_ns(client->clock);
+    if (client->grace_end_ns == 0) {
+        client->grace_end_ns = now_ns + client->grace_ns;
+    }
+    if (now_ns >= client->grace_end_ns && client->watch.warns) {
+        log_event(LOG_WARN, "controllers.minority",
+                  "address=%s text=\"following this controller, although most of the given "
+                  "addresses are not its members; correct --controllers\"",
+                  client->endpoints[endpoint].address);
+    }
+    return now_ns >= client->grace_end_ns;
 }
 
 static bool try_confirm(struct controller_client *client, uint32_t endpoint)
@@ -391,6 +422,7 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
     struct tally tally = count_votes(&survey);
     int error = tally.rival != tally.winner ? ERR_WRONG_CLUSTER : 0;
     pthread_mutex_lock(&client->mutex);
+    client->grace_ns = span_ns < GRACE_MAX_NS ? span_ns : GRACE_MAX_NS;
     if (survey.count > 2 && confirm_by_survey(client, &survey)) {
         *out = client->confirmed;
         error = 0;

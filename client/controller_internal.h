@@ -109,6 +109,8 @@ struct controller_client {
     /* No cluster accounts for enough of the given addresses yet. Calls only probe, and the watch
      * waits. */
     bool unconfirmed;
+    uint64_t grace_ns;     /* for the others to answer, once a minority has */
+    uint64_t grace_end_ns; /* 0: no minority has answered yet */
     struct cluster_identity confirmed; /* what ended that state */
     bool is_group;                     /* the endpoints are replicas of a shard group */
     struct rng rng;

@@ -61,15 +61,16 @@ until_true 30 grep -q before "$work/live" || fail "the open watch does not start
 for i in 1 2; do end "c$i" KILL; done
 until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || fail "no replica has met the foreign controller"
 start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
-expect 6 "may belong to another cluster" "$ctl" put stray v --timeout=2s
-expect 6 "may belong to another cluster" "$ctl" join --force "3=$(at 7)" --timeout=2s
-[ "$(other ls)" = who ] || fail "the other cluster has received writes: $(other ls)"
-until_true 30 grep -q "no_config.*may belong to another cluster" "$work/g2.log" || fail "the new server does not wait"
 "$ctl" put patient v --timeout=60s >"$work/patient" 2>&1 &
 patient=$!
+until_true 30 grep -q "no_config.*may belong to another cluster" "$work/g2.log" || fail "the new server does not wait"
 for i in 1 2; do controller "$i"; done
 wait $patient || fail "a waiting client does not find our controllers: $(cat "$work/patient")"
 expect 0 "v" "$ctl" get patient
+[ "$(other ls)" = who ] || fail "the other cluster has received writes: $(other ls)"
+# A list of mostly obsolete addresses still works.
+expect 0 "v" "$ctl" --controllers "$(at 7),localhost:${ports[7]},$(at 0)" get patient --timeout=10s
+expect 0 "" "$ctl" --controllers "$(at 7),localhost:${ports[7]},$(at 0)" query --timeout=10s
 # Aliases count by their answers, and unreachable addresses by the member list of a controller that answers.
 expect 0 "v" "$ctl" --controllers "localhost:${ports[0]},localhost:${ports[1]},$(at 7)" get patient
 expect 0 "v" "$ctl" --controllers "$(at 0),$(at 7)" get patient
