@@ -3,6 +3,7 @@
 #include "client/ctl/dry_run.h"
 #include "client/ctl/join_check.h"
 #include "client/ctl/settle.h"
+#include "client/ctl/shard_floor.h"
 #include "client/ctl/view.h"
 
 #include "proto/methods.h"
@@ -50,6 +51,7 @@ static int change(struct ctl *ctl, enum msg_change kind, struct buf *request,
     if (error != 0) {
         return ctl_fail_error(ctl, error, false, text);
     }
+    shard_floor_raise_lost(ctl, response.config_number);
     if (flags->wait) {
         int code = settle_wait(ctl, flags->wait_timeout_ns, true);
         if (code != CTL_DONE) {
