@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Builds the servers and shardctl of the first release from this repository's history, for tests that begin with them.
 #   release_programs.sh SOURCE_DIR BUILD_DIR [COMPILER_LAUNCHER]     the programs are in BUILD_DIR/bin
+# RELEASE_COMMIT in the environment names another release.
 # 77: the history is not here, as in an archive of the source or a shallow clone.
 set -euo pipefail
-release=6cb13a0
+release=${RELEASE_COMMIT:-6cb13a0}
 source=$1 build=$2 launcher=${3:-}
 [ -x "$build/bin/shardkv" ] && exit 0
 git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {

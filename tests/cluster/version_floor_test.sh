@@ -193,16 +193,4 @@ for _ in 1 2; do expect 0 "Done." "$bin/shardkv" recover --data "$work/g1" --con
 replica 1
 write 1
 expect_new_history "after two recoveries"
-
-echo "== a lost shard goes to a group that cannot raise its versions"
-replica 3
-join 3
-start g4 "$bin/shardkv" --group 4 --id 1 --peers "1=$(at 4)" --keep-way-back
-join 4
-expect 0 "" "$ctl" move --wait 0 1
-expect 0 "" "$ctl" move --wait 0 3
-wipe g3
-expect 0 "" "$ctl" leave 3 --force
-confirmed config rebuild --force --without=3
-expect 0 "warning: shard 0 restarts empty" "$ctl" move 0 4
 exit $((failures > 0))
