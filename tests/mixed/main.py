@@ -12,6 +12,7 @@ import sys
 import tempfile
 import threading
 import time
+import traceback
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -23,7 +24,7 @@ import scenarios  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
-from cluster import PATIENCE_S, Cluster, expect  # noqa: E402
+from cluster import PATIENCE_S, Cluster, Violation, expect  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -122,7 +123,9 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         if thread.is_alive():
             round_.note(f"waiting for {thread.name}", show=True)
             thread.join(max(0, deadline - now()))
-        expect(not thread.is_alive(), f"{thread.name} makes no progress, although the faults are over")
+        if frame := sys._current_frames().get(thread.ident or 0) if thread.is_alive() else None:
+            raise Violation(f"{thread.name} makes no progress, although the faults are over. Its last error was "
+                            f"{round_.workloads[thread.name].last_error!r}, and it is at\n{''.join(traceback.format_stack(frame))}")
     round_.note("final checks of the workloads", show=True)
     for workload in running:
         if not round_.aborted.is_set() and not any(failure.startswith(workload.name) for failure in round_.failures):

@@ -198,6 +198,7 @@ class Workload:
         self.ctl = round_.cluster.ctl
         self.db = db
         self.progress = 0
+        self.last_error: shardkv.NotDone | None = None
 
     def set_up(self) -> None:
         """Runs before any fault."""
@@ -234,6 +235,7 @@ class Workload:
                     succeeded = self.step(rng, thread)
             except shardkv.NotDone as error:
                 check_transient(error)
+                self.last_error = error
             if now() - began > SLOW_STEP_S:
                 self.round.note(f"a step of {self.name} took {now() - began:.0f} s", show=True)
             if succeeded:
