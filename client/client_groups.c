@@ -15,14 +15,17 @@ static void group_destroy(struct asked_group *group)
     free(group);
 }
 
-/* Mutex held. Takes those out that were at other addresses, and that nobody waits for. */
+/* Mutex held. Takes those out that were at other addresses, and that nobody waits for.
+ * One whose callback still runs is left for the next time: that callback may need a lock that the
+ * caller holds, such as a scan's, so waiting for it would deadlock. */
 static struct asked_group *take_stale(struct skv_client *client, const struct asked_group *newest)
 {
     struct asked_group *stale = NULL;
     struct asked_group **link = &client->groups;
     while (*link != NULL) {
         struct asked_group *group = *link;
-        if (group != newest && group->id == newest->id && group->users == 0) {
+        if (group != newest && group->id == newest->id && group->users == 0 &&
+            controller_client_is_idle(group->calls)) {
             *link = group->next;
             group->next = stale;
             stale = group;

@@ -542,6 +542,20 @@ int controller_client_call_wait(struct controller_client *client, const char *me
     return error;
 }
 
+/* Mutex held. */
+static bool is_busy(const struct controller_client *client)
+{
+    return client->call_count > 0 || client->watch.state != WATCH_OFF || client->watch.checking;
+}
+
+bool controller_client_is_idle(struct controller_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    bool idle = !is_busy(client);
+    pthread_mutex_unlock(&client->mutex);
+    return idle;
+}
+
 void controller_client_destroy(struct controller_client *client)
 {
     if (client == NULL) {
@@ -557,7 +571,7 @@ void controller_client_destroy(struct controller_client *client)
         }
     }
     controller__watch_close(client);
-    while (client->call_count > 0 || client->watch.state != WATCH_OFF || client->watch.checking) {
+    while (is_busy(client)) {
         pthread_cond_wait(&client->idle, &client->mutex);
     }
     pthread_mutex_unlock(&client->mutex);
