@@ -10,7 +10,7 @@
 
 enum { LONG_TTL_MS = 3600 * 1000, LATE_MS_MAX = 1000, ROUNDS = 20 };
 
-/* Leaders are told no higher cluster version than this, as before `shardctl upgrade finish`. */
+/* Caps the cluster version that leaders see, as before `shardctl upgrade finish`. */
 static uint32_t level_max = NODE_LEVEL_NEWEST;
 
 uint32_t __real_node_members_level(struct node *node);
