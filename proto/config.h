@@ -46,7 +46,8 @@ struct config_group {
     struct config_replica replicas[GROUP_REPLICAS_MAX];
 };
 
-/* config_group.level from which on a group copies shards before a config gives them: NODE_LEVEL_JOBS. */
+/* The lowest config_group.level at which a group copies shards before a config assigns them. No group
+ * runs at this level, but `shardctl join` stores it for a group that does not answer, as 0.2.0 does. */
 enum { CONFIG_GROUP_LEVEL_JOBS = 5 };
 
 /* A shard that is copied to `to`, while its owner goes on serving it. When the copy is nearly whole, a

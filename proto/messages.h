@@ -327,7 +327,6 @@ enum msg_job_action {
     MSG_JOB_PAUSE,
     MSG_JOB_RESUME,
     MSG_JOB_LIMIT,
-    /* From CONFIG_LEVEL_MOVED on, as LIMIT for one group: */
     MSG_JOB_TAKE_BACK,
     MSG_JOB_MOVED,
     MSG_JOB_BALANCE,

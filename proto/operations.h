@@ -15,15 +15,16 @@
  *                  CompareAndSetRequest, or a message with the same fields and numbers (a time to
  *                  live stands in the version's place); a READ answers with a GetResponse, a WRITE
  *                  with a WriteResponse.
- *   level          of a group's members (raft/node/node.h), from which on a WRITE may stand in its
+ *   level          of a group's members (node_level.h), from which on a WRITE may stand in its
  *                  log: an older replica takes it for nothing, and would have another state. Until
- *                  then it is refused. 0: the first release has it. Of a READ: the level with
- *                  which it came, so that it is never asked for together with older ones, which
- *                  an older replica would refuse with it.
+ *                  then it is refused. Of a READ: the level with which it came, so that it is never
+ *                  asked for together with older ones, which an older replica would refuse with it.
  *   others         words that people type for it, each behind a blank
  *   help, more     a line, and what only `shardctl <word> --help` adds to it */
 #ifndef PROTO_OPERATIONS_H
 #define PROTO_OPERATIONS_H
+
+#include "proto/node_level.h"
 
 #include <assert.h>
 #include <stdbool.h>
@@ -31,35 +32,35 @@
 
 /* clang-format off */
 #define OPERATIONS(OPERATION)                                                                      \
-    OPERATION(GET, 1, get, Get, READ, KEY, 0, "",                                                  \
+    OPERATION(GET, 1, get, Get, READ, KEY, NODE_LEVEL_V0_1, "",                                    \
               "print a key's value", "")                                                           \
-    OPERATION(PUT, 2, put, Put, WRITE, KEY_VALUE, 0, " set",                                       \
+    OPERATION(PUT, 2, put, Put, WRITE, KEY_VALUE, NODE_LEVEL_V0_1, " set",                         \
               "set a key", "")                                                                     \
-    OPERATION(APPEND, 3, append, Append, WRITE, KEY_VALUE, 0, "",                                  \
+    OPERATION(APPEND, 3, append, Append, WRITE, KEY_VALUE, NODE_LEVEL_V0_1, "",                    \
               "add to the end of a key's value", "")                                               \
-    OPERATION(DELETE, 4, delete, Delete, WRITE, KEY, 0, " del rm",                                 \
+    OPERATION(DELETE, 4, delete, Delete, WRITE, KEY, NODE_LEVEL_V0_1, " del rm",                   \
               "remove a key", "; done also when there is none")                                    \
-    OPERATION(CAS, 5, cas, CompareAndSet, WRITE, KEY_VERSION_VALUE, 0, "",                         \
+    OPERATION(CAS, 5, cas, CompareAndSet, WRITE, KEY_VERSION_VALUE, NODE_LEVEL_V0_1, "",           \
               "set a key when its version is the expected one",                                    \
               "; get --json shows versions, 0 means absent")                                       \
-    OPERATION(PUT_TTL, 7, put_ttl, PutTtl, WRITE, KEY_TTL_VALUE, 2, " setex psetex",               \
+    OPERATION(PUT_TTL, 7, put_ttl, PutTtl, WRITE, KEY_TTL_VALUE, NODE_LEVEL_V0_2, " setex psetex", \
               "set a key that is gone after a time", "; the same as put --ttl=TIME")               \
-    OPERATION(TTL, 8, ttl, Ttl, READ, KEY, 2, " pttl",                                             \
+    OPERATION(TTL, 8, ttl, Ttl, READ, KEY, NODE_LEVEL_V0_2, " pttl",                               \
               "print how long a key will still be there",                                          \
               ", in milliseconds; 'never' is the end of one that does not expire")                 \
-    OPERATION(TOUCH, 9, touch, Touch, WRITE, KEY_TTL, 2, " expire pexpire",                        \
+    OPERATION(TOUCH, 9, touch, Touch, WRITE, KEY_TTL, NODE_LEVEL_V0_2, " expire pexpire",          \
               "let a key be gone after a time from now", "")                                       \
-    OPERATION(PERSIST, 10, persist, Persist, WRITE, KEY, 2, "",                                    \
+    OPERATION(PERSIST, 10, persist, Persist, WRITE, KEY, NODE_LEVEL_V0_2, "",                      \
               "let a key stay that would expire", "")
 /* On several keys of one shard: libraries and shardctl have functions of their own for these, and the key is
- * the first of them. */
+ * the first of them. The value is described in proto/transaction.h. */
 #define OPERATIONS_ON_MANY(OPERATION)                                                              \
-    OPERATION(TXN, 6, txn, Transact, WRITE, KEY_VALUE, 1, "", "", "") /* value: proto/transaction.h */
+    OPERATION(TXN, 6, txn, Transact, WRITE, KEY_VALUE, NODE_LEVEL_V0_2, "", "", "")
 
 /* What a transaction over several shards is made of: the library starts these, and no program. The key is any of
- * the shard that is meant. */
+ * the shard that is meant. The value is described in proto/transaction.h. */
 #define OPERATIONS_INNER(OPERATION)                                                                \
-    OPERATION(TXN_PART, 11, txn_part, TransactPart, WRITE, KEY_VALUE, 4, "", "", "") /* the same */
+    OPERATION(TXN_PART, 11, txn_part, TransactPart, WRITE, KEY_VALUE, NODE_LEVEL_V0_2, "", "", "")
 
 #define OPERATIONS_ALL(OPERATION)                                                                  \
     OPERATIONS(OPERATION) OPERATIONS_ON_MANY(OPERATION) OPERATIONS_INNER(OPERATION)
@@ -124,7 +125,8 @@ enum { OP_OF_FIRST_RELEASE_MAX = OP_CAS };
 #define OPERATION_CHECK(NAME, number, word, Method, access, arguments, level, others, help, more)  \
     static_assert((number) > 0 && (number) < OP_KINDS_END, #NAME " is a bit of a word, and not "   \
                                                                  "0");                             \
-    static_assert((level) > 0 || (number) <= OP_OF_FIRST_RELEASE_MAX,                              \
+    static_assert((level) <= NODE_LEVEL_NEWEST, #NAME " would always be refused: no such level");  \
+    static_assert((level) > NODE_LEVEL_V0_1 || (number) <= OP_OF_FIRST_RELEASE_MAX,                \
                   #NAME " came after the first release: older replicas must never be given it, "   \
                         "so it needs the enum node_level that came with it");
 OPERATIONS_ALL(OPERATION_CHECK)

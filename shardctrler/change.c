@@ -92,7 +92,7 @@ static bool *ahead_of(struct change *change) /* NULL: it is not one that moves s
                                                   : NULL;
 }
 
-/* What those before CONFIG_LEVEL_JOBS do not know of. */
+/* Clears the fields for jobs, which CONFIG_LEVEL_V0_1 ignores. */
 static void forget_jobs(struct change *change)
 {
     uint32_t count = 0;
@@ -110,8 +110,7 @@ static void forget_jobs(struct change *change)
     }
 }
 
-/* What those before CONFIG_LEVEL_MOVED do not know of. They refuse the kinds, as roles_change does with any that it
- * does not know. */
+/* Stored fingerprints do not cover these fields. */
 static void forget_quotas(struct change *change)
 {
     if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
@@ -119,13 +118,6 @@ static void forget_quotas(struct change *change)
         change->roles.change.bytes = 0;
         change->roles.change.foundation = 0;
     }
-}
-
-bool change_is_quota(const struct change *change)
-{
-    return change->kind == CONFIG_COMMAND_CHANGE_ROLES &&
-           (change->roles.change.kind == ROLES_QUOTA_SET ||
-            change->roles.change.kind == ROLES_QUOTA_REMOVE);
 }
 
 uint32_t change_fingerprint(struct change *change, struct msg_request_header *header)
@@ -191,7 +183,7 @@ static int make_at_once(const struct change *change, enum config_level level,
                         size_t why_size)
 {
     enum rebalance_rules rules =
-        level >= CONFIG_LEVEL_FOUNDATIONS ? REBALANCE_RULES_HELD : REBALANCE_RULES_FIRST;
+        level >= CONFIG_LEVEL_V0_2 ? REBALANCE_RULES_HELD : REBALANCE_RULES_FIRST;
     switch (change->kind) {
     case CONFIG_COMMAND_JOIN:
         return transition_join(rules, config, change->join.groups, change->join.group_count, out,
@@ -249,7 +241,7 @@ int change_make(const struct change *change, enum config_level level, const stru
         return jobs_take_back(config, &change->jobs, former_why(history, &change->jobs),
                               history_has_room_for_jobs(history), out, why, why_size);
     }
-    if (level < CONFIG_LEVEL_JOBS || ahead == NULL) {
+    if (level < CONFIG_LEVEL_V0_2 || ahead == NULL) {
         return make_at_once(change, level, config, out, why, why_size);
     }
     struct config *next = NULL;
@@ -265,40 +257,29 @@ int change_make(const struct change *change, enum config_level level, const stru
     return error;
 }
 
-/* Whether the kind of command belongs to the level, or to one before. */
-static bool kind_is_known(enum config_level level, uint8_t kind)
+enum config_level change_level(uint8_t kind)
 {
-    return kind <= CONFIG_COMMAND_UPDATE_MEMBERS ||
-           (kind == CONFIG_COMMAND_RESTORE && level >= CONFIG_LEVEL_FOUNDATIONS) ||
-           (kind == CONFIG_COMMAND_CHANGE_ROLES && level >= CONFIG_LEVEL_ROLES) ||
-           (kind == CONFIG_COMMAND_CHANGE_JOBS && level >= CONFIG_LEVEL_JOBS);
+    return kind <= CONFIG_COMMAND_UPDATE_MEMBERS ? CONFIG_LEVEL_V0_1 : CONFIG_LEVEL_V0_2;
+}
+
+static bool kind_is_known(uint8_t kind)
+{
+    return kind <= CONFIG_COMMAND_UPDATE_MEMBERS || kind == CONFIG_COMMAND_RESTORE ||
+           kind == CONFIG_COMMAND_CHANGE_ROLES || kind == CONFIG_COMMAND_CHANGE_JOBS;
 }
 
 int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header)
 {
-    int error = kind_is_known(level, kind)
+    int error = kind_is_known(kind) && level >= change_level(kind)
                     ? change_decode((enum config_command)kind, body, out, header)
                     : ERR_UNSUPPORTED;
-    if (error == 0 && level < CONFIG_LEVEL_FOUNDATIONS) {
+    if (error == 0 && level < CONFIG_LEVEL_V0_2) {
         forget_foundations(out); /* as a replica does that has never heard of them */
-    }
-    if (error == 0 && level < CONFIG_LEVEL_JOBS) {
-        forget_jobs(out); /* likewise */
+        forget_jobs(out);
     }
     if (error == 0) {
         forget_limits(out);
-    }
-    if (error == 0 && level < CONFIG_LEVEL_MOVED) {
-        forget_quotas(out);
-    }
-    if (error == 0 && kind == CONFIG_COMMAND_CHANGE_JOBS && level < CONFIG_LEVEL_MOVED) {
-        out->jobs.from_group = 0;
-        out->jobs.to_group = 0;
-        if (out->jobs.action > MSG_JOB_LIMIT) {
-            change_deinit(out);
-            error = ERR_UNSUPPORTED;
-        }
     }
     return error;
 }

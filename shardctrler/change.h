@@ -26,8 +26,8 @@ struct change {
 int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header) MUST_USE;
 void change_deinit(struct change *change);
-/* Whether it changes quotas, which levels before CONFIG_LEVEL_MOVED do not know. */
-bool change_is_quota(const struct change *change);
+/* The lowest level whose log may hold a change of this kind. */
+enum config_level change_level(uint8_t kind);
 
 /* Of what was asked alone: age, acknowledgements and the config a client knows differ between a
  * command and its retry. Without what the first of the two may have been read without, at a lower level.

@@ -32,20 +32,16 @@ enum config_command {
 
 /* All replicas must make the same of the same log. What a version does in another way than the ones
  * before is therefore bound to a level, which the log itself says: a leader raises it once every
- * member is known to read that level, and a log of former times is read by the rules of then. */
+ * member is known to read that level, and a log of former times is read by the rules of then.
+ *
+ * There is at most one level per release; 0.3 changes no rule and has none. No release writes the
+ * levels 1 to 3. Do not reuse them. */
 enum config_level {
-    CONFIG_LEVEL_FIRST = 0, /* the first release */
-    /* Configs know their groups' foundations, rebalance moves no shard for nothing, configs can be
-     * restored. */
-    CONFIG_LEVEL_FOUNDATIONS = 1,
-    /* Changes can be asked to copy shards before they give them (jobs.h). */
-    CONFIG_LEVEL_JOBS = 2,
-    /* Users and roles stand in the state. */
-    CONFIG_LEVEL_ROLES = 3,
-    /* Jobs may be limited by group and taken back, it is known how long commands waited at each hand-over,
-     * and whether the controllers balance groups by themselves. Quotas stand among users and roles. */
-    CONFIG_LEVEL_MOVED = 4,
-    CONFIG_LEVEL = CONFIG_LEVEL_MOVED, /* this version's */
+    CONFIG_LEVEL_V0_1 = 0,
+    /* Group instance IDs in configs, minimal rebalancing, RESTORE, CHANGE_JOBS (jobs.h) and
+     * CHANGE_ROLES. */
+    CONFIG_LEVEL_V0_2 = 4,
+    CONFIG_LEVEL = CONFIG_LEVEL_V0_2, /* this version's */
 };
 
 enum {

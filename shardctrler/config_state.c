@@ -2,9 +2,9 @@
  *
  * Encoding: u32 magic, u8 version, position (2 x u64), varint 0 or the history, varint session
  * count, count x { u64 client_id, sized session }, u32 crc32c of all before it. Version 2 is
- * that of CONFIG_LEVEL_FIRST; version 3 has u8 level after the version, and from
- * CONFIG_LEVEL_ROLES on the sized roles behind the sessions; from CONFIG_LEVEL_MOVED on, u8 balances, varint
- * count, count x { varint shard, varint config_number, varint waited_ms, u8 taken_back } behind these. */
+ * that of CONFIG_LEVEL_V0_1. Version 3 has u8 level after the version, and after the sessions: the
+ * sized roles, u8 balances, varint count, count x { varint shard, varint config_number,
+ * varint waited_ms, u8 taken_back }. */
 #include "shardctrler/config_state.h"
 
 #include "base/assert.h"
@@ -235,12 +235,7 @@ static bool execute(struct config_state *state, const struct change *change, str
         error = restore(state, &change->restore, why, sizeof(why));
         made = error == 0;
     } else if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
-        struct roles_change asked = change->roles.change;
-        if (state->level < CONFIG_LEVEL_MOVED &&
-            (change_is_quota(change) || asked.kind == ROLES_RESTORE)) {
-            asked.kind = (enum roles_change_kind)0; /* what replicas of that level make of it */
-        }
-        error = roles_change(&state->roles, &asked, why, sizeof(why));
+        error = roles_change(&state->roles, &change->roles.change, why, sizeof(why));
         made = error == 0;
     } else if (change->kind == CONFIG_COMMAND_CHANGE_JOBS) {
         made = change_jobs(state, change, &error, why, sizeof(why));
@@ -309,11 +304,17 @@ static void apply_create(struct config_state *state, struct bytes body)
     }
 }
 
+/* Whether RAISE, or a state of version 3, may name this level. */
+static bool is_raised_level(uint64_t level)
+{
+    return level >= CONFIG_LEVEL_V0_2 && level <= CONFIG_LEVEL;
+}
+
 static void apply_raise(struct config_state *state, struct bytes body)
 {
     struct reader reader = reader_of(body);
     uint64_t level = get_varint(&reader);
-    if (reader_done(&reader) && level > (uint64_t)state->level && level <= CONFIG_LEVEL) {
+    if (reader_done(&reader) && level > (uint64_t)state->level && is_raised_level(level)) {
         state->level = (enum config_level)level;
     }
 }
@@ -390,7 +391,7 @@ void config_state_encode(const struct config_state *state, struct buf *out)
 {
     size_t start = out->size;
     put_u32(out, STATE_MAGIC);
-    if (state->level == CONFIG_LEVEL_FIRST) {
+    if (state->level == CONFIG_LEVEL_V0_1) {
         put_u8(out, STATE_VERSION_FIRST);
     } else {
         put_u8(out, STATE_VERSION_LEVELS);
@@ -412,15 +413,13 @@ void config_state_encode(const struct config_state *state, struct buf *out)
         session_encode(&state->sessions[i].session, &session);
         put_sized(out, buf_view(&session));
     }
-    if (state->level >= CONFIG_LEVEL_ROLES) {
+    if (state->level >= CONFIG_LEVEL_V0_2) {
         buf_clear(&session);
         roles_encode(&state->roles, &session);
         put_sized(out, buf_view(&session));
-    }
-    buf_deinit(&session);
-    if (state->level >= CONFIG_LEVEL_MOVED) {
         encode_moved(state, out);
     }
+    buf_deinit(&session);
     put_u32(out, crc32c_extend(0, out->data + start, out->size - start));
 }
 
@@ -467,11 +466,10 @@ static int decode_moved(struct reader *reader, struct config_state *state)
 static bool read_version(struct reader *reader, enum config_level *level)
 {
     uint8_t version = get_u8(reader);
-    uint8_t number = version == STATE_VERSION_LEVELS ? get_u8(reader) : CONFIG_LEVEL_FIRST;
+    uint8_t number = version == STATE_VERSION_LEVELS ? get_u8(reader) : CONFIG_LEVEL_V0_1;
     *level = (enum config_level)number;
     return version == STATE_VERSION_FIRST ||
-           (version == STATE_VERSION_LEVELS && number >= CONFIG_LEVEL_FOUNDATIONS &&
-            number <= CONFIG_LEVEL);
+           (version == STATE_VERSION_LEVELS && is_raised_level(number));
 }
 
 int config_state_decode(struct bytes bytes, struct config_state *state)
@@ -504,11 +502,9 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
     if (error == 0) {
         error = decode_sessions(&reader, &decoded);
     }
-    if (error == 0 && decoded.level >= CONFIG_LEVEL_ROLES) {
+    if (error == 0 && decoded.level >= CONFIG_LEVEL_V0_2) {
         error = roles_decode(get_sized(&reader, ROLES_BYTES_MAX), &decoded.roles);
-    }
-    if (error == 0 && decoded.level >= CONFIG_LEVEL_MOVED) {
-        error = decode_moved(&reader, &decoded);
+        error = error != 0 ? error : decode_moved(&reader, &decoded);
     }
     if (error != 0 || !reader_done(&reader)) {
         config_state_deinit(&decoded);

@@ -21,11 +21,11 @@ struct config_state {
     enum config_level level;
     struct raft_position applied;
     struct history *history;         /* NULL until CREATE */
-    struct roles roles;              /* unchanged before CONFIG_LEVEL_ROLES */
+    struct roles roles;              /* unchanged before CONFIG_LEVEL_V0_2 */
     struct client_session *sessions; /* by ascending client_id */
     size_t session_count;
     size_t session_capacity;
-    /* Unchanged before CONFIG_LEVEL_MOVED: */
+    /* Unchanged before CONFIG_LEVEL_V0_2: */
     bool balances;
     uint32_t moved_count;
     struct msg_moved *moved; /* [MSG_MOVED_MAX], oldest first; NULL: there is none */
@@ -43,7 +43,7 @@ int config_state_plan(const struct config_state *state, enum config_level level,
                       enum config_command kind, struct bytes request, struct config **out,
                       char *why, size_t why_size) MUST_USE;
 
-/* Appends everything; equal states give equal bytes. At CONFIG_LEVEL_FIRST they are those of
+/* Appends everything; equal states give equal bytes. At CONFIG_LEVEL_V0_1 they are those of
  * the first release, which reads them; later ones it refuses. */
 void config_state_encode(const struct config_state *state, struct buf *out);
 /* Into an inited state, replacing what it holds. ERR_CORRUPT, and ERR_UNSUPPORTED for what another

@@ -3,14 +3,15 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
-#include "raft/node/node.h"
+#include "proto/node_level.h"
 #include "shardctrler/transition.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-static_assert((int)CONFIG_GROUP_LEVEL_JOBS == (int)NODE_LEVEL_JOBS, "one level, said twice");
+static_assert((int)CONFIG_GROUP_LEVEL_JOBS > (int)NODE_LEVEL_V0_1, "0.1.0 has no jobs");
+static_assert((int)CONFIG_GROUP_LEVEL_JOBS <= (int)NODE_LEVEL_V0_2, "0.2.0 has jobs");
 
 struct config *jobs_done(const struct config *config)
 {

@@ -10,6 +10,7 @@
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
+#include "shardctrler/change.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
 #include <pthread.h>
@@ -71,12 +72,8 @@ static uint64_t foundation(void *context)
 /* What every replica can read. */
 static enum config_level members_level(const struct service *service)
 {
-    uint32_t level = node_members_level(service->node);
-    return level >= NODE_LEVEL_MOVED     ? CONFIG_LEVEL_MOVED
-           : level >= NODE_LEVEL_ROLES   ? CONFIG_LEVEL_ROLES
-           : level >= NODE_LEVEL_JOBS    ? CONFIG_LEVEL_JOBS
-           : level >= NODE_LEVEL_FOUNDED ? CONFIG_LEVEL_FOUNDATIONS
-                                         : CONFIG_LEVEL_FIRST;
+    bool upgraded = node_members_level(service->node) >= NODE_LEVEL_V0_2;
+    return upgraded ? CONFIG_LEVEL_V0_2 : CONFIG_LEVEL_V0_1;
 }
 
 static void raise_done(void *context, int error, struct raft_position position, struct bytes result)
@@ -136,23 +133,6 @@ static void change_done(void *context, int error, struct raft_position position,
     free(change);
 }
 
-/* From which level on there are such commands. */
-static enum config_level level_of(enum config_command kind, struct bytes request)
-{
-    struct msg_change_jobs_request jobs;
-    if (kind != CONFIG_COMMAND_CHANGE_JOBS) {
-        return kind == CONFIG_COMMAND_CHANGE_ROLES ? CONFIG_LEVEL_ROLES
-               : kind == CONFIG_COMMAND_RESTORE    ? CONFIG_LEVEL_FOUNDATIONS
-                                                   : CONFIG_LEVEL_FIRST;
-    }
-    if (msg_change_jobs_request_decode(request, &jobs) != 0) {
-        return CONFIG_LEVEL_JOBS; /* it was decoded before */
-    }
-    bool of_groups = jobs.from_group != 0 || jobs.to_group != 0;
-    bool is_new = jobs.action > MSG_JOB_LIMIT || of_groups;
-    msg_change_jobs_request_deinit(&jobs);
-    return is_new ? CONFIG_LEVEL_MOVED : CONFIG_LEVEL_JOBS;
-}
 static const char NOT_ALL_READ[] =
     "the controllers cannot do this before their upgrade is finished: start all servers with this "
     "version, then `shardctl upgrade finish`";
@@ -170,7 +150,7 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
         return;
     }
     raise_level(service);
-    enum config_level needed = level_of(kind, request);
+    enum config_level needed = change_level((uint8_t)kind);
     if (members_level(service) < needed && config_machine_level(service->machine) < needed) {
         bool leads =
             node_is_leader(service->node); /* another may just not have heard the level yet */
@@ -300,9 +280,6 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
         reply_change(service, call, ERR_UNSUPPORTED,
                      "without certificates nobody can be told from anybody: start all servers with "
                      "--tls-ca, --tls-cert and --tls-key");
-    } else if (message->change.kind >= ROLES_QUOTA_SET && node_is_leader(service->node) &&
-               members_level(service) < CONFIG_LEVEL_MOVED) {
-        reply_change(service, call, ERR_UNSUPPORTED, NOT_ALL_READ);
     } else {
         struct timespec now;
         struct buf stamped = {0};

@@ -12,6 +12,8 @@ skv_test(NAME test_kv_barrier SOURCES unit/test_kv_barrier.c USES shardkv LIBRAR
     LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_kv_moves SOURCES unit/test_kv_moves.c USES shardkv shardctrler LIBRARIES test-kv-harness
     LABELS unit shardkv TIMEOUT 120)
+skv_test(NAME test_levels SOURCES unit/test_levels.c USES shardkv shardctrler LIBRARIES test-kv-harness
+    LABELS unit shardkv TIMEOUT 120)
 skv_test(NAME test_store_damage SOURCES unit/test_store_damage.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 300)
 skv_test(NAME test_store_views SOURCES unit/test_store_views.c USES shardkv LIBRARIES RocksDB::rocksdb-shared

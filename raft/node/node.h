@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "base/error.h"
 #include "base/vfs.h"
+#include "proto/node_level.h"
 #include "raft/core/core.h"
 #include "raft/node/state_machine.h"
 
@@ -32,26 +33,6 @@ enum { NODE_COMMAND_BYTES_MAX = 12 * 1024 * 1024 }; /* one command; larger ones 
 struct node_member {
     uint64_t id;
     const char *address;
-};
-
-/* What log entries and snapshots may hold. A group writes only what all its members can read: its
- * membership has their level, which may rise once all of them run a newer version, and never
- * falls. */
-enum node_level {
-    NODE_LEVEL_FIRST = 0,   /* the first release */
-    NODE_LEVEL_FOUNDED = 1, /* memberships with foundation and incarnations; kv: sums of shards */
-    NODE_LEVEL_EXPIRY = 2,  /* kv: keys that expire */
-    NODE_LEVEL_WATCH = 3,   /* kv: changes of keys are kept for those who watch */
-    NODE_LEVEL_ACROSS = 4,  /* kv: transactions over several shards */
-    NODE_LEVEL_JOBS = 5,  /* kv: shards are copied before a config gives them; controllers: jobs */
-    NODE_LEVEL_ROLES = 6, /* controllers: users and roles */
-    /* kv: notes of changes are given up while a shard's copy stands still, and later configs do not wait
-     * for who was given a shard; controllers: CONFIG_LEVEL_MOVED */
-    NODE_LEVEL_MOVED = 7,
-    NODE_LEVEL_SHORT_STEPS = 8, /* kv: a step of deleting a shard is bounded in bytes */
-    NODE_LEVEL_FILL = 9,  /* kv: whole tables of rows, which lie beside the log (attachment.h) */
-    NODE_LEVEL_V0_3 = 10, /* all log commands and stored formats that version 0.3 adds */
-    NODE_LEVEL_NEWEST = NODE_LEVEL_V0_3,
 };
 
 /* May a new group be founded under this cluster's name and this group's id? 0: nobody who would

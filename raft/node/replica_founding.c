@@ -57,7 +57,7 @@ static enum peer_verdict judge_as_newcomer(struct replica *replica, const struct
     if (replica->founding || frame->message_count == 0) {
         return PEER_GREETS;
     }
-    if (frame->reads == NODE_LEVEL_FIRST) {
+    if (frame->reads == NODE_LEVEL_V0_1) {
         return judge_first_release(replica);
     }
     if (frame->to_incarnation != replica->identity.incarnation) {

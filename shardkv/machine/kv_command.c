@@ -8,8 +8,7 @@
 
 static bool is_config(enum kv_command_kind kind)
 {
-    return kind == KV_COMMAND_CONFIG || kind == KV_COMMAND_CONFIG_LIVE ||
-           kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON;
+    return kind == KV_COMMAND_CONFIG || kind == KV_COMMAND_CONFIG_ON;
 }
 
 static bool has_fence(enum kv_command_kind kind)
@@ -194,13 +193,13 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
 static bool is_known(uint8_t kind)
 {
     return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) || is_of_pin(kind) ||
-           (kind >= KV_COMMAND_CONFIG_LIVE && kind <= KV_COMMAND_CHANGES) ||
+           (kind >= KV_COMMAND_RELEASE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_PRUNE_ENDS) ||
            kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
-           kind == KV_COMMAND_CONFIG_JOBS || kind == KV_COMMAND_CONFIG_ON ||
-           kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
+           kind == KV_COMMAND_CONFIG_ON || kind == KV_COMMAND_SHORT_STEP ||
+           kind == KV_COMMAND_FILL ||
            (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }

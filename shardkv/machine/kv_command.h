@@ -15,7 +15,11 @@
 #include "proto/key_sample.h"
 #include "shardkv/machine/kv_sums.h"
 
+/* A leader proposes a command only from the level (proto/node_level.h) of its section on. Every
+ * replica applies all of them, because a log may hold entries of any release. No release writes
+ * 0x51 or 0x88. Do not reuse them. */
 enum kv_command_kind {
+    /* ---- NODE_LEVEL_V0_1 ---- */
     KV_COMMAND_BLOCK = 1,
     KV_COMMAND_CONFIG = 0x41,  /* number: of the newest config there is; config */
     KV_COMMAND_CHUNK = 0x42,   /* shard, number, generation, after_row, last_row, end, rows */
@@ -24,8 +28,9 @@ enum kv_command_kind {
     KV_COMMAND_STEP = 0x45,    /* shard, number: deletes up to KV_STEP_ROWS_MAX rows */
     KV_COMMAND_DROP_CONFIRMED = 0x46, /* shard, number */
     KV_COMMAND_EXPIRE = 0x47,         /* shard: looks at up to KV_EXPIRE_ROWS_MAX sessions */
-    /* Only in groups whose members all read level 1 (node_members_level): kv_return.c */
-    KV_COMMAND_CONFIG_LIVE = 0x51, /* as CONFIG; what it takes is served on until HAND_OVER */
+
+    /* ---- NODE_LEVEL_V0_2 ---- */
+    /* Taking a shard back: kv_return.c. */
     /* shard, number, group: the destination may install it from now on */
     KV_COMMAND_RELEASE = 0x52,
     KV_COMMAND_TAKE_BACK = 0x53, /* shard, number, until: the config that gives it back */
@@ -36,29 +41,26 @@ enum kv_command_kind {
     /* at the destination: */
     KV_COMMAND_PULL_LIVE = 0x57, /* shard, number, generation: the source goes on serving */
     KV_COMMAND_CHANGES = 0x58,   /* shard, number, generation, noted_to, until, rows */
-    /* The scrub: scrub_state.h. Not before every member can read them: the first version takes them for
-     * nothing, and would have another state. */
+    /* The scrub: scrub_state.h. */
     KV_COMMAND_MARK = 0x48,  /* shard, number: the round's name */
     KV_COMMAND_JUDGE = 0x49, /* shard, number, rows: a struct kv_judgement */
-    /* For somebody who copies the shard, a backup: kv_hold.c. The same holds for it. */
+    /* For somebody who copies the shard, a backup: kv_hold.c. */
     /* shard, number: those served up to this shard, too; 0: only that one */
     KV_COMMAND_HOLD = 0x4a,
-    /* Likewise only then: from here on deletes take change numbers (kv_rows.c). Shard 0. */
+    /* From here on deletes take change numbers (kv_rows.c). Shard 0. */
     KV_COMMAND_NUMBER_DELETES = 0x61,
-    /* Keys that expire, from level 2 on: kv_expiry.c. TIME does nothing but to carry its entry's log time. From the
-     * first of these on, or the first operation of that level, rows may have an end. */
+    /* Keys that expire: kv_expiry.c. TIME does nothing but to carry its entry's log time. From the
+     * first of these on, or the first operation with a TTL, rows may have an end. */
     KV_COMMAND_TIME = 0x62,         /* shard 0 */
     KV_COMMAND_REMOVE_ENDED = 0x63, /* shard: up to KV_ENDED_ROWS_MAX rows */
     /* As HAND_OVER, which is refused while keys of the shard expire: the destination can read them. */
     KV_COMMAND_HAND_OVER_ENDS = 0x64,
-    /* From level 3 on: kv_watch.c. Changes of keys are kept for those who watch. */
+    /* kv_watch.c. Changes of keys are kept for those who watch. */
     KV_COMMAND_KEEP = 0x70, /* shard 0, number: 1 from now on, 0 no more */
-    /* From level 4 on, as HAND_OVER_ENDS, which is refused while the shard has a part in a transaction over several:
+    /* As HAND_OVER_ENDS, which is refused while the shard has a part in a transaction over several:
      * the destination can read that, too. */
     KV_COMMAND_HAND_OVER_PARTS = 0x78,
-    /* From level 5 on: as CONFIG_LIVE, and the config's jobs count (kv_ahead.c). */
-    KV_COMMAND_CONFIG_JOBS = 0x88,
-    /* From level 7 on: kv_notes.c. At the source: */
+    /* kv_notes.c. At the source: */
     /* shard, number, group, until: notes up to this change go, KV_STEP_ROWS_MAX of them */
     KV_COMMAND_FORGET = 0x94,
     /* at the destination: */
@@ -66,36 +68,39 @@ enum kv_command_kind {
     KV_COMMAND_PULL_BEHIND = 0x95,
     /* shard, number, generation: the source has notes no more that this copy needs */
     KV_COMMAND_PULL_ANEW = 0x96,
-    /* From level 7 on: as CONFIG_JOBS, and taken also while others have still to take what an earlier one gave
-     * them (shard_record_lets_take). */
+    /* As CONFIG, but a shard that the group loses is served until HAND_OVER, and the config's jobs
+     * count (kv_ahead.c). It is also applied while other groups have yet to fetch shards that an
+     * earlier config gave them (shard_record_lets_take). */
     KV_COMMAND_CONFIG_ON = 0xa8,
-    /* From level 8 on: as STEP, with no further row after KV_STEP_BYTES_MAX. */
+    /* As STEP, with no further row after KV_STEP_BYTES_MAX. */
     KV_COMMAND_SHORT_STEP = 0xb0,
-    /* From level 9 on: kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
+    /* kv_fill.c. shard, number, until, row_count, and to its end rows: a table of the store's */
     KV_COMMAND_FILL = 0xc0,
-    /* From NODE_LEVEL_V0_3 on: kv_hold.c. `generation` is the id of a cluster snapshot. */
+
+    /* ---- NODE_LEVEL_V0_3 ---- */
+    /* kv_hold.c. `generation` is the id of a cluster snapshot. */
     KV_COMMAND_PIN = 0xd0,   /* shard, number, generation, user: as HOLD, owned by that snapshot */
     KV_COMMAND_RENEW = 0xd1, /* shard 0, number 0, generation: its holds last another period */
     KV_COMMAND_UNPIN = 0xd2, /* shard 0, number 0, generation: its holds are released */
-    /* From level 10 on, at the destination of a migration: */
+    /* At the destination of a migration: */
     /* as INSTALL, then has_clock, clock_offset_ms: also sets the shard's clock (kv_expiry.c) */
     KV_COMMAND_INSTALL_CLOCK = 0xdc,
     /* shard, number, generation, rows: changes that the source kept for watchers (kv_watch.c) */
     KV_COMMAND_HISTORY = 0xdd,
-    /* From level 10 on. shard: drops expiry times that no row has any more (kv_expiry.c) */
+    /* shard: drops expiry times that no row has any more (kv_expiry.c) */
     KV_COMMAND_PRUNE_ENDS = 0xde,
-    /* From level 10 on: kv_sample.c. Each has a shard and a number, which are 0 unless named. After
+    /* kv_sample.c. Each has a shard and a number, which are 0 unless named. After
      * the first of these, INSTALL and a judgement may end with a sample. */
     KV_COMMAND_SAMPLE_ENABLE = 0xd4,
     KV_COMMAND_SAMPLE_MISMATCH = 0xd5, /* shard: a backup found that the stores do not match */
     KV_COMMAND_SAMPLE_RESET = 0xd6,    /* every shard with a mismatch gets a new baseline */
     KV_COMMAND_FILL_SAMPLED = 0xd7,    /* as FILL, with the sample of the rows before the table */
-    /* From level 10 on: kv_floor.c. */
+    /* kv_floor.c. */
     KV_COMMAND_RAISE_VERSIONS = 0xd8, /* shard 0, number: the floor for all served shards */
     KV_COMMAND_RECOVERED = 0xd9,      /* shard 0, number: Unix time of `recover` in microseconds */
 };
 
-/* From level 10 on, this byte and a varint `clock_us` may precede a config command. */
+/* From NODE_LEVEL_V0_3 on, this byte and a varint `clock_us` may precede a config command. */
 enum { KV_COMMAND_CLOCK_PREFIX = 0xda };
 
 enum {

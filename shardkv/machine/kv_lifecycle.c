@@ -124,7 +124,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     trace(machine, shard, ours ? "shard.serving" : "shard.pulling");
 }
 
-/* `live`: by the rules of KV_COMMAND_CONFIG_LIVE. */
+/* `live`: by the rules of KV_COMMAND_CONFIG_ON. */
 static void config_lose(struct kv_machine *machine, const struct config *config, uint32_t shard,
                         uint64_t time_ms, bool live)
 {
@@ -204,9 +204,9 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         if (config->owners[i] == machine->options.group_id) {
             config_gain(machine, config, i);
         } else {
-            config_lose(machine, config, i, time_ms, command->kind != KV_COMMAND_CONFIG);
+            config_lose(machine, config, i, time_ms, on);
         }
-        if (on || command->kind == KV_COMMAND_CONFIG_JOBS) {
+        if (on) {
             kv__apply_job(machine, config, i);
         }
     }

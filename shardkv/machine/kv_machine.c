@@ -379,8 +379,6 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
         return machine->overlay.count > 0;
     case KV_COMMAND_CONFIG:
     case KV_COMMAND_DROP:
-    case KV_COMMAND_CONFIG_LIVE:
-    case KV_COMMAND_CONFIG_JOBS:
     case KV_COMMAND_CONFIG_ON:
     case KV_COMMAND_RELEASE:
     case KV_COMMAND_PULL_LIVE:
@@ -411,8 +409,6 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     uint64_t time_ms = of->time_ms;
     switch (command->kind) {
     case KV_COMMAND_CONFIG:
-    case KV_COMMAND_CONFIG_LIVE:
-    case KV_COMMAND_CONFIG_JOBS:
     case KV_COMMAND_CONFIG_ON:
         return kv__apply_config(machine, command, time_ms, answer);
     case KV_COMMAND_NOTE:

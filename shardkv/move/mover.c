@@ -142,7 +142,7 @@ static void run_numbers(struct mover *mover, struct task *task)
 {
     if (!mover->table->deletes_numbered) {
         mover__propose(mover, task, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES});
-    } else if (mover->level >= MOVER_LEVEL_EXPIRY && !mover->table->rows_end) {
+    } else if (mover->level >= NODE_LEVEL_V0_2 && !mover->table->rows_end) {
         mover__propose(mover, task, &(struct kv_command){.kind = KV_COMMAND_TIME});
     } else {
         mover__task_end(task);
@@ -236,7 +236,7 @@ static void begin_attempt(struct task *task, uint64_t generation)
 
 static enum kv_command_kind step_kind(const struct mover *mover)
 {
-    return mover->level >= MOVER_LEVEL_SHORT_STEPS ? KV_COMMAND_SHORT_STEP : KV_COMMAND_STEP;
+    return mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_SHORT_STEP : KV_COMMAND_STEP;
 }
 
 static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
@@ -284,7 +284,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     }
     bool begun = record->live || record->complete || record->last_row != NULL;
     begun = begun || !task->opened || !task->live;
-    if (!begun && task->from_change != 0 && mover->level < MOVER_LEVEL_MOVED) {
+    if (!begun && task->from_change != 0 && mover->level < NODE_LEVEL_V0_2) {
         mover__task_back_off(mover, task, now_ns); /* not all replicas can read PULL_BEHIND */
         return;
     }
@@ -313,9 +313,9 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     if (action == NULL) {
         return;
     }
-    action->live = mover->level >= MOVER_LEVEL_RETURN;
+    action->live = mover->level >= NODE_LEVEL_V0_2;
     action->rows_end = mover->table->rows_end;
-    action->parts = mover->level >= MOVER_LEVEL_ACROSS;
+    action->parts = mover->level >= NODE_LEVEL_V0_2;
     action->after_change = record->noted_to;
     action->brakes = task->brakes;
     task->after_change = record->noted_to;
@@ -337,7 +337,7 @@ static bool has_leftovers(const struct shard_record *record)
 static bool may_forget(const struct mover *mover, uint32_t shard)
 {
     return mover->forgettable.until != 0 && mover->forgettable.shard == shard &&
-           mover->level >= MOVER_LEVEL_MOVED;
+           mover->level >= NODE_LEVEL_V0_2;
 }
 
 static void run_step(struct mover *mover, struct task *task, uint64_t now_ns)
@@ -562,8 +562,8 @@ static void find_work(struct mover *mover, uint64_t now_ns)
     if (mover__count_tasks(mover, TASK_MEMBERS) == 0) {
         (void)mover__task_begin(mover, TASK_MEMBERS, 0, 0, 0);
     }
-    bool unnumbered = mover->level >= MOVER_LEVEL_NUMBERS && !table->deletes_numbered;
-    bool endless = mover->level >= MOVER_LEVEL_EXPIRY && !table->rows_end;
+    bool unnumbered = mover->level >= NODE_LEVEL_V0_2 && !table->deletes_numbered;
+    bool endless = mover->level >= NODE_LEVEL_V0_2 && !table->rows_end;
     if ((unnumbered || endless) && mover__count_tasks(mover, TASK_NUMBERS) == 0) {
         (void)mover__task_begin(mover, TASK_NUMBERS, 0, 0, 0);
     }

@@ -43,6 +43,7 @@
 #define SHARDKV_MOVE_MOVER_H
 
 #include "base/rng.h"
+#include "proto/node_level.h"
 #include "raft/core/types.h"
 #include "shardkv/machine/kv_machine.h"
 
@@ -78,19 +79,6 @@ enum {
     MOVER_STEPS_MAX = 2,
     MOVER_BACKS_MAX = 4,
     MOVER_TASKS_MAX = MOVER_PULLS_MAX + MOVER_DROPS_MAX + MOVER_STEPS_MAX + MOVER_BACKS_MAX + 5,
-};
-
-/* From which level of a group's members on (enum node_level) its log may have the commands for it: kv_command.h. */
-enum {
-    MOVER_LEVEL_RETURN = 1,  /* shards are taken back, and served while they are copied */
-    MOVER_LEVEL_NUMBERS = 1, /* deletes take change numbers */
-    MOVER_LEVEL_EXPIRY = 2,
-    MOVER_LEVEL_WATCH = 3,
-    MOVER_LEVEL_ACROSS = 4, /* transactions over several shards */
-    MOVER_LEVEL_JOBS = 5,
-    MOVER_LEVEL_MOVED = 7, /* notes are given up; configs wait for no other group */
-    MOVER_LEVEL_SHORT_STEPS = 8,
-    MOVER_LEVEL_V0_3 = 10, /* shards move with clock and history; configs carry the time */
 };
 
 enum mover_action_kind {

@@ -160,7 +160,7 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
         mover__count_copied(mover, task, rows.size, now_ns);
     }
     struct buf scratch = {0};
-    if (mover->level < MOVER_LEVEL_V0_3) {
+    if (mover->level < NODE_LEVEL_V0_3) {
         rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
     }
     mover__propose(mover, task,

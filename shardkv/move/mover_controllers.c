@@ -75,7 +75,7 @@ static bool lies_here(const struct shard_record *record)
 bool mover__is_lost(const struct mover *mover, uint32_t shard)
 {
     const struct kv_table *table = mover->table;
-    if (mover->level < MOVER_LEVEL_RETURN || mover->latest <= table->config_number) {
+    if (mover->level < NODE_LEVEL_V0_2 || mover->latest <= table->config_number) {
         return false;
     }
     const struct config *newest = config_share_get(mover->newest);

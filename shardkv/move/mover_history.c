@@ -17,10 +17,10 @@ bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb
     history->final = next == MOVER_TOTALS;
     bool due = history->final ? task->totals.here && task->totals.has_history
                               : next == MOVER_CHANGES && history->due && task->times.frozen_ns == 0;
-    if (!due || mover->options.imported == NULL || mover->level < MOVER_LEVEL_WATCH) {
+    if (!due || mover->options.imported == NULL || mover->level < NODE_LEVEL_V0_2) {
         return false;
     }
-    if (mover->level < MOVER_LEVEL_V0_3) {
+    if (mover->level < NODE_LEVEL_V0_3) {
         /* Not every replica can import history. Watchers read it at the source, and continue here without a gap. */
         if (history->final) {
             history->completes = true;

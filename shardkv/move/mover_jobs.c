@@ -28,7 +28,7 @@ bool mover__may_go_on(const struct mover *mover)
     if (kv_table_is_settled(table)) {
         return true;
     }
-    if (mover->level < MOVER_LEVEL_MOVED || mover->newest == NULL) {
+    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL) {
         return false;
     }
     if (mover->latest == table->config_number + 1) {
@@ -207,7 +207,7 @@ void mover__dropped(struct mover *mover, const struct task *task, uint64_t waite
 bool mover__tell_moved(struct mover *mover, struct task *task)
 {
     const struct waited *waited = waited_of(mover, task);
-    if (task->told || waited == NULL || mover->level < MOVER_LEVEL_MOVED) {
+    if (task->told || waited == NULL || mover->level < NODE_LEVEL_V0_2) {
         return false;
     }
     struct mover_action *action = mover__action_add(mover, task, MOVER_TELL_MOVED);
@@ -265,7 +265,7 @@ static uint64_t steps_of(const struct mover *mover, uint32_t shard)
 
 void mover__find_backs(struct mover *mover, uint64_t now_ns)
 {
-    if (mover->level < MOVER_LEVEL_MOVED || mover->newest == NULL || mover__is_of_others(mover) ||
+    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL || mover__is_of_others(mover) ||
         mover__has_namesake(mover, config_share_get(mover->newest))) {
         return;
     }

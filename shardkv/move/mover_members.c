@@ -69,7 +69,8 @@ static bool find_news(const struct mover *mover, struct config_group *out)
         /* Else another group is meant, and nothing of ours is news. */
         return listed->foundation == 0 || listed->foundation == mover->members.former;
     }
-    if (listed != NULL && mover->level >= MOVER_LEVEL_JOBS && listed->level < MOVER_LEVEL_JOBS) {
+    if (listed != NULL && mover->level >= NODE_LEVEL_V0_2 &&
+        listed->level < CONFIG_GROUP_LEVEL_JOBS) {
         return true;
     }
     /* Controllers that were founded anew, and have no config yet, are not to begin with one that knows

@@ -63,15 +63,13 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
     if (follows) {
         struct buf taken = {0};
         config_encode(config, &taken);
-        mover__propose(mover, task,
-                       &(struct kv_command){
-                           .kind = mover->level >= MOVER_LEVEL_MOVED    ? KV_COMMAND_CONFIG_ON
-                                   : mover->level >= MOVER_LEVEL_JOBS   ? KV_COMMAND_CONFIG_JOBS
-                                   : mover->level >= MOVER_LEVEL_RETURN ? KV_COMMAND_CONFIG_LIVE
-                                                                        : KV_COMMAND_CONFIG,
-                           .number = mover->latest > task->number ? mover->latest : task->number,
-                           .clock_us = mover->level >= MOVER_LEVEL_V0_3 ? mover->clock_us : 0,
-                           .config = buf_view(&taken)});
+        mover__propose(
+            mover, task,
+            &(struct kv_command){
+                .kind = mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_CONFIG_ON : KV_COMMAND_CONFIG,
+                .number = mover->latest > task->number ? mover->latest : task->number,
+                .clock_us = mover->level >= NODE_LEVEL_V0_3 ? mover->clock_us : 0,
+                .config = buf_view(&taken)});
         buf_deinit(&taken);
     }
     config_free(config);
@@ -350,20 +348,20 @@ static void install(struct mover *mover, struct task *task, struct totals_ahead 
     struct kv_sums sums = {
         .rows = totals.row_count, .bytes = totals.row_bytes, .checksum = totals.checksum};
     sums = kv_move_clock_totals(mover->table, task->shard, sums);
-    mover__propose(mover, task,
-                   &(struct kv_command){
-                       .kind = mover->level >= MOVER_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK
-                                                                : KV_COMMAND_INSTALL,
-                       .has_clock = totals.has_clock,
-                       .clock_offset_ms = totals.clock_offset_ms,
-                       .shard = task->shard,
-                       .number = task->number,
-                       .generation = task->generation,
-                       .row_count = sums.rows,
-                       .row_bytes = sums.bytes,
-                       .checksum = sums.checksum,
-                       .sample = totals.sample,
-                   });
+    mover__propose(
+        mover, task,
+        &(struct kv_command){
+            .kind = mover->level >= NODE_LEVEL_V0_3 ? KV_COMMAND_INSTALL_CLOCK : KV_COMMAND_INSTALL,
+            .has_clock = totals.has_clock,
+            .clock_offset_ms = totals.clock_offset_ms,
+            .shard = task->shard,
+            .number = task->number,
+            .generation = task->generation,
+            .row_count = sums.rows,
+            .row_bytes = sums.bytes,
+            .checksum = sums.checksum,
+            .sample = totals.sample,
+        });
 }
 
 bool mover__install(struct mover *mover, struct task *task, uint64_t now_ns)
@@ -482,14 +480,14 @@ void mover_replied(struct mover *mover, uint64_t id, const struct mover_reply *r
                       (unsigned)task->shard, task->number, task->source, err_name(reply->error));
         }
         if (reply->error == ERR_NOT_FOUND && task->kind == TASK_PULL &&
-            task->number < KV_JOB_NAMES && mover->level >= MOVER_LEVEL_RETURN) {
+            task->number < KV_JOB_NAMES && mover->level >= NODE_LEVEL_V0_2) {
             /* It went on without us: it took the shard back, and what we have of it is worth nothing. */
             mover__propose(mover, task,
                            &(struct kv_command){.kind = KV_COMMAND_GIVE_UP,
                                                 .shard = task->shard,
                                                 .number = task->number});
         }
-    } else if (reply->error == ERR_SEQUENCE_STALE && mover->level >= MOVER_LEVEL_MOVED) {
+    } else if (reply->error == ERR_SEQUENCE_STALE && mover->level >= NODE_LEVEL_V0_2) {
         mover__propose(mover, task,
                        &(struct kv_command){.kind = KV_COMMAND_PULL_ANEW,
                                             .shard = task->shard,

@@ -24,18 +24,6 @@
 #include <string.h>
 #include <time.h>
 
-#define SAME_LEVEL(name, of_node)                                                                  \
-    static_assert((int)MOVER_LEVEL_##name == (int)NODE_LEVEL_##of_node, "one level, said twice")
-SAME_LEVEL(RETURN, FOUNDED);
-SAME_LEVEL(NUMBERS, FOUNDED);
-SAME_LEVEL(EXPIRY, EXPIRY);
-SAME_LEVEL(WATCH, WATCH);
-SAME_LEVEL(ACROSS, ACROSS);
-SAME_LEVEL(JOBS, JOBS);
-SAME_LEVEL(MOVED, MOVED);
-SAME_LEVEL(V0_3, V0_3);
-#undef SAME_LEVEL
-
 #define FETCH_TIMEOUT_NS (5 * NS_PER_S)
 
 enum event_kind { EVENT_PROPOSED = 1, EVENT_REPLIED, EVENT_FETCHED, EVENT_UPDATED, EVENT_TICKED };

@@ -209,7 +209,7 @@ static int begin_floor(struct fill *fill, const char **why)
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(service, NODE_LEVEL_FILL) != 0) {
+    if (service__check_level(service, NODE_LEVEL_V0_2) != 0) {
         *why = "the group's upgrade is not finalized; run 'shardctl upgrade finish'";
         return ERR_UNSUPPORTED;
     }
@@ -223,7 +223,7 @@ static int check_group(struct kv_service *service, const char **why)
     if (!node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(service, NODE_LEVEL_FILL) != 0) {
+    if (service__check_level(service, NODE_LEVEL_V0_2) != 0) {
         *why = "the group's upgrade is not finished: put the rows one by one";
         return ERR_UNSUPPORTED;
     }

@@ -75,7 +75,7 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
     if (!node_is_leader(node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(hold->service, NODE_LEVEL_FOUNDED) != 0) {
+    if (service__check_level(hold->service, NODE_LEVEL_V0_2) != 0) {
         *text = "the group cannot hold a moment before its upgrade is finished: start all servers "
                 "with this version, then `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;

@@ -116,7 +116,7 @@ static uint64_t count(struct scrubber *scrubber, uint64_t now_ns)
 
 bool scrub_is_possible(struct node *node)
 {
-    return node_members_level(node) >= NODE_LEVEL_FOUNDED;
+    return node_members_level(node) >= NODE_LEVEL_V0_2;
 }
 
 static void proposed(void *context, int error, struct raft_position position, struct bytes result)

@@ -231,12 +231,6 @@ void service__note_slow(const struct kv_service *service, struct bytes block, ui
     slow_calls_add(service->slow_calls, &call, clock_now_ns(service->options.clock));
 }
 
-#define OPERATION_CHECK(NAME, number, word, Method, access, arguments, level, others, help, more)  \
-    static_assert((level) <= (int)NODE_LEVEL_NEWEST, #NAME " would be refused for ever: there is " \
-                                                           "no such level");
-OPERATIONS_ALL(OPERATION_CHECK)
-#undef OPERATION_CHECK
-
 int service__check_level(const struct kv_service *service, uint32_t level)
 {
     return level == 0 || node_members_level(service->options.node) >= level ? 0 : ERR_UNSUPPORTED;

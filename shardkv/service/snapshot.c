@@ -185,7 +185,7 @@ static int check_request(const struct snapshot_call *call, const char **text)
     if (!node_is_leader(call->service->options.node)) {
         return ERR_NOT_LEADER;
     }
-    if (service__check_level(call->service, NODE_LEVEL_EXPIRY) != 0) {
+    if (service__check_level(call->service, NODE_LEVEL_V0_2) != 0) {
         *text = "the group cannot take a snapshot before its upgrade is finished: start all "
                 "servers with this version, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;

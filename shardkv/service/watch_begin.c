@@ -294,7 +294,7 @@ void watch__begin_asked(struct key_watch *hub)
     bool free = take_read(hub, table);
     if (hub->asked == NULL || !free || atomic_load(&hub->proposing)) {
         /* later */
-    } else if (node_members_level(hub->options.node) < NODE_LEVEL_WATCH) {
+    } else if (node_members_level(hub->options.node) < NODE_LEVEL_V0_2) {
         refuse_all(
             hub, &hub->asked, table, ERR_UNSUPPORTED,
             "not every replica of the group may keep changes yet: start all of them with this "

@@ -320,14 +320,14 @@ static void prepared_transaction_migrates(void)
 
 static void prepared_transaction_migrates_before_upgrade(void)
 {
-    level_max = NODE_LEVEL_V0_3 - 1;
+    level_max = NODE_LEVEL_V0_2;
     prepared_transaction_migrates();
     level_max = NODE_LEVEL_NEWEST;
 }
 
 static void prepared_transaction_outlives_failover_before_upgrade(void)
 {
-    level_max = NODE_LEVEL_V0_3 - 1;
+    level_max = NODE_LEVEL_V0_2;
     struct shard_test *test = open_with_a_younger_group();
     move_and_wait(test, 0, 102);
     migrate_prepared(test, 100, 1, move_with_failover);

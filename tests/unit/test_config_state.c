@@ -326,11 +326,10 @@ static void test_change_that_asks_for_jobs_is_known_again_at_another_level(void 
     buf_init(&body);
     create(fixture, SHARDS);
     msg_join_request_encode(&request, &body);
-    raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
     struct msg_change_response first = run(fixture, CONFIG_COMMAND_JOIN, buf_view(&body));
     assert_int_equal(first.header.error, 0);
     assert_int_equal(history_latest(fixture->state.history)->groups[0].level, 0);
-    raise_level(fixture, CONFIG_LEVEL_JOBS);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     struct msg_change_response again = run(fixture, CONFIG_COMMAND_JOIN, buf_view(&body));
     assert_int_equal(again.header.error, 0);
     assert_int_equal(again.config_number, first.config_number);
@@ -355,7 +354,7 @@ static void test_first_level_takes_no_foundation_and_no_restore(void **state)
     config_state_encode(&fixture->state, &stored);
     assert_int_equal(stored.data[4], 2); /* which that version reads */
 
-    raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     /* The retry of a command from before is the same command. */
     assert_int_equal(run(fixture, CONFIG_COMMAND_JOIN, buf_view(&body)).config_number, 1);
     buf_clear(&stored);
@@ -364,11 +363,11 @@ static void test_first_level_takes_no_foundation_and_no_restore(void **state)
     struct config_state again;
     config_state_init(&again);
     assert_int_equal(config_state_decode(buf_view(&stored), &again), 0);
-    assert_int_equal(again.level, CONFIG_LEVEL_FOUNDATIONS);
+    assert_int_equal(again.level, CONFIG_LEVEL_V0_2);
     config_state_deinit(&again);
 
-    raise_level(fixture, CONFIG_LEVEL_FIRST); /* an old leader's, or one that came twice */
-    assert_int_equal(fixture->state.level, CONFIG_LEVEL_FOUNDATIONS);
+    raise_level(fixture, CONFIG_LEVEL_V0_1); /* an old leader's, or one that came twice */
+    assert_int_equal(fixture->state.level, CONFIG_LEVEL_V0_2);
     group = test_group(2);
     group.foundation = 0xbeef;
     request = (struct msg_join_request){.group_count = 1, .groups = &group};
@@ -424,7 +423,7 @@ static void test_shards_are_spread_by_the_rules_of_their_time(void **state)
         assert_int_equal(run(fixture, CONFIG_COMMAND_MOVE, buf_view(&body)).header.error, 0);
         buf_deinit(&body);
         if (round == 1) {
-            raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
+            raise_level(fixture, CONFIG_LEVEL_V0_2);
         }
         config = leave_and_return(fixture);
         assert_int_equal(test_count_owned(config, round == 0 ? 1 : 3), 4);
@@ -435,7 +434,7 @@ static void test_restore_fills_empty_controllers_and_goes_on(void **state)
 {
     struct fixture *fixture = *state;
     struct buf saved[2];
-    raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     saved_config(3, 7, &saved[0]); /* another number of shards: the cluster's own */
     saved_config(70, 7, &saved[1]);
     assert_int_equal(run_restore(fixture, 0, saved, 2).config_number, 70);
@@ -466,7 +465,7 @@ static void test_restore_gives_up_nothing_that_was_not_named_or_is_newer(void **
 {
     struct fixture *fixture = *state;
     struct buf saved[2];
-    raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     saved_config(5, SHARDS, &saved[0]);
     saved_config(4, SHARDS, &saved[1]);
     assert_int_equal(run_restore(fixture, 0, saved, 2).header.error, ERR_INVALID); /* descending */
@@ -509,10 +508,9 @@ static void test_roles_stand_in_the_log_and_the_state_from_their_level_on(void *
     struct buf after;
     buf_init(&before);
     buf_init(&after);
-    raise_level(fixture, CONFIG_LEVEL_FOUNDATIONS);
     assert_int_equal(run_roles(fixture, 1, ROLES_USER_ADD, "bob").header.error, ERR_UNSUPPORTED);
     assert_int_equal(fixture->state.roles.version, 0);
-    raise_level(fixture, CONFIG_LEVEL_ROLES);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     assert_int_equal(run_roles(fixture, 1, ROLES_USER_ADD, "bob").header.error, 0);
     uint64_t version = fixture->state.roles.version;
     assert_true(version >= 1000);
@@ -557,12 +555,11 @@ static void test_moved_shards_are_kept_from_their_level_on(void **state)
     buf_init(&before);
     buf_init(&after);
     create(fixture, SHARDS);
-    raise_level(fixture, CONFIG_LEVEL_ROLES);
     assert_int_equal(run_jobs(fixture, &moved), ERR_UNSUPPORTED);
     assert_int_equal(run_jobs(fixture, &balance), ERR_UNSUPPORTED);
     assert_int_equal(fixture->state.moved_count, 0);
     assert_false(fixture->state.balances);
-    raise_level(fixture, CONFIG_LEVEL_MOVED);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     for (uint64_t i = 0; i < MSG_MOVED_MAX + 5; i++) {
         moved.config_number = i + 1;
         assert_int_equal(run_jobs(fixture, &moved), 0);
@@ -587,18 +584,15 @@ static void test_moved_shards_are_kept_from_their_level_on(void **state)
     buf_deinit(&after);
 }
 
-/* Replicas of the level before refuse such a change as one that they do not know, and remember it so. */
 static void test_quotas_stand_among_the_roles_from_their_level_on(void **state)
 {
     struct fixture *fixture = *state;
     struct buf stored;
     struct config_state again;
     buf_init(&stored);
-    raise_level(fixture, CONFIG_LEVEL_ROLES);
     assert_int_equal(run_roles(fixture, 1, ROLES_QUOTA_SET, "").header.error, ERR_UNSUPPORTED);
     assert_int_equal(fixture->state.roles.version, 0);
-    raise_level(fixture, CONFIG_LEVEL_MOVED);
-    assert_int_equal(run_roles(fixture, 1, ROLES_QUOTA_SET, "").header.error, ERR_UNSUPPORTED);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
     assert_int_equal(run_roles(fixture, 2, ROLES_QUOTA_SET, "").header.error, 0);
     assert_int_equal(run_roles(fixture, 3, ROLES_QUOTA_SET, "bob").header.error, ERR_NOT_FOUND);
     config_state_encode(&fixture->state, &stored);

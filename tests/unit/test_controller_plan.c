@@ -224,16 +224,16 @@ static void test_plan_is_what_the_change_then_does_at_both_levels(void **state)
     create(fixture);
     DO(JOIN, join(1, 3));
     change_everything(fixture);
-    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_FIRST);
+    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_1);
     /* The next change raises the log first: its plan must know that, and not do it. */
-    fixture->node.members_level = NODE_LEVEL_FOUNDED;
+    fixture->node.members_level = NODE_LEVEL_V0_2;
     struct buf request = join(4, 1);
     struct msg_query_response planned = plan(fixture, MSG_CHANGE_JOIN, buf_view(&request));
-    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_FIRST);
+    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_1);
     assert_int_equal(config_find_group(planned.config, 4)->foundation, 0xf00d + 4);
     msg_query_response_deinit(&planned);
     check_done_as_planned(fixture, MSG_CHANGE_JOIN, &request);
-    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_FOUNDATIONS);
+    assert_int_equal(config_machine_level(fixture->machine), CONFIG_LEVEL_V0_2);
     DO(LEAVE, leave(4, 1, false));
     change_everything(fixture);
 }

@@ -22,7 +22,7 @@ static void take_config(struct kv_single *single, uint64_t number, uint64_t owne
                                         (const uint64_t[]){source, source});
     struct buf bytes = {0};
     config_encode(config, &bytes);
-    assert_int_equal(kv_single_run(single, &(struct kv_command){.kind = KV_COMMAND_CONFIG_LIVE,
+    assert_int_equal(kv_single_run(single, &(struct kv_command){.kind = KV_COMMAND_CONFIG_ON,
                                                                 .config = buf_view(&bytes)}),
                      0);
     buf_deinit(&bytes);

@@ -28,7 +28,7 @@ static int config_to(struct kv_single *single, uint64_t number, uint64_t owner, 
     struct buf bytes = {0};
     config_encode(config, &bytes);
     int answer = kv_single_run(
-        single, &(struct kv_command){.kind = KV_COMMAND_CONFIG_LIVE, .config = buf_view(&bytes)});
+        single, &(struct kv_command){.kind = KV_COMMAND_CONFIG_ON, .config = buf_view(&bytes)});
     buf_deinit(&bytes);
     config_free(config);
     return answer;

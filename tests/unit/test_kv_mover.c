@@ -385,12 +385,12 @@ static enum mover_verb round_comes(struct fixture *fixture, size_t size)
 }
 
 /* As when an Install did not add up, or the source has given notes up. */
-static void begin_anew(struct fixture *fixture)
+static void begin_anew(struct fixture *fixture, enum kv_command_kind step)
 {
     shard_record_restart(&fixture->shards[0]);
     fixture->shards[0].clearing = true;
     tick(fixture);
-    assert_int_equal(proposal(fixture).kind, KV_COMMAND_STEP);
+    assert_int_equal(proposal(fixture).kind, step);
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
     fixture->shards[0].clearing = false;
     fixture->now_ns += NS_PER_S;
@@ -401,7 +401,7 @@ static void begin_anew(struct fixture *fixture)
 static void test_kv_mover_counts_rounds_of_this_copy_alone(void **state)
 {
     struct fixture *fixture = *state;
-    mover_set_group(fixture->mover, 0, MOVER_LEVEL_MOVED);
+    mover_set_group(fixture->mover, 0, NODE_LEVEL_V0_2);
     pull(fixture, 0, 1);
     fixture->shards[0].live = true;
     shard_record_set_last_row(&fixture->shards[0], shard_record_keys_end());
@@ -415,7 +415,7 @@ static void test_kv_mover_counts_rounds_of_this_copy_alone(void **state)
     tick(fixture);
     assert_int_equal(proposal(fixture).kind, KV_COMMAND_PULL_ANEW);
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
-    begin_anew(fixture);
+    begin_anew(fixture, KV_COMMAND_SHORT_STEP);
     assert_int_equal(find(fixture, MOVER_CALL)->verb, MOVER_OPEN);
     mover_replied(fixture->mover, find(fixture, MOVER_CALL)->id,
                   &(struct mover_reply){.live = true, .to_change = 7}, fixture->now_ns);
@@ -449,7 +449,7 @@ static void test_kv_mover_asks_a_source_anew_when_a_copy_did_not_add_up(void **s
     mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, ERR_CORRUPT,
                    fixture->now_ns);
     fixture->now_ns += NS_PER_S;
-    begin_anew(fixture);
+    begin_anew(fixture, KV_COMMAND_STEP);
     assert_int_equal(find(fixture, MOVER_CALL)->verb, MOVER_OPEN);
     reply_all(fixture, 0, NULL);
     tick(fixture);
@@ -829,7 +829,7 @@ static void test_kv_mover_takes_no_shard_from_who_comes_forward_with_it(void **s
     struct config_share *newest = config_share_create(config);
     mover_set_newest(fixture->mover, newest);
     config_share_unref(newest);
-    mover_set_group(fixture->mover, 0, MOVER_LEVEL_MOVED);
+    mover_set_group(fixture->mover, 0, NODE_LEVEL_V0_2);
     fixture->shards[0] = (struct shard_record){
         .state = SHARD_FROZEN, .number = 6, .peer_group = 2, .clearing = true, .noted_from = 3};
     assert_false(wants_back_within(fixture, 60 * NS_PER_S, true));

@@ -13,6 +13,7 @@ struct fixture {
     struct mover *mover;
     struct shard_record shards[SHARDS];
     bool deletes_numbered;
+    bool rows_end;
     struct config *own; /* the group's */
     struct mover_action action;
     uint64_t now_ns;
@@ -61,6 +62,7 @@ static bool next(struct fixture *fixture, enum mover_action_kind kind)
     struct config_share *share = config_share_create(config_clone(fixture->own));
     struct kv_table *table = kv_table_create(GROUP, share, fixture->shards, NULL, 0);
     table->deletes_numbered = fixture->deletes_numbered;
+    table->rows_end = fixture->rows_end;
     struct mover_action action;
     bool found = false;
     mover_set_table(fixture->mover, table);
@@ -263,11 +265,16 @@ static void test_deletes_take_numbers_once_all_members_can_read_of_them(void **s
     struct fixture *fixture = *state;
     struct kv_command command;
     assert_false(next(fixture, MOVER_PROPOSE));
-    mover_set_group(fixture->mover, 0xf1, MOVER_LEVEL_NUMBERS);
+    mover_set_group(fixture->mover, 0xf1, NODE_LEVEL_V0_2);
     assert_true(next(fixture, MOVER_PROPOSE));
     assert_int_equal(kv_command_decode(buf_view(&fixture->action.payload), &command), 0);
     assert_int_equal(command.kind, KV_COMMAND_NUMBER_DELETES);
     fixture->deletes_numbered = true;
+    mover_proposed(fixture->mover, fixture->action.id, 0, 0, fixture->now_ns);
+    assert_true(next(fixture, MOVER_PROPOSE)); /* the same level enables TTLs */
+    assert_int_equal(kv_command_decode(buf_view(&fixture->action.payload), &command), 0);
+    assert_int_equal(command.kind, KV_COMMAND_TIME);
+    fixture->rows_end = true;
     mover_proposed(fixture->mover, fixture->action.id, 0, 0, fixture->now_ns);
     assert_false(next(fixture, MOVER_PROPOSE));
 }

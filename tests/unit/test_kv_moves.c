@@ -403,7 +403,7 @@ static void upgrade(struct world *world, uint32_t group)
         world->seen->in_state[table->shards[s].state]++;
     }
     kv_table_unref(table);
-    g->level = MOVER_LEVEL_SHORT_STEPS;
+    g->level = NODE_LEVEL_V0_2;
 }
 
 static int serve_drop(struct world *world, uint32_t source, const struct mover_action *action)
@@ -520,7 +520,7 @@ static bool all_read_jobs(const struct world *world)
 {
     bool all = true;
     for (uint32_t g = 0; g < GROUPS; g++) {
-        all = all && world->groups[g].level >= MOVER_LEVEL_JOBS;
+        all = all && world->groups[g].level >= NODE_LEVEL_V0_2;
     }
     return all;
 }
@@ -885,7 +885,8 @@ static void run_seed(uint64_t seed, struct seen *seen)
 {
     struct world *world = test_calloc(1, sizeof(*world));
     rng_init(&world->rng, seed);
-    static const uint32_t levels[] = {0, MOVER_LEVEL_RETURN, MOVER_LEVEL_MOVED, 0};
+    static const uint32_t levels[] = {NODE_LEVEL_V0_1, NODE_LEVEL_V0_2, NODE_LEVEL_V0_2,
+                                      NODE_LEVEL_V0_1};
     world->seen = seen;
     world->upgrades = seed % 4 == 3;
     world->honest = seed % 2 != 0;

@@ -25,9 +25,9 @@ static int config_to(struct kv_single *single, enum kv_command_kind kind, uint64
 
 static void config_both(struct fixture *fixture, uint64_t number, uint64_t owner, uint64_t source)
 {
-    assert_int_equal(config_to(&fixture->source, KV_COMMAND_CONFIG_LIVE, number, owner, source), 0);
-    assert_int_equal(
-        config_to(&fixture->destination, KV_COMMAND_CONFIG_LIVE, number, owner, source), 0);
+    assert_int_equal(config_to(&fixture->source, KV_COMMAND_CONFIG_ON, number, owner, source), 0);
+    assert_int_equal(config_to(&fixture->destination, KV_COMMAND_CONFIG_ON, number, owner, source),
+                     0);
 }
 
 static void hand_over(struct kv_single *source, uint64_t number)
@@ -99,7 +99,7 @@ static void test_shard_frozen_by_the_rules_of_before_is_not_taken_back(void **st
 {
     struct fixture *fixture = *state;
     assert_int_equal(run(&fixture->source, KV_COMMAND_TAKE_BACK, 2), 0);
-    assert_int_equal(config_to(&fixture->source, KV_COMMAND_CONFIG_LIVE, 3, 1, 2), 0);
+    assert_int_equal(config_to(&fixture->source, KV_COMMAND_CONFIG_ON, 3, 1, 2), 0);
     assert_int_equal(config_to(&fixture->source, KV_COMMAND_CONFIG, 4, 2, 1), 0);
     assert_int_equal(kv_single_state(&fixture->source, 0), SHARD_FROZEN);
     assert_int_equal(run(&fixture->source, KV_COMMAND_TAKE_BACK, 4), ERR_EXISTS);
@@ -120,15 +120,14 @@ static void test_shard_taken_back_is_not_to_be_had_and_serves_when_it_is_given_b
     assert_int_equal(kv_single_put(source, 0, "key", "no").error, ERR_WRONG_GROUP);
     assert_int_equal(source->replica.sm.ops->flush(source->replica.sm.sm), 0);
     kv_replica_crash(&source->replica, 0); /* the disk remembers it */
-    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_LIVE, 3, 2, 2), 0); /* says nothing new */
+    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_ON, 3, 2, 2), 0); /* says nothing new */
     assert_true(is_settled(source));
-    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_LIVE, 4, 1, 2), 0);
+    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_ON, 4, 1, 2), 0);
     assert_int_equal(kv_single_state(source, 0), SHARD_SERVING);
     assert_int_equal(kv_single_get(source, 0, "key", &value).error, 0);
     assert_string_equal((const char *)value.data, "value");
     buf_deinit(&value);
-    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_LIVE, 5, 2, 1),
-                     0); /* and leaves as ever */
+    assert_int_equal(config_to(source, KV_COMMAND_CONFIG_ON, 5, 2, 1), 0); /* and leaves as ever */
     hand_over(source, 5);
     assert_int_equal(ask_source(fixture, 5), 0);
 }
@@ -151,9 +150,9 @@ static void test_destination_gives_up_and_installs_nothing_late(void **state)
                      ERR_EXISTS);
     assert_int_equal(kv_single_put(destination, 0, "key", "no").error, ERR_SHARD_MOVING);
     /* Still its own by config 3, and empty: it must not be served. */
-    assert_int_equal(config_to(destination, KV_COMMAND_CONFIG_LIVE, 3, 2, 2), 0);
+    assert_int_equal(config_to(destination, KV_COMMAND_CONFIG_ON, 3, 2, 2), 0);
     assert_int_equal(kv_single_state(destination, 0), SHARD_PULLING);
-    assert_int_equal(config_to(destination, KV_COMMAND_CONFIG_LIVE, 4, 1, 2), 0);
+    assert_int_equal(config_to(destination, KV_COMMAND_CONFIG_ON, 4, 1, 2), 0);
     assert_int_equal(kv_single_state(destination, 0), SHARD_ABSENT);
 }
 

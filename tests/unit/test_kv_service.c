@@ -226,7 +226,7 @@ static void test_replica_serves_its_methods_and_no_others(void **state)
 static void test_operations_wait_until_all_members_can_read_them(void **state)
 {
     struct service_fixture *fixture = *state;
-    assert_int_equal(service__check_level(fixture->service, NODE_LEVEL_FIRST), 0);
+    assert_int_equal(service__check_level(fixture->service, NODE_LEVEL_V0_1), 0);
     assert_int_equal(service__check_level(fixture->service, NODE_LEVEL_NEWEST), 0);
     assert_int_equal(service__check_level(fixture->service, NODE_LEVEL_NEWEST + 1),
                      ERR_UNSUPPORTED);
@@ -387,7 +387,7 @@ static void test_kv_service_status_tells_what_delays_a_move(void **state)
                                          .live = true};
     assert_int_equal(service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
     assert_int_equal(call_with_ttl(fixture, METHOD_KV_PUT_TTL, key_in(0), 3600 * 1000, "a"), 0);
-    assert_int_equal(service_take_config_as(fixture, 2, KV_COMMAND_CONFIG_LIVE), 0);
+    assert_int_equal(service_take_config_as(fixture, 2, KV_COMMAND_CONFIG_ON), 0);
     assert_int_equal(delays_of(fixture, 0), 0);
     assert_int_equal(move_call(fixture, METHOD_SHARD_MOVE_OPEN, &move).error, ERR_BUSY);
     assert_int_equal(delays_of(fixture, 0), MSG_DELAY_UPGRADE);

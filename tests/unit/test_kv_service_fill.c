@@ -150,7 +150,7 @@ static void test_the_most_that_may_come_fits_the_log(void **state)
 
 static void test_no_table_is_logged_that_a_member_could_not_read(void **state)
 {
-    level = NODE_LEVEL_FILL - 1;
+    level = NODE_LEVEL_V0_1;
     struct msg_fill_response response = fill_letters(*state, "ab", BYTES_EMPTY);
     level = NODE_LEVEL_NEWEST;
     assert_refused(response, ERR_UNSUPPORTED, "upgrade is not finished");
@@ -179,10 +179,9 @@ static void test_a_floor_is_set_before_the_upgrade_is_finalized(void **state)
     assert_int_equal(
         service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}), 0);
     assert_true(fill_letters(fixture, "a", bytes_of_string("old")).same);
-    assert_refused(raise_at(fixture, NODE_LEVEL_FILL - 1, floor), ERR_UNSUPPORTED,
-                   "upgrade finish");
+    assert_refused(raise_at(fixture, NODE_LEVEL_V0_1, floor), ERR_UNSUPPORTED, "upgrade finish");
 
-    assert_int_equal(raise_at(fixture, NODE_LEVEL_FILL, floor).header.error, 0);
+    assert_int_equal(raise_at(fixture, NODE_LEVEL_V0_2, floor).header.error, 0);
     assert_int_equal(kv_machine_shard_version(fixture->machine, shard), floor);
     /* RAISE_VERSIONS, which older replicas cannot apply, would raise all shards. */
     assert_int_equal(kv_machine_shard_version(fixture->machine, shard ^ 2), 0);
@@ -194,7 +193,7 @@ static void test_a_floor_is_set_before_the_upgrade_is_finalized(void **state)
 
     assert_int_equal(
         service_propose(fixture, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1}), 0);
-    assert_refused(raise_at(fixture, NODE_LEVEL_FILL, floor + 5), ERR_UNSUPPORTED, "in use");
+    assert_refused(raise_at(fixture, NODE_LEVEL_V0_2, floor + 5), ERR_UNSUPPORTED, "in use");
 }
 
 /* With a service of its own, under these. */

@@ -556,7 +556,7 @@ static void test_founding_group_of_the_first_release_is_given_a_foundation(void 
     harness_run_for(harness, 10 * SIM_S);
     /* The third may still run the release that cannot read of it. */
     assert_int_equal(status_of(harness, 0).foundation, 0);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_FIRST);
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_1);
     assert_int_equal(harness_start(harness, 2), 0);
     harness_run_for(harness, 5 * SIM_S);
     uint64_t foundation = status_of(harness, 0).foundation;
@@ -585,10 +585,10 @@ static void test_founding_level_is_what_the_oldest_member_reads(void **state)
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);
     assert_true(kv_put(harness, "a", "1", LIMIT_NS)); /* one of them leads */
-    harness_set_reads(harness, 2, NODE_LEVEL_FOUNDED);
+    harness_set_reads(harness, 2, NODE_LEVEL_V0_2);
     assert_int_equal(harness_start(harness, 2), 0);
     harness_run_for(harness, 10 * SIM_S);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_FOUNDED);
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_2);
     uint64_t foundation = status_of(harness, 0).foundation;
     harness_set_reads(harness, 2, NODE_LEVEL_NEWEST);
     harness_run_for(harness, 10 * SIM_S);
@@ -612,7 +612,7 @@ static void test_founding_level_is_kept_until_the_upgrade_is_finished(void **sta
     harness_set_keeps_level(harness, true);
     assert_int_equal(harness_start(harness, 2), 0);
     harness_run_for(harness, 10 * SIM_S);
-    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_FIRST);
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_1);
     assert_true(leader_of(harness) != 2);
     replica_finish_upgrade(harness_replica(harness, leader_of(harness)));
     harness_run_for(harness, 10 * SIM_S);

@@ -1,0 +1,26 @@
+/* Feature levels: which log commands and stored formats a group may write.
+ *
+ * Every replica announces the level of its release. The group's level is stored in its membership.
+ * It is the level of the oldest member when the upgrade is finalized, and it never decreases. A
+ * leader writes only what that level allows, so every member can apply every entry.
+ *
+ * There is one level per release. Gate every new command, operation and stored format on the level
+ * of the release under development. The first such change after a release adds the next number.
+ * The numbers appear on the wire, on disk and in JSON, so they never change.
+ *
+ * No release announces the levels 1 to 8. Do not reuse them. */
+#ifndef PROTO_NODE_LEVEL_H
+#define PROTO_NODE_LEVEL_H
+
+enum node_level {
+    NODE_LEVEL_V0_1 = 0,
+    /* Group instance IDs, scrub, TTLs, watches, transactions, live migration, bulk load, and
+     * CONFIG_LEVEL_V0_2 for controllers. */
+    NODE_LEVEL_V0_2 = 9,
+    /* Cluster snapshots, key samples, version floors, and shards that migrate with their clock and
+     * change history. */
+    NODE_LEVEL_V0_3 = 10,
+    NODE_LEVEL_NEWEST = NODE_LEVEL_V0_3,
+};
+
+#endif
