@@ -3,7 +3,6 @@
 #include "client/client_internal.h"
 
 #include "base/assert.h"
-#include "proto/operations.h"
 #include <semaphore.h>
 #include <stdlib.h>
 
@@ -43,69 +42,81 @@ int client__run(struct skv_client *client, const struct skv_command *command,
     return result->code;
 }
 
-/* The function of each row of proto/operations.h, as shardkv.h declares it. */
-#define BLOCKING_KEY(NAME, word)                                                                   \
-    int skv_##word(struct skv_client *client, const void *key, size_t key_size,                    \
-                   uint32_t timeout_ms, struct skv_result *result)                                 \
-    {                                                                                              \
-        const struct skv_command command = {                                                       \
-            .op = SKV_##NAME, .key = key, .key_size = key_size, .timeout_ms = timeout_ms};         \
-        return client__run(client, &command, result);                                              \
-    }
-#define BLOCKING_KEY_VALUE(NAME, word)                                                             \
-    int skv_##word(struct skv_client *client, const void *key, size_t key_size, const void *value, \
-                   size_t value_size, uint32_t timeout_ms, struct skv_result *result)              \
-    {                                                                                              \
-        const struct skv_command command = {.op = SKV_##NAME,                                      \
-                                            .key = key,                                            \
-                                            .key_size = key_size,                                  \
-                                            .value = value,                                        \
-                                            .value_size = value_size,                              \
-                                            .timeout_ms = timeout_ms};                             \
-        return client__run(client, &command, result);                                              \
-    }
-#define BLOCKING_KEY_VERSION_VALUE(NAME, word)                                                     \
-    int skv_##word(struct skv_client *client, const void *key, size_t key_size, uint64_t expected, \
-                   const void *value, size_t value_size, uint32_t timeout_ms,                      \
-                   struct skv_result *result)                                                      \
-    {                                                                                              \
-        const struct skv_command command = {.op = SKV_##NAME,                                      \
-                                            .key = key,                                            \
-                                            .key_size = key_size,                                  \
-                                            .value = value,                                        \
-                                            .value_size = value_size,                              \
-                                            .expected = expected,                                  \
-                                            .timeout_ms = timeout_ms};                             \
-        return client__run(client, &command, result);                                              \
-    }
-#define BLOCKING_KEY_TTL(NAME, word)                                                               \
-    int skv_##word(struct skv_client *client, const void *key, size_t key_size, uint64_t ttl_ms,   \
-                   uint32_t timeout_ms, struct skv_result *result)                                 \
-    {                                                                                              \
-        const struct skv_command command = {.op = SKV_##NAME,                                      \
-                                            .key = key,                                            \
-                                            .key_size = key_size,                                  \
-                                            .expected = ttl_ms,                                    \
-                                            .timeout_ms = timeout_ms};                             \
-        return client__run(client, &command, result);                                              \
-    }
-#define BLOCKING_KEY_TTL_VALUE(NAME, word)                                                         \
-    int skv_##word(struct skv_client *client, const void *key, size_t key_size, const void *value, \
-                   size_t value_size, uint64_t ttl_ms, uint32_t timeout_ms,                        \
-                   struct skv_result *result)                                                      \
-    {                                                                                              \
-        const struct skv_command command = {.op = SKV_##NAME,                                      \
-                                            .key = key,                                            \
-                                            .key_size = key_size,                                  \
-                                            .value = value,                                        \
-                                            .value_size = value_size,                              \
-                                            .expected = ttl_ms,                                    \
-                                            .timeout_ms = timeout_ms};                             \
-        return client__run(client, &command, result);                                              \
-    }
-#define BLOCKING(NAME, number, word, Method, access, arguments, level, others, help, more)         \
-    BLOCKING_##arguments(NAME, word)
-OPERATIONS(BLOCKING)
+/* `expected` is as in struct skv_command: a version or a TTL. */
+static int run_on_key(struct skv_client *client, enum skv_op op, struct bytes key,
+                      struct bytes value, uint64_t expected, uint32_t timeout_ms,
+                      struct skv_result *result)
+{
+    const struct skv_command command = {.op = op,
+                                        .key = key.data,
+                                        .key_size = key.size,
+                                        .value = value.data,
+                                        .value_size = value.size,
+                                        .expected = expected,
+                                        .timeout_ms = timeout_ms};
+    return client__run(client, &command, result);
+}
+
+int skv_get(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
+            struct skv_result *result)
+{
+    return run_on_key(client, SKV_GET, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
+}
+
+int skv_put(struct skv_client *client, const void *key, size_t key_size, const void *value,
+            size_t value_size, uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_PUT, bytes_of(key, key_size), bytes_of(value, value_size), 0,
+                      timeout_ms, result);
+}
+
+int skv_append(struct skv_client *client, const void *key, size_t key_size, const void *value,
+               size_t value_size, uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_APPEND, bytes_of(key, key_size), bytes_of(value, value_size), 0,
+                      timeout_ms, result);
+}
+
+int skv_delete(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
+               struct skv_result *result)
+{
+    return run_on_key(client, SKV_DELETE, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms,
+                      result);
+}
+
+int skv_cas(struct skv_client *client, const void *key, size_t key_size, uint64_t expected,
+            const void *value, size_t value_size, uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_CAS, bytes_of(key, key_size), bytes_of(value, value_size),
+                      expected, timeout_ms, result);
+}
+
+int skv_put_ttl(struct skv_client *client, const void *key, size_t key_size, const void *value,
+                size_t value_size, uint64_t ttl_ms, uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_PUT_TTL, bytes_of(key, key_size), bytes_of(value, value_size),
+                      ttl_ms, timeout_ms, result);
+}
+
+int skv_touch(struct skv_client *client, const void *key, size_t key_size, uint64_t ttl_ms,
+              uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_TOUCH, bytes_of(key, key_size), BYTES_EMPTY, ttl_ms, timeout_ms,
+                      result);
+}
+
+int skv_persist(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
+                struct skv_result *result)
+{
+    return run_on_key(client, SKV_PERSIST, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms,
+                      result);
+}
+
+int skv_ttl(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
+            struct skv_result *result)
+{
+    return run_on_key(client, SKV_TTL, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
+}
 
 int64_t skv_result_ttl_ms(const struct skv_result *result)
 {
