@@ -22,12 +22,10 @@ static void take_shards(void *context, const struct snapshot_part *part)
                                     .index = part->response.moment,
                                     .version = part->response.versions.items[i]};
     }
-    snapshot->groups =
-        mem_realloc(snapshot->groups, (snapshot->group_count + 1) * sizeof(*snapshot->groups));
-    snapshot->groups[snapshot->group_count++] =
-        (struct snapshot_group){.id = part->group->id,
-                                .index = part->response.moment,
-                                .addresses = mem_strdup(part->group->addresses)};
+    ARRAY_PUSH(&snapshot->groups,
+               (struct snapshot_group){.id = part->group->id,
+                                       .index = part->response.moment,
+                                       .addresses = mem_strdup(part->group->addresses)});
 }
 
 int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,
@@ -65,10 +63,10 @@ int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapsh
 static void tell_groups(struct skv_client *client, const struct cluster_snapshot *snapshot,
                         enum snapshot_step step)
 {
-    struct snapshot_part *parts = mem_calloc(snapshot->group_count + 1, sizeof(*parts));
+    struct snapshot_part *parts = mem_calloc(snapshot->groups.count + 1, sizeof(*parts));
     uint32_t count = 0;
-    for (uint32_t i = 0; i < snapshot->group_count; i++) {
-        const struct snapshot_group *group = &snapshot->groups[i];
+    for (uint32_t i = 0; i < snapshot->groups.count; i++) {
+        const struct snapshot_group *group = &snapshot->groups.items[i];
         struct snapshot_part *part = &parts[count];
         if (group->index != 0 &&
             client__group_use_by_id(client, group->id, group->addresses, &part->group) == 0) {
@@ -102,10 +100,10 @@ void cluster_snapshot_unpin(struct skv_client *client, const struct cluster_snap
 
 void cluster_snapshot_free(struct cluster_snapshot *snapshot)
 {
-    for (uint32_t i = 0; i < snapshot->group_count; i++) {
-        free(snapshot->groups[i].addresses);
+    for (uint32_t i = 0; i < snapshot->groups.count; i++) {
+        free(snapshot->groups.items[i].addresses);
     }
-    free(snapshot->groups);
+    ARRAY_DEINIT(&snapshot->groups);
     free(snapshot->shards);
     *snapshot = (struct cluster_snapshot){0};
 }
@@ -113,8 +111,8 @@ void cluster_snapshot_free(struct cluster_snapshot *snapshot)
 int cluster_snapshot_group_use(struct skv_client *client, const struct cluster_snapshot *snapshot,
                                uint32_t shard, struct asked_group **out)
 {
-    for (uint32_t i = 0; shard < snapshot->shard_count && i < snapshot->group_count; i++) {
-        const struct snapshot_group *group = &snapshot->groups[i];
+    for (uint32_t i = 0; shard < snapshot->shard_count && i < snapshot->groups.count; i++) {
+        const struct snapshot_group *group = &snapshot->groups.items[i];
         if (group->id == snapshot->shards[shard].group) {
             return client__group_use_by_id(client, group->id, group->addresses, out);
         }

@@ -16,6 +16,7 @@
 #ifndef CLIENT_CLUSTER_SNAPSHOT_H
 #define CLIENT_CLUSTER_SNAPSHOT_H
 
+#include "base/array.h"
 #include "client/client_internal.h"
 #include "proto/roles.h"
 
@@ -32,12 +33,11 @@ struct snapshot_group {
 };
 
 struct cluster_snapshot {
-    uint64_t id;                   /* names its pins; keep it to renew or unpin */
-    struct roles_range range;      /* that of the options */
-    uint32_t shard_count;          /* of the cluster */
-    struct snapshot_shard *shards; /* [shard_count] */
-    uint32_t group_count;
-    struct snapshot_group *groups; /* those that `shards` names */
+    uint64_t id;                         /* names its pins; keep it to renew or unpin */
+    struct roles_range range;            /* that of the options */
+    uint32_t shard_count;                /* of the cluster */
+    struct snapshot_shard *shards;       /* [shard_count] */
+    ARRAY(struct snapshot_group) groups; /* those that `shards` names */
     /* Unix time by the caller's clock. The snapshot contains all that was acknowledged before
      * `began_ms`, and nothing that was sent after `ended_ms`. */
     uint64_t began_ms;

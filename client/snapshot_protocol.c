@@ -7,6 +7,7 @@
  *   or a committed transaction is still prepared */
 #include "client/snapshot_protocol.h"
 
+#include "base/array.h"
 #include "base/assert.h"
 #include "base/rng.h"
 #include "base/thread.h"
@@ -50,8 +51,7 @@ struct run {
     bool pause;
     bool *coordinators; /* [shard_count] */
     uint32_t *part_of;  /* [shard_count] 1 + index in `parts`; 0: none */
-    struct snapshot_part *parts;
-    uint32_t part_count;
+    ARRAY(struct snapshot_part) parts;
 };
 
 /* ---- calls ---- */
@@ -65,7 +65,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
     ASSERT(sem_post(part->answered) == 0);
 }
 
-struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, uint32_t count,
+struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, size_t count,
                                          uint64_t deadline_ns)
 {
     sem_t done;
@@ -127,7 +127,7 @@ static void reroute(struct run *run, const struct snapshot_part *part)
         router_note_denied(run->client->router, part->text);
     }
     for (uint32_t shard = 0; silent && shard < run->wanted->shard_count; shard++) {
-        if (run->part_of[shard] == (uint32_t)(part - run->parts) + 1) {
+        if (run->part_of[shard] == (uint32_t)(part - run->parts.items) + 1) {
             router_server_declined(run->client->router, shard, part->group->id, part->error, NULL);
         }
     }
@@ -145,8 +145,9 @@ static bool call_round(struct run *run)
     uint64_t deadline_ns = began_ns + (round_ns < ROUND_NS ? round_ns : ROUND_NS);
     deadline_ns = deadline_ns < run->wanted->deadline_ns ? deadline_ns : run->wanted->deadline_ns;
     const struct snapshot_part *failed =
-        snapshot__call_all(run->parts, run->part_count, deadline_ns);
-    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+        snapshot__call_all(run->parts.items, run->parts.count, deadline_ns);
+    for (struct snapshot_part *part = run->parts.items; part < run->parts.items + run->parts.count;
+         part++) {
         if (part->pending) {
             part->has_barrier = part->error == 0 && !part->response.conflict;
         }
@@ -167,8 +168,8 @@ static bool call_round(struct run *run)
 
 static bool any_conflict(const struct run *run)
 {
-    for (uint32_t i = 0; i < run->part_count; i++) {
-        if (run->parts[i].response.conflict) {
+    for (uint32_t i = 0; i < run->parts.count; i++) {
+        if (run->parts.items[i].response.conflict) {
             return true;
         }
     }
@@ -187,12 +188,11 @@ static bool place_shard(struct run *run, uint32_t shard)
         return false;
     }
     uint32_t index = 0;
-    while (index < run->part_count && run->parts[index].group->id != group->id) {
+    while (index < run->parts.count && run->parts.items[index].group->id != group->id) {
         index++;
     }
-    if (index == run->part_count) {
-        run->parts = mem_realloc(run->parts, ++run->part_count * sizeof(*run->parts));
-        run->parts[index] = (struct snapshot_part){.group = group};
+    if (index == run->parts.count) {
+        ARRAY_PUSH(&run->parts, (struct snapshot_part){.group = group});
     } else {
         client__group_release(run->client, group, shard, 0, NULL);
     }
@@ -223,7 +223,8 @@ static bool prepare_observe(struct run *run)
             return false;
         }
     }
-    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+    for (struct snapshot_part *part = run->parts.items; part < run->parts.items + run->parts.count;
+         part++) {
         msg_snapshot_request_deinit(&part->request);
         part->request =
             (struct msg_snapshot_request){.header = {.cluster_id = run->client->cluster_id},
@@ -238,14 +239,14 @@ static bool prepare_observe(struct run *run)
     }
     for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
         if (run->read[shard]) {
-            msg_numbers_add(&run->parts[run->part_of[shard] - 1].request.shards, shard);
+            msg_numbers_add(&run->parts.items[run->part_of[shard] - 1].request.shards, shard);
         }
         if (run->coordinators[shard]) {
-            msg_numbers_add(&run->parts[run->part_of[shard] - 1].request.coordinators, shard);
+            msg_numbers_add(&run->parts.items[run->part_of[shard] - 1].request.coordinators, shard);
         }
     }
     for (uint32_t i = 0; i < wanted->key_count; i++) {
-        struct snapshot_part *part = &run->parts[run->part_of[run->key_shards[i]] - 1];
+        struct snapshot_part *part = &run->parts.items[run->part_of[run->key_shards[i]] - 1];
         msg_views_add(&part->request.keys, bytes_of(wanted->keys[i].key, wanted->keys[i].size));
         msg_numbers_add(&part->key_indexes, i);
     }
@@ -269,8 +270,8 @@ static struct observed examine(struct run *run)
 {
     const size_t id_bytes = SNAPSHOT_DECIDED_WIDTH * sizeof(uint64_t);
     struct buf decided = {0};
-    for (uint32_t i = 0; i < run->part_count; i++) {
-        const struct msg_numbers *list = &run->parts[i].response.decided;
+    for (uint32_t i = 0; i < run->parts.count; i++) {
+        const struct msg_numbers *list = &run->parts.items[i].response.decided;
         buf_append(&decided, list->items, list->count * sizeof(uint64_t));
     }
     size_t decided_count = decided.size / id_bytes;
@@ -278,8 +279,8 @@ static struct observed examine(struct run *run)
         qsort(decided.data, decided_count, id_bytes, compare_ids);
     }
     struct observed observed = {.txns = decided_count > 0};
-    for (uint32_t i = 0; i < run->part_count; i++) {
-        const struct msg_numbers *list = &run->parts[i].response.prepared;
+    for (uint32_t i = 0; i < run->parts.count; i++) {
+        const struct msg_numbers *list = &run->parts.items[i].response.prepared;
         for (uint32_t at = 0; at < list->count; at += SNAPSHOT_PREPARED_WIDTH) {
             uint64_t coordinator = list->items[at + 2] % run->wanted->shard_count;
             observed.txns = true;
@@ -358,15 +359,15 @@ static bool take_answer(const struct run *run, struct snapshot_part *part)
 
 static enum outcome validate(struct run *run)
 {
-    struct snapshot_part *end = run->parts + run->part_count;
-    for (struct snapshot_part *part = run->parts; part < end; part++) {
+    struct snapshot_part *end = run->parts.items + run->parts.count;
+    for (struct snapshot_part *part = run->parts.items; part < end; part++) {
         part->request.step = SNAPSHOT_VALIDATE;
         part->request.observation = part->response.observation;
         part->request.pin = run->wanted->pin && part->request.shards.count > 0;
         part->has_pin = part->request.pin;
     }
     for (bool more = true; more;) {
-        for (struct snapshot_part *part = run->parts; part < end; part++) {
+        for (struct snapshot_part *part = run->parts.items; part < end; part++) {
             part->request.known_versions.count = 0;
             for (uint32_t i = 0; i < part->key_indexes.count; i++) {
                 msg_numbers_add(&part->request.known_versions,
@@ -375,7 +376,7 @@ static enum outcome validate(struct run *run)
         }
         bool answered_all = call_round(run);
         more = false;
-        for (struct snapshot_part *part = run->parts; part < end; part++) {
+        for (struct snapshot_part *part = run->parts.items; part < end; part++) {
             if (part->pending && part->has_barrier && !take_answer(run, part)) {
                 run->error = ERR_PROTOCOL;
                 (void)snprintf(run->why, sizeof(run->why), "a group's answer is malformed");
@@ -397,12 +398,13 @@ static enum outcome validate(struct run *run)
 /* Best effort: barriers and pins also expire. */
 static void undo(struct run *run)
 {
-    for (struct snapshot_part *part = run->parts; part < run->parts + run->part_count; part++) {
+    for (struct snapshot_part *part = run->parts.items; part < run->parts.items + run->parts.count;
+         part++) {
         part->pending = part->has_barrier || part->has_pin;
         part->request.step = part->has_pin ? SNAPSHOT_UNPIN : SNAPSHOT_CANCEL;
         part->request.keys.count = 0;
     }
-    (void)snapshot__call_all(run->parts, run->part_count,
+    (void)snapshot__call_all(run->parts.items, run->parts.count,
                              clock_now_ns(run->client->clock) + CLEAN_UP_NS);
 }
 
@@ -420,13 +422,13 @@ static enum outcome attempt(struct run *run)
     if (outcome != OUTCOME_VALID) {
         undo(run);
     }
-    for (uint32_t i = 0; i < run->part_count; i++) {
+    for (uint32_t i = 0; i < run->parts.count; i++) {
         if (outcome == OUTCOME_VALID && wanted->take_shards != NULL) {
-            wanted->take_shards(wanted->context, &run->parts[i]);
+            wanted->take_shards(wanted->context, &run->parts.items[i]);
         }
-        snapshot__part_deinit(run->client, &run->parts[i]);
+        snapshot__part_deinit(run->client, &run->parts.items[i]);
     }
-    run->part_count = 0;
+    run->parts.count = 0;
     return outcome;
 }
 
@@ -494,7 +496,7 @@ int snapshot__take(struct skv_client *client, const struct snapshot_wanted *want
     }
     int error = take(&run);
     (void)snprintf(why, why_size, "%s", error != 0 ? run.why : "");
-    free(run.parts);
+    ARRAY_DEINIT(&run.parts);
     free(run.part_of);
     free(run.coordinators);
     free(run.read);

@@ -25,7 +25,7 @@ struct snapshot_part {
 
 /* Sends the requests of all pending parts at once and waits for every answer. Returns the first
  * part that failed, or NULL. */
-struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, uint32_t count,
+struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, size_t count,
                                          uint64_t deadline_ns);
 /* Also ends the use of part->group. */
 void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part);

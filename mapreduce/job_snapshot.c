@@ -70,8 +70,8 @@ static json_t *encode_pinned(const struct snapshot_row *row,
     char id[17]; /* JSON integers are signed */
     (void)snprintf(id, sizeof(id), "%016llx", (unsigned long long)snapshot->id);
     json_t *groups = json_array(), *shards = json_array();
-    for (uint32_t i = 0; i < snapshot->group_count; i++) {
-        const struct snapshot_group *group = &snapshot->groups[i];
+    for (uint32_t i = 0; i < snapshot->groups.count; i++) {
+        const struct snapshot_group *group = &snapshot->groups.items[i];
         (void)json_array_append_new(
             groups, json_pack("{s:I, s:I, s:s}", "id", (json_int_t)group->id, "index",
                               (json_int_t)group->index, "addresses", group->addresses));
@@ -95,12 +95,11 @@ bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out)
     }
     out->id = strtoull(snapshot_id, NULL, 16);
     out->range.prefix = bytes_of_string(prefix);
-    out->group_count = (uint32_t)json_array_size(groups);
-    out->groups = mem_calloc(out->group_count, sizeof(*out->groups));
-    for (uint32_t i = 0; i < out->group_count; i++) {
+    ARRAY_RESIZE(&out->groups, json_array_size(groups));
+    for (uint32_t i = 0; i < out->groups.count; i++) {
         const json_t *group = json_array_get(groups, i);
         const char *addresses = json_string_value(json_object_get(group, "addresses"));
-        out->groups[i] =
+        out->groups.items[i] =
             (struct snapshot_group){.id = (uint64_t)number_of(group, "id"),
                                     .index = (uint64_t)number_of(group, "index"),
                                     .addresses = mem_strdup(addresses != NULL ? addresses : "")};
@@ -109,10 +108,10 @@ bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out)
     out->shards = mem_calloc(out->shard_count, sizeof(*out->shards));
     for (uint32_t i = 0; i < out->shard_count; i++) {
         uint64_t id = (uint64_t)json_integer_value(json_array_get(shards, i));
-        for (uint32_t k = 0; k < out->group_count; k++) {
-            if (out->groups[k].id == id) {
+        for (uint32_t k = 0; k < out->groups.count; k++) {
+            if (out->groups.items[k].id == id) {
                 out->shards[i] =
-                    (struct snapshot_shard){.group = id, .index = out->groups[k].index};
+                    (struct snapshot_shard){.group = id, .index = out->groups.items[k].index};
             }
         }
     }
@@ -186,11 +185,11 @@ static int share_with_old_workers(const struct snapshot_row *row,
                                   const struct cluster_snapshot *snapshot)
 {
     int code = SKV_OK;
-    for (uint32_t i = 0; i < snapshot->group_count && code == SKV_OK; i++) {
+    for (uint32_t i = 0; i < snapshot->groups.count && code == SKV_OK; i++) {
         char key[JOB_KEY_BYTES];
-        json_t *value = json_pack("{s:I}", "moment", (json_int_t)snapshot->groups[i].index);
+        json_t *value = json_pack("{s:I}", "moment", (json_int_t)snapshot->groups.items[i].index);
         (void)snprintf(key, sizeof(key), JOB_TAG "moment/%s/%llu", row->id,
-                       (unsigned long long)snapshot->groups[i].id);
+                       (unsigned long long)snapshot->groups.items[i].id);
         code = job_put(row->client, key, value);
         json_decref(value);
     }

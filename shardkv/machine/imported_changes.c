@@ -48,22 +48,22 @@ static void drop_first(struct imported_changes *imported, struct imported_shard 
 
 void imported_changes_forget(struct imported_changes *imported, uint32_t shard)
 {
-    if (shard >= imported->shard_count) {
+    if (shard >= imported->shards.count) {
         return;
     }
-    while (count_of(&imported->shards[shard]) > 0) {
-        drop_first(imported, &imported->shards[shard]);
+    while (count_of(&imported->shards.items[shard]) > 0) {
+        drop_first(imported, &imported->shards.items[shard]);
     }
-    imported->shards[shard].range = (struct kept_range){0};
+    imported->shards.items[shard].range = (struct kept_range){0};
 }
 
 void imported_changes_clear(struct imported_changes *imported)
 {
-    for (uint32_t i = 0; i < imported->shard_count; i++) {
+    for (uint32_t i = 0; i < imported->shards.count; i++) {
         imported_changes_forget(imported, i);
     }
     ASSERT_CMP(imported->bytes, ==, 0);
-    free(imported->shards);
+    ARRAY_DEINIT(&imported->shards);
     *imported = (struct imported_changes){.bytes_max = imported->bytes_max};
 }
 
@@ -71,8 +71,8 @@ static void evict_oldest(struct imported_changes *imported)
 {
     struct imported_shard *oldest = NULL;
     uint64_t oldest_ms = 0;
-    for (uint32_t i = 0; i < imported->shard_count; i++) {
-        struct imported_shard *shard = &imported->shards[i];
+    for (uint32_t i = 0; i < imported->shards.count; i++) {
+        struct imported_shard *shard = &imported->shards.items[i];
         if (count_of(shard) == 0) {
             continue;
         }
@@ -103,14 +103,10 @@ static struct imported_change *next_slot(struct imported_shard *shard)
 
 void imported_changes_add(struct imported_changes *imported, const struct kept_change *change)
 {
-    if (change->shard >= imported->shard_count) {
-        uint32_t count = change->shard + 1;
-        imported->shards = mem_realloc(imported->shards, count * sizeof(*imported->shards));
-        memset(imported->shards + imported->shard_count, 0,
-               (count - imported->shard_count) * sizeof(*imported->shards));
-        imported->shard_count = count;
+    if (change->shard >= imported->shards.count) {
+        ARRAY_RESIZE(&imported->shards, (size_t)change->shard + 1);
     }
-    struct imported_shard *shard = &imported->shards[change->shard];
+    struct imported_shard *shard = &imported->shards.items[change->shard];
     if (change->number <= shard->range.last) {
         return;
     }
@@ -142,13 +138,14 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
 
 struct kept_range imported_changes_range(const struct imported_changes *imported, uint32_t shard)
 {
-    return shard < imported->shard_count ? imported->shards[shard].range : (struct kept_range){0};
+    return shard < imported->shards.count ? imported->shards.items[shard].range
+                                          : (struct kept_range){0};
 }
 
 void imported_changes_read(const struct imported_changes *imported, uint32_t shard, uint64_t after,
                            struct change_piece *out)
 {
-    const struct imported_shard *from = &imported->shards[shard];
+    const struct imported_shard *from = &imported->shards.items[shard];
     ASSERT_CMP(after, >=, from->range.gone);
     ASSERT_CMP(out->count, ==, 0);
     size_t bytes = 0;

@@ -5,6 +5,7 @@
 #ifndef SHARDKV_MACHINE_IMPORTED_CHANGES_H
 #define SHARDKV_MACHINE_IMPORTED_CHANGES_H
 
+#include "base/array.h"
 #include "shardkv/machine/change_log.h"
 
 /* A shard's changes after number `gone` and up to `last`; none if the two are equal. */
@@ -16,8 +17,7 @@ struct kept_range {
 struct imported_changes { /* zeroed, with bytes_max set: empty */
     uint64_t bytes_max;
     uint64_t bytes;
-    struct imported_shard *shards;
-    uint32_t shard_count;
+    ARRAY(struct imported_shard) shards;
 };
 
 void imported_changes_clear(struct imported_changes *imported); /* frees all memory */

@@ -316,7 +316,7 @@ void key_watch_destroy(struct key_watch *hub)
     ASSERT(hub->watchers == NULL);
     change_piece_release(&hub->piece);
     watch_index_deinit(&hub->index);
-    free(hub->ids.buckets);
+    hash_table_deinit(&hub->ids);
     free(hub->told);
     pthread_mutex_destroy(&hub->mutex);
     free(hub);

@@ -84,7 +84,7 @@ struct key_watch {
     struct watch *reads;  /* waiting for the one that is under way */
     struct watch *behind; /* WATCH_BEHIND */
     struct watch_index index;
-    struct watch_ids ids;
+    struct hash_table ids;
     uint64_t at; /* place in the log: what is before it was told to those in the index */
     struct shard_told *told; /* [SHARD_COUNT_MAX] */
     struct watcher *asking;

@@ -180,59 +180,36 @@ bool watch_wants(const struct watch *watch, struct bytes key)
 
 /* ---- by id ----------------------------------------------------------------------------------- */
 
-static struct watch **id_bucket(const struct watch_ids *ids, const struct watcher *watcher,
-                                uint64_t id)
+struct id_key {
+    const struct watcher *watcher;
+    uint64_t id;
+};
+
+static uint64_t id_hash(const struct watcher *watcher, uint64_t id)
 {
-    uint64_t hash = (id ^ (uint64_t)(uintptr_t)watcher) * 0x9e3779b97f4a7c15ull;
-    return &ids->buckets[hash >> 32 & (ids->bucket_count - 1)];
+    return id ^ (uint64_t)(uintptr_t)watcher;
 }
 
-static void ids_grow(struct watch_ids *ids)
+static bool has_id(const void *item, const void *key)
 {
-    struct watch_ids grown = {.bucket_count =
-                                  ids->bucket_count == 0 ? BUCKETS_INITIAL : ids->bucket_count * 2};
-    grown.buckets = mem_calloc(grown.bucket_count, sizeof(*grown.buckets));
-    for (uint32_t i = 0; i < ids->bucket_count; i++) {
-        while (ids->buckets[i] != NULL) {
-            struct watch *watch = ids->buckets[i];
-            struct watch **bucket = id_bucket(&grown, watch->watcher, watch->id);
-            ids->buckets[i] = watch->same_id;
-            watch->same_id = *bucket;
-            *bucket = watch;
-        }
-    }
-    free(ids->buckets);
-    ids->buckets = grown.buckets;
-    ids->bucket_count = grown.bucket_count;
+    const struct watch *watch = item;
+    const struct id_key *wanted = key;
+    return watch->watcher == wanted->watcher && watch->id == wanted->id;
 }
 
-void watch_ids_add(struct watch_ids *ids, struct watch *watch)
+void watch_ids_add(struct hash_table *ids, struct watch *watch)
 {
-    if (ids->count == ids->bucket_count) {
-        ids_grow(ids);
-    }
-    struct watch **bucket = id_bucket(ids, watch->watcher, watch->id);
-    watch->same_id = *bucket;
-    *bucket = watch;
-    ids->count++;
+    hash_table_add(ids, id_hash(watch->watcher, watch->id), watch);
 }
 
-void watch_ids_remove(struct watch_ids *ids, const struct watch *watch)
+void watch_ids_remove(struct hash_table *ids, const struct watch *watch)
 {
-    struct watch **link = id_bucket(ids, watch->watcher, watch->id);
-    while (*link != watch) {
-        link = &(*link)->same_id;
-    }
-    *link = watch->same_id;
-    ids->count--;
+    hash_table_remove(ids, id_hash(watch->watcher, watch->id), watch);
 }
 
-struct watch *watch_ids_find(const struct watch_ids *ids, const struct watcher *watcher,
+struct watch *watch_ids_find(const struct hash_table *ids, const struct watcher *watcher,
                              uint64_t id)
 {
-    struct watch *watch = ids->count == 0 ? NULL : *id_bucket(ids, watcher, id);
-    while (watch != NULL && (watch->watcher != watcher || watch->id != id)) {
-        watch = watch->same_id;
-    }
-    return watch;
+    const struct id_key key = {watcher, id};
+    return hash_table_find(ids, id_hash(watcher, id), has_id, &key);
 }

@@ -8,6 +8,7 @@
 #define SHARDKV_SERVICE_WATCH_INDEX_H
 
 #include "base/bytes.h"
+#include "base/hash_table.h"
 #include "proto/limits.h"
 #include "proto/messages.h"
 
@@ -23,7 +24,6 @@ enum watch_state {
 struct watch {
     struct watch *same; /* the index's: next in its bucket */
     uint32_t hash;
-    struct watch *same_id;      /* of watch_ids: next in its bucket */
     struct watch *next, **link; /* of the list that goes with the state; of live ones, none */
     struct watch *next_of_watcher, **link_of_watcher;
     struct watcher *watcher;
@@ -51,15 +51,10 @@ struct watch_index {
 };
 
 /* All watches, by client and id. */
-struct watch_ids {
-    struct watch **buckets;
-    uint32_t bucket_count;
-    uint32_t count;
-};
-void watch_ids_add(struct watch_ids *ids, struct watch *watch);
-void watch_ids_remove(struct watch_ids *ids, const struct watch *watch);
+void watch_ids_add(struct hash_table *ids, struct watch *watch);
+void watch_ids_remove(struct hash_table *ids, const struct watch *watch);
 /* NULL: none. */
-struct watch *watch_ids_find(const struct watch_ids *ids, const struct watcher *watcher,
+struct watch *watch_ids_find(const struct hash_table *ids, const struct watcher *watcher,
                              uint64_t id);
 
 void watch_index_init(struct watch_index *index);

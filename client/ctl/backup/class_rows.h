@@ -2,6 +2,7 @@
 #ifndef CLIENT_CTL_BACKUP_CLASS_ROWS_H
 #define CLIENT_CTL_BACKUP_CLASS_ROWS_H
 
+#include "base/heap.h"
 #include "client/ctl/backup/past.h"
 
 struct class_source {        /* all borrowed */
@@ -14,10 +15,9 @@ struct class_source {        /* all borrowed */
 struct class_rows {
     struct class_shard *shards;
     size_t count;
-    struct class_shard **heap; /* those with a row, the lowest key first */
-    size_t heap_count;
-    bool given;      /* the first one's row is behind */
-    const char *why; /* after a failure, until it is closed */
+    struct heap heap; /* those with a row, the lowest key first */
+    bool given;       /* the first one's row is behind */
+    const char *why;  /* after a failure, until it is closed */
 };
 
 /* False: rows->why. In any case class_rows_close it. */

@@ -26,22 +26,13 @@ void txn_cut_init(struct txn_cut *cut, uint32_t shard_count)
 
 void txn_cut_deinit(struct txn_cut *cut)
 {
-    for (size_t i = 0; i < cut->deferred_count; i++) {
-        free(cut->deferred[i].change);
+    for (size_t i = 0; i < cut->deferred.count; i++) {
+        free(cut->deferred.items[i].change);
     }
-    free(cut->deferred);
-    free(cut->included);
+    ARRAY_DEINIT(&cut->deferred);
+    ARRAY_DEINIT(&cut->included);
     free(cut->unknown);
     *cut = (struct txn_cut){0};
-}
-
-static void *grow(void *items, size_t count, size_t *capacity, size_t item_size)
-{
-    if (count < *capacity) {
-        return items;
-    }
-    *capacity = count == 0 ? 256 : 2 * count;
-    return mem_realloc(items, *capacity * item_size);
 }
 
 void txn_cut_include(struct txn_cut *cut, const struct journal_item *change)
@@ -50,10 +41,9 @@ void txn_cut_include(struct txn_cut *cut, const struct journal_item *change)
     if (change->txn == CHANGE_TXN_UNKNOWN) {
         cut->unknown[change->shard] = change->number;
     } else if (change->txn != CHANGE_TXN_NONE) {
-        cut->included = grow(cut->included, cut->included_count, &cut->included_capacity,
-                             sizeof(*cut->included));
-        cut->included[cut->included_count++] = (struct included_change){
-            .txn = change->txn, .number = change->number, .shard = change->shard};
+        ARRAY_PUSH(&cut->included, (struct included_change){.txn = change->txn,
+                                                            .number = change->number,
+                                                            .shard = change->shard});
     }
 }
 
@@ -62,7 +52,7 @@ void txn_cut_include_unknown(struct txn_cut *cut, const struct watch_place *plac
     for (uint32_t i = 0; i < cut->shard_count; i++) {
         cut->unknown[i] = places[i].after;
     }
-    cut->included_count = 0;
+    cut->included.count = 0;
 }
 
 void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn,
@@ -74,24 +64,22 @@ void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn
         free(change);
         return;
     }
-    cut->deferred =
-        grow(cut->deferred, cut->deferred_count, &cut->deferred_capacity, sizeof(*cut->deferred));
-    cut->deferred[cut->deferred_count++] =
-        (struct deferred_change){.txn = txn, .change = change, .lock = lock};
+    ARRAY_PUSH(&cut->deferred,
+               (struct deferred_change){.txn = txn, .change = change, .lock = lock});
 }
 
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions)
 {
-    if (cut->deferred_count > 0 || cut->deferred_unknown) {
+    if (cut->deferred.count > 0 || cut->deferred_unknown) {
         return; /* a deferred change may belong to any of them */
     }
     size_t kept = 0;
-    for (size_t i = 0; i < cut->included_count; i++) {
-        if (cut->included[i].number > versions[cut->included[i].shard]) {
-            cut->included[kept++] = cut->included[i];
+    for (size_t i = 0; i < cut->included.count; i++) {
+        if (cut->included.items[i].number > versions[cut->included.items[i].shard]) {
+            cut->included.items[kept++] = cut->included.items[i];
         }
     }
-    cut->included_count = kept;
+    cut->included.count = kept;
     for (uint32_t i = 0; i < cut->shard_count; i++) {
         cut->unknown[i] = cut->unknown[i] > versions[i] ? cut->unknown[i] : 0;
     }
@@ -127,11 +115,11 @@ static int by_key_and_number(const void *a, const void *b)
 /* Sorts the deferred changes by transaction, and links each to the previous change of its key. */
 static void index_deferred(struct txn_cut *cut)
 {
-    size_t count = cut->deferred_count;
+    size_t count = cut->deferred.count;
     struct deferred_change **sorted = mem_calloc(count, sizeof(struct deferred_change *));
-    qsort(cut->deferred, count, sizeof(*cut->deferred), by_txn);
+    qsort(cut->deferred.items, count, sizeof(*cut->deferred.items), by_txn);
     for (size_t i = 0; i < count; i++) {
-        sorted[i] = &cut->deferred[i];
+        sorted[i] = &cut->deferred.items[i];
     }
     qsort(sorted, count, sizeof(struct deferred_change *), by_key_and_number);
     for (size_t i = 1; i < count; i++) {
@@ -151,19 +139,19 @@ struct selection {
 static void select_txn(struct txn_cut *cut, uint64_t txn, struct selection *selection)
 {
     size_t low = 0;
-    size_t high = cut->deferred_count;
+    size_t high = cut->deferred.count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (cut->deferred[middle].txn < txn) {
+        if (cut->deferred.items[middle].txn < txn) {
             low = middle + 1;
         } else {
             high = middle;
         }
     }
-    for (size_t i = low;
-         i < cut->deferred_count && cut->deferred[i].txn == txn && !cut->deferred[i].selected;
+    for (size_t i = low; i < cut->deferred.count && cut->deferred.items[i].txn == txn &&
+                         !cut->deferred.items[i].selected;
          i++) {
-        cut->deferred[i].selected = true;
+        cut->deferred.items[i].selected = true;
         selection->items[selection->count++] = i;
     }
 }
@@ -171,15 +159,15 @@ static void select_txn(struct txn_cut *cut, uint64_t txn, struct selection *sele
 /* Rule 3. Of a transaction after the point, some changes may not have been read. */
 static void select_locked(struct txn_cut *cut, const uint64_t *point, struct selection *selection)
 {
-    for (size_t i = 0; i < cut->deferred_count;) {
-        uint64_t txn = cut->deferred[i].txn;
-        bool wanted = !cut->deferred[i].selected;
+    for (size_t i = 0; i < cut->deferred.count;) {
+        uint64_t txn = cut->deferred.items[i].txn;
+        bool wanted = !cut->deferred.items[i].selected;
         bool undated = false;
-        for (; i < cut->deferred_count && cut->deferred[i].txn == txn; i++) {
-            const struct past_change *change = cut->deferred[i].change;
-            wanted = wanted && cut->deferred[i].lock != TXN_CUT_UNLOCKED &&
+        for (; i < cut->deferred.count && cut->deferred.items[i].txn == txn; i++) {
+            const struct past_change *change = cut->deferred.items[i].change;
+            wanted = wanted && cut->deferred.items[i].lock != TXN_CUT_UNLOCKED &&
                      change->number <= point[change->shard];
-            undated = undated || cut->deferred[i].lock == TXN_CUT_LOCK_UNKNOWN;
+            undated = undated || cut->deferred.items[i].lock == TXN_CUT_LOCK_UNKNOWN;
         }
         if (wanted) {
             cut->undated_count += undated;
@@ -191,18 +179,18 @@ static void select_locked(struct txn_cut *cut, const uint64_t *point, struct sel
 bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restore_fn *restore,
                       void *context)
 {
-    struct selection selection = {.items = mem_calloc(cut->deferred_count + 1, sizeof(size_t))};
-    if (cut->deferred_count > 0) {
+    struct selection selection = {.items = mem_calloc(cut->deferred.count + 1, sizeof(size_t))};
+    if (cut->deferred.count > 0) {
         index_deferred(cut);
     }
-    for (size_t i = 0; i < cut->included_count; i++) {
-        select_txn(cut, cut->included[i].txn, &selection);
+    for (size_t i = 0; i < cut->included.count; i++) {
+        select_txn(cut, cut->included.items[i].txn, &selection);
     }
     if (point != NULL) {
         select_locked(cut, point, &selection);
     }
     for (size_t i = 0; i < selection.count; i++) { /* the selection grows meanwhile */
-        struct deferred_change *selected = &cut->deferred[selection.items[i]];
+        struct deferred_change *selected = &cut->deferred.items[selection.items[i]];
         if (selected->previous != NULL) {
             select_txn(cut, selected->previous->txn, &selection);
         }
@@ -216,7 +204,7 @@ bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restor
         included_unknown = included_unknown || cut->unknown[i] != 0;
     }
     if (cut->deferred_unknown) {
-        return !included_unknown && cut->included_count == 0 && selection.count == 0;
+        return !included_unknown && cut->included.count == 0 && selection.count == 0;
     }
-    return !included_unknown || selection.count == cut->deferred_count;
+    return !included_unknown || selection.count == cut->deferred.count;
 }

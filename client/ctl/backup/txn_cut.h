@@ -17,6 +17,7 @@
 #ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
 #define CLIENT_CTL_BACKUP_TXN_CUT_H
 
+#include "base/array.h"
 #include "client/ctl/backup/journal_file.h"
 
 /* A change of a key, read from the journal. Its value is stored in a temporary file. */
@@ -35,11 +36,9 @@ struct txn_cut {
     uint32_t shard_count;
     /* [shard_count]: the newest included change whose transaction is unknown and may be incomplete; 0: none */
     uint64_t *unknown;
-    struct included_change *included; /* of transactions that may be incomplete */
-    size_t included_count, included_capacity;
-    struct deferred_change *deferred; /* of transactions */
-    size_t deferred_count, deferred_capacity;
-    bool deferred_unknown; /* a change was deferred whose transaction is unknown */
+    ARRAY(struct included_change) included; /* of transactions that may be incomplete */
+    ARRAY(struct deferred_change) deferred; /* of transactions */
+    bool deferred_unknown;                  /* a change was deferred whose transaction is unknown */
     /* Set by txn_cut_complete: transactions that rule 3 selected although the time of a lock is unknown. */
     uint64_t undated_count;
 };
