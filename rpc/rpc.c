@@ -10,8 +10,6 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "rpc/rpc_internal.h"
-#include <assert.h>
-#include <dlfcn.h>
 #include <grpc/support/log.h>
 #include <string.h>
 
@@ -184,20 +182,6 @@ void rpc_take_core_log(void)
 {
     gpr_set_log_function(core_log);
     gpr_set_log_verbosity(GPR_LOG_SEVERITY_ERROR);
-}
-
-void rpc_skip_lock_checks(void)
-{
-    enum { IGNORE = 0 }; /* of absl::OnDeadlockCycle */
-    /* A C++ function of a shared library that may be of another version: looked up, not linked. */
-    void *symbol = dlsym(RTLD_DEFAULT,
-                         "_ZN4absl7debian329SetMutexDeadlockDetectionModeENS0_15OnDeadlockCycleE");
-    void (*set_mode)(int mode);
-    static_assert(sizeof(set_mode) == sizeof(symbol), "as POSIX has it");
-    memcpy(&set_mode, &symbol, sizeof(set_mode));
-    if (set_mode != NULL) {
-        set_mode(IGNORE);
-    }
 }
 
 struct rpc_options rpc_options_default(void)

@@ -77,12 +77,7 @@ void rpc_set_turn_end(struct rpc *rpc, rpc_turn_fn turn_end, void *context);
  * it is still there. Not within turn_end itself. */
 bool rpc_turn_follows(const struct rpc *rpc);
 
-/* For a process that is all ours, before rpc_create: Debian builds the library under gRPC with its
- * search for deadlocks, which looks at every lock that is taken. Without it a busy server has 4 %
- * of its time back. Where the library is another one, nothing happens. */
-void rpc_skip_lock_checks(void);
-
-/* For such a process too: what the core has to complain of goes through this house's log. */
+/* Sends gRPC's error messages to base/log.h. It affects the whole process, so only programs call it. */
 void rpc_take_core_log(void);
 
 /* --- server --- */

@@ -7,8 +7,6 @@
 
 enum {
     SERVER_TRIM_INTERVAL_S = 5,
-    /* New connections between two looks at what the others have sent. */
-    SERVER_ACCEPTS_A_TURN = 32,
 };
 
 /* Before any thread exists. `priority`: by how much the process goes before the others of its

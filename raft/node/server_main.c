@@ -8,6 +8,7 @@
 #include "base/rng.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
+#include "raft/node/server_abseil.h"
 #include "raft/node/server_data.h"
 #include "raft/node/server_limits.h"
 #include "raft/node/server_notify.h"
@@ -509,7 +510,7 @@ static enum server_exit rpc_open(struct server *server)
         options.tls_files = &files;
     }
     rpc_take_core_log();
-    rpc_skip_lock_checks();
+    server_abseil_disable_deadlock_detection();
     int error = rpc_create(&options, &server->rpc);
     if (error == 0) {
         struct rpc_server_options server_options = rpc_server_options_default(server->listen);

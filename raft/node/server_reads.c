@@ -6,7 +6,7 @@
  * that reads him is the one that hears the peers, so that a leader lost its office meanwhile. The
  * core has no bound for this in the release that this house is built on.
  *
- * So the core's recvmsg is answered here (as its accept4 is in server_limits.c): at the end of a
+ * So the core's recvmsg is answered here (as its accept4 is in server_accept.c): at the end of a
  * turn it is told that there is no more, and the kernel is asked to ring again for what is left,
  * behind everything else that is ready. For that we remember how the core asked for the bell:
  * epoll_ctl. The test abuse.Resets fails without this. */
@@ -24,7 +24,7 @@
 #include <unistd.h>
 
 enum {
-    /* More than there may be connections (server_limits.c); a file above it has no turns. */
+    /* More than there may be connections (server_accept.c); a file above it has no turns. */
     FILES_MAX = 65536,
     PARTS_MAX = 64, /* of one read; as many as the core ever has */
 };

@@ -3,7 +3,7 @@
  * A merge ends with some hundred megabytes being deleted. A file system that tells its disk of each free block
  * (`discard`, as most images for clouds have it) keeps that busy for a tenth of a second or more, and each sync of the
  * log waits behind it. RocksDB can spread this out, but not through its C interface. So programs with this file have an
- * `unlink` of their own, as they have an `accept4` (server_limits.c).
+ * `unlink` of their own, as they have an `accept4` (server_accept.c).
  *
  * A table that has another name, or that anybody has open, stays whole. When the process ends, all room is free. */
 #ifndef RAFT_NODE_SERVER_UNLINK_H

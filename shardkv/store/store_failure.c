@@ -1,22 +1,23 @@
 /* See store_failure.h. */
 #include "shardkv/store/store_failure.h"
 
+#include "base/assert.h"
 #include "base/log.h"
 #include "base/vfs.h"
+#include "shardkv/store/store_assert.h"
 
-#undef NDEBUG /* or assert.h says nothing of what is defined here */
-#include <assert.h>
 #include <pthread.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
+
+static_assert((int)STORE_ASSERT_EXIT == (int)STORE_FAILURE_EXIT, "both report a disk failure");
 
 static char store_dir[VFS_PATH_BYTES_MAX] = "(not opened yet)";
 
 void store_failure_name(const char *dir)
 {
     snprintf(store_dir, sizeof(store_dir), "%s", dir);
+    store_assert_set_dir(store_dir);
 }
 
 static store_damage_fn damage_note;
@@ -57,29 +58,4 @@ int store_failure_stop(int error, const char *where)
     fprintf(stderr, "error: the store %s cannot be read: %s (%s)\n", store_dir, err_text(error),
             where);
     _exit(STORE_FAILURE_EXIT); /* at once: nothing more may be answered from it */
-}
-
-/* The C library's, with its prototype; see the header. Nothing here waits for a lock that the
- * failing thread may hold: no log, no stdio. */
-__attribute__((visibility("default"))) /* or the shared library does not find it */
-void __assert_fail(const char *assertion, const char *file, unsigned int line,
-                   const char *function) /* NOLINT(bugprone-reserved-identifier) */
-{
-    char words[VFS_PATH_BYTES_MAX + 1024];
-    bool write_failed = strstr(file, "writable_file_writer") != NULL;
-    int size = write_failed
-                   ? snprintf(words, sizeof(words),
-                              "error: a file of the store %s could not be written before, most "
-                              "likely for want of space; make room on this disk, or replace it, "
-                              "and start again: nothing acknowledged is lost\n",
-                              store_dir)
-                   : snprintf(words, sizeof(words), "error: %s:%u: %s: assertion failed: %s\n",
-                              file, line, function, assertion);
-    size = size < (int)sizeof(words) ? size : (int)sizeof(words) - 1;
-    ssize_t written = write(STDERR_FILENO, words, (size_t)size);
-    (void)written; /* nobody to tell */
-    if (write_failed) {
-        _exit(STORE_FAILURE_EXIT);
-    }
-    abort();
 }

@@ -26,9 +26,4 @@ void store_failure_guard(store_damage_fn note, void *context);
 /* For the store itself: a checksum is wrong. `is_open`: it is in use, so the process ends. */
 void store_failure_found(const char *reason, bool is_open);
 
-/* RocksDB is packaged with its assertions on, and one of them fails when it touches a file again
- * that could not be written, as on a full disk. So this room defines __assert_fail for the whole
- * process: that assertion ends it like any other failure of the disk, all others abort it as ever,
- * in this house's words. */
-
 #endif

@@ -1,6 +1,7 @@
 /* shardkv-bench: measures a shardkv cluster, or etcd with the same client. --help tells all. */
 #include "base/log.h"
 #include "bench/report.h"
+#include "raft/node/server_abseil.h"
 #include "rpc/rpc.h"
 #include <signal.h>
 #include <stdlib.h>
@@ -51,7 +52,8 @@ int main(int argc, char **argv)
     (void)signal(SIGPIPE, SIG_IGN);
     log_set_level(LOG_ERROR);
     rpc_take_core_log();
-    rpc_skip_lock_checks(); /* what the clients cost themselves hides what the servers differ in */
+    /* what the clients cost themselves hides what the servers differ in */
+    server_abseil_disable_deadlock_detection();
     struct bench_options options;
     char message[512];
     int error = bench_options_parse(argc, argv, &options, stdout, message, sizeof(message));

@@ -1,0 +1,10 @@
+/* Turns off the deadlock detection of Abseil's mutexes, which gRPC uses. docs/ARCHITECTURE.md,
+ * "Library overrides", has the reasons. */
+#ifndef RAFT_NODE_SERVER_ABSEIL_H
+#define RAFT_NODE_SERVER_ABSEIL_H
+
+/* Call it before rpc_create. It affects the whole process, so the client library must not call it.
+ * It does nothing unless the process has loaded Debian 12's build of Abseil. */
+void server_abseil_disable_deadlock_detection(void);
+
+#endif

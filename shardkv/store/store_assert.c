@@ -1,0 +1,42 @@
+/* See store_assert.h. The failing thread may hold any lock, so the override uses neither the log
+ * nor a stdio stream. */
+#include "shardkv/store/store_assert.h"
+
+#include "base/vfs.h"
+
+#undef NDEBUG /* otherwise assert.h does not declare __assert_fail */
+#include <assert.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+static const char *store_dir = "(not opened yet)";
+
+void store_assert_set_dir(const char *dir)
+{
+    store_dir = dir;
+}
+
+/* NOLINTNEXTLINE(bugprone-reserved-identifier) */
+__attribute__((visibility("default"))) void __assert_fail(const char *assertion, const char *file,
+                                                          unsigned int line, const char *function)
+{
+    char message[VFS_PATH_BYTES_MAX + 1024];
+    bool write_failed = strstr(file, "writable_file_writer") != NULL;
+    int size = write_failed
+                   ? snprintf(message, sizeof(message),
+                              "error: a file of the store %s could not be written before, most "
+                              "likely for want of space; make room on this disk, or replace it, "
+                              "and start again: nothing acknowledged is lost\n",
+                              store_dir)
+                   : snprintf(message, sizeof(message), "error: %s:%u: %s: assertion failed: %s\n",
+                              file, line, function, assertion);
+    size = size < (int)sizeof(message) ? size : (int)sizeof(message) - 1;
+    ssize_t written = write(STDERR_FILENO, message, (size_t)size);
+    (void)written; /* a failure cannot be reported */
+    if (write_failed) {
+        _exit(STORE_ASSERT_EXIT);
+    }
+    abort();
+}
