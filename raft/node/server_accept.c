@@ -83,7 +83,7 @@ static bool peer_has_closed(int connection)
 /* Triggers a new epoll event. Returns false on failure: the backlog must then be drained now. */
 static bool rearm_listener(int listener)
 {
-    struct sockaddr_storage address;
+    struct sockaddr_storage address = {0};
     socklen_t size = sizeof(address);
     if (getsockname(listener, (struct sockaddr *)&address, &size) != 0) {
         return false;

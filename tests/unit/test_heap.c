@@ -7,8 +7,8 @@
 enum { ITEM_COUNT = 200, STEPS = 20000, KEY_INVALID = -1 };
 
 struct item {
-    int key;
     size_t index;
+    int key;
     bool present;
 };
 
