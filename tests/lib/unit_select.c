@@ -1,5 +1,6 @@
 /* A unit test's program runs only some of its tests when SHARDKV_TESTS names them: patterns of
  * fnmatch, separated by blanks. tests/scenarios.cmake uses it to run what shows one scenario.
+ * A pattern that starts with '!' excludes tests; if the first one does, all other tests run.
  *
  * skv_test() links this into every program and sends the program's call of cmocka's runner through
  * it (the linker's --wrap). cmocka has a filter of its own, which passes when nothing matches; here
@@ -25,9 +26,10 @@ int __wrap__cmocka_run_group_tests(const char *name, const struct CMUnitTest *te
 static bool choose(const char *pattern, const struct CMUnitTest *tests, size_t count, bool *chosen)
 {
     bool any = false;
+    bool excludes = pattern[0] == '!';
     for (size_t i = 0; i < count; i++) {
-        if (fnmatch(pattern, tests[i].name, 0) == 0) {
-            chosen[i] = true;
+        if (fnmatch(excludes ? pattern + 1 : pattern, tests[i].name, 0) == 0) {
+            chosen[i] = !excludes;
             any = true;
         }
     }
@@ -46,6 +48,9 @@ static bool choose_all(const char *patterns, const struct CMUnitTest *tests, siz
     char *rest = NULL;
     for (char *word = good ? strtok_r(words, " ", &rest) : NULL; word != NULL;
          word = strtok_r(NULL, " ", &rest)) {
+        for (size_t i = 0; i < count && !any; i++) {
+            chosen[i] = word[0] == '!';
+        }
         any = true;
         good = choose(word, tests, count, chosen) && good;
     }
@@ -70,7 +75,11 @@ int __wrap__cmocka_run_group_tests(const char *name, const struct CMUnitTest *te
                 some[some_count++] = tests[i];
             }
         }
-        failed = __real__cmocka_run_group_tests(name, some, some_count, setup, teardown);
+        if (some_count == 0) {
+            fprintf(stderr, "SHARDKV_TESTS: every test is excluded\n");
+        } else {
+            failed = __real__cmocka_run_group_tests(name, some, some_count, setup, teardown);
+        }
     }
     free(some);
     free(chosen);

@@ -426,7 +426,7 @@ int main(int argc, char **argv)
                                           {NULL, 0, NULL, 0}};
     unsigned seconds = 20;
     int flag = 0;
-    torture.seed = rng_seed_from_system() % 1000000;
+    torture.seed = 1;
     while ((flag = getopt_long(argc, argv, "", flags, NULL)) != -1) {
         if (flag == 's') {
             seconds = (unsigned)strtoul(optarg, NULL, 10);

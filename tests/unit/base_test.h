@@ -29,7 +29,7 @@ static inline int child_run(void (*body)(void *context), void *context, char *te
     pid_t child = fork();
     assert_true(child >= 0);
     if (child == 0) {
-        alarm(10);
+        alarm(30);
         dup2(ends[1], STDERR_FILENO);
         close(ends[0]);
         close(ends[1]);

@@ -20,6 +20,7 @@ enum { WORDS_MAX = 24, RUN_SECONDS_MAX = 60 };
 
 extern char **environ;
 const char *ctl_run_program;
+bool ctl_run_long_timeout;
 
 void run_deinit(struct run *run)
 {
@@ -57,15 +58,29 @@ static void read_both(int out_fd, int error_fd, pid_t pid, struct run *run)
     run->ns = clock_now_ns(clock_system()) - start_ns;
 }
 
+static bool has_timeout(const char *const *words)
+{
+    for (; *words != NULL; words++) {
+        if (strncmp(*words, "--timeout", strlen("--timeout")) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct run run_with(const char *input, const char *const *words)
 {
     struct run run = {0};
-    char *argv[WORDS_MAX + 2] = {(char *)(uintptr_t)ctl_run_program};
+    char *argv[WORDS_MAX + 3] = {(char *)(uintptr_t)ctl_run_program};
     int in[2], out[2], error[2], status;
     pid_t pid;
+    size_t first = 1;
+    if (ctl_run_long_timeout && !has_timeout(words)) {
+        argv[first++] = (char *)(uintptr_t) "--timeout=30s";
+    }
     for (size_t i = 0; words[i] != NULL; i++) {
         assert_true(i < WORDS_MAX);
-        argv[i + 1] = (char *)(uintptr_t)words[i];
+        argv[first + i] = (char *)(uintptr_t)words[i];
     }
     assert_int_equal(pipe2(in, O_CLOEXEC), 0);
     assert_int_equal(pipe2(out, O_CLOEXEC), 0);

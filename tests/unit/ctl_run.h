@@ -5,6 +5,8 @@
 #include "base/bytes.h"
 
 extern const char *ctl_run_program; /* the path of shardctl; the test's main sets it */
+/* While true, commands without a --timeout get one of 30 s, which a slow machine does not reach. */
+extern bool ctl_run_long_timeout;
 
 struct run {
     int code;

@@ -22,11 +22,19 @@ uint32_t service_watches_max;
 uint64_t service_slow_ns;
 struct auth *service_auth;
 static _Atomic uint64_t stepped_ns;
+static _Atomic uint64_t frozen_at_ns; /* 0: not frozen */
+
+void service_clock_freeze(void)
+{
+    atomic_store(&frozen_at_ns, now_ns());
+}
 
 static uint64_t stepping_now_ns(void *context)
 {
     (void)context;
-    return now_ns() + atomic_fetch_add(&stepped_ns, atomic_load(&service_clock_step_ns));
+    uint64_t frozen_ns = atomic_load(&frozen_at_ns);
+    uint64_t base_ns = frozen_ns != 0 ? frozen_ns : now_ns();
+    return base_ns + atomic_fetch_add(&stepped_ns, atomic_load(&service_clock_step_ns));
 }
 
 static uint64_t wall_now_ns(void *context)
@@ -303,6 +311,7 @@ int service_tear_down(void **state)
     assert_true(row_readers_wanted(fixture->readers));
     kv_machine_destroy(fixture->machine);
     store_rocksdb_close(&fixture->store);
+    atomic_store(&frozen_at_ns, 0);
     waiter_deinit(&fixture->waiter);
     assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, fixture->dir), 0);
     free(fixture);

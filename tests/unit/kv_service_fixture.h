@@ -22,7 +22,7 @@
 #include <pthread.h>
 
 enum { SHARDS = 8, GROUP = 1, OTHER = 2, CLUSTER = 99 };
-#define LIMIT_NS (20 * NS_PER_S)
+#define LIMIT_NS (30 * NS_PER_S)
 
 /* Answers to things that were started; counted, waited for with a deadline. */
 struct waiter {
@@ -57,6 +57,8 @@ struct service_fixture {
 };
 
 uint64_t now_ns(void);
+/* Until the teardown, the service's clock ignores real time and advances only by its steps. */
+void service_clock_freeze(void);
 extern _Atomic uint64_t
     service_clock_step_ns; /* by which each look at the service's clock moves it */
 

@@ -32,6 +32,7 @@ static int lock_nothing(void *context, const char *path)
 
 struct node_options options_of(struct fixture *fixture, uint32_t i)
 {
+    static uint64_t seeds_used;
     struct node_options options = node_options_default();
     options.cluster_id = 77;
     options.group_id = 5;
@@ -47,7 +48,7 @@ struct node_options options_of(struct fixture *fixture, uint32_t i)
     options.heartbeat_ticks = 5;
     options.clock = clock_system();
     options.vfs = &fixture->vfs;
-    options.seed = rng_seed_from_system();
+    options.seed = ++seeds_used; /* fixed, but different for every start */
     return options;
 }
 

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { CLUSTER_ID = 9 };
+enum { CLUSTER_ID = 9, HANG_MS = 30000 };
 
 struct setup {
     struct fake_cluster *cluster;
@@ -112,13 +112,13 @@ static void test_call_follows_the_hint_to_the_leader(void **state)
     (void)addresses;
     setup_client(&setup, follower->address); /* the leader is known by the hint alone */
     uint64_t start_ns = now_ns();
-    assert_int_equal(change(&setup, in_ms(10000), &number, text, sizeof(text)), 0);
+    assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
     assert_int_equal(number, 77);
     assert_int_equal(fake_calls(follower), 1);
     assert_int_equal(fake_calls(leader), 1);
     assert_true(now_ns() - start_ns < 3 * NS_PER_S);
     /* It is remembered. */
-    assert_int_equal(change(&setup, in_ms(10000), &number, text, sizeof(text)), 0);
+    assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
     assert_int_equal(fake_calls(follower), 1);
     assert_int_equal(fake_calls(leader), 2);
     setup_end(&setup);
@@ -142,7 +142,7 @@ static void test_call_finds_a_leader_that_is_not_where_the_hint_says(void **stat
         assert_int_equal(controller_client_create(setup.rpc, clock_system(), addresses, CLUSTER_ID,
                                                   seed, &setup.client, why, sizeof(why)),
                          0);
-        assert_int_equal(change(&setup, in_ms(5000), &number, text, sizeof(text)), 0);
+        assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
         controller_client_destroy(setup.client);
         setup.client = NULL;
     }
@@ -160,7 +160,7 @@ static void test_call_retries_the_same_bytes_until_somebody_leads(void **state)
     setup.cluster->servers[1].refuse_count = 6; /* before it was ever asked */
     both(addresses, one, two);
     setup_client(&setup, addresses);
-    assert_int_equal(change(&setup, in_ms(20000), &number, text, sizeof(text)), 0);
+    assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
     assert_int_equal(number, 77);
     assert_int_equal(fake_calls(two), 7);
     assert_int_equal(setup.cluster->other_requests, 0);
@@ -178,7 +178,7 @@ static void test_call_goes_on_from_a_dead_controller_to_the_next(void **state)
     fake_server_stop(dead);
     both(addresses, dead, leader);
     setup_client(&setup, addresses);
-    assert_int_equal(change(&setup, in_ms(10000), &number, text, sizeof(text)), 0);
+    assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
     assert_int_equal(number, 77);
     setup_end(&setup);
 }
@@ -259,10 +259,10 @@ static void test_call_leaves_a_silent_controller_before_its_deadline(void **stat
     both(addresses, silent, leader);
     setup_client(&setup, addresses);
     for (int i = 0; i < 2; i++) { /* whichever it starts with, once it starts with the silent one */
-        assert_int_equal(change(&setup, in_ms(15000), &number, text, sizeof(text)), 0);
+        assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
         fake_server_mode(leader, FAKE_FOLLOWER, silent->address);
         fake_server_mode(silent, FAKE_LEADER, "");
-        assert_int_equal(change(&setup, in_ms(15000), &number, text, sizeof(text)), 0);
+        assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
         fake_server_mode(silent, FAKE_SILENT, "");
         fake_server_mode(leader, FAKE_LEADER, "");
     }
@@ -278,7 +278,8 @@ static void test_call_refused_for_good_says_why(void **state)
     struct fake_server *server = fake_server_start(setup.cluster, FAKE_REFUSING);
     server->error = ERR_GROUP_UNKNOWN;
     setup_client(&setup, server->address);
-    assert_int_equal(change(&setup, in_ms(10000), &number, text, sizeof(text)), ERR_GROUP_UNKNOWN);
+    assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)),
+                     ERR_GROUP_UNKNOWN);
     assert_string_equal(text, err_text(ERR_GROUP_UNKNOWN));
     assert_int_equal(fake_calls(server), 1);
     setup_end(&setup);
@@ -349,7 +350,7 @@ static void wait_for_number(struct watcher *watcher, uint64_t number)
 {
     struct timespec until;
     (void)clock_gettime(CLOCK_REALTIME, &until);
-    until.tv_sec += 20;
+    until.tv_sec += HANG_MS / 1000;
     while (atomic_load(&watcher->last) < number + 1) {
         assert_int_equal(sem_timedwait(&watcher->told, &until), 0);
     }

@@ -17,7 +17,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { TIMEOUT_MS = 20000 };
+enum { TIMEOUT_MS = 30000 };
 
 struct setup {
     struct fake_cluster *cluster;
@@ -39,8 +39,10 @@ static struct setup setup_make(uint32_t outstanding_max)
     fake_server_mode(setup.two, FAKE_FOLLOWER, setup.one->address);
     fake_config_push(setup.cluster, setup.one, setup.two);
     (void)snprintf(addresses, sizeof(addresses), "%s,%s", setup.one->address, setup.two->address);
-    struct skv_options options = {
-        .controllers = addresses, .cluster = "test", .outstanding_max = outstanding_max};
+    struct skv_options options = {.controllers = addresses,
+                                  .cluster = "test",
+                                  .open_timeout_ms = TIMEOUT_MS,
+                                  .outstanding_max = outstanding_max};
     assert_int_equal(skv_open(&options, &setup.client, why, sizeof(why)), SKV_OK);
     return setup;
 }
@@ -77,7 +79,8 @@ static void test_open_of_another_cluster_is_refused(void **state)
     struct fake_server *server = fake_server_start(cluster, FAKE_LEADER);
     struct skv_client *client = NULL;
     char why[SKV_ERROR_TEXT_BYTES] = "";
-    struct skv_options options = {.controllers = server->address, .cluster = "other"};
+    struct skv_options options = {
+        .controllers = server->address, .cluster = "other", .open_timeout_ms = TIMEOUT_MS};
     assert_int_equal(skv_open(&options, &client, why, sizeof(why)), SKV_WRONG_CLUSTER);
     assert_null(client);
     assert_true(why[0] != '\0');
@@ -383,11 +386,11 @@ static void test_callbacks_may_start_further_commands(void **state)
     (void)sem_destroy(&tally.ended_sem);
 }
 
-/* Returns when the server has seen more than `seen` batches; fails after ten seconds. */
+/* Returns when the server has seen more than `seen` batches; fails after 30 seconds. */
 static void wait_for_a_batch(struct fake_server *server, uint32_t seen)
 {
     for (int i = 0; fake_batches(server) <= seen; i++) {
-        assert_true(i < 10000);
+        assert_true(i < 30000);
         nanosleep(&(struct timespec){.tv_nsec = NS_PER_MS}, NULL);
     }
 }

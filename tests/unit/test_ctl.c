@@ -123,11 +123,13 @@ static struct setup setup_make(void)
     fake_config_push(setup.cluster, setup.server, NULL);
     assert_int_equal(setenv("SHARDKV_CONTROLLERS", setup.server->address, 1), 0);
     assert_int_equal(setenv("SHARDKV_CLUSTER", "test", 1), 0);
+    ctl_run_long_timeout = true;
     return setup;
 }
 
 static void setup_end(struct setup *setup)
 {
+    ctl_run_long_timeout = false;
     (void)unsetenv("SHARDKV_CONTROLLERS");
     (void)unsetenv("SHARDKV_CLUSTER");
     fake_cluster_destroy(setup->cluster);

@@ -224,5 +224,6 @@ int main(int argc, char **argv)
     };
     assert_int_equal(argc, 2);
     ctl_run_program = argv[1];
+    ctl_run_long_timeout = true;
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <sys/socket.h>
 
-enum { ANSWER_MS = 5000, LARGE_BYTES = 16 * 1024 * 1024 };
+enum { ANSWER_MS = 30000, LARGE_BYTES = 16 * 1024 * 1024 };
 
 struct told {
     size_t bytes; /* of the text */

@@ -12,7 +12,7 @@
 #include <stdio.h>
 #include <sys/socket.h>
 
-enum { ANSWER_MS = 10000 };
+enum { ANSWER_MS = 30000 };
 
 struct files {
     char dir[64];

@@ -249,6 +249,7 @@ static void test_kv_service_status_shows_shards_and_hash(void **state)
 {
     struct service_fixture *fixture = *state;
     const struct msg_request_header header = {0};
+    service_clock_freeze(); /* keys are counted exactly only within STATUS_SIZES_NS */
     assert_int_equal(service_put(fixture, &header, key_in(2), "a").header.error, 0);
     struct msg_status_response response =
         status_of(fixture, &(struct msg_status_request){.with_hash = true});
@@ -288,6 +289,7 @@ static void test_kv_service_status_estimates_what_takes_too_long(void **state)
         assert_int_equal(service_put(fixture, &header, key, value).header.error, 0);
     }
     assert_int_equal(fixture->store.ops->flush(fixture->store.store), 0);
+    service_clock_freeze();
     atomic_store(&service_clock_step_ns, STATUS_SIZES_NS * 2 / 5); /* shards 0 and 2 are counted */
     struct msg_status_response response = status_of(fixture, &(struct msg_status_request){0});
     atomic_store(&service_clock_step_ns, 0);

@@ -59,11 +59,12 @@ static int tear_down(void **state)
 }
 
 /* One operation a second for all groups, of which others ask so much that the next one comes here
- * after ten seconds: longer than a test takes. */
+ * after ten seconds. The clock is frozen, so it never does. */
 static void leave_one_operation(struct service_fixture *fixture)
 {
     struct buf bytes = {0};
     struct quota_uses all;
+    service_clock_freeze();
     set_quota(1, 0);
     assert_true(kv_service_report_quotas(fixture->service, &bytes));
     assert_int_equal(quota_uses_decode(buf_view(&bytes), &all), 0);

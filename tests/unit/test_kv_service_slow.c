@@ -72,6 +72,7 @@ static void test_kv_service_slow_calls_are_told_with_their_parts(void **state)
     struct service_fixture *fixture = *state;
     char value[64];
     assert_int_equal(service_put(fixture, &no_header, key_in(2), "v").header.error, 0);
+    service_clock_freeze(); /* reads are timed only for a while after a status request */
     struct msg_status_response status = look(fixture);
     assert_int_equal(status.slow_call_count, 1);
     assert_string_equal(status.slow_calls[0].operation, "put");

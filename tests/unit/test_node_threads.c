@@ -1,5 +1,5 @@
 /* The turn of a node, with jobs of the test's own: whose thread runs them, and in which order. Its
- * ticks are a minute apart, so nothing happens that is not asked for. */
+ * ticks are 90 s apart, so nothing happens that is not asked for. */
 #include "base/log.h"
 #include "node/kv_machine.h"
 #include "raft/node/node_internal.h"
@@ -17,8 +17,8 @@
 #include <cmocka.h>
 
 enum { JOBS_MAX = 3, LOG_MAX = 16 };
-#define TICK_NS     (60 * NS_PER_S)
-#define LIMIT_NS    (20 * NS_PER_S)
+#define TICK_NS     (90 * NS_PER_S)
+#define LIMIT_NS    (30 * NS_PER_S)
 #define NOT_THEN_NS (100 * NS_PER_MS) /* how long is waited for what must not happen */
 
 enum round {

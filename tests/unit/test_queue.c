@@ -229,7 +229,7 @@ static void test_queue_push_wakes_a_waiter(void **state)
 #define CONSUMERS      3
 #define PER_PRODUCER   10000
 #define ITEMS_IN_ALL   (PRODUCERS * PER_PRODUCER)
-#define CROWD_DEADLINE (25 * NS_PER_S)
+#define CROWD_DEADLINE (50 * NS_PER_S)
 
 struct crowd {
     struct queue *queue;

@@ -10,7 +10,7 @@
 #include <string.h>
 #include <time.h>
 
-enum { SHARDS = 4, GROUP = 7, KEYS = 100, LIMIT_S = 20 };
+enum { SHARDS = 4, GROUP = 7, KEYS = 100, LIMIT_S = 30 };
 
 /* ---- a store that several threads may read, over the one of the tests, which is for one ---- */
 

@@ -118,7 +118,7 @@ static int nice_value_behind(int own, uint64_t priority)
     assert_int_equal(waitpid(child, &status, 0), child);
     assert_true(WIFEXITED(status));
     if (WEXITSTATUS(status) == 77) {
-        print_message("this user may not raise a priority\n");
+        print_message("SKIP: raising the scheduling priority needs root or CAP_SYS_NICE\n");
         skip();
     }
     return WEXITSTATUS(status);

@@ -55,6 +55,37 @@ static void ring_set(struct ring *ring, uint64_t deadline_ns)
     rpc_timer_set(ring->timer, deadline_ns);
 }
 
+/* Occupies the timer thread, so that no timer fires while a test sets several of them. */
+struct blocker {
+    struct gate entered;
+    struct gate released;
+    struct rpc_timer *timer;
+};
+
+static void blocker_fire(void *context)
+{
+    struct blocker *blocker = context;
+    gate_pass(&blocker->entered);
+    gate_wait(&blocker->released, 1);
+}
+
+static void timers_block(struct blocker *blocker, struct rpc *rpc)
+{
+    gate_init(&blocker->entered);
+    gate_init(&blocker->released);
+    blocker->timer = rpc_timer_create(rpc, blocker_fire, blocker);
+    rpc_timer_set(blocker->timer, 0);
+    gate_wait(&blocker->entered, 1);
+}
+
+static void timers_unblock(struct blocker *blocker)
+{
+    gate_pass(&blocker->released);
+    rpc_timer_destroy(blocker->timer); /* waits for the callback */
+    gate_deinit(&blocker->entered);
+    gate_deinit(&blocker->released);
+}
+
 static void test_timer_set_fires_once_and_not_early(void **state)
 {
     struct ring ring;
@@ -90,11 +121,14 @@ static void test_timer_cleared_or_put_off_does_not_fire(void **state)
     ring_init(&cleared, *state);
     ring_init(&put_off, *state);
     ring_init(&after, *state);
+    struct blocker blocker;
+    timers_block(&blocker, *state);
     ring_set(&cleared, now_ns() + 30 * NS_PER_MS);
     ring_set(&put_off, now_ns() + 30 * NS_PER_MS);
     ring_set(&cleared, UINT64_MAX);
     ring_set(&put_off, now_ns() + 3600 * NS_PER_S);
     ring_set(&after, now_ns() + 60 * NS_PER_MS);
+    timers_unblock(&blocker);
     gate_wait(&after.fired, 1);
     assert_int_equal(gate_count(&cleared.fired), 0);
     assert_int_equal(gate_count(&put_off.fired), 0);
@@ -150,8 +184,9 @@ static void test_timers_many_fire_in_order_of_deadline(void **state)
     assert_non_null(order);
     rng_init(&rng, 11);
     gate_init(&order->fired);
-    /* All later than the time it takes to set them, so that none fires before its rivals are in. */
-    uint64_t base = now_ns() + 500 * NS_PER_MS;
+    struct blocker blocker;
+    timers_block(&blocker, *state);
+    uint64_t base = now_ns();
     uint64_t wanted = 0;
     for (size_t i = 0; i < MANY; i++) {
         order->items[i].order = order;
@@ -168,6 +203,7 @@ static void test_timers_many_fire_in_order_of_deadline(void **state)
         }
         wanted += i % 3 != 0;
     }
+    timers_unblock(&blocker);
     gate_wait(&order->fired, wanted);
     assert_false(atomic_load(&order->disorder));
     for (size_t i = 0; i < MANY; i++) {

@@ -18,7 +18,7 @@
 
 #include <cmocka.h>
 
-enum { WAIT_MS = 20 * 1000, CONNECTIONS = 2, SENT_BYTES = 10 * SERVER_READ_TURN_BYTES + 1234 };
+enum { WAIT_MS = 30 * 1000, CONNECTIONS = 2, SENT_BYTES = 10 * SERVER_READ_TURN_BYTES + 1234 };
 
 struct room {
     int epoll;

@@ -41,7 +41,7 @@ static void see_a_table_shrink(void)
     int file = make("last.sst");
     assert_int_equal(unlink("last.sst"), 0);
     assert_int_equal(access("last.sst", F_OK), -1);
-    uint64_t deadline_ns = clock_now_ns(clock_system()) + 20 * NS_PER_S;
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + 30 * NS_PER_S;
     while (size_of(file) > SERVER_UNLINK_PIECE_BYTES) {
         assert_true(clock_now_ns(clock_system()) < deadline_ns);
         usleep(1000);

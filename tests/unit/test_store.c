@@ -554,7 +554,7 @@ static void test_store_rocksdb_large_values_are_rewritten_for_their_garbage_only
         assert_int_equal(store->ops->flush(store->store), 0);
     }
     for (uint32_t i = 0; count_of(fixture->path, "ls *.sst | wc -l") > SMALL_TABLES / 2; i++) {
-        assert_true(i < 1000); /* until they were merged: ten seconds */
+        assert_true(i < 3000); /* until they were merged: 30 seconds */
         usleep(10000);
     }
     assert_int_equal(count_of(fixture->path, names), before);

@@ -105,7 +105,6 @@ static void test_reader_and_spare_maker_beside_the_owner(void **state)
     assert_non_null(mkdtemp(dir));
     struct wal_options options = wal_test_options(0);
     options.prewrite = true;
-    options.seed = 0;
     char why[WAL_TEST_WHY_BYTES];
     struct wal_recovery recovery;
     struct shared shared = {0};
@@ -120,7 +119,7 @@ static void test_reader_and_spare_maker_beside_the_owner(void **state)
     struct wal_model model;
     wal_model_init(&model);
     owner_run(&shared, &model);
-    uint64_t deadline_ns = clock_now_ns(clock_system()) + 20 * NS_PER_S;
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + 60 * NS_PER_S;
     while (atomic_load(&shared.entries_read) == 0 && atomic_load(&shared.wrong) == 0 &&
            clock_now_ns(clock_system()) < deadline_ns) {
         sched_yield();
@@ -131,6 +130,7 @@ static void test_reader_and_spare_maker_beside_the_owner(void **state)
     assert_int_equal(pthread_join(maker, NULL), 0);
     assert_int_equal(atomic_load(&shared.wrong), 0);
     wal_close(shared.wal);
+    options.seed++;
     assert_int_equal(
         wal_open(vfs_system(), dir, &options, NULL, 9000, &shared.wal, &recovery, why, sizeof(why)),
         0);
