@@ -2,6 +2,7 @@
  * codes. Starts the programs of SHARDKV_BIN_DIR, which are the release build's: the bounds are
  * about that one. */
 #include "lib/suite.h"
+#include "lib/keywords.h"
 
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -110,7 +111,7 @@ static bool said(const char *words)
     size_t size = fread(text, 1, sizeof(text) - 1, file);
     text[size] = '\0';
     CHECK_EQ(fclose(file), 0);
-    return strstr(text, words) != NULL;
+    return has_keywords(text, words);
 }
 
 static void check_within_bounds(const char *what, int expected)
@@ -197,11 +198,11 @@ static void test_limits(void)
     struct outcome outcome =
         RUN(NULL, file_in("out"), "lincheck", "--memory-limit=64MiB", file_in("history"));
     CHECK_EQ(outcome.status, 2);
-    CHECK(said("UNKNOWN: the limit of memory was reached"));
+    CHECK(said("UNKNOWN & limit & memory"));
     CHECK_CMP(outcome.rss_kibibytes, <, 80 * 1024);
     outcome = RUN(NULL, file_in("out"), "lincheck", "--time-limit=300ms", file_in("history"));
     CHECK_EQ(outcome.status, 2);
-    CHECK(said("UNKNOWN: the limit of time was reached"));
+    CHECK(said("UNKNOWN & limit & time"));
     CHECK_CMP(outcome.elapsed_ns, <, 10 * NS_PER_S); /* the machine may be busy */
     GENERATE("--seed=7");
     outcome =

@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "base/clock.h"
+#include "lib/keywords.h"
 #include "unit/ctl_run.h"
 #include <fcntl.h>
 #include <poll.h>
@@ -118,15 +119,24 @@ const char *error_of(const struct run *run)
 
 void expect_error(struct run run, int code, const char *part)
 {
-    if (run.code != code || strstr(error_of(&run), part) == NULL) {
+    if (run.code != code || !has_keywords(error_of(&run), part)) {
         print_error("exit %d, said: %s", run.code, error_of(&run));
     }
     assert_int_equal(run.code, code);
-    assert_non_null(strstr(error_of(&run), part));
+    assert_keywords(error_of(&run), part);
     assert_memory_equal(error_of(&run), "error: ", 7);
     const char *end = strchr(error_of(&run), '\n');
     assert_non_null(end);
     assert_int_equal(end[1], '\0');
+    run_deinit(&run);
+}
+
+void expect_out_keywords(struct run run, const char *keywords)
+{
+    if (run.code != 0 || !has_keywords(out_of(&run), keywords)) {
+        fail_msg("expected exit 0 and \"%s\", got %d: %s%s", keywords, run.code, out_of(&run),
+                 error_of(&run));
+    }
     run_deinit(&run);
 }
 

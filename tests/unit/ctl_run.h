@@ -22,9 +22,12 @@ void run_deinit(struct run *run);
 const char *out_of(const struct run *run);
 const char *error_of(const struct run *run);
 
-/* Both take the run. Exit code, and exactly one line "error: ..." that holds `part`. */
+/* All take the run. Exit code, and exactly one line "error: ..." with the keywords in `part`
+ * (lib/keywords.h). */
 void expect_error(struct run run, int code, const char *part);
 /* Exit code 0, and all of standard output. */
 void expect_out(struct run run, const char *out);
+/* Exit code 0, and these keywords in standard output. */
+void expect_out_keywords(struct run run, const char *keywords);
 
 #endif

@@ -29,6 +29,11 @@ void service_clock_freeze(void)
     atomic_store(&frozen_at_ns, now_ns());
 }
 
+void service_clock_advance(uint64_t ns)
+{
+    atomic_fetch_add(&stepped_ns, ns);
+}
+
 static uint64_t stepping_now_ns(void *context)
 {
     (void)context;

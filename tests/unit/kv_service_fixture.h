@@ -59,6 +59,7 @@ struct service_fixture {
 uint64_t now_ns(void);
 /* Until the teardown, the service's clock ignores real time and advances only by its steps. */
 void service_clock_freeze(void);
+void service_clock_advance(uint64_t ns);
 extern _Atomic uint64_t
     service_clock_step_ns; /* by which each look at the service's clock moves it */
 

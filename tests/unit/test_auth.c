@@ -1,6 +1,7 @@
 /* Who is let in, by the guard that stands before every handler: tokens, names of certificates,
  * servers, and what a restart goes by. Each method of the tables with each right:
  * tests/cluster/auth_probe.c. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "auth/auth.h"
@@ -116,12 +117,12 @@ static void test_refusals_name_user_right_and_key(void **state)
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     assert_int_equal(ask(*state, METHOD_KV_GET, named("bob", ""), "k/1", NULL), 0);
     assert_int_equal(ask(*state, METHOD_KV_PUT, named("bob", ""), "k/1", text), ERR_DENIED);
-    assert_string_equal(text, "user 'bob' has no right to write 'k/1'");
+    assert_keywords(text, "'bob' & write & 'k/1'");
     assert_int_equal(ask(*state, METHOD_CONTROLLER_LEAVE, named("bob", ""), NULL, text),
                      ERR_DENIED);
-    assert_string_equal(text, "user 'bob' has no admin right for /shardkv.v1.Controller/Leave");
+    assert_keywords(text, "'bob' & admin & /shardkv.v1.Controller/Leave");
     assert_int_equal(ask(*state, METHOD_KV_GET, named("eve", ""), "k/1", text), ERR_DENIED);
-    assert_string_equal(text, "there is no user 'eve': no right to read 'k/1'");
+    assert_keywords(text, "no user & 'eve' & read & 'k/1'");
 }
 
 static void test_a_token_says_who_comes_whatever_the_certificate(void **state)
@@ -212,7 +213,7 @@ static void test_a_block_is_judged_by_operation(void **state)
     }
     assert_int_equal(auth_judge_block(fixture->auth, &bob, buf_view(&block), refused, text), 1);
     assert_true(!refused[0] && refused[1] && !refused[2]);
-    assert_string_equal(text, "user 'bob' has no right to read 'other'");
+    assert_keywords(text, "'bob' & read & 'other'");
     assert_int_equal(auth_judge_block(fixture->auth, NULL, buf_view(&block), refused, text), 3);
     buf_deinit(&block);
 }

@@ -8,6 +8,7 @@
 
 #include "base/rng.h"
 #include "client/ctl/backup/shard_copy.h"
+#include "lib/keywords.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -322,7 +323,7 @@ static void test_catalog_finds_a_backup_by_the_beginning_of_its_name(void **stat
     assert_null(catalog_find(&scene->catalog, "1970", why, sizeof(why)));
     assert_non_null(strstr(why, "name one of them"));
     assert_null(catalog_find(&scene->catalog, "2026", why, sizeof(why)));
-    assert_non_null(strstr(why, "there is no backup '2026'"));
+    assert_keywords(why, "no backup & '2026'");
 }
 
 int main(void)

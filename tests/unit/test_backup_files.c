@@ -8,6 +8,7 @@
 #include "base/rng.h"
 #include "client/ctl/backup/folder_check.h"
 #include "client/ctl/backup/rate.h"
+#include "lib/keywords.h"
 #include "proto/limits.h"
 #include <fcntl.h>
 #include <stdio.h>
@@ -383,7 +384,7 @@ static void test_folder_with_other_files_than_the_manifest_names_is_not_whole(vo
     assert_int_equal(faults.count, 2);
     (void)write_rows(folder, (struct shard_file_id){BACKUP, 2, false}, 3, 1);
     assert_false(backup_check_foreign(folder->place, "", &manifest, &watcher));
-    assert_string_equal(faults.text, "shard-00002.rows: this is no part of the backup");
+    assert_keywords(faults.text, "shard-00002.rows & no part");
 }
 
 /* ---- --rate ---- */

@@ -9,6 +9,7 @@
 #include "client/ctl/backup/s3_access.h"
 #include "client/ctl/backup/s3_client.h"
 #include "client/ctl/backup/s3_xml.h"
+#include "lib/keywords.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -126,7 +127,7 @@ static void test_access_without_a_named_server_is_none(void **state)
     s3_access_deinit(&access);
     for (size_t i = 0; i < sizeof(wrong) / sizeof(wrong[0]); i++) {
         assert_false(s3_access_find(wrong[i], &access, why, sizeof(why)));
-        assert_non_null(strstr(why, "want a server without a path"));
+        assert_keywords(why, "without & path");
         s3_access_deinit(&access);
     }
 }

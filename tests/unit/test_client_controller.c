@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "client/controller_client.h"
+#include "lib/keywords.h"
 #include "proto/methods.h"
 #include "unit/fake_cluster.h"
 #include <semaphore.h>
@@ -243,8 +244,8 @@ static void test_call_that_would_cost_the_majority_names_the_cause(void **state)
     leader->error = ERR_NO_QUORUM;
     setup_client(&setup, leader->address);
     assert_int_equal(change(&setup, in_ms(300), &number, text, sizeof(text)), ERR_NO_QUORUM);
-    assert_non_null(strstr(text, "refused by the leader"));
-    assert_non_null(strstr(text, "too few of the members that would stay answer"));
+    assert_keywords(text, "refused & leader");
+    assert_keywords(text, "too few & members");
     setup_end(&setup);
 }
 

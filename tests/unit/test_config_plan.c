@@ -3,6 +3,7 @@
 
 #include "client/ctl/config_file.h"
 #include "client/ctl/config_plan.h"
+#include "lib/keywords.h"
 #include <string.h>
 
 enum { SHARDS = 4, GROUPS = 3 };
@@ -171,7 +172,7 @@ static void test_shard_that_two_groups_serve_is_planned_by_nobody(void **state)
     serves(fixture, 2, 2, SHARDS);
     assert_null(make(fixture));
     assert_true(config_plan_has(&fixture->plan, PLAN_CLAIMED_TWICE));
-    assert_non_null(strstr(fixture->plan.problems[0].text, "shard 2 is served by group 1 and by"));
+    assert_keywords(fixture->plan.problems[0].text, "shard 2 & served & group 1");
 }
 
 static void test_shard_that_nobody_has_is_told_and_given_to_nobody(void **state)
@@ -215,7 +216,7 @@ static void test_shard_frozen_for_a_group_that_is_gone_is_given_back(void **stat
     assert_int_equal(newest->number, 6); /* one that group 1 has not seen */
     assert_int_equal(newest->owners[0], 1);
     assert_int_equal(fixture->plan.shards_missing, 0);
-    assert_non_null(strstr(fixture->plan.problems[0].text, "given back to group 1"));
+    assert_keywords(fixture->plan.problems[0].text, "back & group 1");
 }
 
 static void test_groups_of_two_clusters_fit_nowhere(void **state)

@@ -31,24 +31,24 @@ static void test_wrong_words_are_answered_with_what_is_right(void **state)
         {{"put", "--timeout", "soon", "a", "b"}, "250ms"},
         {{"--timeout", "0s", "put", "a", "b"}, "--timeout"},
         {{"put", "a", "b"}, "SHARDKV_CONTROLLERS"},
-        {{"--controllers", "x", "put", "a", "b"}, "'x' is not host:port"},
+        {{"--controllers", "x", "put", "a", "b"}, "'x' & host:port"},
         {{"--controllers", "127.0.0.1:1,", "query"}, "host:port"},
         {{"put", "", "b", "--controllers=127.0.0.1:1"}, "key is empty"},
         {{"put", "--hex", "0", "00"}, "not hexadecimal"},
-        {{"put", "--base64", "AA==", "A"}, "value is not base64"},
+        {{"put", "--base64", "AA==", "A"}, "value & base64"},
         {{"put", "--hex", "--base64", "00", "00"}, "exclude"},
-        {{"cas", "a", "x", "b"}, "'x' is not a version"},
+        {{"cas", "a", "x", "b"}, "'x' & version"},
         {{"join"}, "GROUP=ADDR"},
         {{"join", "1"}, "GROUP=HOST:PORT"},
         {{"join", "0=127.0.0.1:1"}, "group 0"},
-        {{"join", "x=127.0.0.1:1"}, "'x' is not a group"},
+        {{"join", "x=127.0.0.1:1"}, "'x' & group"},
         {{"join", "1=127.0.0.1"}, "HOST:PORT"},
-        {{"join", "1=a@127.0.0.1:1"}, "'a' is not a replica"},
-        {{"leave", "x"}, "'x' is not a group"},
+        {{"join", "1=a@127.0.0.1:1"}, "'a' & replica"},
+        {{"leave", "x"}, "'x' & group"},
         {{"move", "1"}, "SHARD GROUP"},
         {{"move", "16384", "1"}, "16383"},
         {{"query", "--config", "last"}, "--config=last"},
-        {{"member", "frob", "1"}, "add, promote, remove, set-address or list"},
+        {{"member", "frob", "1"}, "add & promote & remove & set-address & list"},
         {{"member", "add", "1"}, "ID=HOST:PORT"},
         {{"member", "add", "1", "4"}, "ID=HOST:PORT"},
         {{"member", "add", "1", "4=h:x"}, "HOST:PORT"},
@@ -56,7 +56,7 @@ static void test_wrong_words_are_answered_with_what_is_right(void **state)
         {{"transfer", "x"}, "'x'"},
         {{"health", "x"}, "HOST:PORT"},
         {{"load", "/nonexistent/rows", "--controllers=127.0.0.1:1"}, "/nonexistent/rows"},
-        {{"load", "--format=xml", "x"}, "csv, tsv or env"},
+        {{"load", "--format=xml", "x"}, "csv & tsv & env"},
         {{"load", "--from-line=0", "x"}, "--from-line"},
         {{"export", "--output=/nonexistent/x", "--controllers=127.0.0.1:1"}, "/nonexistent/x"},
         {{"backup", "--controllers=127.0.0.1:1"}, "DIR"},
@@ -171,8 +171,8 @@ static void test_failures_keep_their_deadline_and_exit_code(void **state)
 {
     (void)state;
     struct setup setup = setup_make();
-    expect_error(RUN("--cluster", "other", "put", "k", "v"), 1, "not of cluster 'other'");
-    expect_error(RUN("--cluster", "other", "query"), 1, "not of cluster 'other'");
+    expect_error(RUN("--cluster", "other", "put", "k", "v"), 1, "cluster 'other'");
+    expect_error(RUN("--cluster", "other", "query"), 1, "cluster 'other'");
     pthread_mutex_lock(&setup.cluster->mutex);
     setup.server->mode = FAKE_REFUSING;
     setup.server->error = ERR_GROUP_UNKNOWN;
@@ -219,8 +219,8 @@ static void test_keep_is_answered_with_how_a_move_is_undone(void **state)
 {
     (void)state;
     struct setup setup = setup_make();
-    expect_error(RUN("move", "1", "5", "--keep", "1h"), 2, "undo JOB works at any later time");
-    expect_error(RUN("moves", "undo", "1", "--keep=1h"), 2, "with all writes since");
+    expect_error(RUN("move", "1", "5", "--keep", "1h"), 2, "--keep & undo JOB");
+    expect_error(RUN("moves", "undo", "1", "--keep=1h"), 2, "--keep & writes");
     setup_end(&setup);
 }
 

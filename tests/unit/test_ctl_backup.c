@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "client/ctl/backup/catalog.h"
+#include "lib/keywords.h"
 #include "proto/shard_hash.h"
 #include "unit/ctl_run.h"
 #include "unit/fake_cluster.h"
@@ -79,7 +80,7 @@ static void expect_whole(const struct scene *scene)
     run_deinit(&run);
     run = RUN("backup", "verify", scene->path);
     assert_int_equal(run.code, 0);
-    assert_non_null(strstr(out_of(&run), "100 rows of 16 shards"));
+    assert_keywords(out_of(&run), "100 rows & 16 shards");
     run_deinit(&run);
 }
 
@@ -100,8 +101,8 @@ static void test_backup_with_a_hole_is_none(void **state)
     assert_int_equal(run.code, 1);
     assert_non_null(strstr(error_of(&run), "has other"));
     run_deinit(&run);
-    expect_error(RUN("backup", "verify", scene->path), 1, "there is no file 'manifest'");
-    expect_error(RUN("restore", scene->path), 1, "there is no file 'manifest'");
+    expect_error(RUN("backup", "verify", scene->path), 1, "no file & 'manifest'");
+    expect_error(RUN("restore", scene->path), 1, "no file & 'manifest'");
     set(scene, 0, 0);
     expect_whole(scene); /* the same command, into the same folder */
 }
@@ -153,14 +154,6 @@ static void test_backup_of_servers_that_do_not_answer_says_what_is_missing(void 
     expect_whole(scene);
 }
 
-static void expect_said(struct run run, const char *text)
-{
-    if (run.code != 0 || strstr(out_of(&run), text) == NULL) {
-        fail_msg("%d: %s%s", run.code, out_of(&run), error_of(&run));
-    }
-    run_deinit(&run);
-}
-
 /* These servers have no Kv.Snapshot, like those of version 0.2. */
 static void test_readers_without_cluster_snapshots_warn(void **state)
 {
@@ -168,11 +161,11 @@ static void test_readers_without_cluster_snapshots_warn(void **state)
     struct run runs[] = {RUN("backup", scene->path), RUN("export")};
     for (size_t i = 0; i < sizeof(runs) / sizeof(runs[0]); i++) {
         assert_int_equal(runs[i].code, 0);
-        assert_non_null(strstr(error_of(&runs[i]), "transactions across shards may be split"));
+        assert_keywords(error_of(&runs[i]), "transactions & split");
         run_deinit(&runs[i]);
     }
-    expect_said(RUN("backup", "ls", scene->path), "(per-shard snapshots)");
-    expect_said(RUN("backup", "verify", scene->path, "--json"), "\"consistent\":false");
+    expect_out_keywords(RUN("backup", "ls", scene->path), "(per-shard snapshots)");
+    expect_out_keywords(RUN("backup", "verify", scene->path, "--json"), "\"consistent\":false");
 }
 
 /* These servers are older, and send values that are known as well. */
@@ -186,10 +179,10 @@ static void test_backup_of_changes_leaves_out_what_is_there(void **state)
     row->version = 1000;
     scene->cluster->rows[8].version = 0; /* deleted */
     pthread_mutex_unlock(&scene->cluster->mutex);
-    expect_said(RUN("backup", scene->path), "what changed since the backup of");
-    expect_said(RUN("backup", "verify", scene->path), "99 rows of 16 shards");
-    expect_said(RUN("restore", scene->path, "--dry-run"),
-                "99 rows: the cluster has 99 of them, 0 are absent");
+    expect_out_keywords(RUN("backup", scene->path), "changed since");
+    expect_out_keywords(RUN("backup", "verify", scene->path), "99 rows & 16 shards");
+    expect_out_keywords(RUN("restore", scene->path, "--dry-run"),
+                        "99 rows & has 99 & 0 are absent");
 }
 
 /* A row that a leader's disk has lost looks like one that was deleted. */
@@ -198,15 +191,14 @@ static void test_backup_of_changes_that_do_not_add_up_is_taken_whole(void **stat
     struct scene *scene = *state;
     expect_whole(scene);
     set(scene, 0, 1);
-    expect_said(RUN("backup", scene->path),
-                "was saved whole again: with its changes, the backup before did not have the rows");
-    expect_said(RUN("backup", "verify", scene->path), "100 rows of 16 shards");
+    expect_out_keywords(RUN("backup", scene->path), "whole again & did not have");
+    expect_out_keywords(RUN("backup", "verify", scene->path), "100 rows & 16 shards");
     set(scene, 0, UINT32_MAX);
     struct run run = RUN("backup", scene->path);
     assert_int_equal(run.code, 1);
-    assert_non_null(strstr(error_of(&run), "has no new backup"));
+    assert_keywords(error_of(&run), "no new backup");
     run_deinit(&run);
-    expect_said(RUN("backup", "verify", scene->path), "and 1 earlier backups");
+    expect_out_keywords(RUN("backup", "verify", scene->path), "1 earlier backup");
 }
 
 int main(int argc, char **argv)

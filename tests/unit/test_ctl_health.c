@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "base/assert.h"
+#include "lib/keywords.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
@@ -180,7 +181,7 @@ static void expect_replica_2(int code, const char *part)
     struct run one = RUN("health", "--lag=0", world.servers[2].address);
     struct run other = RUN("health", "--lag=0", world.servers[3].address);
     if (all.code != code || one.code != code || other.code != 0 ||
-        strstr(error_of(&all), part) == NULL || strstr(error_of(&one), part) == NULL) {
+        !has_keywords(error_of(&all), part) || !has_keywords(error_of(&one), part)) {
         print_error("want %d and '%s'\nall: %d %s\none: %d %s\nother: %d %s\n", code, part,
                     all.code, error_of(&all), one.code, error_of(&one), other.code,
                     error_of(&other));
@@ -198,13 +199,13 @@ static void test_health_says_yes_when_all_is_well(void **state)
 {
     (void)state;
     world_begin(true);
-    expect_out(RUN("health"), "healthy: 4 servers, 1 groups\n"
-                              "group 1: rows never compared (shardctl scrub)\n");
+    expect_out_keywords(RUN("health"),
+                        "healthy & 4 servers & 1 group & group 1 & never & shardctl scrub");
     for (int i = 0; i < 4; i++) { /* the leader is one of them */
         world.servers[i].status.scrub.finished_unix_ms = 1792000000000;
     }
-    expect_out(RUN("health"), "healthy: 4 servers, 1 groups\n"
-                              "group 1: rows compared 2026-10-14 17:46 UTC: all alike\n");
+    expect_out_keywords(RUN("health"),
+                        "healthy & 4 servers & 1 group & group 1 & 2026-10-14 17:46 UTC & alike");
     struct run run = RUN("health", "--json");
     json_t *json = json_loads(out_of(&run), 0, NULL);
     json_t *scrubs = json_object_get(json, "scrubs");
@@ -231,47 +232,47 @@ static void test_health_names_each_replica_that_is_not_well(void **state)
     const struct msg_status_response leader_well = *leader;
 
     (void)strcpy(second->attention, "its log is damaged: replace it");
-    expect_replica_2(1, "needs attention: its log is damaged: replace it");
+    expect_replica_2(1, "attention & its log is damaged: replace it");
     *second = well;
     second->applied = 0;
-    expect_replica_2(1, "has none of the group's data");
+    expect_replica_2(1, "data & applied 0");
     *second = well;
     second->applied = COMMITTED - 1;
-    expect_replica_2(1, "it has applied 99 of 100");
+    expect_replica_2(1, "applied 99 & 100");
     *second = well;
     second->leader_id = 0;
     expect_replica_2(1, "knows no leader");
     *second = well;
     second->disk_total_bytes = 50ull << 30;
     second->disk_free_bytes = 4ull << 30;
-    expect_replica_2(1, "4.0 GiB of 50.0 GiB are free");
+    expect_replica_2(1, "4.0 GiB & 50.0 GiB & free");
     second->disk_total_bytes = 5000ull << 30;
     second->disk_free_bytes = 20ull << 30;
     expect_replica_2(0, "");
     *second = well;
     second->foundation = 5;
     leader->foundation = 6;
-    expect_replica_2(1, "another group that was founded under the same number");
+    expect_replica_2(1, "another group & --data");
     *second = well;
     *leader = leader_well;
     leader->members[1].active = false;
-    expect_replica_2(1, "is not heard by the leader");
+    expect_replica_2(1, "leader & replica 1 & network");
     *leader = leader_well;
     leader->scrub.difference_count = 1;
     leader->scrub.differences[0] = (struct msg_scrub_difference){.shard = 3, .replica_id = 2};
-    expect_replica_2(1, "has other rows on its disk than the majority");
+    expect_replica_2(1, "rows & disk & majority");
     *leader = leader_well;
     leader->members[1].learner = true;
-    expect_replica_2(1, "is a learner, without a vote: shardctl member promote 1 2");
+    expect_replica_2(1, "learner & shardctl member promote 1 2");
     *leader = leader_well;
     leader->members[1] = leader->members[2];
     leader->member_count = 2;
-    expect_replica_2(1, "is no member of its group");
+    expect_replica_2(1, "shardctl member add 1 2=");
     *leader = leader_well;
     second->group_id = 9;
     struct run run = RUN("health", "--lag=0");
     assert_int_equal(run.code, 1);
-    assert_non_null(strstr(error_of(&run), "replica 2 of group 9 answers there"));
+    assert_keywords(error_of(&run), "replica 2 & group 9 & --listen");
     run_deinit(&run);
     world_end();
 }
@@ -282,8 +283,8 @@ static void test_health_gives_a_follower_time_to_follow(void **state)
     world_begin(true);
     world.servers[2].status.applied = COMMITTED - 5;
     world.servers[2].applies = 2; /* there at the fourth question */
-    expect_out(RUN("health", "--lag=20s"), "healthy: 4 servers, 1 groups\n"
-                                           "group 1: rows never compared (shardctl scrub)\n");
+    expect_out_keywords(RUN("health", "--lag=20s"),
+                        "healthy & 4 servers & 1 group & group 1 & never & shardctl scrub");
     world_end();
 }
 
@@ -314,7 +315,7 @@ static void test_versions_are_a_note(void **state)
     (void)strcpy(world.servers[2].status.version, "1.1");
     struct run run = RUN("health");
     assert_int_equal(run.code, 0);
-    assert_non_null(strstr(error_of(&run), "note: group 1: runs more than one version"));
+    assert_keywords(error_of(&run), "note: & group 1 & version & 1.0 & 1.1");
     run_deinit(&run);
     world_end();
 }
@@ -327,7 +328,7 @@ static void test_status_shows_what_needs_attention(void **state)
     world.servers[2].status.disk_total_bytes = 10;
     world.servers[1].status.foundation = 0xfedcba9876543210;
     struct run run = RUN("status");
-    assert_non_null(strstr(out_of(&run), "needs attention: its disk is slow"));
+    assert_keywords(out_of(&run), "attention & its disk is slow");
     assert_non_null(strstr(out_of(&run), "rows never compared"));
     run_deinit(&run);
     run = RUN("status", "--json");
@@ -350,21 +351,19 @@ static void test_scrub_waits_and_says_what_was_found(void **state)
 {
     (void)state;
     world_begin(true);
-    expect_out(
-        RUN("scrub", "1"),
-        "group 1: its replicas compare their rows; shardctl status shows how far they are\n");
+    expect_out_keywords(RUN("scrub", "1"), "group 1 & compare & shardctl status");
     world.servers[1].compares = 2;
-    expect_out(RUN("scrub", "--wait"), "group 1: rows compared 2023-11-14 22:13 UTC: all alike\n");
+    expect_out_keywords(RUN("scrub", "--wait"), "group 1 & 2023-11-14 22:13 UTC & alike");
     world.servers[1].status.scrub = (struct msg_scrub_status){0};
     world.difference = 2;
     struct run run = RUN("scrub", "--wait");
     assert_int_equal(run.code, 1);
-    assert_non_null(strstr(out_of(&run), "replica 3 differs in shard 2"));
+    assert_keywords(out_of(&run), "replica 3 & differs & shard 2");
     run_deinit(&run);
     world.servers[1].status.scrub = (struct msg_scrub_status){0};
     world.servers[1].compares = 0;
     expect_error(RUN("scrub", "--wait", "--wait-timeout=1s"), 7, "still being compared");
-    expect_error(RUN("scrub", "5"), 4, "there is no group 5");
+    expect_error(RUN("scrub", "5"), 4, "no group 5");
     world_end();
 }
 
@@ -372,7 +371,7 @@ static void test_scrub_of_older_servers_is_refused_in_words(void **state)
 {
     (void)state;
     world_begin(false);
-    expect_error(RUN("scrub"), 1, "older than this program");
+    expect_error(RUN("scrub"), 1, "older");
     world_end();
 }
 

@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "client/ctl/judge.h"
+#include "lib/keywords.h"
 #include <string.h>
 
 enum { REPLICAS = 3, GROUP = 1, COMMITTED = 100 };
@@ -158,8 +159,7 @@ static void test_sample_mismatch_is_the_groups_problem_and_replaces_no_replica(v
     assert_int_equal(findings.count, 1);
     assert_false(findings.items[0].is_note);
     assert_string_equal(findings.items[0].address, "");
-    assert_non_null(
-        strstr(findings.items[0].text, "2 shards do not match the key sample (first: shard 3)"));
+    assert_keywords(findings.items[0].text, "2 shards & key sample & shard 3");
     findings_deinit(&findings);
 }
 

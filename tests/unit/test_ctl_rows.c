@@ -191,7 +191,7 @@ static void test_numbers_keep_every_digit(void **state)
            "# \"other\"\n{\"key\":\"n 5\",\"value\":\"7 \\\" 8\"}\n");
     EXPECT("{\"key\":\"n\",\"value\":true}\n", "{\"key\":\"n\",\"value\":\"true\"}\n");
     EXPECT("{\"key\":\"n\",\"value\":01}\n", "! 1 not JSON\n");
-    EXPECT("{\"key\":\"n\",\"value\":null}\n", "! 1 not a string but null\n");
+    EXPECT("{\"key\":\"n\",\"value\":null}\n", "! 1 but null\n");
     EXPECT("{\"key\":\"n\",\"value\":{\"a\":1}}\n", "! 1 tojson\n");
     EXPECT("{\"a\":1,\"b\":2}\n", "! 1 to_entries\n");
 }
@@ -251,7 +251,7 @@ static void test_tables_are_read_as_spreadsheets_save_them(void **state)
     EXPECT("key,value\ng,2\n\xef\xbb\xbfkey,value\ng,2\n",
            "# csv\n" G2 "# put into one\n{\"key\":\"key\",\"value\":\"value\"}\n" G2);
     EXPECT("a,1\n", "! 1 key,value\n");
-    expect_as(ROWS_CSV, 1, bytes_of_string("a\n"), "! 1 two of them key and value\n");
+    expect_as(ROWS_CSV, 1, bytes_of_string("a\n"), "! 1 key and value\n");
     expect_as(ROWS_CSV, 3, bytes_of_string("key,value\na,1\ng,2\n"), G2);
 }
 

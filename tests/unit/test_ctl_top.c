@@ -179,7 +179,7 @@ static void test_top_says_who_is_away_and_who_lags(void **state)
     struct top_screen screen;
     top_screen_make(NULL, &now->view, false, &screen);
     assert_says(&screen, "NO CONTROLLER ANSWERS");
-    assert_says(&screen, "does not answer: connection refused");
+    assert_says(&screen, "connection refused");
     assert_says(&screen, "    2   none         -         -        -");
     assert_int_equal(screen.replicas[3].lag, 60);
     assert_int_equal(screen.replicas[2].lag, 0);

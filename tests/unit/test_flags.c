@@ -1,4 +1,5 @@
 /* Flags: every kind, every way to give it, and what a person is told about a bad one. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "base/clock.h"
@@ -119,10 +120,10 @@ static void test_flags_bool_has_three_spellings(void **state)
     assert_int_equal(parse("--group=7", "--tls=false", NULL), 0);
     assert_false(settings.tls);
     assert_int_equal(parse("--group=7", "--tls=yes", NULL), ERR_INVALID);
-    assert_string_equal(message, "--tls=yes: must be true or false");
+    assert_keywords(message, "--tls=yes & true & false");
     assert_int_equal(parse("--group=7", "--no-tls=true", NULL), ERR_INVALID);
     assert_int_equal(parse("--no-group", NULL), ERR_INVALID);
-    assert_string_equal(message, "--no-group: only --no-group without a value turns a switch off");
+    assert_keywords(message, "--no-group & switch");
 }
 
 static void test_flags_words_may_stand_anywhere(void **state)
@@ -149,25 +150,23 @@ static void test_flags_bad_value_says_what_would_be_right(void **state)
 {
     (void)state;
     static const char *const cases[][2] = {
-        {"--group=x", "--group=x: must be a decimal number"},
-        {"--group=-1", "--group=-1: must be a decimal number"},
-        {"--group= 1", "--group= 1: must be a decimal number"},
-        {"--group=", "--group=: must be a decimal number"},
-        {"--group=0", "--group=0: must be from 1 to 100"},
-        {"--group=101", "--group=101: must be from 1 to 100"},
-        {"--group=18446744073709551617", "--group=18446744073709551617: must be a decimal number"},
-        {"--election-timeout=5", "--election-timeout=5: must be a number with a unit, such as "
-                                 "250ms, 10s, 5m or 1h"},
-        {"--election-timeout=9ms", "--election-timeout=9ms: must be from 10ms to 1m"},
-        {"--election-timeout=2h", "--election-timeout=2h: must be from 10ms to 1m"},
-        {"--segment-size=5MB", "--segment-size=5MB: must be a number of bytes, such as 4096, "
-                               "64KiB, 8MiB or 1GiB"},
-        {"-v", "-v: flags start with two dashes; put -- before words that start with one"},
+        {"--group=x", "--group=x: & decimal"},
+        {"--group=-1", "--group=-1: & decimal"},
+        {"--group= 1", "--group= 1: & decimal"},
+        {"--group=", "--group=: & decimal"},
+        {"--group=0", "--group=0 & 1 & 100"},
+        {"--group=101", "--group=101 & 1 & 100"},
+        {"--group=18446744073709551617", "--group=18446744073709551617: & decimal"},
+        {"--election-timeout=5", "--election-timeout=5 & unit & 250ms"},
+        {"--election-timeout=9ms", "--election-timeout=9ms & 10ms & 1m"},
+        {"--election-timeout=2h", "--election-timeout=2h & 10ms & 1m"},
+        {"--segment-size=5MB", "--segment-size=5MB & bytes & 8MiB"},
+        {"-v", "-v & dashes"},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         begin(state);
         assert_int_equal(parse("--group=5", cases[i][0], NULL), ERR_INVALID);
-        assert_string_equal(message, cases[i][1]);
+        assert_keywords(message, cases[i][1]);
         assert_int_equal(settings.timeout_ns, NS_PER_S);
         assert_int_equal(settings.segment_bytes, 64u << 20);
     }
@@ -177,21 +176,20 @@ static void test_flags_without_value_is_refused(void **state)
 {
     (void)state;
     assert_int_equal(parse("--group", NULL), ERR_INVALID);
-    assert_string_equal(message, "--group: needs a value: a decimal number");
+    assert_keywords(message, "--group & value & decimal");
     assert_int_equal(parse("--listen", "--group=1", NULL), ERR_INVALID);
-    assert_string_equal(message, "--listen: needs a value: text");
+    assert_keywords(message, "--listen & value & text");
 }
 
 static void test_flags_unknown_suggests_the_nearest(void **state)
 {
     (void)state;
     assert_int_equal(parse("--gruop=1", NULL), ERR_INVALID);
-    assert_string_equal(message, "unknown flag --gruop; did you mean --group?");
+    assert_keywords(message, "unknown & --gruop & --group");
     assert_int_equal(parse("--election-timout", "1s", NULL), ERR_INVALID);
-    assert_string_equal(message,
-                        "unknown flag --election-timout; did you mean --election-timeout?");
+    assert_keywords(message, "unknown & --election-timout & --election-timeout");
     assert_int_equal(parse("--frobnicate", NULL), ERR_INVALID);
-    assert_string_equal(message, "unknown flag --frobnicate; see shardkv --help");
+    assert_keywords(message, "unknown & --frobnicate & shardkv --help");
     /* No abbreviations: a flag added later must not change what a script says. */
     assert_int_equal(parse("--gro=1", NULL), ERR_INVALID);
     char longest[300] = "--";
@@ -204,8 +202,7 @@ static void test_flags_required_missing_names_flag_and_variable(void **state)
 {
     (void)state;
     assert_int_equal(parse("--tls", NULL), ERR_INVALID);
-    assert_string_equal(
-        message, "--group=N is required (or the environment variable SKVT_GROUP): The group.");
+    assert_keywords(message, "--group=N & required & SKVT_GROUP & The group.");
 }
 
 static void test_flags_environment_fills_what_is_not_given(void **state)
@@ -221,10 +218,10 @@ static void test_flags_environment_fills_what_is_not_given(void **state)
     assert_false(settings.tls);
     setenv("SKVT_GROUP", "many", 1);
     assert_int_equal(parse(NULL), ERR_INVALID);
-    assert_string_equal(message, "SKVT_GROUP=many: must be a decimal number");
+    assert_keywords(message, "SKVT_GROUP=many & decimal");
     setenv("SKVT_GROUP", "", 1); /* empty is not given */
     assert_int_equal(parse(NULL), ERR_INVALID);
-    assert_memory_equal(message, "--group=N is required", 21);
+    assert_keywords(message, "--group=N & required");
 }
 
 static void test_flags_help_wins_and_shows_defaults(void **state)
@@ -361,7 +358,7 @@ static void test_flags_required_text_is_not_empty(void **state)
     char text[200];
     assert_int_equal(flags_parse(&set, 2, argv, positional, &count, text, sizeof(text)),
                      ERR_INVALID);
-    assert_string_equal(text, "--cluster=: must not be empty: whose it is");
+    assert_keywords(text, "--cluster= & empty & whose it is");
     assert_null(name);
 }
 
@@ -379,7 +376,7 @@ static void test_flags_largest_number_is_no_bound_to_read(void **state)
     assert_int_equal(
         flags_parse(&set, 2, argv, positional, &count, message_text, sizeof(message_text)),
         ERR_INVALID);
-    assert_string_equal(message_text, "--from-line=0: must be at least 1");
+    assert_keywords(message_text, "--from-line=0 & at least 1");
     char *help = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&help, &size);

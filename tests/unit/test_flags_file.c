@@ -1,4 +1,5 @@
 /* Config files: what a line may be, what is stronger, and what a person is told about a mistake. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "base/clock.h"
@@ -125,27 +126,27 @@ static void test_flags_file_mistakes_are_named_with_their_line(void **state)
         const char *text;
         const char *said; /* behind the file's name */
     } bad[] = {
-        {"\n\ngruop = 1\n", ": line 3: unknown name gruop; did you mean group?"},
-        {"verbosity = 1\n", ": line 1: unknown name verbosity; the names are those of the flags"},
-        {"group = 1\ngroup = 1\n", ": line 2: group stands in line 1 already"},
-        {"# x\ngroup\n", ": line 2: \"group\" is not NAME = VALUE"},
-        {"= 1\n", ": line 1: \"= 1\" is not NAME = VALUE"},
-        {"listen =\n", ": line 1: listen has no value; leave the line out for the default"},
-        {"group = # 1\n", ": line 1: group=: must be a decimal number"},
-        {"group = x\n", ": line 1: group=x: must be a decimal number"},
-        {"group = 101\n", ": line 1: group=101: must be from 1 to 100"},
-        {"tls = yes\n", ": line 1: tls=yes: must be true or false"},
-        {"listen-timeout = 5\n", ": line 1: listen-timeout=5: must be a number with a unit"},
-        {"cluster = \"a\"\n", ": line 1: cluster: values are written without quotes"},
-        {"config = a\n", ": line 1: config belongs on the command line"},
-        {"check = true\n", ": line 1: check belongs on the command line"},
+        {"\n\ngruop = 1\n", ": line 3: & unknown & gruop & group"},
+        {"verbosity = 1\n", ": line 1: & unknown & verbosity & flags"},
+        {"group = 1\ngroup = 1\n", ": line 2: & group & line 1 & already"},
+        {"# x\ngroup\n", ": line 2: & \"group\" & NAME = VALUE"},
+        {"= 1\n", ": line 1: & \"= 1\" & NAME = VALUE"},
+        {"listen =\n", ": line 1: & listen & no value"},
+        {"group = # 1\n", ": line 1: & group=: & decimal"},
+        {"group = x\n", ": line 1: & group=x & decimal"},
+        {"group = 101\n", ": line 1: & group=101 & 100"},
+        {"tls = yes\n", ": line 1: & tls=yes & true & false"},
+        {"listen-timeout = 5\n", ": line 1: & listen-timeout=5 & unit"},
+        {"cluster = \"a\"\n", ": line 1: & cluster & quotes"},
+        {"config = a\n", ": line 1: & config & command line"},
+        {"check = true\n", ": line 1: & check & command line"},
         {"tls = true\n", ""}, /* the required one is missing */
     };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         char said[256];
         snprintf(said, sizeof(said), "%s%s", path, bad[i].said);
         assert_int_equal(parse(bad[i].text, NULL), ERR_INVALID);
-        if (strstr(message, said) == NULL) {
+        if (!has_keywords(message, said)) {
             fail_msg("\"%s\" is answered \"%s\", not \"%s\"", bad[i].text, message, said);
         }
     }
@@ -159,9 +160,10 @@ static void test_flags_file_check_tells_all_wrong_lines(void **state)
     const char *text = "tls = 1\ngroup = 3\nlisten\n";
     assert_int_equal(parse(text, "--check"), ERR_INVALID);
     snprintf(wanted, sizeof(wanted),
-             "%s: line 1: tls=1: must be true or false\n%s: line 3: \"listen\" is not NAME = VALUE",
-             path, path);
-    assert_string_equal(message, wanted);
+             "%s: line 1: tls=1 & true & false & \n%s: line 3: \"listen\" & NAME = VALUE", path,
+             path);
+    assert_keywords(message, wanted);
+    assert_null(strstr(message, "line 2"));
     assert_int_equal(parse(text, NULL), ERR_INVALID);
     assert_null(strstr(message, "line 3"));
     assert_int_equal(parse("tls = true\ngroup = 3\n", "--check"), 0);

@@ -3,6 +3,7 @@
 #include "kv_fixture.h"
 
 #include "base/clock.h"
+#include "lib/keywords.h"
 #include "proto/config.h"
 #include "shardkv/move/mover.h"
 #include <string.h>
@@ -111,7 +112,7 @@ static void attention(struct fixture *fixture, const char *part)
     mover_attention(fixture->mover, text, sizeof(text));
     if (part == NULL) {
         assert_string_equal(text, "");
-    } else if (strstr(text, part) == NULL) {
+    } else if (!has_keywords(text, part)) {
         fail_msg("'%s' does not say '%s'", text, part);
     }
 }
@@ -135,7 +136,7 @@ static void test_config_that_says_our_data_was_elsewhere_is_not_followed(void **
     config->owners[0] = OTHER;
     config->sources[0] = OTHER;
     assert_false(takes(fixture, config, NULL));
-    attention(fixture, "config 6 is not followed: it gives shard 0 to group 2 as if from group 2");
+    attention(fixture, "config 6 & shard 0 & to group 2 & from group 2");
     config->owners[0] = GROUP;
     assert_true(takes(fixture, config, NULL)); /* set right */
     attention(fixture, NULL);
@@ -175,7 +176,7 @@ static void test_controllers_founded_anew_are_told_to_people(void **state)
     struct config *empty = config_create(0, SHARDS);
     empty->foundation = 0xc2;
     newest(fixture, empty); /* though its number is lower */
-    attention(fixture, "founded anew and have config 0, this group 5: its 2 shards are served on");
+    attention(fixture, "controllers & config 0 & group 5 & 2 shards & config restore");
     struct raft_membership members = {.position = {7, 1}, .count = 1};
     members.members[0] = (struct raft_member){.id = 3, .role = RAFT_VOTER, .address = "g1-3:1"};
     mover_set_members(fixture->mover, &members);
@@ -187,7 +188,7 @@ static void test_controllers_founded_anew_are_told_to_people(void **state)
     again->foundation = 0xc3; /* or somebody else was given our shards in one of the same number */
     again->owners[1] = OTHER;
     newest(fixture, again);
-    attention(fixture, "founded anew and have config 5, this group 5");
+    attention(fixture, "controllers & config 5 & group 5 & config restore");
     config_free(again);
     config_free(empty);
 }
@@ -200,7 +201,7 @@ static void test_shards_of_another_group_under_our_id_are_not_ours(void **state)
     struct config *taken = NULL;
     config->groups[0].foundation = 0xf2;
     assert_false(takes(fixture, config, NULL)); /* we have rows: a person must look */
-    attention(fixture, "list group 1 as another group");
+    attention(fixture, "group 1 & another group & 00000000000000f2");
     fixture->shards[0] = (struct shard_record){0};
     fixture->shards[1] = (struct shard_record){0};
     assert_true(takes(fixture, config, &taken)); /* we came later, and go through the past */

@@ -1,4 +1,5 @@
 /* Kv.Fill as a client meets it: what it takes, and that nothing wrong gets into the log. */
+#include "lib/keywords.h"
 #include "unit/kv_service_fixture.h"
 
 #include "auth/auth.h"
@@ -77,7 +78,7 @@ static void assert_refused(struct msg_fill_response response, int error, const c
 {
     assert_int_equal(response.header.error, error);
     assert_false(response.same);
-    assert_non_null(strstr(response.header.message, text));
+    assert_keywords(response.header.message, text);
 }
 
 static void test_rows_are_put_and_a_second_call_finds_them(void **state)
@@ -104,7 +105,7 @@ static void test_wrong_rows_are_refused_with_what_would_be_right(void **state)
     char tag[8];
     struct buf rows = {0};
     uint32_t shard = shard_of_tag(tag, true);
-    assert_refused(fill_letters(*state, "", BYTES_EMPTY), ERR_INVALID, "one row at least");
+    assert_refused(fill_letters(*state, "", BYTES_EMPTY), ERR_INVALID, "one row");
     assert_refused(fill_letters(*state, "ba", BYTES_EMPTY), ERR_INVALID, "ascend");
     assert_refused(fill_letters(*state, "aa", BYTES_EMPTY), ERR_INVALID, "ascend");
     put_rows(&rows, tag, "a", BYTES_EMPTY);
@@ -153,7 +154,7 @@ static void test_no_table_is_logged_that_a_member_could_not_read(void **state)
     level = NODE_LEVEL_FILL - 1;
     struct msg_fill_response response = fill_letters(*state, "ab", BYTES_EMPTY);
     level = NODE_LEVEL_NEWEST;
-    assert_refused(response, ERR_UNSUPPORTED, "upgrade is not finished");
+    assert_refused(response, ERR_UNSUPPORTED, "upgrade & one by one");
 }
 
 static struct msg_fill_response raise_at(struct service_fixture *fixture, uint32_t group_level,

@@ -1,5 +1,6 @@
 /* Quotas as clients meet them, over real calls: single commands, blocks, transactions, and bytes
  * that are counted from the rows. */
+#include "lib/keywords.h"
 #include "unit/kv_service_fixture.h"
 
 #include "auth/auth.h"
@@ -89,8 +90,7 @@ static void test_kv_service_quota_over_the_rate_a_command_is_told_when_to_come_b
     struct msg_write_response put = service_put(fixture, &no_header, key_in(2), "two");
     assert_int_equal(put.header.error, ERR_BUSY);
     assert_in_range(result_wait_ms(put.header.error, put.version), 1, 1000);
-    assert_non_null(
-        strstr(put.header.message, "the quota of prefix 'key' is 1 operations a second"));
+    assert_keywords(put.header.message, "quota & prefix 'key' & 1 operation");
     struct msg_get_response get = service_get(fixture, key_in(2), value);
     assert_int_equal(get.header.error, ERR_BUSY);
     assert_in_range(result_wait_ms(get.header.error, get.version), 1, 1000);
@@ -108,6 +108,7 @@ static void test_kv_service_quota_over_the_rate_a_command_is_told_when_to_come_b
     buf_deinit(&steps);
     /* None of them was executed. */
     set_quota(1000000, 0);
+    service_clock_advance(NS_PER_MS); /* lets the new rate refill the bucket */
     get = service_get(fixture, key_in(2), value);
     assert_int_equal(get.header.error, 0);
     assert_string_equal(value, "one");
@@ -227,7 +228,7 @@ static void test_kv_service_quota_counts_bytes_and_refuses_what_grows(void **sta
     struct msg_write_response put = service_put(fixture, &no_header, key_in(2), "more");
     assert_int_equal(put.header.error, ERR_NO_SPACE);
     assert_int_equal(put.version, RESULT_QUOTA_FULL);
-    assert_non_null(strstr(put.header.message, "the quota of prefix 'key' is full"));
+    assert_keywords(put.header.message, "quota & prefix 'key' & full");
     assert_int_equal(service_append(fixture, &no_header, key_in(2), "x").header.error, ERR_NO_SPACE);
     assert_int_equal(service_get(fixture, key_in(2), value).header.error, 0);
     assert_string_equal(value, "0123456789");

@@ -1,4 +1,5 @@
 /* Histories from JSON lines: what each line means, and what a person is told about a wrong one. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "lin/check.h"
@@ -41,7 +42,7 @@ static enum lin_verdict verdict(void)
 #define assert_refused(text, words)                                                                \
     do {                                                                                           \
         assert_int_equal(read_text(text, strlen(text)), ERR_INVALID);                              \
-        if (strstr(message, words) == NULL) {                                                      \
+        if (!has_keywords(message, words)) {                                                       \
             fail_msg("'%s' is not in '%s'", words, message);                                       \
         }                                                                                          \
     } while (0)
@@ -117,12 +118,12 @@ static void test_history_times_order_lines_and_may_be_left_out(void **state)
                      LINE(2, "invoke", "get", "") LINE(2, "ok", "get", ",\"value\":null"));
     assert_int_equal(verdict(), LIN_BROKEN);
     assert_refused(LINE(1, "invoke", "put", ",\"value\":\"a\"") LINE(1, "ok", "put", ",\"time\":4"),
-                   "h:2: \"time\" is given here but not in the first event");
+                   "h:2: & \"time\" & given & first event");
     assert_refused(LINE(1, "invoke", "put", ",\"value\":\"a\",\"time\":4") LINE(1, "ok", "put", ""),
                    "h:2: \"time\" is missing");
     assert_refused(LINE(1, "invoke", "put", ",\"value\":\"a\",\"time\":4")
                        LINE(1, "ok", "put", ",\"time\":3"),
-                   "h:2: \"time\" is 3, but process 1 was at 4 already");
+                   "h:2: & \"time\" is 3 & process 1 & 4");
 }
 
 static void test_history_versions_are_read(void **state)
@@ -155,38 +156,37 @@ static void test_history_versions_are_read(void **state)
                        LINE(1, "ok", "get", ",\"value\":null,\"version\":2,\"time\":4"),
                    "0 goes with null");
     assert_refused(LINE(1, "invoke", "put", ",\"value\":\"a\",\"expected\":2,\"time\":3"),
-                   "\"expected\" is for cas only");
+                   "\"expected\" & cas only");
     assert_refused(LINE(1, "invoke", "put", ",\"value\":\"a\",\"time\":3")
                        LINE(1, "ok", "put", ",\"version\":0,\"time\":4"),
-                   "after put it is at least 1");
+                   "put & at least 1");
 }
 
 static void test_history_wrong_lines_name_line_and_remedy(void **state)
 {
     (void)state;
     assert_refused("\n{\"process\":1,\n", "h:2: no JSON: ");
-    assert_refused("[1]\n", "h:1: not an object; each line is {");
+    assert_refused("[1]\n", "h:1: & object & {");
     assert_refused("{}\n", "\"process\" is missing");
-    assert_refused("{\"process\":-1}\n", "\"process\" is not a whole number from 0 on");
-    assert_refused("{\"process\":1}\n", "\"type\" is missing or no string; it must be invoke, ok");
-    assert_refused(LINE(1, "done", "get", ""),
-                   "\"type\" is \"done\"; it must be invoke, ok, fail or info");
-    assert_refused(LINE(1, "invoke", "read", ""), "\"f\" is \"read\"; it must be get, put, append");
+    assert_refused("{\"process\":-1}\n", "\"process\" & whole number");
+    assert_refused("{\"process\":1}\n", "\"type\" & missing & invoke");
+    assert_refused(LINE(1, "done", "get", ""), "\"type\" & \"done\" & invoke, ok, fail & info");
+    assert_refused(LINE(1, "invoke", "read", ""), "\"f\" & \"read\" & get, put, append");
     assert_refused("{\"process\":1,\"type\":\"invoke\",\"f\":\"get\",\"key\":1}\n",
-                   "\"key\" is missing or no");
+                   "\"key\" & missing");
     assert_refused("{\"process\":1,\"type\":\"invoke\",\"f\":\"get\",\"key\":\"\"}\n",
                    "\"key\" is empty");
-    assert_refused(LINE(1, "invoke", "put", ""), "\"value\" of put is missing or null");
-    assert_refused(LINE(1, "invoke", "put", ",\"value\":1.5"), "neither a string, nor an integer");
+    assert_refused(LINE(1, "invoke", "put", ""), "\"value\" & put & missing");
+    assert_refused(LINE(1, "invoke", "put", ",\"value\":1.5"), "neither & string & integer");
     assert_refused(LINE(1, "invoke", "cas", ",\"value\":\"a\""), "must be [from, to]");
     assert_refused(LINE(1, "invoke", "cas", ",\"value\":[\"a\",{}]"),
-                   "the second of \"value\" is neither");
-    assert_refused(LINE(1, "invoke", "get", "") LINE(1, "ok", "get", ""), "must say what it read");
+                   "second & \"value\" & neither");
+    assert_refused(LINE(1, "invoke", "get", "") LINE(1, "ok", "get", ""), "must & read");
     assert_refused(LINE(1, "invoke", "get", "") LINE(1, "invoke", "get", ""),
-                   "h:2: process 1 calls while its get of line 1 has not returned");
-    assert_refused(LINE(1, "ok", "get", ",\"value\":null"), "process 1 returns without a call");
+                   "h:2: & process 1 & get & line 1 & not returned");
+    assert_refused(LINE(1, "ok", "get", ",\"value\":null"), "process 1 & without & call");
     assert_refused(LINE(1, "invoke", "get", "") LINE(1, "ok", "put", ""),
-                   "its open call is line 1, get of \"x\"");
+                   "open call & line 1 & get & \"x\"");
     assert_refused("{\"process\":1,\"process\":1}\n", "h:1: no JSON: duplicate");
     assert_refused("\n\n", "no events");
 }

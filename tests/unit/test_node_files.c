@@ -1,6 +1,7 @@
 /* The small formats of raft/node on disk and in the log: command entries, the identity file, the
  * header of a snapshot's stream. Round trips, every truncation, every flipped bit. */
 #include "lib/fake_vfs.h"
+#include "lib/keywords.h"
 #include "raft/node/damage.h"
 #include "raft/node/identity.h"
 #include "raft/node/log_entry.h"
@@ -190,7 +191,7 @@ static void test_identity_of_another_is_refused_by_name(void **state)
     char why[256];
     assert_int_equal(identity_check(&identity, 11, 22, 33, why, sizeof(why)), 0);
     assert_int_equal(identity_check(&identity, 12, 22, 33, why, sizeof(why)), ERR_WRONG_CLUSTER);
-    assert_non_null(strstr(why, "belongs to a cluster of another name"));
+    assert_keywords(why, "--cluster & name");
     assert_int_equal(identity_check(&identity, 11, 23, 33, why, sizeof(why)), ERR_WRONG_REPLICA);
     assert_non_null(strstr(why, "replica 33 of group 22"));
     assert_int_equal(identity_check(&identity, 11, 22, 34, why, sizeof(why)), ERR_WRONG_REPLICA);

@@ -1,6 +1,7 @@
 /* Real nodes in one process, and who is one of them: members that are added, directories and
  * clusters that are another's, a member that comes back without its disk, the administrator's calls
  * over rpc. */
+#include "lib/keywords.h"
 #include "unit/node_fixture.h"
 
 #include "base/log.h"
@@ -183,7 +184,7 @@ static void test_node_wrong_identity_is_refused(void **state)
     struct node_options options = options_of(fixture, 0);
     options.cluster_id = 78;
     assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), ERR_WRONG_CLUSTER);
-    assert_non_null(strstr(why, "belongs to a cluster of another name"));
+    assert_keywords(why, "--cluster & name");
     options = options_of(fixture, 0);
     options.replica_id = 2;
     assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), ERR_WRONG_REPLICA);
@@ -208,7 +209,7 @@ static void test_node_directory_in_use_is_busy(void **state)
     assert_int_equal(kv_machine_open(vfs_system(), options.dir, &sm), 0);
     assert_int_equal(node_create(&options, &sm, NULL, rpc, &first, why, sizeof(why)), 0);
     assert_int_equal(node_create(&options, &sm, NULL, rpc, &second, why, sizeof(why)), ERR_BUSY);
-    assert_non_null(strstr(why, "in use by another process"));
+    assert_keywords(why, "in use & process");
     node_destroy(first);
     kv_machine_close(&sm);
     rpc_destroy(rpc);

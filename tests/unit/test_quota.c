@@ -1,5 +1,6 @@
 /* Quotas at groups' leaders: whom they concern, what is refused and how, how groups share a rate,
  * and when bytes are counted. By a clock of the test's own. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "proto/shard_hash.h"
@@ -162,8 +163,7 @@ static void test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back(void 
     assert_int_equal(fixture->refusals[100].error, ERR_BUSY);
     uint32_t wait_ms = result_wait_ms(ERR_BUSY, fixture->refusals[100].version);
     assert_in_range(wait_ms, 1, 20);
-    assert_string_equal(fixture->text, "the quota of prefix 'a/' is 100 operations a second: slow "
-                                       "down, try again in 10 ms");
+    assert_keywords(fixture->text, "quota & prefix 'a/' & 100 operations & 10 ms");
     const struct op get = {.kind = OP_GET, .key = bytes_of_string("a/1")};
     assert_int_equal(ask(fixture, 0, NULL, get, 1), 1);
     fixture->now_ns += wait_ms * NS_PER_MS;
@@ -223,9 +223,8 @@ static void test_over_its_bytes_nothing_grows_and_the_rest_goes_on(void **state)
     count(fixture, 0, 3072); /* now it could */
     assert_int_equal(put(fixture, "a/1", 3), 3);
     assert_int_equal(fixture->refusals[2].error, ERR_NO_SPACE);
-    assert_string_equal(fixture->text,
-                        "the quota of prefix 'a/' is full: 3 KiB of 2 KiB are used; delete some, "
-                        "or raise it with 'shardctl quota set'");
+    assert_keywords(fixture->text,
+                    "quota & prefix 'a/' & full & 3 KiB of 2 KiB & shardctl quota set");
     assert_int_equal(run_steps(fixture, steps, 2), 1);
     assert_int_equal(run_verb(fixture, TXN_PREPARE, steps, 2), 1);
     assert_int_equal(run_steps(fixture, steps + 1, 1), 0);

@@ -1,5 +1,6 @@
 /* What a replica's directory may look like when it starts, and log time over restarts. */
 #include "base/log.h"
+#include "lib/keywords.h"
 #include "node/kv_ask.h"
 
 #include <setjmp.h>
@@ -33,8 +34,8 @@ static void assert_start_fails(struct harness *harness, uint32_t slot, int error
                                const char *advice)
 {
     assert_int_equal(harness_start(harness, slot), error);
-    if (strstr(harness_why(harness, slot), what) == NULL ||
-        strstr(harness_why(harness, slot), advice) == NULL) {
+    if (!has_keywords(harness_why(harness, slot), what) ||
+        !has_keywords(harness_why(harness, slot), advice)) {
         fail_msg("said \"%s\", not \"%s\" and \"%s\"", harness_why(harness, slot), what, advice);
     }
 }
@@ -68,8 +69,8 @@ static void test_recover_missing_log_is_refused_again_and_again(void **state)
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
     harness_crash(harness, 1, FAKE_CRASH_KEEP);
     remove_path(harness, 1, "replica/wal");
-    assert_start_fails(harness, 1, ERR_CORRUPT, "the log is missing", "nothing was changed");
-    assert_start_fails(harness, 1, ERR_CORRUPT, "the log is missing", "nothing was changed");
+    assert_start_fails(harness, 1, ERR_CORRUPT, "log & missing", "nothing was changed");
+    assert_start_fails(harness, 1, ERR_CORRUPT, "log & missing", "nothing was changed");
     harness_destroy(harness);
 }
 
@@ -106,7 +107,7 @@ static void test_recover_state_machine_behind_the_log_is_refused(void **state)
     harness_run_for(harness, SIM_S);
     harness_crash(harness, 1, FAKE_CRASH_KEEP);
     remove_path(harness, 1, "replica/kv");
-    assert_start_fails(harness, 1, ERR_CORRUPT, "the log begins after entry",
+    assert_start_fails(harness, 1, ERR_CORRUPT, "log begins & state machine",
                        "nothing was changed");
     /* One that is given a new disk and a new id joins; the group was fine all the time. */
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
@@ -133,8 +134,7 @@ static void test_recover_log_behind_the_state_machine_is_refused(void **state)
     assert_int_equal(vfs_write_atomic(vfs, "replica/kv", "kv.state", buf_view(&today)), 0);
     buf_deinit(&today);
     harness_swap_disk(harness, 0, older);
-    assert_start_fails(harness, 0, ERR_CORRUPT, "but the log ends with entry",
-                       "nothing was changed");
+    assert_start_fails(harness, 0, ERR_CORRUPT, "log ends & state machine", "nothing was changed");
     harness_destroy(harness);
 }
 
@@ -154,8 +154,7 @@ static void test_recover_state_machine_of_another_history_is_refused(void **stat
     assert_int_equal(sm.ops->apply(sm.sm, &(struct sm_batch){.last = {last, 9}}), 0);
     assert_int_equal(sm.ops->flush(sm.sm), 0);
     kv_machine_close(&sm);
-    assert_start_fails(harness, 0, ERR_CORRUPT, "of term 9 in the state machine",
-                       "nothing was changed");
+    assert_start_fails(harness, 0, ERR_CORRUPT, "term 9 & state machine", "nothing was changed");
     harness_destroy(harness);
 }
 

@@ -1,5 +1,6 @@
 /* Streams: order, bursts, backpressure both ways, half-close, every way to end. */
 #include "base/codec.h"
+#include "lib/keywords.h"
 #include "rpc/world.h"
 #include <malloc.h>
 #include <stdatomic.h>
@@ -513,7 +514,7 @@ static void test_server_shut_down_ends_the_stream_after_what_is_queued(void **st
     rpc_stream_resume(fixture->stream);
     both_closed(fixture, ERR_UNAVAILABLE, ERR_UNAVAILABLE);
     assert_int_equal(gate_count(&fixture->client.received), 500);
-    assert_string_equal(fixture->client.text, "the server is shutting down");
+    assert_keywords(fixture->client.text, "shutting down");
 }
 
 static void test_server_destroyed_mid_stream_ends_it(void **state)

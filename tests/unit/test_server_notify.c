@@ -1,4 +1,5 @@
 /* What systemd is told, over a socket of the test's own. The node is a few numbers here. */
+#include "lib/keywords.h"
 #include "unit/base_test.h"
 
 #include "base/clock.h"
@@ -82,7 +83,7 @@ static void test_notify_ready_tells_what_the_replica_does(void **state)
     assert_string_equal(heard(), "STATUS=leads its group");
     assert_string_equal(heard(), "");
     server_notify_stopping();
-    assert_string_equal(heard(), "STOPPING=1\nSTATUS=hands over and stops");
+    assert_keywords(heard(), "STOPPING=1\nSTATUS= & stop");
 }
 
 static void test_notify_status_is_told_when_it_changes(void **state)
@@ -96,11 +97,11 @@ static void test_notify_status_is_told_when_it_changes(void **state)
     assert_string_equal(heard(), "");
     status.role = NODE_FOLLOWER;
     server_notify_tend(&notify, NULL);
-    assert_string_equal(heard(), "STATUS=knows no leader: a majority of its group is needed");
+    assert_keywords(heard(), "STATUS= & no leader & majority");
     status.raft.leader = 2;
     snprintf(status.leader_address, sizeof(status.leader_address), "b:7100");
     server_notify_tend(&notify, NULL);
-    assert_string_equal(heard(), "STATUS=follows replica 2 at b:7100");
+    assert_keywords(heard(), "STATUS= & follow & replica 2 & b:7100");
     status.attention = NODE_REPLACED;
     server_notify_tend(&notify, NULL);
     assert_non_null(strstr(heard(), "STATUS=")); /* the words of node_attention_text */

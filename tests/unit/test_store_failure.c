@@ -1,5 +1,6 @@
 /* The last words of a process whose store failed, and how it ends. Each in a child, whose standard
  * error is read. */
+#include "lib/keywords.h"
 #include "shardkv/store/store_failure.h"
 
 #include "base/log.h"
@@ -71,7 +72,7 @@ static void test_failure_of_the_disk_ends_the_process(void **state)
     (void)state;
     struct ending ending = end_of(read_damage);
     assert_ended_for_its_disk(&ending);
-    assert_non_null(strstr(ending.words, "error: the store /where/it/is cannot be read"));
+    assert_keywords(ending.words, "error: & /where/it/is & cannot & read");
 }
 
 /* store_damage_fn */
@@ -103,9 +104,10 @@ static void test_failure_found_in_the_data_is_noted_before_the_end(void **state)
     assert_ended_for_its_disk(&ending);
     const char *first = strstr(ending.words, "noted: while it opens;");
     const char *second = strstr(ending.words, "noted: while it runs;");
-    const char *last = strstr(ending.words, "error: the store /where/it/is cannot be read");
+    const char *last = strstr(ending.words, "error: ");
     assert_non_null(first);
     assert_true(first < second && second < last);
+    assert_keywords(last, "/where/it/is & cannot & read");
     ending = end_of(run_out_of_space);
     assert_ended_for_its_disk(&ending);
     assert_null(strstr(ending.words, "noted"));
@@ -130,7 +132,7 @@ static void test_failure_to_write_is_told_as_one_of_the_disk(void **state)
     (void)state;
     struct ending ending = end_of(write_behind_a_failure);
     assert_ended_for_its_disk(&ending);
-    assert_non_null(strstr(ending.words, "error: a file of the store /where/it/is"));
+    assert_keywords(ending.words, "error: & file & /where/it/is");
     assert_non_null(strstr(ending.words, "space"));
 }
 

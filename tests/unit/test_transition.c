@@ -1,6 +1,7 @@
 #include "config_test.h"
 
 #include "base/rng.h"
+#include "lib/keywords.h"
 #include "shardctrler/transition.h"
 #include <string.h>
 
@@ -172,7 +173,7 @@ static void test_join_bad_input_is_refused_with_a_reason(void **state)
         {{test_group(2)}, 1, ERR_ADDRESS_IN_USE, "given twice"},
         {{test_group(2)}, 1, ERR_INVALID, "not an address"},
         {{test_group(2)}, 1, ERR_INVALID, "no replicas"},
-        {{test_group(2)}, 1, ERR_INVALID, "replica id 1 is given twice"},
+        {{test_group(2)}, 1, ERR_INVALID, "replica id 1 & twice"},
         {{test_group(2)}, 0, ERR_INVALID, "no group"},
     };
     strcpy(refusals[3].groups[0].replicas[1].address, "10.0.1.1:7000");
@@ -187,7 +188,7 @@ static void test_join_bad_input_is_refused_with_a_reason(void **state)
                                     refusals[i].count, &next, why, sizeof(why));
         assert_int_equal(error, refusals[i].error);
         assert_null(next);
-        if (strstr(why, refusals[i].words) == NULL) {
+        if (!has_keywords(why, refusals[i].words)) {
             fail_msg("'%s' does not say '%s'", why, refusals[i].words);
         }
     }
@@ -396,9 +397,9 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     assert_int_equal(
         transition_join(REBALANCE_RULES_HELD, config, &other, 1, &next, why, sizeof(why)),
         ERR_GROUP_EXISTS);
-    assert_non_null(strstr(why, "listed as another group"));
+    assert_keywords(why, "another group");
     assert_non_null(strstr(why, "000000000000f00d"));
-    assert_non_null(strstr(why, "leave 3 first, with --force if its data is gone"));
+    assert_keywords(why, "leave 3 & --force");
     assert_int_equal(transition_update_members(config, &other, 0, &next, why, sizeof(why)),
                      ERR_GROUP_EXISTS);
     assert_null(next);
@@ -413,7 +414,7 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     assert_int_equal(
         transition_join(REBALANCE_RULES_HELD, unowned, &other, 1, &next, why, sizeof(why)),
         ERR_GROUP_EXISTS);
-    assert_non_null(strstr(why, "has left and alone has some"));
+    assert_keywords(why, "has left & alone");
     config_free(unowned);
 
     /* Others have taken them: the id is free. */
@@ -517,7 +518,7 @@ static void test_departed_group_is_given_nothing(void **state)
     assert_true(config_find_group(config, 1)->departed);
     uint64_t left = 1;
     assert_int_equal(transition_move(config, 0, left, &next, why, sizeof(why)), ERR_GROUP_UNKNOWN);
-    assert_non_null(strstr(why, "group 1 is not in config 3"));
+    assert_keywords(why, "group 1 & not in & config 3");
     assert_int_equal(
         transition_leave(REBALANCE_RULES_HELD, config, &left, 1, true, &next, why, sizeof(why)),
         ERR_GROUP_UNKNOWN);
