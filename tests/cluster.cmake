@@ -35,6 +35,7 @@ skv_cluster_suite(rolling SOURCES cluster/rolling_suite.c cluster/append_load.c 
     TESTS ForwardAndBack StopsAtTheFirstTrouble)
 set_property(TEST rolling.ForwardAndBack APPEND PROPERTY
     ENVIRONMENT SHARDKV_OLD_BIN_DIR=${CMAKE_BINARY_DIR}/release-programs/bin)
+set_property(TEST rolling.ForwardAndBack PROPERTY SKIP_RETURN_CODE 77)
 set_property(TEST rolling.ForwardAndBack PROPERTY FIXTURES_REQUIRED ReleasePrograms)
 
 skv_cluster_suite(addresses SOURCES cluster/addresses_suite.c cluster/append_load.c USES client rpc proto base

@@ -4,6 +4,7 @@
 #
 #   tests/soak.sh [--minutes N] [--jobs J] [--seed S] [--test NAME] [--results FILE] [--build DIR] [--no-build]
 #   tests/soak.sh --mixed [--minutes N] [--seed S] [--build DIR] [--no-build] [-- FLAGS]
+#   tests/soak.sh --faults [--minutes N] [--each SECONDS] [--seed S] [--test NAME] [--build DIR] [--no-build]
 #
 #   --minutes N      how long (10); 0.5 is half a minute
 #   --jobs J         processes at a time (1)
@@ -13,6 +14,10 @@
 #   --build DIR      the build directory (build/release); --no-build takes the programs as they are
 #   --table          runs nothing: prints the sums in --results as a table
 #   --mixed          runs the mixed-workload test on real processes instead; FLAGS go to tests/mixed/main.py
+#   --faults         runs the fault tests on real processes instead, one at a time and each with a new seed. --test takes a
+#                    name from fault_suite --list, CrashPoints or JoinsAndLeavesWithKills. A failure prints the command
+#                    that replays it; its logs and data are kept in build/soak-failures/<test>-<seed>/
+#   --each SECONDS   with --faults: how long each test injects faults (60)
 #
 # Every 10 seconds a line says how far it is. A seed that fails is kept in build/soak-failures/<test>-<seed>/: `command` replays
 # it, `output` is what it said, `trace.gz` the end of what happened. SIGINT ends the soak like its time does. The last lines are
@@ -39,6 +44,8 @@ build=build/release
 make=1
 table=0
 mixed=0
+faults=0
+each=60
 tests=()
 while [ $# -gt 0 ]; do
     case $1 in
@@ -47,11 +54,12 @@ while [ $# -gt 0 ]; do
         minutes=$2
         shift
         ;;
-    --jobs | --seed)
+    --jobs | --seed | --each)
         [[ ${2:-} =~ ^[0-9]+$ ]] || refuse "$1 takes a whole number"
         case $1 in
         --jobs) jobs=$2 ;;
         --seed) seed=$2 ;;
+        --each) each=$2 ;;
         esac
         shift
         ;;
@@ -67,6 +75,7 @@ while [ $# -gt 0 ]; do
     --no-build) make=0 ;;
     --table) table=1 ;;
     --mixed) mixed=1 ;;
+    --faults) faults=1 ;;
     --)
         shift
         [ $mixed = 1 ] || refuse "flags after -- need --mixed"
@@ -107,6 +116,8 @@ fi
 
 seconds=$(awk -v minutes="$minutes" 'BEGIN { printf "%d", minutes * 60 }')
 [ "$seconds" -gt 0 ] && [ "$jobs" -gt 0 ] || refuse "--minutes and --jobs are more than 0"
+[ $faults = 0 ] || [ "$mixed $jobs" = "0 1" ] || refuse "--faults cannot be combined with --mixed or --jobs"
+[ "$each" -gt 0 ] || refuse "--each must be more than 0"
 seed=${seed:-$(date +%s)000}
 
 launcher=()
@@ -116,6 +127,8 @@ fi
 targets=(sim_suite raft_suite)
 if [ $mixed = 1 ]; then
     targets=(bin/{shardkv,shardctrler,shardctl,shardkv-worker,lincheck} lib/libshardkv.so)
+elif [ $faults = 1 ]; then
+    targets=(bin/{shardkv,shardctrler,shardctl,lincheck} {fault,crash_points,cluster}_suite)
 fi
 if [ $make = 1 ]; then
     echo "== build ($build)"
@@ -129,6 +142,103 @@ fi
 if [ $mixed = 1 ]; then
     exec tests/mixed/main.py --build "$build" --minutes "$minutes" --seed "$seed" "$@"
 fi
+
+# ---- --faults ----
+
+fault_suite_of() { # TEST
+    case $1 in
+    CrashPoints) echo "$build/tests/crash_points_suite" ;;
+    JoinsAndLeavesWithKills) echo "$build/tests/cluster_suite" ;;
+    *) echo "$build/tests/fault_suite" ;;
+    esac
+}
+
+run_fault_test() { # TEST SEED
+    local name=$1 dir=$root/build/soak-failures/$1-$2 code=0
+    local command=(env SHARDKV_BIN_DIR="$build/bin" SHARDKV_SOURCE_DIR="$root" FAULT_SEED="$2" FAULT_SECONDS="$each"
+        FAULT_MOVE_SECONDS=5-15 "$(fault_suite_of "$name")" "$name")
+    echo "== $name seed $2 ($SECONDS of $seconds s)"
+    rm -rf "$dir"
+    mkdir -p "$dir"
+    running_dir=$dir
+    TMPDIR=$dir timeout --kill-after=5 $((each * 2 + 600)) "${command[@]}" >"$dir/output" 2>&1 &
+    child=$!
+    wait "$child" || code=$?
+    child=
+    case $code in
+    0)
+        passed[$name]=$((${passed[$name]:-0} + 1))
+        grep -E '^[0-9]+ (rounds|points|joins)' "$dir/output" | tail -n 1 | tee -a "$work/totals" | sed 's/^/   /' || true
+        rm -rf "$dir"
+        ;;
+    77)
+        skipped[$name]=$(grep '^SKIP: ' "$dir/output" | tail -n 1)
+        echo "   ${skipped[$name]}"
+        rm -rf "$dir"
+        ;;
+    *)
+        failed[$name]=$((${failed[$name]:-0} + 1))
+        tail -n 15 "$dir/output" | sed 's/^/   | /'
+        echo "${command[*]@Q}" >"$dir/command"
+        printf 'FAILED %s seed %s with exit code %s: %s\n   replay: %s\n' "$name" "$2" "$code" "$dir" "${command[*]}" |
+            tee -a "$work/failed"
+        ;;
+    esac
+}
+
+end_fault_soak() {
+    if [ -n "$child" ]; then
+        kill "$child" 2>/dev/null || true # timeout passes the signal on to the test and its servers
+        wait "$child" || true
+        rm -rf "$running_dir"
+    fi
+    local name
+    echo "== summary after $SECONDS s"
+    for name in "${tests[@]}"; do
+        echo "$name: ${skipped[$name]:-${passed[$name]:-0} passed, ${failed[$name]:-0} failed}"
+    done
+    grep -E '^[0-9]+ rounds, ' "$work/totals" | grep -oE '[0-9]+ (rounds|done|reads|unknown|moves|kills|cuts|pauses|changes)' |
+        awk '{ if (!($2 in sum)) names[++count] = $2; sum[$2] += $1 }
+             END { for (i = 1; i <= count; i++) printf "%d %s%s", sum[names[i]], names[i], (i < count ? ", " : "\n") }' || true
+    cat "$work/failed"
+    [ ${#failed[@]} = 0 ] || exit 1
+    if [ ${#passed[@]} = 0 ]; then
+        echo "SKIP: no fault test ran to its end"
+        exit 77
+    fi
+    exit 0
+}
+
+if [ $faults = 1 ]; then
+    build=$(realpath -m "$build")
+    [ -x "$build/tests/fault_suite" ] || refuse "there is no $build/tests/fault_suite"
+    mapfile -t known < <("$build/tests/fault_suite" --list | sort -V)
+    known+=(CrashPoints JoinsAndLeavesWithKills)
+    [ ${#tests[@]} -gt 0 ] || tests=("${known[@]}")
+    for name in "${tests[@]}"; do
+        [[ " ${known[*]} " == *" $name "* ]] || refuse "no test '$name'; there are: ${known[*]}"
+    done
+    declare -A passed=() failed=() skipped=()
+    child=
+    work=$(mktemp -d)
+    touch "$work/totals" "$work/failed"
+    trap 'rm -rf "$work"' EXIT
+    trap end_fault_soak INT TERM
+    SECONDS=0
+    ran=1
+    while [ $ran = 1 ]; do
+        ran=0
+        for name in "${tests[@]}"; do
+            if [ -z "${skipped[$name]:-}" ] && [ "$SECONDS" -lt "$seconds" ]; then
+                run_fault_test "$name" "$seed"
+                seed=$((seed + 1))
+                ran=1
+            fi
+        done
+    done
+    end_fault_soak
+fi
+
 # A copy, so that whoever builds meanwhile does not change what runs.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -10,7 +10,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 server=$2
 minio=${SHARDKV_MINIO:-$(command -v minio)}
 if [ "$server" = minio ] && [ ! -x "$minio" ]; then
-    echo "skipped: there is no program minio on PATH, and SHARDKV_MINIO names none"
+    echo "SKIP: minio is not on PATH and SHARDKV_MINIO does not name it"
     exit 77
 fi
 

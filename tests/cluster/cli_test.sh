@@ -83,7 +83,7 @@ expect 2 "want: shardctl get" "$ctl" get several1 several2 --prefix
 json 'o["key_base64"] == "AP8=" and o["value_base64"] == "3q2+7w=="' "$ctl" get --hex 00ff
 refuse 2 "not hexadecimal" "$ctl" put --hex 0 00
 refuse 2 "the key has 4097 bytes" "$ctl" put "$(printf '%4097s' x)" v
-head -c 8388608 /dev/urandom >"$work/big"
+python3 -c 'import random, sys; sys.stdout.buffer.write(random.Random(1).randbytes(8388608))' >"$work/big"
 input=$work/big expect 0 "OK" "$ctl" put big -
 "$ctl" get big | cmp -s - "$work/big" || fail "8 MiB came back changed"
 refuse 1 "at most 8388608 bytes" "$ctl" append big x
@@ -91,7 +91,8 @@ refuse 1 "at most 8388608 bytes" "$ctl" append big x
 # ---- load and export, over kills
 
 python3 - "$work/rows" <<'P'
-import base64, json, os, sys
+import base64, json, random, sys
+random.seed(2)
 def part(name, raw):
     try:
         return {name: raw.decode()}
@@ -100,7 +101,7 @@ def part(name, raw):
 with open(sys.argv[1], "w") as out:
     for i in range(5000):
         key = b"row\xff\x00%d" % i if i % 3 == 0 else b"row%d" % i
-        row = part("key", key) | part("value", os.urandom(40) if i % 2 else b"\x00line\n%d" % i)
+        row = part("key", key) | part("value", random.randbytes(40) if i % 2 else b"\x00line\n%d" % i)
         out.write(json.dumps(row) + "\n")
 P
 leader() { # GROUP: the id of its leading replica

@@ -4,7 +4,7 @@
 #   encrypted_test.sh BIN_DIR
 # 77: no root, or a kernel without loop devices or encrypted folders.
 skip() {
-    echo "skipped: $1"
+    echo "SKIP: $1"
     exit 77
 }
 if [ -z "${ENCRYPTED_TEST_INSIDE:-}" ]; then # mounts of its own, which end with it
@@ -40,9 +40,9 @@ stop() {
 
 mkdir "$disk"
 truncate -s 128M "$work/image"
-mkfs.ext4 -q -F -b 4096 -O encrypt "$work/image" && mount -o loop "$work/image" "$disk" || skip "no ext4 in a file"
+mkfs.ext4 -q -F -b 4096 -O encrypt "$work/image" && mount -o loop "$work/image" "$disk" || skip "cannot mount an ext4 image"
 mkdir "$disk/plain" "$disk/secret"
-unlock || skip "this kernel encrypts no folders"
+unlock || skip "the kernel does not support directory encryption"
 start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 1
 replicas
 until_true 30 "$ctl" join --wait "2=$(at 2)" || fail "the encrypted replica does not join"

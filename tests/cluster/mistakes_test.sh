@@ -47,8 +47,14 @@ mkdir "$dir/closed" "$dir/readonly"
 mkdir "$dir/closed/inner"
 chmod 000 "$dir/closed"
 chmod 555 "$dir/readonly"
+if [ ${#as_nobody[@]} -gt 0 ]; then
+    # The user nobody may have no access to the build directory.
+    mkdir -m 755 "$dir/bin"
+    install -m 755 "$bin"/{shardkv,shardctrler,shardctl} "$dir/bin"
+    bin=$dir/bin
+fi
 if [ ${#as_nobody[@]} -gt 0 ] && ! "${as_nobody[@]}" "$bin/shardkv" --version >/dev/null 2>&1; then
-    echo "left out: nobody may not run $bin/shardkv, so a directory of somebody else cannot be tried"
+    echo "SKIP: the permission checks, because the user nobody cannot run $bin/shardkv"
 else
     # shellcheck disable=SC2046
     {

@@ -7,11 +7,11 @@ set -uo pipefail
 bin=$(cd "$1" && pwd)
 if [ "${2:-}" != inside ]; then
     for tool in unshare ip ss mount; do
-        command -v $tool >/dev/null || { echo "skipped: there is no $tool"; exit 77; }
+        command -v $tool >/dev/null || { echo "SKIP: $tool is not installed"; exit 77; }
     done
     apart=(unshare --mount --net)
     [ "$(id -u)" -eq 0 ] || apart+=(--user --map-root-user)
-    "${apart[@]}" ip link set lo up 2>/dev/null || { echo "skipped: no network of its own"; exit 77; }
+    "${apart[@]}" ip link set lo up 2>/dev/null || { echo "SKIP: cannot create a network namespace"; exit 77; }
     exec "${apart[@]}" "$0" "$bin" inside
 fi
 
@@ -52,7 +52,7 @@ write_names
 printf 'nameserver 127.0.0.1\n' >"$work/resolv"
 if ! mount --bind "$work/resolv" /etc/resolv.conf; then
     passed=true
-    echo "skipped: the name server cannot be chosen here"
+    echo "SKIP: cannot use the test's own DNS server"
     exit 77
 fi
 python3 "$(dirname "$0")/names.py" "$work/names" 127.0.0.1 2>"$work/names.log" &

@@ -187,9 +187,7 @@ static void joins_and_leaves_with_kills(void)
         .timeout_ms = 60000,
     });
     struct killer killer = {.next_kill = now_seconds() + KILL_INTERVAL_SECONDS};
-    uint64_t seed = rng_seed_from_system();
-    printf("seed %llu\n", (unsigned long long)seed);
-    rng_init(&killer.rng, seed);
+    rng_init(&killer.rng, suite_seed());
     bool joined[CHURN_GROUPS + 1] = {false, true};
     uint32_t joined_count = 1;
     for (int step = 0; step < CHURN_STEPS;) {

@@ -8,7 +8,7 @@ release=${RELEASE_COMMIT:-6cb13a0}
 source=$1 build=$2 launcher=${3:-}
 [ -x "$build/bin/shardkv" ] && exit 0
 git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
-    echo "skipped: no commit $release here"
+    echo "SKIP: commit $release is not in the git history"
     exit 77
 }
 rm -rf "$build"

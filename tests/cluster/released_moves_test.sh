@@ -3,7 +3,7 @@
 # what is there, and bring it to its end.
 #   released_moves_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
-[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "skipped: no programs of the first release"; exit 77; }
+[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
 . "$(dirname "$0")/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR
 export SHARDKV_CLUSTER=moving

@@ -2,7 +2,7 @@
 # Today's export with the first release's servers; then that release's shardctl with today's, while a job copies a shard.
 #   released_shardctl_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
-[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardctl" ] || { echo "skipped: no programs of the first release"; exit 77; }
+[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardctl" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
 # shellcheck source-path=SCRIPTDIR source=servers.sh
 . "$(dirname "$0")/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR/shardctl

@@ -7,7 +7,7 @@
 if [ "${2:-}" != inside ]; then
     apart=(unshare --net)
     [ "$(id -u)" -eq 0 ] || apart+=(--user --map-root-user)
-    "${apart[@]}" ip link set lo up 2>/dev/null || { echo "skipped: no network of its own"; exit 77; }
+    "${apart[@]}" ip link set lo up 2>/dev/null || { echo "SKIP: cannot create a network namespace"; exit 77; }
     exec "${apart[@]}" "$0" "$1" inside
 fi
 ip link set lo up
@@ -51,6 +51,8 @@ for archive in "$here"/../released/*.tgz; do
         expect 0 "" "$ctl" delete between
         expect 0 "" "$ctl" put between versions
         stop_all
+    else
+        echo "SKIP: the rollback, because SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"
     fi
 
     servers "$bin"

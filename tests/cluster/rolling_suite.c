@@ -165,11 +165,23 @@ static void roll(const char *bin_dir, const char *skip, uint32_t refuse, struct 
 
 /* ---- tests ---- */
 
+/* Returns NULL if the programs of the older version are missing. */
+static const char *find_old_bin_dir(void)
+{
+    char path[1024];
+    const char *dir = getenv("SHARDKV_OLD_BIN_DIR");
+    if (dir == NULL || dir[0] == '\0') {
+        return NULL;
+    }
+    snprintf(path, sizeof(path), "%s/shardkv", dir);
+    return access(path, X_OK) == 0 ? dir : NULL;
+}
+
 static const char *begin(const char *name)
 {
     static char new_bin_dir[sizeof(cluster.bin_dir)];
     char path[2048], one[512], two[512];
-    const char *old_bin_dir = getenv("SHARDKV_OLD_BIN_DIR");
+    const char *old_bin_dir = find_old_bin_dir();
     cluster_prepare(&cluster, name, SHARDS);
     cluster.keep = true; /* until it has passed */
     snprintf(new_bin_dir, sizeof(new_bin_dir), "%s", cluster.bin_dir);
@@ -177,7 +189,7 @@ static const char *begin(const char *name)
     CHECK_EQ(setenv("PATH", path, 1), 0);
     CHECK_EQ(setenv("SHARDKV_CONTROLLERS", cluster.controllers, 1), 0);
     CHECK_EQ(setenv("SHARDKV_CLUSTER", cluster.name, 1), 0);
-    if (old_bin_dir != NULL && old_bin_dir[0] != '\0' && access(old_bin_dir, X_OK) == 0) {
+    if (old_bin_dir != NULL) {
         snprintf(cluster.bin_dir, sizeof(cluster.bin_dir), "%s", old_bin_dir);
     }
     for (uint64_t group = 0; group <= GROUPS; group++) {
@@ -270,6 +282,9 @@ static void test_nobody_notices(void)
 
 static void test_forward_and_back(void)
 {
+    if (find_old_bin_dir() == NULL) {
+        suite_skip("SHARDKV_OLD_BIN_DIR does not contain the programs of an older version");
+    }
     roll_under_load("back", true);
 }
 

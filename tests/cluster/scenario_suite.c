@@ -18,7 +18,7 @@
 #include <sys/stat.h>
 #include <sys/wait.h>
 
-enum { SHARDS = 16, MOVED_SHARDS = 3, EXIT_IDENTITY = 5, EXIT_SKIPPED = 77 };
+enum { SHARDS = 16, MOVED_SHARDS = 3, EXIT_IDENTITY = 5 };
 #define LIMIT_SECONDS 60.0
 
 static struct cluster cluster;
@@ -169,8 +169,7 @@ static void inflated_term(void)
     enum { TRIES = 4 };
     char why[128];
     if (!net_is_possible(why, sizeof(why))) {
-        printf("SKIPPED: %s\n", why);
-        exit(EXIT_SKIPPED);
+        suite_skip("%s", why);
     }
     cluster_prepare_with(&cluster, "inflated", SHARDS, &(struct cluster_network){.own = true});
     cluster.keep = true;

@@ -3,6 +3,8 @@
 # Ends the processes that were started by their ids, and removes the test's folder; that stays when something failed.
 # shellcheck shell=bash
 set -uo pipefail
+# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/keywords.sh"
 bin=$(cd "$1" && pwd)
 # shellcheck disable=SC2034  # the tests use it
 ctl=$bin/shardctl
@@ -30,14 +32,15 @@ fail() {
     echo "FAIL: $*"
     head -5 "$work/out" "$work/err" 2>/dev/null | cut -c1-400
 }
-# expect CODE TEXT command...: the exit code, and TEXT (which may be empty) in what it prints. Nothing takes over a minute.
+# expect CODE TEXT command...: checks the exit code, and that the output has the keywords in TEXT, which may be empty
+# (see has_keywords). The command may take one minute.
 expect() {
     local want=$1 text=$2 code
     shift 2
     timeout 60 "$@" >"$work/out" 2>"$work/err" <"${input:-/dev/null}"
     code=$?
     [ "$code" -eq "$want" ] || fail "exit $code instead of $want: ${*:1:12}"
-    [ -z "$text" ] || grep -aqF -- "$text" "$work/out" "$work/err" || fail "does not say '$text': ${*:1:12}"
+    [ -z "$text" ] || has_keywords "$text" "$work/out" "$work/err" || fail "does not say '$text': ${*:1:12}"
 }
 # json EXPRESSION command...: exits with 0 and prints one object, `o`, for which the Python expression is true.
 json() {

@@ -2,7 +2,7 @@
 # An upgrade from the first release ends when the operator says so, and not while a replica is old or silent.
 #   upgrade_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
-[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "skipped: no programs of the first release"; exit 77; }
+[ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
 . "$(dirname "$0")/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR
 group="$(at 1),$(at 2),$(at 3)"

@@ -3,7 +3,7 @@
 #   version_floor_upgrade_test.sh BIN_DIR OLD_BIN_DIR     77: the programs of 0.2.0 are missing
 old=$2
 [ -x "$old/shardkv" ] || {
-    echo "skipped: no programs of 0.2.0"
+    echo "SKIP: the programs of 0.2.0 are not in $old"
     exit 77
 }
 # shellcheck source-path=SCRIPTDIR source=servers.sh

@@ -7,6 +7,7 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -56,6 +57,9 @@ def run(program: str, folder: str, cluster: Cluster) -> int:
 
 
 def main() -> int:
+    if shutil.which(COMPILER) is None:
+        print(f"SKIP: {COMPILER} is not installed")
+        return 77
     with tempfile.TemporaryDirectory() as work:
         program, folder = build(work)
         with Cluster(os.path.join(BUILD, "bin")) as cluster:

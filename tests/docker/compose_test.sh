@@ -19,7 +19,7 @@ export COMPOSE_PROJECT_NAME=shardkv-test
 file=$source_dir/deploy/docker-compose.yml
 
 skip() {
-    echo "SKIPPED: $*"
+    echo "SKIP: $*"
     exit 77
 }
 fail() {

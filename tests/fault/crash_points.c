@@ -244,11 +244,9 @@ static void try_point(struct points *points, const struct plan *plan, const stru
 
 static void crash_points(void)
 {
-    const char *text = getenv("FAULT_SEED");
-    uint64_t seed = text != NULL ? strtoull(text, NULL, 10) : rng_seed_from_system();
-    text = getenv("FAULT_SECONDS");
+    uint64_t seed = suite_seed();
+    const char *text = getenv("FAULT_SECONDS");
     double seconds = text != NULL ? strtod(text, NULL) : DEFAULT_SECONDS;
-    printf("seed %llu (FAULT_SEED=%llu)\n", (unsigned long long)seed, (unsigned long long)seed);
     double from = now_seconds();
     struct points *points = mem_calloc(1, sizeof(*points));
     struct plan plan = {0};

@@ -53,10 +53,10 @@ static void make_image(struct disk_test *test, uint32_t which)
     CHECK_EQ(shell("mkdir -p %s", image->mount), 0);
     if (shell("truncate -s %uM %s/image && mkfs.ext4 -q -F -m 0 %s/image", test->options.image_mib,
               image->dir, image->dir) != 0) {
-        fault_skip("mkfs.ext4 does not work here");
+        suite_skip("mkfs.ext4 does not work here");
     }
     if (shell("mount -o loop %s/image %s", image->dir, image->mount) != 0) {
-        fault_skip("a file cannot be mounted here (loop devices)");
+        suite_skip("a file cannot be mounted here (loop devices)");
     }
 }
 
@@ -90,7 +90,7 @@ static void make_images(struct disk_test *test)
     }
     if (geteuid() != 0 || unshare(CLONE_NEWNS) != 0 ||
         mount("none", "/", NULL, MS_REC | MS_PRIVATE, NULL) != 0) {
-        fault_skip("a mount namespace of its own needs root: %s", strerror(errno));
+        suite_skip("a mount namespace of its own needs root: %s", strerror(errno));
     }
     const char *tmp = getenv("TMPDIR");
     snprintf(test->image_root, sizeof(test->image_root), "%s/shardkv-images-XXXXXX",
@@ -144,12 +144,12 @@ void disk_begin(struct disk_test *test, const char *name, const struct disk_opti
     memset(test, 0, sizeof(*test));
     test->options = *options;
     if (options->own_network && !net_is_possible(why, sizeof(why))) {
-        fault_skip("%s", why);
+        suite_skip("%s", why);
     }
     make_images(test);
     struct fault *fault = &test->fault;
     struct cluster *cluster = &fault->cluster;
-    fault_prepare(fault, name);
+    fault_prepare(fault);
     fault->leases = options->group_flag != NULL; /* not drawn: J12 is about them */
     cluster_prepare_with(cluster, name, FAULT_SHARDS,
                          &(struct cluster_network){.own = options->own_network});

@@ -28,7 +28,7 @@ static void power_loss(struct disk_test *test)
     CHECK(fd >= 0);
     __u32 how = WITHOUT_FLUSHING_THE_JOURNAL;
     if (ioctl(fd, EXT4_SHUTDOWN, &how) != 0) {
-        fault_skip("this kernel's ext4 cannot be shut down: %s", strerror(errno));
+        suite_skip("this kernel's ext4 cannot be shut down: %s", strerror(errno));
     }
     close(fd);
     for (uint32_t i = 0; i < test->fault.cluster.process_count; i++) {

@@ -84,7 +84,7 @@ static void begin(struct sums_test *test)
 {
     struct cluster *cluster = &test->fault.cluster;
     char path[400];
-    fault_prepare(&test->fault, "J10.Sums");
+    fault_prepare(&test->fault);
     cluster_prepare(cluster, "J10-sums", FAULT_SHARDS);
     cluster->keep = true;
     test->shard = shard_of_key(bytes_of_string("{x}"), FAULT_SHARDS);

@@ -51,7 +51,7 @@ static void print_counts(struct proxy *proxy, enum proxy_side side, const char *
 static void j13(void)
 {
     struct fault fault;
-    fault_prepare(&fault, "J13");
+    fault_prepare(&fault);
     struct proxy *proxy = proxy_create(fault.seed);
     cluster_prepare_with(&fault.cluster, "J13", FAULT_SHARDS,
                          &(struct cluster_network){.front = proxy_front, .context = proxy});

@@ -51,7 +51,7 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < count; i++) {
         int code = run_apart(&tests[i]);
         passed += code == 0;
-        skipped += code == FAULT_SKIPPED;
+        skipped += code == SUITE_EXIT_SKIPPED;
     }
     printf("%zu passed, %zu skipped, %zu failed\n", passed, skipped, count - passed - skipped);
     return passed + skipped == count ? 0 : 1;

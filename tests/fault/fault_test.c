@@ -4,7 +4,6 @@
 #include "cluster/harness_net.h"
 #include <assert.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -18,18 +17,6 @@ static double seconds_from(const char *variable, double otherwise)
 {
     const char *text = getenv(variable);
     return text != NULL ? strtod(text, NULL) : otherwise;
-}
-
-void fault_skip(const char *format, ...)
-{
-    va_list arguments;
-    va_start(arguments, format);
-    fputs("SKIPPED: ", stdout);
-    vprintf(format, arguments);
-    putchar('\n');
-    va_end(arguments);
-    fflush(stdout);
-    exit(FAULT_SKIPPED);
 }
 
 /* Runs when a CHECK ended the program: the evidence is the history up to there. */
@@ -46,14 +33,10 @@ static void keep_history(void)
     fprintf(stderr, "evidence: %s (seed %llu)\n", path, (unsigned long long)current->seed);
 }
 
-void fault_prepare(struct fault *fault, const char *name)
+void fault_prepare(struct fault *fault)
 {
     memset(fault, 0, sizeof(*fault));
-    const char *text = getenv("FAULT_SEED");
-    fault->seed = text != NULL ? strtoull(text, NULL, 10) : rng_seed_from_system();
-    printf("seed %llu (FAULT_SEED=%llu fault_suite %s)\n", (unsigned long long)fault->seed,
-           (unsigned long long)fault->seed, name);
-    fflush(stdout);
+    fault->seed = suite_seed();
     rng_init(&fault->rng, fault->seed);
     fault->leases = rng_chance(&fault->rng, 1, 2);
     static bool registered;
@@ -121,7 +104,7 @@ void fault_load(struct fault *fault)
 static void begin(struct fault *fault, const char *name, uint64_t groups, const uint32_t *replicas,
                   bool own_network)
 {
-    fault_prepare(fault, name);
+    fault_prepare(fault);
     cluster_prepare_with(&fault->cluster, name, FAULT_SHARDS,
                          &(struct cluster_network){.own = own_network});
     fault->cluster.keep = true;
@@ -142,7 +125,7 @@ void fault_begin_in_net(struct fault *fault, const char *name, uint64_t groups,
 {
     char why[128];
     if (!net_is_possible(why, sizeof(why))) {
-        fault_skip("%s", why);
+        suite_skip("%s", why);
     }
     begin(fault, name, groups, replicas, true);
 }

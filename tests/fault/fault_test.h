@@ -16,8 +16,8 @@
  * file and tests in fault.cmake.
  *
  * FAULT_SECONDS says how long the faults of one test last (default 8); FAULT_MOVE_SECONDS=5-15
- * makes a move every 5 to 15 s where shards move (else: as fast as it goes); the seed is printed
- * and taken from FAULT_SEED when that is set. When a test fails, its directory is kept with the
+ * makes a move every 5 to 15 s where shards move (else: as fast as it goes); each test has a
+ * fixed seed, which FAULT_SEED overrides. When a test fails, its directory is kept with the
  * logs, the data and the history so far (history.jsonl, for lincheck). One thread. */
 #ifndef TESTS_FAULT_FAULT_TEST_H
 #define TESTS_FAULT_FAULT_TEST_H
@@ -31,7 +31,6 @@ enum {
     FAULT_SHARDS = 16,
     FAULT_CLIENTS = 6,
     FAULT_KEYS = 12,
-    FAULT_SKIPPED = 77, /* the exit code, SKIP_RETURN_CODE of ctest */
 };
 #define FAULT_SETTLE_SECONDS 120.0
 
@@ -57,9 +56,6 @@ struct fault {
     uint32_t moves, kills, cuts, pauses, changes;
 };
 
-/* Ends the program as skipped. Call it before fault_begin. */
-_Noreturn void fault_skip(const char *format, ...) __attribute__((format(printf, 1, 2)));
-
 /* Controllers, groups 1..groups of three, all joined, and a recorder's clients on them. With every
  * second seed the groups answer reads from leases. */
 void fault_begin(struct fault *fault, const char *name, uint64_t groups);
@@ -80,7 +76,7 @@ void fault_expect_alive(struct fault *fault);
  * clears the struct, then the test creates the cluster and its groups (cluster_create and
  * fault_start_group, or cluster_start_group and fault_join), fault_load starts the clients and the
  * clock of the test. */
-void fault_prepare(struct fault *fault, const char *name);
+void fault_prepare(struct fault *fault);
 /* Starts and joins one group, with leases if the seed says so. */
 void fault_start_group(struct fault *fault, uint64_t group, uint32_t replicas);
 void fault_join(struct fault *fault, uint64_t group);

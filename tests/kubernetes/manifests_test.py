@@ -26,7 +26,7 @@ PODS = 12  # 3 controllers and 3 groups of 3
 
 
 def skip(why):
-    print("skipped:", why)
+    print("SKIP:", why)
     sys.exit(77)
 
 
@@ -38,7 +38,7 @@ def find_programs(work):
         command = ["micromamba", "create", "-y", "-q", "-p", f"{work}/kubernetes", "-c", "conda-forge", "--override-channels"]
         made = subprocess.run(command + packages, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=400)
         if made.returncode != 0:
-            skip("Kubernetes cannot be fetched: " + made.stderr.strip()[-300:])
+            skip("Kubernetes cannot be fetched: " + " ".join(made.stderr.split())[-300:])
         found = {name: f"{work}/kubernetes/bin/{name}" for name in PROGRAMS}
     if None in found.values():
         skip("there is no " + ", ".join(name for name, path in found.items() if path is None))
@@ -199,7 +199,7 @@ def main():
     if sys.argv[2:] != ["inside"]:
         apart = ["unshare", "--net", "--mount"] + ([] if os.getuid() == 0 else ["--user", "--map-root-user"])
         if subprocess.run(apart + ["ip", "link", "set", "lo", "up"], capture_output=True, check=False).returncode != 0:
-            skip("no network of its own")
+            skip("cannot create a network namespace")
         work = tempfile.mkdtemp()
         try:
             os.environ["SHARDKV_KUBERNETES_DIR"] = os.path.dirname(find_programs(work)["etcd"])

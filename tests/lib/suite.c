@@ -20,6 +20,34 @@ void suite_fail(const char *file, int line, const char *format, ...)
     exit(1);
 }
 
+void suite_skip(const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    fputs("SKIP: ", stdout);
+    vprintf(format, arguments);
+    putchar('\n');
+    va_end(arguments);
+    fflush(stdout);
+    exit(SUITE_EXIT_SKIPPED);
+}
+
+uint64_t suite_seed(void)
+{
+    uint64_t seed = 0;
+    const char *text = getenv("FAULT_SEED");
+    if (text != NULL) {
+        seed = strtoull(text, NULL, 10);
+    } else {
+        for (const char *at = running; *at != '\0'; at++) {
+            seed = (seed * 31 + (unsigned char)*at) % 1000000;
+        }
+    }
+    printf("%s: FAULT_SEED=%llu\n", running, (unsigned long long)seed);
+    fflush(stdout);
+    return seed;
+}
+
 static void run_one(const struct suite_test *test)
 {
     struct timespec from, to;

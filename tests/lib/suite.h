@@ -17,6 +17,15 @@ int suite_main(int argc, char **argv, const struct suite_test *tests, size_t cou
 _Noreturn void suite_fail(const char *file, int line, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+enum { SUITE_EXIT_SKIPPED = 77 };
+
+/* Prints "SKIP: <reason>" and exits with SUITE_EXIT_SKIPPED. */
+_Noreturn void suite_skip(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/* Prints and returns the seed of the running test: FAULT_SEED if it is set, otherwise a hash of
+ * the test's name. Tests therefore differ from each other, but not from run to run. */
+uint64_t suite_seed(void);
+
 #define FAIL(...) suite_fail(__FILE__, __LINE__, __VA_ARGS__)
 #define CHECK(condition)                                                                           \
     do {                                                                                           \

@@ -20,6 +20,7 @@ from collections.abc import Callable
 BUILD, APPLICATIONS, SOURCE = (os.path.abspath(path) for path in sys.argv[1:4])
 sys.path.insert(0, os.path.join(SOURCE, "tests", "python"))
 
+from checks import run_tests  # noqa: E402
 from cluster import Cluster  # noqa: E402  (found a moment ago)
 
 BIN = os.path.join(BUILD, "bin")
@@ -148,4 +149,4 @@ class Jobs(unittest.TestCase):
 
 
 def main() -> None:
-    unittest.main(argv=[sys.argv[0], *sys.argv[4:]], verbosity=2)
+    run_tests(sys.argv[4:], verbosity=2)

@@ -421,7 +421,7 @@ class ManyShards(Jobs):
         self.assertGreater(jobs[1]["map"]["tasks"], self.shards // 3)
 
 
-@unittest.skipUnless(shutil.which("openssl"), "openssl makes the certificates")
+@unittest.skipUnless(shutil.which("openssl"), "openssl is not installed")
 class Encrypted(Jobs):
     """As docs/OPERATIONS.md has it; all show the same certificate."""
 

@@ -298,6 +298,8 @@ def health_follows_the_group(cluster, leader):
 
 
 def main():
+    if not shutil.which("promtool"):
+        print("SKIP: 'promtool check metrics', because promtool is not installed", flush=True)
     with Cluster(BINARIES) as cluster:
         cluster.start()
         until("the controller leads", lambda: cluster.servers["c1"].logged("role=leader"))

@@ -18,7 +18,7 @@ SKIPPED = 77
 def main():
     promtool = shutil.which("promtool")
     if not promtool:
-        print("promtool is not installed: nobody has read rules, dashboard and metrics as Prometheus does")
+        print("SKIP: promtool is not installed")
         sys.exit(SKIPPED)
     with open(f"{SOURCE}/deploy/watch/dashboard.json", encoding="utf-8") as file:
         panels = json.load(file)["panels"]

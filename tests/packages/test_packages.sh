@@ -6,7 +6,7 @@ set -euo pipefail
 source=$1 compiler=$2
 for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config; do
     command -v "$tool" >/dev/null || {
-        echo "SKIPPED: $tool is missing; deploy/install-packages.sh package installs it"
+        echo "SKIP: $tool is missing; deploy/install-packages.sh package installs it"
         exit 77
     }
 done
@@ -78,7 +78,7 @@ fi
 step "the units"
 for unit in shardkv@.service shardctrler.service; do
     if ! command -v systemd-analyze >/dev/null; then
-        echo "left out: systemd-analyze is missing, so nobody judges $unit"
+        echo "SKIP: the check of $unit, because systemd-analyze is not installed"
         continue
     fi
     systemd-analyze security --offline=true --threshold=30 "$root/lib/systemd/system/$unit" >"$work/said" 2>&1 ||

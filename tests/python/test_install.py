@@ -12,6 +12,8 @@ import tempfile
 import unittest
 import zipfile
 
+from checks import run_tests
+
 BUILD, SOURCE = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2])
 # Debian's packages are for Debian's Python, which need not be the first one in PATH.
 PYTHON = "/usr/bin/python3" if os.path.exists("/usr/bin/python3") else sys.executable
@@ -77,4 +79,4 @@ class Install(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=sys.argv[:1])
+    run_tests([])

@@ -11,6 +11,7 @@ import gc
 import math
 import os
 import pickle
+import random
 import signal
 import subprocess
 import sys
@@ -157,7 +158,7 @@ class Commands(WithClient):
         self.assertRaises(TypeError, db.touch, "ttl", "60")
 
     def test_keys_and_values_of_any_bytes_up_to_the_limits(self) -> None:
-        key, value = bytes(range(256)) * 16, os.urandom(8 * 1024 * 1024)
+        key, value = bytes(range(256)) * 16, random.Random(1).randbytes(8 * 1024 * 1024)
         self.db.put(key, value)
         row = self.db.get(key)
         assert row is not None

@@ -3,15 +3,29 @@
 #include <shardkv/mapreduce.h>
 
 #include <ctype.h>
-#include <sys/random.h>
+#include <stdint.h>
+
+/* Returns the next byte of a fixed pseudo-random sequence, which FAULT_SEED overrides. All runners
+ * share the position in the sequence through a file, so a retried task gets a new byte. */
+static unsigned char next_random_byte(void)
+{
+    char path[4096];
+    int fd = open(test_path(path, "draws-", 0), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0666);
+    if (fd < 0 || write(fd, ".", 1) != 1) {
+        abort();
+    }
+    uint64_t position = (uint64_t)lseek(fd, 0, SEEK_CUR);
+    (void)close(fd);
+    const char *text = getenv("FAULT_SEED");
+    uint64_t seed = text != NULL ? strtoull(text, NULL, 10) : 0;
+    /* Multiples of the golden ratio are spread evenly, so even a short run has each outcome. */
+    return (unsigned char)(((seed + position) * 0x9e3779b97f4a7c15ull) >> 56);
+}
 
 static void perhaps_crash(void)
 {
     enum { SLOW_MS = 400 };
-    unsigned char dice = 0;
-    if (getrandom(&dice, 1, 0) != 1) {
-        abort();
-    }
+    unsigned char dice = next_random_byte();
     if (dice < 50) {
         exit(1);
     }
