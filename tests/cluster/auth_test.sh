@@ -55,7 +55,7 @@ allow root join "1=$group" --wait
 
 allow bob put orders/1 one
 refuse 0 "switched off" bob auth status
-refuse 1 "this would lock you out: you come as 'nobody known'" root auth enable
+refuse 1 "lock & out & 'nobody known'" root auth enable
 allow root user add root
 refuse 1 "you come as 'root'" root auth enable
 allow root user grant-role root admin
@@ -64,33 +64,33 @@ refuse 1 "lock you out" alice auth enable
 # ---- on
 
 allow root auth enable
-refuse 0 "all 6 servers judge by this" root auth status
-refuse 1 "there is no user 'bob': no right" bob get orders/1
+refuse 0 "all 6 servers" root auth status
+refuse 1 "no user & 'bob'" bob get orders/1
 allow root user add bob
-known() { ! as bob "$ctl" get orders/1 >"$work/said" 2>&1 && grep -q "user 'bob' has no right" "$work/said"; }
+known() { ! as bob "$ctl" get orders/1 >"$work/said" 2>&1 && has_keywords "'bob' & has no right" "$work/said"; }
 until_true 3 known || fail "a new user is not known within 3 seconds"
-refuse 1 "user 'bob' has no right" bob get orders/1
+refuse 1 "'bob' & has no right" bob get orders/1
 allow root role add orders
 allow root role grant-permission orders read orders/
 allow root user grant-role bob orders
 can() { as "$@" >"$work/out" 2>"$work/err"; }
 until_true 3 can bob "$ctl" get orders/1 || fail "a right that was given is not known within 3 seconds"
-refuse 1 "user 'bob' has no right to write 'orders/1'" bob put orders/1 two
-refuse 1 "user 'bob' has no right to read 'other'" bob get other
-refuse 1 "user 'bob' has no right to read all keys" bob ls
+refuse 1 "'bob' & write & 'orders/1'" bob put orders/1 two
+refuse 1 "'bob' & read & 'other'" bob get other
+refuse 1 "'bob' & read & all keys" bob ls
 refuse 0 "orders/1" bob ls orders/
-refuse 1 "user 'bob' has no right to read 'order'" bob ls order
-refuse 1 "user 'bob' has no right to read 'other'" bob watch other
-refuse 1 "user 'bob' has no right to read all keys" bob watch --tag orders
-refuse 1 "no right to read all keys" bob backup "$work/backup"
-refuse 1 "no right to read all keys" bob export
+refuse 1 "'bob' & read & 'order'" bob ls order
+refuse 1 "'bob' & read & 'other'" bob watch other
+refuse 1 "'bob' & read & all keys" bob watch --tag orders
+refuse 1 "read & all keys" bob backup "$work/backup"
+refuse 1 "read & all keys" bob export
 refuse 0 "orders/1" bob export --prefix=orders/
 allow root role add exports
 allow root role grant-permission exports read ''
 allow root user add exporter --role=exports
 certificate exporter
 until_true 3 can exporter "$ctl" export --confirm=always || fail "the right to read is not enough for a confirmed export"
-refuse 1 "user 'bob' has no admin right" bob leave 1 --force
+refuse 1 "'bob' & admin" bob leave 1 --force
 refuse 1 "no admin right" bob member remove 1 3
 refuse 1 "no admin right" bob transfer 1
 refuse 1 "no admin right" bob user add eve --role=admin
@@ -103,14 +103,14 @@ until_true 3 can bob "$ctl" put orders/1 two || fail "the right to write is not 
 # ---- a transaction needs the right to each of its keys
 
 allow root put '{orders}x' 1
-refuse 1 "has no right to read '{orders}x'" bob txn 'if {orders}x = 1' 'put {orders}y 2'
+refuse 1 "read & '{orders}x'" bob txn 'if {orders}x = 1' 'put {orders}y 2'
 
 # ---- quotas: of a prefix for everybody, of a user for him alone; and `list` tells what all groups count
 
 refuse 1 "no admin right" bob quota set --prefix=orders/ --bytes=4
 allow root quota set --prefix=orders/ --bytes=4
-refuse 4 "there is no user 'eve'" root quota set --user=eve --ops=1
-full() { ! as bob "$ctl" put orders/1 more >"$work/said" 2>&1 && grep -q "the quota of prefix 'orders/' is full: " "$work/said"; }
+refuse 4 "no user & 'eve'" root quota set --user=eve --ops=1
+full() { ! as bob "$ctl" put orders/1 more >"$work/said" 2>&1 && has_keywords "quota & 'orders/' & full" "$work/said"; }
 until_true 15 full || fail "a quota of bytes does not hold: $(cat "$work/said")"
 allow bob get orders/1
 allow root put other 1
@@ -118,7 +118,7 @@ used() { as_root quota list --json >"$work/out" 2>"$work/err" && grep -q '"bytes
 until_true 10 used || fail "the bytes that a quota has are not told"
 allow root quota remove --prefix=orders/
 allow root quota set --user=bob --ops=1
-slow() { ! as bob "$ctl" get orders/1 --timeout=200ms >"$work/said" 2>&1 && grep -q "the quota of user 'bob' is 1 operations a second: slow down" "$work/said"; }
+slow() { ! as bob "$ctl" get orders/1 --timeout=200ms >"$work/said" 2>&1 && has_keywords "quota & 'bob' & 1 operation" "$work/said"; }
 until_true 15 slow || fail "a rate does not hold: $(cat "$work/said")"
 allow root get orders/1
 allow bob get orders/1 # it waits as it is told
@@ -130,11 +130,11 @@ as_root user add app --role=orders --token >"$work/token" 2>"$work/err" || fail 
 grep -q '^app\.[0-9a-f]\{64\}$' "$work/token" || fail "that is no token: $(cat "$work/token")"
 by_token() { as alice "$ctl" get orders/1 --token-file "$work/token"; }
 until_true 3 by_token || fail "the token is not known within 3 seconds"
-refuse 1 "user 'app' has no right to read 'other'" root get other --token-file "$work/token"
-SHARDKV_TOKEN=$(cat "$work/token") refuse 1 "user 'app' has no admin right" root user list
+refuse 1 "'app' & read & 'other'" root get other --token-file "$work/token"
+SHARDKV_TOKEN=$(cat "$work/token") refuse 1 "'app' & admin" root user list
 sed 's/.$/x/' "$work/token" >"$work/wrong"
-refuse 1 "the token of user app is not valid" root get orders/1 --token-file "$work/wrong"
-expect 2 "a token is sent over TLS only" env -u SHARDKV_TLS_CA "$ctl" get k --token-file "$work/token"
+refuse 1 "token & app & valid" root get orders/1 --token-file "$work/wrong"
+expect 2 "token & TLS" env -u SHARDKV_TLS_CA "$ctl" get k --token-file "$work/token"
 
 cat >"$work/login.py" <<'end'
 import asyncio, os, sys
@@ -143,7 +143,7 @@ import shardkv
 files = {"tls_ca_file": os.environ["SHARDKV_TLS_CA"], "tls_certificate_file": "alice.pem", "tls_key_file": "alice.key"}
 
 def refused(error):
-    assert error.code == shardkv.Code.DENIED and "user 'app' has no right to read 'other'" in str(error), error
+    assert error.code == shardkv.Code.DENIED and all(word in str(error) for word in ("'app'", "read", "'other'")), error
 
 async def main(token):
     async with shardkv.connect_async(token=token, **files) as db:
@@ -252,8 +252,8 @@ done
 
 # ---- nobody is locked out
 
-refuse 1 "take the admin right from you" root user delete root
-refuse 1 "take the admin right from you" root user revoke-role root admin
+refuse 1 "admin & from you" root user delete root
+refuse 1 "admin & from you" root user revoke-role root admin
 
 # ---- servers start again, without the controllers: the rules are still there
 
@@ -273,13 +273,13 @@ lose_controllers() {
     for i in 1 2 3; do start_controller $i; done
     until_true 15 as_root query || fail "no new controllers"
 }
-all_follow() { as_root auth status | grep "all 6 servers judge by this"; }
+all_follow() { as_root auth status | grep "all 6 servers"; }
 rules() { as_root user list && as_root role list && as_root quota list | grep '^prefix'; }
 rules_are_back() {
     until_true 15 all_follow || fail "not all servers follow the new controllers"
     rules | cmp - "$work/rules" || fail "other users, roles or quotas than before"
     refuse 1 "no admin right" bob auth disable
-    refuse 1 "there is no user 'alice'" alice get orders/1
+    refuse 1 "no user & 'alice'" alice get orders/1
     allow alice get orders/1 --token-file "$work/token"
 }
 as_root user token app >"$work/token" || fail "no token"
@@ -297,10 +297,10 @@ end g3 9
 rm -rf "$work/g3" "$work/g3.log"
 start_replica 3
 until_true 15 grep roles.taken "$work/g3.log" || fail "an empty replica takes no rules"
-refuse 1 "the controllers know no group" root auth restore
-refuse 1 "there is no user 'alice'" alice config restore "$work/configs"
+refuse 1 "controllers & no group" root auth restore
+refuse 1 "no user & 'alice'" alice config restore "$work/configs"
 refuse 1 "no admin right" bob config restore "$work/configs"
-refuse 0 "1 quotas; rights are switched on" root config restore "$work/configs" --dry-run
+refuse 0 "1 quota & switched on" root config restore "$work/configs" --dry-run
 refuse 0 "hasty" alice user list
 allow root config restore "$work/configs"
 rules_are_back

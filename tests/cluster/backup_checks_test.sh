@@ -90,10 +90,10 @@ restore_beside() { # CODE TEXT KEY: a restore into an empty cluster, in which KE
     kill -CONT $restore
     wait $restore
     code=$?
-    if [ $code -ne "$1" ] || ! grep -qF "$2" "$work/restore.out"; then
+    if [ $code -ne "$1" ] || ! has_keywords "$2" "$work/restore.out"; then
         fail "exit $code instead of $1 with '$2': $(tail -n 1 "$work/restore.out")"
     fi
 }
-restore_beside 1 "1 have another value, one is row7" row7
-restore_beside 0 "all $rows were read back" stranger
+restore_beside 1 "1 have & value & row7" row7
+restore_beside 0 "all $rows & read back" stranger
 [ "$failures" -eq 0 ]

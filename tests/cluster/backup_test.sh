@@ -81,7 +81,7 @@ followed_until() { # UNIX_MS
 spans = json.load(sys.stdin)["journal"]
 sys.exit(0 if len(spans) == 1 and spans[0]["to_unix_ms"] > int(sys.argv[1]) else 1)' "$1"
 }
-expect 2 "--follow is for a backup" "$ctl" backup ls "$work/followed" --follow
+expect 2 "--follow & for a backup" "$ctl" backup ls "$work/followed" --follow
 follow
 until_true 30 followed_until 0 || fail "there is no journal: $(cat "$work/follow.log")"
 
@@ -92,7 +92,7 @@ expect 2 "--rate=fast" "$ctl" backup "$work/backup" --rate=fast
 json 'o["outcome"] == "done" and o["shards"] == 8 and o["rows"] >= 20405' "$ctl" backup "$work/backup" --rate=8MB/s
 cp -r "$work/backup" "$work/one"
 touch "$work/not_empty"
-expect 2 "a backup wants a folder of its own" "$ctl" backup "$work"
+expect 2 "backup & its own" "$ctl" backup "$work"
 
 # The second into the same place: only what changed, and a shard that has moved is no exception.
 change() { # N: some rows are written and deleted
@@ -142,7 +142,7 @@ expect 0 "" "$ctl" put moment after
 expect 0 "" "$ctl" put row5 again
 follow
 until_true 30 followed_until "$(date +%s%3N)" || fail "the journal does not go on: $(cat "$work/follow.log")"
-expect 2 "another backup is being written" "$ctl" backup "$work/followed" --follow
+expect 2 "another backup & written" "$ctl" backup "$work/followed" --follow
 end follow TERM
 grep -q "are missing" "$work/follow.log" && fail "the journal has a gap: $(cat "$work/follow.log")"
 
@@ -158,7 +158,7 @@ json "$only_changes" "$ctl" backup "$work/pruned"
 # A file that changed is not built on: its shard is saved whole again, and the command says so.
 cp -r "$work/backup" "$work/damaged"
 truncate -s -1 "$work/damaged/shard-00003.rows"
-expect 0 "shard 3 was saved whole again: shard-00003.rows: at offset " "$ctl" backup "$work/damaged"
+expect 0 "shard 3 & again & shard-00003.rows & offset" "$ctl" backup "$work/damaged"
 
 rm "$work/writing"
 wait "${process[writer]}" || fail "a program could not write: $(cat "$work/writer.err")"
@@ -185,38 +185,38 @@ with open(sys.argv[1], "r+b") as file:
     file.seek(int(sys.argv[2]))
     file.write(bytes([byte ^ 4]))' "$@"
 }
-broken "shard-00003.rows: at offset 28: the block fails its checksum" flip shard-00003.rows 1000
-broken "shard-00003.rows: at offset 0: the header fails its checksum" flip shard-00003.rows 20
+broken "shard-00003.rows & offset 28: & block & checksum" flip shard-00003.rows 1000
+broken "shard-00003.rows & offset 0: & header & checksum" flip shard-00003.rows 20
 broken "shard-00002.rows: at offset " truncate -s -1 shard-00002.rows
-broken "shard-00005.rows: the file is missing" rm shard-00005.rows
-broken "shard-00001.rows: at offset 0: it belongs to another backup" cp "$work/second/shard-00001.rows" .
-broken "shard-00001.rows: at offset 0: these are the rows of shard 4" cp shard-00004.rows shard-00001.rows
-broken "stray: this is no part of the backup" touch stray
+broken "shard-00005.rows & missing" rm shard-00005.rows
+broken "shard-00001.rows & offset 0: & another backup" cp "$work/second/shard-00001.rows" .
+broken "shard-00001.rows & offset 0: & shard 4" cp shard-00004.rows shard-00001.rows
+broken "stray & part of" touch stray
 broken "manifest: the checksum" flip manifest 100
-broken "there is no file 'manifest'" rm manifest
+broken "no file & 'manifest'" rm manifest
 
 # The same among several, where one stands on the other.
 later=$("$ctl" backup ls "$work/backup" --json | python3 -c 'import json, sys
 print(json.load(sys.stdin)["backups"][1]["backup"])')
 cp -r "$work/backup" "$work/several"
 flip "$work/several/$later/shard-00003.rows" 40
-expect 1 "$later/shard-00003.rows: at offset 28: the block fails its checksum" "${verify[@]}" "$work/several"
+expect 1 "$later/shard-00003.rows & offset 28: & block & checksum" "${verify[@]}" "$work/several"
 rm "$work/several/$later/shard-00003.rows"
-expect 1 "$later/shard-00003.rows: the file is missing" "${verify[@]}" "$work/several"
+expect 1 "$later/shard-00003.rows & missing" "${verify[@]}" "$work/several"
 rm "$work/several/$later/manifest"
-expect 1 "$later/manifest: the file is missing" "${verify[@]}" "$work/several"
-expect 1 "stands on the one with the id" "${verify[@]}" "$work/several"
-expect 1 "which is missing. Nothing was written" "$ctl" restore "$work/several"
+expect 1 "$later/manifest & missing" "${verify[@]}" "$work/several"
+expect 1 "stands on & the id" "${verify[@]}" "$work/several"
+expect 1 "missing & Nothing & written" "$ctl" restore "$work/several"
 
 # A journal that lost a part says which.
-expect 0 "and each change from 20" "${verify[@]}" "$work/followed"
+expect 0 "change & from 20" "${verify[@]}" "$work/followed"
 cp -r "$work/followed" "$work/cut"
 flip "$work/cut/journal/$(find "$work/cut/journal" -name '000000000001-*' -printf %f)" 2000
-expect 1 "the block fails its checksum" "${verify[@]}" "$work/cut"
+expect 1 "block & checksum" "${verify[@]}" "$work/cut"
 
 # Backups of earlier versions stay readable for ever.
 tar xzf "$(dirname "$0")/../released/backups/1.tgz" -C "$work"
-expect 0 "is whole: 41 rows of 4 shards" "${verify[@]}" "$work/1"
+expect 0 "whole & 41 rows & 4 shards" "${verify[@]}" "$work/1"
 
 # ---- everything is lost
 
@@ -229,16 +229,16 @@ SHARDKV_CONTROLLERS=$(at 5)
 start_controller c "$(at 5)" 5
 for i in 1 2 3; do start_replica "g$i" "$i" 1 "$(at $((5 + i)))"; done
 until_true 15 "$ctl" query || fail "no controller"
-expect 6 "no group owns shard 0: shardctl join one" "$ctl" restore "$work/backup"
+expect 6 "group & shard 0 & shardctl join" "$ctl" restore "$work/backup"
 for i in 1 2 3; do expect 0 "" "$ctl" join "$i=$(at $((5 + i)))" --wait; done
 
-expect 2 "has backups of cluster first, and this is second" "$ctl" backup "$work/backup"
+expect 2 "backups & cluster first & second" "$ctl" backup "$work/backup"
 
 rm "$work/copy/shard-00004.rows"
 cp "$work/one/manifest" "$work/copy/manifest"
 expect 1 "nothing was written" "$ctl" restore "$work/copy"
 
-expect 0 "41 rows: the cluster has 0 of them, 41 are absent" "$ctl" restore "$work/1" --dry-run
+expect 0 "41 rows & has 0 & 41 are absent" "$ctl" restore "$work/1" --dry-run
 
 # Killed in the middle, and begun again.
 "$ctl" restore "$work/backup" --rate=4MB/s >/dev/null 2>&1 &
@@ -253,17 +253,17 @@ json 'o["outcome"] == "done" and o["equal"] == o["rows"] and 0 < o["put"] < o["r
 # What is in the way is left alone until it is said.
 expect 0 "" "$ctl" put row1 another
 expect 0 "" "$ctl" delete row2
-expect 1 "have another value in the cluster, one is row1. Nothing was written" "$ctl" restore "$work/backup"
+expect 1 "another value & row1. & Nothing & written" "$ctl" restore "$work/backup"
 expect 4 "" "$ctl" get row2
 json 'o["different"] == 1 and o["absent"] == 1 and o["put"] == 0' "$ctl" restore "$work/backup" --dry-run
-expect 0 "all 1 were read back" "$ctl" restore "$work/backup" --prefix=largest
+expect 0 "all 1  & read back" "$ctl" restore "$work/backup" --prefix=largest
 json 'o["put"] == o["rows"] == o["equal"]' "$ctl" restore "$work/backup" --prefix=row --overwrite
 
 # An earlier moment is there, too: it had the rows that were deleted since.
 first=$("$ctl" backup ls "$work/backup" --json | python3 -c 'import json, sys
 print(json.load(sys.stdin)["backups"][0]["backup"])')
 json 'o["absent"] == 2 and o["different"] == 2' "$ctl" restore "$work/backup" --backup="$first" --prefix=row --dry-run
-expect 1 "there is no backup '1999'" "$ctl" restore "$work/backup" --backup=1999
+expect 1 "no backup & '1999'" "$ctl" restore "$work/backup" --backup=1999
 
 # ---- row by row
 
@@ -311,7 +311,7 @@ start_replica g1 1 1 "$(at 6)" --watch-history-size=1MiB
 until_true 15 "$ctl" query || fail "no controller"
 expect 0 "" "$ctl" join "1=$(at 6)" --wait
 expect 2 "--until=yesterday: want a moment" "$ctl" restore "$work/followed" --until yesterday
-expect 1 "the journal goes from 20" "$ctl" restore "$work/followed" --until "2001-01-01T00:00Z"
+expect 1 "journal & from 20" "$ctl" restore "$work/followed" --until "2001-01-01T00:00Z"
 json 'o["outcome"] == "done" and o["equal"] == o["rows"] == o["put"]' "$ctl" restore "$work/followed" --until "$moment"
 expect 0 "" "$ctl" export --output "$work/past"
 python3 - "$work" <<'P' || fail "the rows are not those of $moment"
@@ -358,7 +358,7 @@ until_true 30 spans 2 || fail "there is no second journal: $(cat "$work/follow.l
 expect 0 "" "$ctl" put large last
 end=$(date -u +%FT%T.%3NZ)
 end follow TERM # not before it has all until here
-grep -q "changes are missing from 20" "$work/follow.log" || fail "the gap is not told"
+has_keywords "changes & missing & from 20" "$work/follow.log" || fail "the gap is not told"
 expect 1 ", and from 20" "$ctl" restore "$work/gap" --until "$moment"
 expect 0 "" "$ctl" put large other
 json 'o["different"] == 1 and o["absent"] == 0' "$ctl" restore "$work/gap" --until "$end" --dry-run

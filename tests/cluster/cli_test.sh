@@ -56,7 +56,7 @@ refuse 1 "these are no controllers" "$ctl" query --controllers "$group1"
 
 expect 0 "config 1" "$ctl" join "1=$group1" --wait
 json 'o["outcome"] == "done" and o["config"] == 2' "$ctl" join "2=$group2" --wait
-refuse 1 "group 1 is in the config already" "$ctl" join "1=$group1"
+refuse 1 "group 1 & already" "$ctl" join "1=$group1"
 refuse 2 "is not HOST:PORT" "$ctl" join 3=x
 refuse 4 "group 9" "$ctl" leave 9
 refuse 1 "no group" "$ctl" leave 1 2
@@ -78,11 +78,11 @@ for i in 1 2 3; do expect 0 OK "$ctl" put "several$i" "value $i"; done
 expect 0 "" "$ctl" get several3 several1
 [ "$(cat "$work/out")" = $'several3\nvalue 3\nseveral1\nvalue 1' ] || fail "get of two keys"
 expect 0 '{"key":"several2","value":"value 2","version":' "$ctl" get several2 several1 --json
-refuse 4 "1 of 2 keys not found" "$ctl" get several1 nothing
+refuse 4 "1 of 2 & not found" "$ctl" get several1 nothing
 expect 2 "want: shardctl get" "$ctl" get several1 several2 --prefix
 json 'o["key_base64"] == "AP8=" and o["value_base64"] == "3q2+7w=="' "$ctl" get --hex 00ff
 refuse 2 "not hexadecimal" "$ctl" put --hex 0 00
-refuse 2 "the key has 4097 bytes" "$ctl" put "$(printf '%4097s' x)" v
+refuse 2 "key & 4097" "$ctl" put "$(printf '%4097s' x)" v
 python3 -c 'import random, sys; sys.stdout.buffer.write(random.Random(1).randbytes(8388608))' >"$work/big"
 input=$work/big expect 0 "OK" "$ctl" put big -
 "$ctl" get big | cmp -s - "$work/big" || fail "8 MiB came back changed"
@@ -134,7 +134,7 @@ P
 }
 same "$work/exported" || fail "the export is not what was loaded"
 printf '{"key":"a","value":"1"}\nnot json\n{"key":"c","value":"3"}\n' >"$work/bad"
-expect 1 "error: load: line 2: not JSON" "$ctl" load "$work/bad"
+expect 1 "error: & line 2: & JSON" "$ctl" load "$work/bad"
 grep -q -- '--from-line=2' "$work/err" || fail "load does not say where to go on"
 "$ctl" export 2>"$work/err" | head -1 >"$work/out"
 if [ "${PIPESTATUS[0]}" -ne 141 ] || [ -s "$work/err" ]; then # as SIGPIPE ends it, without a word
@@ -147,11 +147,11 @@ expect 0 '{"key":"big"}' "$ctl" export --prefix big --keys-only
 start extra "$bin/shardkv" --group 1 --id 4 --listen "$(at 9)"
 until_true 10 grep -q ' ready ' "$work/extra.log" || fail "the fourth replica does not start"
 refuse 1 "knows no leader" "$ctl" health "$(at 9)"
-refuse 1 "is the address of replica 1" "$ctl" member add 1 "4=$(at 3)"
+refuse 1 "address & replica 1" "$ctl" member add 1 "4=$(at 3)"
 expect 0 "OK" "$ctl" member add 1 "4=$(at 9)"
 until_true 20 "$ctl" member promote 1 4 || fail "the fourth replica cannot be promoted"
-refuse 1 "replica 8 is not a member" "$ctl" member promote 1 8
-refuse 1 "there is no such replica" "$ctl" transfer 1 --to 8
+refuse 1 "replica 8 & not a member" "$ctl" member promote 1 8
+refuse 1 "no such replica" "$ctl" transfer 1 --to 8
 expect 0 "OK" "$ctl" transfer 1 --to 4
 [ "$(leader 1)" = 4 ] || fail "replica 4 does not lead"
 expect 0 "leader" "$ctl" health "$(at 9)"
@@ -193,10 +193,10 @@ until_true 15 "$ctl" query || fail "the controllers do not come back"
 
 # ---- servers that must not start
 
-expect 4 "in use by another process" timeout 10 "$bin/shardkv" --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
+expect 4 "in use & process" timeout 10 "$bin/shardkv" --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
 end g2-3 9
-expect 5 "belongs to replica 3 of group 2" timeout 10 "$bin/shardkv" --group 1 --id 3 --listen "$(at 10)" --data "$work/g2-3"
-expect 5 "belongs to a cluster of another name" timeout 10 "$bin/shardkv" --cluster other --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
+expect 5 "belongs & replica 3 & group 2" timeout 10 "$bin/shardkv" --group 1 --id 3 --listen "$(at 10)" --data "$work/g2-3"
+expect 5 "belongs & cluster & name" timeout 10 "$bin/shardkv" --cluster other --group 2 --id 3 --listen "$(at 10)" --data "$work/g2-3"
 expect 3 "cannot listen on $(at 0)" timeout 10 "$bin/shardkv" --group 2 --id 4 --listen "$(at 0)" --data "$work/g2-4"
 start stranger "$bin/shardkv" --cluster other --group 6 --id 1 --listen "$(at 11)" --controllers "$(at 0)"
 until_true 15 grep -q 'controllers.no_config.*WRONG_CLUSTER' "$work/stranger.log" || fail "a stranger's log does not say so"

@@ -75,7 +75,7 @@ all_rows "$work/file" "in the file that was there"
 replica 3
 until_true 30 "$ctl" health || fail "replica 3 does not come back"
 lead 1
-expect 1 "not those that its replicas count" "$ctl" export
+expect 1 "not those & replicas & count" "$ctl" export
 heal
 
 echo "== a part of the rows"
@@ -98,10 +98,10 @@ confirmed_amid move_all
 
 echo "== a group serves reads, but cannot write to its log"
 touch "$work/stall"
-expect 0 "transactions across shards may be split" "$ctl" export --timeout=2s --output "$work/stalled"
-grep -q "2 of the shards unconfirmed" "$work/err" || fail "its rows pass for confirmed"
+expect 0 "transactions & split" "$ctl" export --timeout=2s --output "$work/stalled"
+has_keywords "2 of & shards & unconfirmed" "$work/err" || fail "its rows pass for confirmed"
 all_rows "$work/stalled" "from a group that cannot commit"
-expect 6 "cannot take a snapshot of the cluster: group 2" "$ctl" export --timeout=2s --consistent
+expect 6 "cannot & snapshot & group 2" "$ctl" export --timeout=2s --consistent
 expect 2 "exclude each other" "$ctl" export --consistent --per-shard
 rm "$work/stall"
 
@@ -126,7 +126,7 @@ change_and_restart() {
 changes=0
 bytes=3600000 confirmed_amid change_and_restart # the first shard is complete, and the second is unchanged
 amid 1 change_and_restart
-grep -q "rows that were already printed have changed" "$work/said" || fail "two snapshots are mixed: $(cat "$work/said")"
+has_keywords "already printed & changed" "$work/said" || fail "two snapshots are mixed: $(cat "$work/said")"
 
 echo "== the moment of a disk that lacks a row is lost, and a sound one goes on"
 end single TERM

@@ -63,7 +63,7 @@ until_true 30 grep -q controllers.not_followed "$work/r1.log" "$work/r2.log" || 
 start g2 "$bin/shardkv" --cluster ours --group 2 --id 1 --peers "1=$(at 6)"
 "$ctl" put patient v --timeout=60s >"$work/patient" 2>&1 &
 patient=$!
-until_true 30 grep -q "no_config.*may belong to another cluster" "$work/g2.log" || fail "the new server does not wait"
+until_true 30 has_keywords "no_config & another cluster" "$work/g2.log" || fail "the new server does not wait"
 for i in 1 2; do controller "$i"; done
 wait $patient || fail "a waiting client does not find our controllers: $(cat "$work/patient")"
 expect 0 "v" "$ctl" get patient

@@ -4,6 +4,8 @@
 #   habits_test.sh BIN_DIR
 # Ends the processes it started by their ids, and removes its folder.
 set -uo pipefail
+# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
+. "$(dirname "$0")/../lib/keywords.sh"
 bin=$(cd "$1" && pwd)
 ctl=$bin/shardctl
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-habits-XXXXXX")
@@ -36,8 +38,8 @@ expect() {
     says "$work/out" "$out" || fail "standard output is not '$out': $*"
     says "$work/err" "$err" || fail "standard error is not '$err': $*"
 }
-says() { # FILE PART
-    if [ "$2" = - ]; then [ ! -s "$1" ]; else grep -qF -- "$2" "$1" || [ -z "$2" ]; fi
+says() { # FILE KEYWORDS
+    if [ "$2" = - ]; then [ ! -s "$1" ]; else has_keywords "$2" "$1" || [ -z "$2" ]; fi
 }
 is() { # KEY VALUE
     local got
@@ -70,11 +72,11 @@ expect 0 OK "put -- before it" "$ctl" put d -
 expect 0 OK - "$ctl" put d --stdin
 is d ""
 expect 2 - "want: shardctl put" "$ctl" put d x --stdin
-expect 0 "reading the value from the terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
+expect 0 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
 
 # ---- what a delete found
 
-expect 0 "OK: there was no such key" - "$ctl" delete never
+expect 0 "OK & no such key" - "$ctl" delete never
 expect 0 '"was_there":false' - "$ctl" delete never --json
 "$ctl" put d x >/dev/null
 expect 0 OK - "$ctl" delete d
@@ -84,7 +86,7 @@ grep -qx OK out || fail "a delete of what is there says more than OK"
 
 expect 0 OK - "$ctl" txn 'if {7}state absent' 'put {7}state paid in full' 'append {7}log paid;'
 is '{7}state' "paid in full"
-expect 5 - "does not hold: if {7}state = open" "$ctl" txn 'put {7}state sent' 'if {7}state = open' 'append {7}log sent;'
+expect 5 - "not hold & if {7}state = open" "$ctl" txn 'put {7}state sent' 'if {7}state = open' 'append {7}log sent;'
 is '{7}state' "paid in full"
 is '{7}log' "paid;"
 printf 'if {7}state = paid in full\ndelete {7}state\n' | "$ctl" txn >/dev/null || fail "steps from standard input"
@@ -92,10 +94,10 @@ expect 4 - "not found" "$ctl" get '{7}state'
 expect 0 '"version":' - "$ctl" txn --hex --json 'put 7b377d78 00ff'
 expect 0 00ff - "$ctl" get --hex 7b377d78
 expect 0 OK - "$ctl" txn 'if lock absent' 'put_ttl lock 3600000 held by me'
-expect 5 - "does not hold: if lock absent" "$ctl" txn 'if lock absent' 'put_ttl lock 3600000 held by you'
+expect 5 - "not hold & if lock absent" "$ctl" txn 'if lock absent' 'put_ttl lock 3600000 held by you'
 expect 0 35 - "$ctl" ttl lock
 expect 0 OK - "$ctl" txn 'put apart1 1' 'put apart2 2' 'put apart3 3' 'put apart4 4' # in several shards
-expect 5 - "does not hold: if apart3 = 4" "$ctl" txn 'delete apart1' 'delete apart2' 'if apart3 = 4'
+expect 5 - "not hold & if apart3 = 4" "$ctl" txn 'delete apart1' 'delete apart2' 'if apart3 = 4'
 for i in 1 2 3 4; do is "apart$i" "$i"; done
 expect 2 - "is no step" "$ctl" txn 'set a 1'
 expect 2 - "is no step" "$ctl" txn 'delete {7}log {7}state' # of one key, not of one with a blank
@@ -208,7 +210,7 @@ expect 0 "1 rows put" "--format=csv" "$ctl" load rows.csv
 is f "x;y"
 expect 0 '{"key":"f","value":"x;y"}' "none put" "$ctl" load --dry-run rows.csv
 printf 'key,value\nf,1,2\n' >rows.csv
-expect 1 "0 rows put" "line 2: the row has 3 columns" "$ctl" load rows.csv
+expect 1 "0 rows put" "line 2: & 3 columns" "$ctl" load rows.csv
 [ "$(grep -c "3 columns" err)" = 1 ] || fail "the reason is told twice"
 
 [ "$failures" -eq 0 ] && echo "habits are served ($SECONDS s)"

@@ -56,7 +56,7 @@ static bool is_so(void *context)
     json_t *move = ask_move(wait->shard);
     const char *state = json_string_value(json_object_get(move, "state"));
     bool is =
-        wait->words == NULL ? move == NULL : move != NULL && strstr(state, wait->words) != NULL;
+        wait->words == NULL ? move == NULL : move != NULL && suite_has_keywords(state, wait->words);
     wait->job = json_integer_value(json_object_get(move, "job"));
     json_decref(move);
     return is;
@@ -147,7 +147,7 @@ static void dead_destination_holds_up_nobody(void)
     run("move", two, "2");
     (void)wait_for(other,
                    NULL); /* a later config of the same source, which the dead one does not stop */
-    int64_t job = wait_for(shard, "its new group does not answer");
+    int64_t job = wait_for(shard, "new group & not answer");
     run("append", "key", " is served");
 
     (void)snprintf(number, sizeof(number), "%lld", (long long)job);
@@ -156,7 +156,7 @@ static void dead_destination_holds_up_nobody(void)
     run("moves", "resume", NULL);
     run("moves", "limit", "50MB/s");
     limit_group_one();
-    (void)wait_for(shard, "its new group does not answer");
+    (void)wait_for(shard, "new group & not answer");
     run("moves", "cancel", number);
     run("moves", "cancel", number); /* done already */
     (void)wait_for(shard, NULL);

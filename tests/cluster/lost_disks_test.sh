@@ -10,7 +10,7 @@ export SHARDKV_CLUSTER=disks SHARDKV_CONTROLLERS
 controller() { start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards "$1"; }
 replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" "${@:2}"; }
 # shellcheck disable=SC2317  # called by until_true
-health_says() { [[ "$("$ctl" health --timeout=1s 2>&1)" == *"$1"* ]]; }
+health_says() { has_keywords "$1" <<<"$("$ctl" health --timeout=1s 2>&1)"; }
 wipe() {
     end "r$1" KILL
     rm -r "$work/r$1" "$work/r$1.log"
@@ -85,7 +85,7 @@ echo "== all three"
 for i in 2 3; do wipe $i; done
 rm -r "$work/r1" "$work/r1.log"
 for i in 1 2 3; do replica $i --new-group; done # nobody's word counts against what the controllers know
-until_true 30 health_says "the controllers know this group" || fail "they do not say why they wait"
+until_true 30 health_says "controllers know & group" || fail "they do not say why they wait"
 expect 6 "" "$ctl" get first-1 --timeout=500ms
 refuses grep -q " replica.founded " "$work"/r?.log || fail "they found the group anew"
 

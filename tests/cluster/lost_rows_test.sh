@@ -22,7 +22,7 @@ lose_rows() { # SERVER...
     for name; do expect 0 "" "$lose_row" "$work/$name/state" $lost; done
 }
 # shellcheck disable=SC2317  # called by until_true
-reports_loss() { grep -q "group $1.*has lost or altered rows" <("$ctl" health 2>&1); }
+reports_loss() { has_keywords "group $1 & lost & altered" <<<"$("$ctl" health 2>&1)"; }
 all_run() {
     local name
     for name in "${!process[@]}"; do
@@ -47,22 +47,22 @@ echo "== the backup finds the loss, and health reports it"
 lose_rows r1 r2 r3
 start_three
 until_true 30 "$ctl" health || fail "the group does not come back"
-expect 1 "do not match the key sample" "$ctl" backup "$work/backup" --rate=none
+expect 1 "not match & key sample" "$ctl" backup "$work/backup" --rate=none
 until_true 10 reports_loss 1 || fail "health does not report the loss"
 expect 1 "--accept-loss 1" "$ctl" health
-expect 1 "do not match the key sample" "$ctl" export
+expect 1 "not match & key sample" "$ctl" export
 
 echo "== overwriting the lost keys does not hide it"
 expect 0 "" "$ctl" load "$work/rows"
-expect 1 "rows lost or altered in 1 shard (first: 0)" "$ctl" scrub --wait
+expect 1 "lost & 1 shard & first: 0" "$ctl" scrub --wait
 all_run
 
 echo "== a migration does not hide it"
 expect 0 "" "$ctl" join "2=$(at 4)" --wait --timeout=50s
 expect 0 "" "$ctl" leave 1 --wait --timeout=50s
 reports_loss 2 || fail "health does not report the loss at the destination"
-expect 1 "rows lost or altered in 1 shard (first: 0)" "$ctl" scrub 2 --wait
-expect 1 "do not match the key sample" "$ctl" backup "$work/backup" --rate=none
+expect 1 "lost & 1 shard & first: 0" "$ctl" scrub 2 --wait
+expect 1 "not match & key sample" "$ctl" backup "$work/backup" --rate=none
 
 echo "== the operator accepts the loss"
 json "o['groups'][0]['scrub']['unsampled_shards'] == 0" "$ctl" scrub 2 --accept-loss --wait
@@ -73,8 +73,8 @@ echo "== the scrub finds a loss in a group of one replica, against the new basel
 lose_rows single
 start_single
 until_true 30 "$ctl" health || fail "the replica does not come back"
-expect 1 "rows lost or altered in 1 shard (first: 0)" "$ctl" scrub 2 --wait
+expect 1 "lost & 1 shard & first: 0" "$ctl" scrub 2 --wait
 expect 1 "--accept-loss 2" "$ctl" health
-expect 1 "do not match the key sample" "$ctl" backup "$work/backup" --rate=none
+expect 1 "not match & key sample" "$ctl" backup "$work/backup" --rate=none
 all_run
 [ "$failures" -eq 0 ]

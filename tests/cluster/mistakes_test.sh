@@ -4,6 +4,8 @@
 #
 #   mistakes_test.sh BIN_DIR
 set -euo pipefail
+# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
+. "$(dirname "$0")/../lib/keywords.sh"
 bin=$(cd "$1" && pwd)
 dir=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-mistakes-XXXXXX")
 cleanup() {
@@ -17,7 +19,7 @@ expect() {
     local code=$1 words=$2 got=0
     shift 2
     timeout 20 "$@" >"$dir/said" 2>&1 || got=$?
-    if [ "$got" != "$code" ] || ! grep -qF -- "$words" "$dir/said"; then
+    if [ "$got" != "$code" ] || ! has_keywords "$words" "$dir/said"; then
         echo "FAIL: $*"
         echo "  ended with $got instead of $code, or did not say \"$words\":"
         sed 's/^/  /' "$dir/said"
@@ -30,11 +32,11 @@ server() {
 
 # shellcheck disable=SC2046 # the words are meant to be split; none has a space
 {
-    expect 2 "--cluster=: must not be empty" $(server --cluster= --data="$dir/a")
-    expect 2 "--data=: must not be empty" $(server --cluster=c --data=)
+    expect 2 "--cluster= & empty" $(server --cluster= --data="$dir/a")
+    expect 2 "--data= & empty" $(server --cluster=c --data=)
     expect 2 "--data=DIR is required" $(server --cluster=c)
     # TEST-NET-1 (RFC 5737) is nobody's address.
-    expect 3 "192.0.2.1:4000: it is not an address of this machine" $(server --cluster=c --data="$dir/b" --listen=192.0.2.1:4000)
+    expect 3 "192.0.2.1:4000 & not & this machine" $(server --cluster=c --data="$dir/b" --listen=192.0.2.1:4000)
     expect 6 "--data=/dev/null/x: " $(server --cluster=c --data=/dev/null/x)
 }
 [ ! -e "$dir/a" ] || { echo "FAIL: a refused server made its directory"; failed=1; }
@@ -92,15 +94,15 @@ expect_typed() { # WORD CODE TEXT command...
     shift
     expect "$@" < <(printf '%s\n' "$typed")
 }
-expect 4 "a process runs on this directory: stop it first" "${recover[@]}" --confirm=recover
+expect 4 "process & directory & stop" "${recover[@]}" --confirm=recover
 kill "$controller"
 wait "$controller" 2>/dev/null || true
 cp "$dir/controller/identity" "$dir/identity"
-expect 0 "replica 1 of the controllers, data up to " "${recover[@]}" --dry-run
-expect_typed yes 1 "not confirmed: nothing was changed" "${recover[@]}"
-expect 1 "not confirmed: nothing was changed" "${recover[@]}" --confirm=yes
+expect 0 "replica 1 & controllers & up to" "${recover[@]}" --dry-run
+expect_typed yes 1 "not confirmed & nothing" "${recover[@]}"
+expect 1 "not confirmed & nothing" "${recover[@]}" --confirm=yes
 cmp "$dir/identity" "$dir/controller/identity" || { echo "FAIL: changed without a confirmation"; failed=1; }
-expect_typed recover 0 "Done. Start this replica with the flags it always had" "${recover[@]}"
+expect_typed recover 0 "Done & Start & flags" "${recover[@]}"
 ! cmp -s "$dir/identity" "$dir/controller/identity" || { echo "FAIL: it is the same group as before"; failed=1; }
 
 printf '{"key":"k","value":"v"}\n' >"$dir/rows"

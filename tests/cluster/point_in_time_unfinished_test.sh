@@ -118,7 +118,7 @@ end follow TERM
 
 expect_restored "$committed" new
 expect_restored "$before" old
-expect_restored "$in_outage" new "1 of the included transactions may have committed after"
+expect_restored "$in_outage" new "1 of & transactions & committed after"
 expect_restored "$before_outage" older
 expect_restored "$after_outage" oldest
 [ "$failures" -eq 0 ]

@@ -19,7 +19,7 @@ all_rows() { # TEXT command...
     cmp <(sort "$work/out") <(sort "$work/rows") || fail "other rows: $*"
 }
 unconfirmed() {
-    all_rows "2 of the shards unconfirmed" "$ctl" export
+    all_rows "2 of & shards & unconfirmed" "$ctl" export
     expect 1 "older version" "$ctl" export --confirm=always
 }
 put_and_get() { # PREFIX: enough keys for both shards

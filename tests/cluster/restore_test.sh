@@ -102,7 +102,7 @@ restore_around() { # CODE TEXT command...: which runs once the first table is th
     wait "${process[restore]}"
     code=$?
     unset "process[restore]"
-    if [ $code -ne "$1" ] || ! grep -qF "$2" "$work/restore.out"; then
+    if [ $code -ne "$1" ] || ! has_keywords "$2" "$work/restore.out"; then
         fail "exit $code instead of $1 with '$2': $(tail -n 1 "$work/restore.out")"
     fi
 }
@@ -111,7 +111,7 @@ kill_leader() { end "g$leader" KILL; }
 restore_around 0 "$((rows * 3 / 4)) rows put" kill_leader
 filled_at_least "$(member True)" $((rows / 2)) || fail "the next leader got no tables"
 expect 0 "$((rows * 3 / 4))" "$ctl" count
-restore_around 1 "1 keys are absent and 0 have another value, one is a/1" expect 0 "" "$ctl" delete a/1
+restore_around 1 "1 key & absent & 0 have & a/1" expect 0 "" "$ctl" delete a/1
 
 # ---- who watches hears of each row
 

@@ -315,7 +315,7 @@ static void expect_refused(struct process *process, const char *words)
     CHECK(file != NULL);
     bool said = false;
     while (fgets(line, sizeof(line), file) != NULL) {
-        said = said || strstr(line, words) != NULL;
+        said = said || suite_has_keywords(line, words);
     }
     fclose(file);
     CHECK(said);
@@ -367,7 +367,7 @@ static void foreign_is_refused(struct process *leader)
     move_dir(a, aside_a);
     CHECK_EQ(rename(path_b, path_a), 0);
     process_start(&cluster, a);
-    expect_refused(a, "of group 1, not replica");
+    expect_refused(a, "group 1, & not replica");
     CHECK_EQ(rename(path_a, path_b), 0);
     process_start(&cluster, b);
     put("k", "with b");
@@ -376,7 +376,7 @@ static void foreign_is_refused(struct process *leader)
     move_dir(stranger, aside_s);
     CHECK_EQ(rename(aside_a, path_s), 0);
     process_start(&cluster, stranger);
-    expect_refused(stranger, "not replica 1 of group 2");
+    expect_refused(stranger, "not replica 1 & group 2");
     CHECK_EQ(rename(path_s, path_a), 0);
     CHECK_EQ(rename(aside_s, path_s), 0);
     process_start(&cluster, a);

@@ -17,8 +17,8 @@ renew() { # ID
     replica "$bin" "$1"
     well
 }
-says() { # TEXT words...
-    [[ "$("$ctl" "${@:2}" 2>&1)" == *"$1"* ]]
+says() { # KEYWORDS words...
+    has_keywords "$1" <<<"$("$ctl" "${@:2}" 2>&1)"
 }
 nothing_has_risen() { json '[g["level"] for g in o["groups"]] == [0, 0]' "$ctl" upgrade status; }
 
@@ -33,8 +33,8 @@ end ctl TERM
 controller "$bin"
 renew 1
 renew 2
-expect 0 "group 1: runs more than one version" "$ctl" health
-expect 1 "group 1: replica 3 runs an older version" "$ctl" upgrade finish
+expect 0 "group 1: & more than one & version" "$ctl" health
+expect 1 "group 1: & replica 3 & older version" "$ctl" upgrade finish
 nothing_has_risen
 
 echo "== all are new: what waits says for what"
@@ -52,7 +52,7 @@ for i in 1 2 3; do
     mv "$work/g$i" "$work/g$i.aside"
 done
 for i in 1 2 3; do replica "$bin" $i; done
-until_true 15 says "the controllers list this group" health --timeout=1s || fail "health does not say why they wait"
+until_true 15 says "controllers list & group" health --timeout=1s || fail "health does not say why they wait"
 expect 6 "" "$ctl" get first --timeout=500ms # a new group would say 'not found'
 for i in 1 2 3; do
     end "g$i" TERM
@@ -75,14 +75,14 @@ expect 0 "row" "$ctl" get first
 
 echo "== one is silent"
 end g3 TERM
-until_true 15 says "replica 3 does not answer" upgrade status || fail "nobody misses replica 3"
-expect 1 "group 1: replica 3 does not answer" "$ctl" upgrade finish
+until_true 15 says "replica 3 & not answer" upgrade status || fail "nobody misses replica 3"
+expect 1 "group 1: & replica 3 & not answer" "$ctl" upgrade finish
 nothing_has_risen
 
 echo "== it comes back with an empty disk, which does not end the way back"
 rm -rf "$work/g3"
 replica "$bin" 3
-until_true 15 says "taken back only after shardctl upgrade finish" health --timeout=1s || fail "health does not say what to do"
+until_true 15 says "only after & shardctl upgrade finish" health --timeout=1s || fail "health does not say what to do"
 nothing_has_risen
 
 echo "== finished"

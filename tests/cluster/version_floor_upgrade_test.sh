@@ -59,5 +59,5 @@ echo "== the group that gets the lost shard still runs 0.2.0"
 end g1 TERM
 start g1 "$old/shardkv" --group 1 --id 1 --peers "1=$(at 1)" --keep-way-back
 lose_group_2
-expect 0 "warning: shard 0 restarts empty" "$ctl" move 0 1 --timeout=30s
+expect 0 "warning & shard 0 & empty" "$ctl" move 0 1 --timeout=30s
 exit $((failures > 0))

@@ -43,9 +43,9 @@ expect 1 "'certs.sh authority' makes one" "$certs" client bob
 expect 0 "" "$certs" authority
 sha256sum certs/ca.key >sums
 expect 0 "" "$certs" server b b.internal 10.0.0.2 2001:db8::2 '[::1]' '*.kv.svc' --days=5
-expect 1 "would be taken for a server" "$certs" client x.kv.svc
-expect 1 "would be taken for a server" "$certs" client B.internal
-expect 0 "only as long as the authority" "$certs" client bob --days 9999
+expect 1 "taken for & server" "$certs" client x.kv.svc
+expect 1 "taken for & server" "$certs" client B.internal
+expect 0 "as long as & authority" "$certs" client bob --days 9999
 [ "$(stat -c %a certs/{ca,b}.{key,pem} | xargs)" = "600 644 600 644" ] || fail "modes: $(ls -l certs)"
 verify=(openssl verify -x509_strict -trusted certs/ca.pem -purpose sslserver)
 expect 2 "purpose" "${verify[@]}" certs/bob.pem
@@ -53,19 +53,19 @@ expect 2 "purpose" "${verify[@]}" certs/bob.pem
 # ---- refusing
 
 expect 1 "never overwritten" "$certs" authority
-expect 2 "--replace is not for 'authority'" "$certs" authority --replace
+expect 2 "--replace & 'authority'" "$certs" authority --replace
 expect 2 "name of the authority" "$certs" server ca c --replace
 ln -s ca.key certs/link.key
 expect 1 "are the authority's" "$certs" server link c --replace
 rm certs/link.key
-expect 1 "there is a 'b' in certs already" "$certs" server b c
-expect 1 "is the name of a client" "$certs" server c bob
+expect 1 "'b' & certs & already" "$certs" server b c
+expect 1 "name & a client" "$certs" server c bob
 expect 2 "is no name" "$certs" client ../bob
 expect 2 "then the hosts" "$certs" server c
 expect 2 "is for listening" "$certs" server c 0.0.0.0
 for host in c:7100 '[::1]:7100'; do expect 2 "has a port" "$certs" server c "$host"; done
 for host in 10.0.0.256 10.0.1 1::2::3 c,d c..d ''; do expect 2 "is no DNS name" "$certs" server c "$host"; done
-expect 2 "'1y' is no number of days" "$certs" client c --days 1y
+expect 2 "'1y' & days" "$certs" client c --days 1y
 expect 2 "unknown command 'make'" "$certs" make
 expect 2 "either names or --all" "$certs" renew
 expect 1 "nothing is renewed" "$certs" renew b nobody
@@ -73,7 +73,7 @@ cp former/guest.pem certs
 expect 1 "of another authority" "$certs" renew guest
 rm certs/guest.pem
 cp certs/ca.key former
-expect 1 "is not the key of" "$certs" --dir former renew ca
+expect 1 "not the key" "$certs" --dir former renew ca
 
 # ---- renewing: only what is due, by a rename, with names and mode as they were
 

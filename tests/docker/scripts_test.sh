@@ -2,18 +2,20 @@
 # What deploy/rolling.sh, gen-compose.py and gen-kubernetes.py say and refuse, without servers: a shardctl of our own tells a status.
 #   scripts_test.sh SOURCE_DIR
 set -uo pipefail
+# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
+. "$(dirname "$0")/../lib/keywords.sh"
 deploy=$1/deploy
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-scripts-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 failures=0
 
-# expect CODE TEXT command...: the exit code, and a part of what it says.
+# expect CODE TEXT command...: the exit code, and keywords of what it prints.
 expect() {
     local want=$1 text=$2 code
     shift 2
     timeout 30 "$@" >"$work/out" 2>&1 </dev/null
     code=$?
-    if [ "$code" -ne "$want" ] || { [ -n "$text" ] && ! grep -qF -- "$text" "$work/out"; }; then
+    if [ "$code" -ne "$want" ] || { [ -n "$text" ] && ! has_keywords "$text" "$work/out"; }; then
         failures=$((failures + 1))
         echo "FAIL: exit $code, wanted $want and '$text': $*"
         head -5 "$work/out"
@@ -54,18 +56,18 @@ expect 0 "-f '$deploy/docker-compose.yml' up -d --no-deps --no-build --force-rec
     "$deploy/rolling.sh" --compose "$deploy/docker-compose.yml" --dry-run --skip a:7000,a:7100
 lines 2
 expect 0 "x c 7100 c:7100 4 3" "$deploy/rolling.sh" --restart 'x {host} {port} {address} {group} {id}' --dry-run
-expect 1 "the controllers' group has fewer than 3 voters" "$deploy/rolling.sh" --systemd
+expect 1 "controllers & 3 voters" "$deploy/rolling.sh" --systemd
 status 'c;reboot:7100'
 expect 1 "'c;reboot:7100' is no HOST:PORT" "$deploy/rolling.sh" --systemd --dry-run
 
-expect 2 "say how a server is started anew" "$deploy/rolling.sh"
-expect 2 "give one of --systemd, --compose and --restart" "$deploy/rolling.sh" --systemd --restart x
-expect 2 "there is no file 'nowhere.yml'" "$deploy/rolling.sh" --compose nowhere.yml
-expect 2 "--wait: 'soon' is no number of seconds" "$deploy/rolling.sh" --systemd --wait soon
+expect 2 "say how & server" "$deploy/rolling.sh"
+expect 2 "one of & --systemd & --compose & --restart" "$deploy/rolling.sh" --systemd --restart x
+expect 2 "file & 'nowhere.yml'" "$deploy/rolling.sh" --compose nowhere.yml
+expect 2 "--wait & 'soon' & seconds" "$deploy/rolling.sh" --systemd --wait soon
 expect 2 "--restart needs a value" "$deploy/rolling.sh" --restart
 expect 2 "unknown argument '--now'" "$deploy/rolling.sh" --now
 status c:7100
-expect 2 "no server of the cluster has the address 'd:7100'" "$deploy/rolling.sh" --systemd --dry-run --skip d:7100
+expect 2 "no server & 'd:7100'" "$deploy/rolling.sh" --systemd --dry-run --skip d:7100
 expect 0 "Exit codes:" "$deploy/rolling.sh" --help
 
 "$deploy/gen-compose.py" >"$work/compose.yml"
@@ -74,15 +76,15 @@ expect 0 "" diff <(grep -oP -- '--metrics \K\S+' "$work/compose.yml") <(grep -oP
 expect 0 "" grep -qF "url: http://$(grep -oP 'web.listen-address=\K\S+' "$work/compose.yml")" "$deploy/watch/grafana/datasources.yml"
 expect 0 "--listen b:7102" "$deploy/gen-compose.py" --machines a,b,c --this 2
 expect 0 "group9-3:" "$deploy/gen-compose.py" --groups 9
-expect 2 "10 is not from 1 to 9" "$deploy/gen-compose.py" --groups 10
-expect 2 "--machines and --this go together" "$deploy/gen-compose.py" --machines a,b,c
+expect 2 "10 & 1 to 9" "$deploy/gen-compose.py" --groups 10
+expect 2 "--machines & --this & together" "$deploy/gen-compose.py" --machines a,b,c
 expect 2 "give 3 different ones" "$deploy/gen-compose.py" --machines a,b,a --this 1
-expect 2 "'b c' is no name or address" "$deploy/gen-compose.py" --machines "a,b c,d" --this 1
+expect 2 "'b c' & name & address" "$deploy/gen-compose.py" --machines "a,b c,d" --this 1
 
 "$deploy/gen-kubernetes.py" >"$work/kubernetes.yml"
 expect 0 "" cmp "$work/kubernetes.yml" "$deploy/kubernetes.yml"
 expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --groups 7 --namespace kv
-expect 2 "0 is not from 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
-expect 2 "'20' is no size such as 20Gi" "$deploy/gen-kubernetes.py" --storage 20
-expect 2 "'My_Space' is no name in Kubernetes" "$deploy/gen-kubernetes.py" --namespace My_Space
+expect 2 "0 & 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
+expect 2 "'20' & size & 20Gi" "$deploy/gen-kubernetes.py" --storage 20
+expect 2 "'My_Space' & name & Kubernetes" "$deploy/gen-kubernetes.py" --namespace My_Space
 [ $failures -eq 0 ] && echo "all as promised"

@@ -48,6 +48,29 @@ uint64_t suite_seed(void)
     return seed;
 }
 
+static bool line_has_keywords(const char *line, size_t line_bytes, const char *keywords)
+{
+    static const char separator[] = " & ";
+    const char *end = strstr(keywords, separator);
+    size_t keyword_bytes = end != NULL ? (size_t)(end - keywords) : strlen(keywords);
+    return memmem(line, line_bytes, keywords, keyword_bytes) != NULL &&
+           (end == NULL || line_has_keywords(line, line_bytes, end + strlen(separator)));
+}
+
+bool suite_has_keywords(const char *text, const char *keywords)
+{
+    for (;;) {
+        size_t line_bytes = strcspn(text, "\n");
+        if (line_has_keywords(text, line_bytes, keywords)) {
+            return true;
+        }
+        if (text[line_bytes] == '\0') {
+            return false;
+        }
+        text += line_bytes + 1;
+    }
+}
+
 static void run_one(const struct suite_test *test)
 {
     struct timespec from, to;

@@ -4,6 +4,7 @@
 #ifndef TESTS_LIB_SUITE_H
 #define TESTS_LIB_SUITE_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -25,6 +26,10 @@ _Noreturn void suite_skip(const char *format, ...) __attribute__((format(printf,
 /* Prints and returns the seed of the running test: FAULT_SEED if it is set, otherwise a hash of
  * the test's name. Tests therefore differ from each other, but not from run to run. */
 uint64_t suite_seed(void);
+
+/* Whether one line of `text` contains all of the keywords, in any order. Keywords are separated by
+ * " & ", as in "address & replica 2". */
+bool suite_has_keywords(const char *text, const char *keywords);
 
 #define FAIL(...) suite_fail(__FILE__, __LINE__, __VA_ARGS__)
 #define CHECK(condition)                                                                           \

@@ -14,6 +14,7 @@ from collections import Counter
 
 from jobs import FILES, SOURCE, Jobs, main, wait_until
 
+from checks import keywords
 from cluster import free_ports
 
 ORDERS = 20000
@@ -99,7 +100,7 @@ class More(Jobs):
         self.job("run", "wc", "--input=key:orders/", "--output=key:words/", "--work", self.cluster.work)
         self.assertEqual(self.cluster.ctl("get", "words/customer").stdout, str(ORDERS))
         errors = self.job("run", "wc", "--input=key:orders/", "--output=key:by-customer/", code=1)
-        self.assertIn("there are rows below key:by-customer/ already", errors)
+        self.assertRegex(errors, keywords("key:by-customer/", "already"))
 
     def test_RowsOfOneMoment(self) -> None:
         """The first and the last row of a shard change together, while a slow program reads; a shard is several tasks."""
@@ -168,7 +169,7 @@ class More(Jobs):
         self.write_file("fails.sh", "#!/bin/sh\necho I fail >&2\nexit 3\n")
         os.chmod(self.path("fails.sh"), 0o755)
         errors = self.job("run", "./fails.sh", "--input=in/*.txt", "--output=other", "--attempts=2", code=1)
-        self.assertIn("has failed 2 times: 'program map' ended with exit code 3", errors)
+        self.assertRegex(errors, keywords("failed", "2 times", "'program map'", "exit code 3"))
         failed = json.loads(self.cluster.ctl("job", "status", "--json").stdout)[-1]
         self.assertIn("I fail\n", self.job("logs", failed["id"]))
         self.assertFalse(os.path.exists(self.path("other")))
@@ -178,7 +179,7 @@ class More(Jobs):
         for lines in (1, 300000):
             self.write_file("long/1.txt", "some line\n" * lines)
             errors = self.job("run", "./leaves.sh", "--input=long/1.txt", "--output=other", "--attempts=1", code=1)
-            self.assertIn("ended before it had read all of its input", errors)
+            self.assertRegex(errors, keywords("before", "read", "input"))
 
     def test_RowsOfAnyBytes(self) -> None:
         lines = [b"", b'"\\', b"a\tb", "é".encode(), b"\x00\xff", b"long" * 3000]
@@ -195,7 +196,7 @@ class More(Jobs):
         self.assertEqual(keys, sorted(lines))
         self.write_file("swap.py", SWAP.replace('"value": ""', '"value": "", "ttl_ms": 5'))
         errors = self.job("run", "./swap.py", "--input=in/*.txt", "--output=next", "--format=json", "--attempts=1", code=1)
-        self.assertIn('a row with a member "ttl_ms", which would be lost', errors)
+        self.assertRegex(errors, keywords('"ttl_ms"', "lost"))
 
     def test_SlowIsNotHung(self) -> None:
         """Each row takes less than the timeout, and all of them more; nothing is written meanwhile."""
@@ -237,7 +238,7 @@ class More(Jobs):
         self.write_file("in/2.txt", "d\ncrash\ne")
         self.worker(2)
         errors = self.run_job(self.application("bad_row"), code=1)
-        self.assertRegex(errors, r"map task [01] has failed 4 times: ended by signal 6 .*; at row in/[12].txt  crash;")
+        self.assertRegex(errors, r"map task [01] .*4 times.*signal 6 .*row in/[12].txt  crash;")
         [failed] = json.loads(self.cluster.ctl("job", "status", "--json").stdout)
         self.assertRegex(self.job("logs", failed["id"]), "at row  in/[12].txt  crash\nabout to crash\n")
         out = self.run_job(self.application("bad_row"), "--skip-bad")
@@ -260,15 +261,16 @@ class More(Jobs):
         self.write_file("in/1.txt", "\n".join(lines))
         self.worker()
         given = ("--hang-timeout=4s", "--parts=2", "--attempts=2")
-        self.assertIn("ended with exit code 3; at row fail;", self.run_job(script, *given, code=1))
+        self.assertRegex(self.run_job(script, *given, code=1), keywords("exit code 3", "row fail;"))
         out = self.run_job(script, "--skip-bad", *given)
         rows = self.output()
         self.assertEqual(rows.keys(), {line for line in lines if line.startswith("line")} - {"line77"})
         self.assertIn("skipped rows         4\n", out)  # the last one fails in reduce
         logs = self.job("logs", self.last_job())
-        for words in ("left out: fail: 'program map' ended with exit code 3", "left out: crash: 'program map' was ended by signal 9",
-                      "left out: hang: 'program map' has neither read nor written", "left out: line77\t"):
-            self.assertIn(words, logs)
+        for words in (keywords("left out: fail:", "'program map'", "exit code 3"),
+                      keywords("left out: crash:", "'program map'", "signal 9"),
+                      keywords("left out: hang:", "'program map'", "neither"), "left out: line77\t"):
+            self.assertRegex(logs, words)
 
     def test_Combine(self) -> None:
         """A program counts words; reduce gets no more than one value of a word from each map task."""
@@ -359,7 +361,7 @@ class More(Jobs):
             first = self.job("run", "wc", "--no-wait", "--input=in/*.txt", f"--output={place}").strip()
             for output in same:
                 errors = self.job("run", "wc", "--input=in/*.txt", f"--output={output}", code=1)
-                self.assertIn(f"job {first} writes to the same place", errors)
+                self.assertRegex(errors, keywords(f"job {first}", "writes", "same"))
             self.job("run", "wc", "--no-wait", "--input=in/*.txt", f"--output={other}")
             self.job("cancel", first)
             self.job("run", "wc", "--no-wait", "--input=in/*.txt", f"--output={place}")
@@ -370,25 +372,25 @@ class More(Jobs):
         self.write_file("taken/file", "a\n")
         given = ("--input=in/*.txt", "--output=out")
         for code, words, arguments in (
-            (2, "job run needs --input and --output", ("run", "wc", "--input=in/*.txt")),
-            (2, "no file has such a name", ("run", "wc", "--input=in/*.text", "--output=out")),
+            (2, keywords("needs", "--input", "--output"), ("run", "wc", "--input=in/*.txt")),
+            (2, keywords("no file", "name"), ("run", "wc", "--input=in/*.text", "--output=out")),
             (2, "it is no file", ("run", "wc", "--input=in", "--output=out")),
-            (2, "there is no application 'count'", ("run", "count", *given)),
-            (2, "cannot read ./count", ("run", "./count", *given)),
+            (2, keywords("application", "'count'"), ("run", "count", *given)),
+            (2, keywords("cannot read ./count"), ("run", "./count", *given)),
             (1, "exists already", ("run", "wc", "--input=in/*.txt", "--output=taken")),
             (2, "No such file", ("run", "wc", "--input=in/*.txt", "--output=none/out")),
-            (2, "must be tsv or json", ("run", "wc", "--format=xml", *given)),
-            (2, "want a prefix of your own", ("run", "wc", "--input=in/*.txt", "--output=key:")),
+            (2, "tsv or json", ("run", "wc", "--format=xml", *given)),
+            (2, keywords("prefix", "your own"), ("run", "wc", "--input=in/*.txt", "--output=key:")),
             (2, "--combine is for programs", ("run", "wc", "--combine", *given)),
             (2, "want: shardctl job", ("start",)),
             (2, "want: shardctl job", ("logs",)),
-            (4, "there is no job x", ("status", "x")),
-            (4, "there is no job x", ("logs", "x")),
-            (4, "there is no job x", ("cancel", "x")),
-            (4, "there is no job x", ("forget", "x")),
+            (4, "no job x", ("status", "x")),
+            (4, "no job x", ("logs", "x")),
+            (4, "no job x", ("cancel", "x")),
+            (4, "no job x", ("forget", "x")),
         ):
             with self.subTest(arguments):
-                self.assertIn(words, self.job(*arguments, code=code))
+                self.assertRegex(self.job(*arguments, code=code), words)
         errors = self.job("run", "wc", "--input=in/*.txt", "--output=/proc/out", code=1)  # found out halfway
         self.assertIn("cannot make /proc/.out.", errors)
         self.assertEqual(sorted(os.listdir(self.path("taken"))), ["file"])

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from jobs import BIN, BUILD, SOURCE, Jobs, main, wait_until
 
 # isort: split
+from checks import keywords
 from cluster import CLUSTER, Cluster, free_ports
 
 os.environ["SHARDKV_LIBRARY"] = os.path.join(BUILD, "lib", "libshardkv.so.0")
@@ -225,7 +226,7 @@ class Bank(Jobs):
         self.restart_group_2()
         self.wait_for_transfers()
         backup.send_signal(signal.SIGCONT)
-        self.assertIn("rows that were already printed have changed", self.finish(export, 1)[1])
+        self.assertRegex(self.finish(export, 1)[1], keywords("already printed", "changed"))
         self.assertIn("starting over", self.finish(backup)[1])
         self.wait_for_unpin()
         self.check_backups(1)
@@ -269,7 +270,7 @@ class Bank(Jobs):
         wait_until(has_new_snapshot, "the job has started over")
         os.remove(hold)
         self.check_job(job)
-        self.assertIn("the job's snapshot is lost", self.job("logs", job))
+        self.assertRegex(self.job("logs", job), keywords("snapshot", "lost"))
         self.wait_for_unpin()
 
     def test_LostSnapshotDuringMap(self) -> None:

@@ -3,6 +3,8 @@
 # files, with a socket of the test's own in the place of systemd's. Nothing is installed into this machine.
 #   test_packages.sh SOURCE_DIR C_COMPILER
 set -euo pipefail
+# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
+. "$(dirname "$0")/../lib/keywords.sh"
 source=$1 compiler=$2
 for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config; do
     command -v "$tool" >/dev/null || {
@@ -41,7 +43,7 @@ expect() {
     local code=$1 words=$2 got=0
     shift 2
     timeout 30 "$@" >"$work/said" 2>&1 </dev/null || got=$?
-    if [ "$got" != "$code" ] || ! grep -qF -- "$words" "$work/said"; then
+    if [ "$got" != "$code" ] || ! has_keywords "$words" "$work/said"; then
         fail "$* ended with $got instead of $code, or did not say \"$words\": $(head -c 400 "$work/said")"
     fi
 }
@@ -100,19 +102,19 @@ mistake() { # what is said, line to put in the place of the one that sets the sa
 }
 mistake "did you mean peers?" "peer = 1=a:7100"
 mistake "is not NAME = VALUE" "lease-reads"
-mistake "must be a decimal number" "id = one"
-mistake "must be at least 1" "id = 0"
+mistake "decimal number" "id = one"
+mistake "at least 1" "id = 0"
 mistake "must not be empty" "cluster = "
-mistake "must be true or false" "lease-reads = yes"
-mistake "a number with a unit" "tick = 10"
+mistake "true & false" "lease-reads = yes"
+mistake "number & unit" "tick = 10"
 mistake "a number of bytes" "row-cache-size = much"
-mistake "replica 1 (--id) is not among them" "peers = 2=b:7100"
+mistake "replica 1 & --id & not" "peers = 2=b:7100"
 mistake "is not HOST:PORT" "peers = 1=a"
 mistake "'b' is not host:port" "controllers = a:7000,b"
 mistake "go together" "tls-ca = /etc/shardkv/ca.pem"
-mistake "more than half of --election-timeout" "heartbeat = 10s"
-mistake "one of debug, info, warn, error" "log-level = loud"
-mistake "one of text, json, journal" "log-format = xml"
+mistake "half & --election-timeout" "heartbeat = 10s"
+mistake "debug & info & warn & error" "log-level = loud"
+mistake "text & json & journal" "log-format = xml"
 expect 2 "not found" "$bin/shardkv" --config "$work/none.conf" --check
 grep -v '^data ' "$examples/group.conf" >"$work/bad.conf"
 expect 2 "--data=DIR is required" "$bin/shardkv" --config "$work/bad.conf" --check

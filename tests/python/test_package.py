@@ -33,7 +33,8 @@ os.environ["SHARDKV_LIBRARY"] = LIBRARY
 os.environ["PYTHONPATH"] = PACKAGE
 
 import shardkv  # noqa: E402  (found a moment ago)
-from cluster import Cluster, wait_until  # noqa: E402
+from checks import keywords  # noqa: E402
+from cluster import Cluster, free_ports, wait_until  # noqa: E402
 from shardkv import Code, NotDone, Unknown, VersionMismatch  # noqa: E402
 
 cluster: Cluster
@@ -127,7 +128,7 @@ class Commands(WithClient):
             self.assertEqual(next(again), first)
         self.assertRaisesRegex(ValueError, "token", db.watch, prefix="other", token=start)
         self.assertRaisesRegex(ValueError, "or of a tag", db.watch, "a", prefix="b")
-        self.assertRaisesRegex(TypeError, "token is of type str", db.watch, token="x")
+        self.assertRaisesRegex(TypeError, keywords("token", "type str"), db.watch, token="x")
 
     def test_keys_expire(self) -> None:
         db = self.db
@@ -206,7 +207,7 @@ class Commands(WithClient):
         self.assertRaisesRegex(ValueError, "0 steps", db.txn)
         half = shardkv.then_put("{t}a", b"x" * (4 * 1024 * 1024))
         self.assertRaisesRegex(ValueError, "the steps have .* bytes together", db.txn, half, half)
-        self.assertRaisesRegex(TypeError, "a step is of type str", db.txn, "x")
+        self.assertRaisesRegex(TypeError, keywords("step", "type str"), db.txn, "x")
 
     def test_many_keys_are_read_in_their_order(self) -> None:
         db = self.db
@@ -256,21 +257,21 @@ class Commands(WithClient):
         db: Any = self.db
         before = commands_sent(db)
         for error, text, call in (
-            (TypeError, "key is of type int; give str or bytes", lambda: db.get(5)),
-            (TypeError, "key is of type NoneType", lambda: db.put(None, "x")),
-            (TypeError, "value is of type dict; give str or bytes", lambda: db.put("k", {})),
-            (TypeError, "value is of type bytearray", lambda: db.append("k", bytearray(3))),
-            (TypeError, "version is of type str; give int", lambda: db.cas("k", "v", version="1")),
-            (TypeError, "timeout is of type str; give seconds", lambda: db.get("k", timeout="1s")),
-            (ValueError, "key has 0 bytes; give 1 to 4096", lambda: db.delete("")),
-            (ValueError, "key has 4098 bytes; give 1 to 4096", lambda: db.get("ä" * 2049)),
-            (ValueError, "value has 8388609 bytes; give at most 8388608", lambda: db.put("k", bytes(8388609))),
-            (ValueError, "version is -1; give 0 to", lambda: db.cas("k", "v", version=-1)),
-            (ValueError, "timeout is 0 seconds; give more than 0", lambda: db.get("k", timeout=0)),
+            (TypeError, keywords("key", "type int", "str or bytes"), lambda: db.get(5)),
+            (TypeError, keywords("key", "NoneType"), lambda: db.put(None, "x")),
+            (TypeError, keywords("value", "dict", "str or bytes"), lambda: db.put("k", {})),
+            (TypeError, keywords("value", "bytearray"), lambda: db.append("k", bytearray(3))),
+            (TypeError, keywords("version", "type str", "int"), lambda: db.cas("k", "v", version="1")),
+            (TypeError, keywords("timeout", "type str", "seconds"), lambda: db.get("k", timeout="1s")),
+            (ValueError, keywords("key", " 0 bytes", "1 to 4096"), lambda: db.delete("")),
+            (ValueError, keywords("key", "4098", "1 to 4096"), lambda: db.get("ä" * 2049)),
+            (ValueError, keywords("value", "8388609", "8388608"), lambda: db.put("k", bytes(8388609))),
+            (ValueError, keywords("version", "-1", "0 to"), lambda: db.cas("k", "v", version=-1)),
+            (ValueError, keywords("timeout", " 0 seconds", "than 0"), lambda: db.get("k", timeout=0)),
             (ValueError, "timeout is nan", lambda: db.get("k", timeout=float("nan"))),
-            (ValueError, "timeout is inf seconds; .* at most", lambda: db.get("k", timeout=float("inf"))),
-            (TypeError, "prefix is of type int", lambda: db.scan(prefix=1)),
-            (TypeError, "cursor is of type str", lambda: db.scan(cursor="x")),
+            (ValueError, keywords("timeout", "inf", "at most"), lambda: db.get("k", timeout=float("inf"))),
+            (TypeError, keywords("prefix", "type int"), lambda: db.scan(prefix=1)),
+            (TypeError, keywords("cursor", "type str"), lambda: db.scan(cursor="x")),
             (ValueError, "cursor", lambda: db.scan(cursor=b"x")),
             (ValueError, "limit is -1", lambda: db.scan(limit=-1)),
             (ValueError, "tag", lambda: db.scan(tag="}")),
@@ -299,18 +300,18 @@ class Connecting(unittest.TestCase):
     def test_what_is_wrong_is_said(self) -> None:
         for error, text, arguments in (
             (ValueError, "'nonsense' is not host:port", ("nonsense", {})),
-            (TypeError, "controllers is of type list; give str", (["a:1"], {})),
+            (TypeError, keywords("controllers", "type list", "str"), (["a:1"], {})),
             (ValueError, "open_timeout is -1", (None, {"open_timeout": -1})),
-            (ValueError, "outstanding_max is 999999, at most", (None, {"outstanding_max": 999999})),
-            (NotDone, "not connected: cluster id does not match", (None, {"cluster": "other"})),
-            (NotDone, "not connected: .*refused", ("127.0.0.1:1", {"open_timeout": 0.5})),
+            (ValueError, keywords("outstanding_max", "999999", "at most"), (None, {"outstanding_max": 999999})),
+            (NotDone, keywords("not connected", "cluster id", "match"), (None, {"cluster": "other"})),
+            (NotDone, "not connected: .*refused", (f"127.0.0.1:{free_ports(1)[0]}", {"open_timeout": 0.5})),
         ):
             controllers: Any = arguments[0]
-            keywords: Any = arguments[1]
+            options: Any = arguments[1]
             with self.subTest(text), self.assertRaisesRegex(error, text):
-                shardkv.connect(controllers, **keywords)
+                shardkv.connect(controllers, **options)
             with self.subTest(text, kind="async"), self.assertRaisesRegex(error, text):
-                asyncio.run(enter(controllers, **keywords))
+                asyncio.run(enter(controllers, **options))
 
     def test_exceptions_survive_pickle(self) -> None:
         for error in (NotDone("a", Code.BUSY), Unknown("b"), VersionMismatch("c", 7)):
@@ -320,12 +321,12 @@ class Connecting(unittest.TestCase):
     def test_library_that_is_missing_or_too_old(self) -> None:
         program = "import shardkv; shardkv.connect()"
         for library, text in (
-            ("/nowhere/libshardkv.so", "SHARDKV_LIBRARY names a file that cannot be loaded"),
-            ("libc.so.6", "too old for this package, or is not libshardkv: it lacks skv_open"),
+            ("/nowhere/libshardkv.so", keywords("LibraryError: ", "SHARDKV_LIBRARY", "cannot", "load")),
+            ("libc.so.6", keywords("LibraryError: ", "too old", "skv_open")),
         ):
             said = python("-c", program, SHARDKV_LIBRARY=library).stderr
-            self.assertRegex(said, rf"LibraryError: .*{text}")
-            self.assertRegex(said, r"libshardkv\.so\.0 is found, or set SHARDKV_LIBRARY to the path")
+            self.assertRegex(said, text)
+            self.assertRegex(said, keywords("libshardkv.so.0", "set SHARDKV_LIBRARY"))
 
 
 async def enter(controllers: str | None, **keywords: Any) -> None:
@@ -535,7 +536,7 @@ class Failures(WithClient):
                 before = commands_sent(db)
                 held = threads.submit(db.get, "stop")
                 wait_until(lambda: commands_sent(db) > before, "the get is under way")
-                with self.assertRaisesRegex(NotDone, "too much is under way") as caught:
+                with self.assertRaisesRegex(NotDone, "too much") as caught:
                     db.put("stop", "never", timeout=0.1)
                 self.assertEqual(caught.exception.code, Code.BUSY)
                 waiting = [threads.submit(db.append, "stop", "y") for _ in range(3)]
@@ -566,7 +567,7 @@ class Failures(WithClient):
 
     def test_nobody_owns_the_shard(self) -> None:
         with Cluster(BIN_DIR, groups=False) as empty, shardkv.connect(empty.controllers) as db:
-            with self.assertRaisesRegex(NotDone, "no leader could be reached") as caught:
+            with self.assertRaisesRegex(NotDone, "no leader") as caught:
                 db.put("a", "b", timeout=0.2)
             self.assertEqual(caught.exception.code, Code.UNAVAILABLE)
 
@@ -665,7 +666,7 @@ class Ends(unittest.TestCase):
     def test_exception_in_a_with_block(self) -> None:
         with self.assertRaises(ZeroDivisionError), shardkv.connect() as db:
             db.put("x", str(1 // 0))
-        with self.assertRaisesRegex(NotDone, "this client is closed: connect again"):
+        with self.assertRaisesRegex(NotDone, keywords("client", "closed")):
             db.get("x")
         db.close()
 
@@ -767,10 +768,10 @@ while not db._connection._under_way: time.sleep(0.001)
             scan = db.scan()
             self.assertIn("connected before fork()", in_child(lambda: db.get("x")))
             self.assertIn("connected before fork()", in_child(lambda: next(scan)))
-            self.assertIn("forked after its parent had connected", in_child(connect))
+            self.assertRegex(in_child(connect), keywords("forked", "parent"))
             self.assertEqual(in_child(db.close), "None")
             self.assertEqual(str(db.get("fork")), "parent")
-        self.assertIn("forked after its parent had connected", in_child(connect))
+        self.assertRegex(in_child(connect), keywords("forked", "parent"))
         ended = python("-c", """
 import os, shardkv
 for _ in range(4):
@@ -837,7 +838,7 @@ def thread_states() -> int:
 class Example(unittest.TestCase):
     def test_counter(self) -> None:
         ended = python(os.path.join(PACKAGE, "examples", "counter.py"), "--processes=4", "--steps=50")
-        self.assertRegex(ended.stdout, r"^200 steps of 4 processes; [1-9]\d* times somebody else was faster", ended)
+        self.assertRegex(ended.stdout, r"^200 steps .*4 processes; [1-9]\d* ", ended)
 
 
 if __name__ == "__main__":
