@@ -5,4 +5,7 @@ if(Python3_Interpreter_FOUND AND (NOT SHARDKV_SANITIZE OR NOT SHARDKV_RELEASE_DI
     add_test(NAME mixed.Short COMMAND Python3::Interpreter ${CMAKE_CURRENT_SOURCE_DIR}/mixed/main.py
         --build ${SHARDKV_RELEASE_DIR} --seed 1)
     set_tests_properties(mixed.Short PROPERTIES LABELS cluster TIMEOUT 900 RUN_SERIAL ON)
+    add_test(NAME mixed.Quick COMMAND Python3::Interpreter ${CMAKE_CURRENT_SOURCE_DIR}/mixed/main.py
+        --build ${SHARDKV_RELEASE_DIR} --quick)
+    set_tests_properties(mixed.Quick PROPERTIES LABELS cluster TIMEOUT 900)
 endif()

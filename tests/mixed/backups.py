@@ -169,6 +169,8 @@ class PointInTime(Workload):
     def step(self, rng: random.Random, thread: int) -> bool:
         if self.must_stop():
             return False
+        if not self.round.timed:
+            return self.untimed_step(rng)
         offset_s = time.time() - now()
         began = now()
         self.follow(rng)
@@ -179,12 +181,51 @@ class PointInTime(Workload):
         if not spans:
             return False
         for moment_ms in self.choose_moments(rng, *rng.choice(spans), offset_s):
-            until = datetime.datetime.fromtimestamp(moment_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
             moment = moment_ms / 1000 - offset_s
-            check_restore(self.round, f"restore --until={until}", self.place, moment - self.CLOCK_S, moment + self.CLOCK_S,
-                          f"--until={until}")
+            self.check_until(moment_ms, moment - self.CLOCK_S, moment + self.CLOCK_S)
         if rng.random() < 0.5:  # otherwise the next follower resumes this journal
             shutil.rmtree(self.place)
+        return True
+
+    def check_until(self, moment_ms: int, began: float, ended: float) -> None:
+        until = datetime.datetime.fromtimestamp(moment_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
+        check_restore(self.round, f"restore --until={until}", self.place, began, ended, f"--until={until}")
+
+    def await_journal(self, follower: subprocess.Popen[bytes], after_ms: float) -> dict[str, Any] | None:
+        """Waits until the journal's newest span ends after a Unix time. Returns None if the follower exits."""
+        deadline = now() + 2 * PATIENCE_S
+        while follower.poll() is None:
+            spans = listed(self.ctl, self.place, "journal")
+            if spans and spans[-1]["to_unix_ms"] > after_ms:
+                return spans[-1]
+            expect(now() < deadline, f"the journal in {self.place} does not advance")
+            time.sleep(0.3)
+        return None
+
+    def untimed_step(self, rng: random.Random) -> bool:
+        """Does not trust the times of changes, which a slow failover or migration shifts.
+
+        A write that was acknowledged before one consistent point is in the journal when that point is listed. Its time
+        is therefore earlier than the listing, and a restore to any later moment must contain it.
+        """
+        offset_s = time.time() - now()
+        shutil.rmtree(self.place, ignore_errors=True)
+        with self.active():
+            began = now()
+            follower = self.follower = self.ctl.start("backup", self.place, "--follow")
+            first = self.await_journal(follower, 0) and self.await_journal(follower, time.time() * 1000)
+            listed_ms = int(time.time() * 1000) + 1
+            last = first and self.await_journal(follower, listed_ms)
+            follower.terminate()
+            result = self.ctl.finish(follower)
+            self.follower = None
+        if not first or not last:
+            self.round.tolerate("backup --follow", result, began)
+            return False
+        if last["from_unix_ms"] > listed_ms:  # the journal has a gap
+            return False
+        moment_ms = self.choose_moments(rng, listed_ms, last["to_unix_ms"], offset_s)[0]
+        self.check_until(moment_ms, first["to_unix_ms"] / 1000 - offset_s - self.CLOCK_S, now())
         return True
 
     def close(self) -> None:

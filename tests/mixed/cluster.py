@@ -143,11 +143,12 @@ SMALL_LOG = ["--segment-size=256KiB", "--log-cache-size=1MiB", "--cpu-priority=0
 
 
 class Cluster:
-    def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path) -> None:
+    def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
         self.directory = directory
         self.network = network
         self.bin_dir = bin_dir
         self.server_bin_dir = server_bin_dir  # of groups that are created from now on
+        self.timeout_s = timeout_s  # of a client's calls
         self.groups: dict[int, Group] = {}
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
@@ -187,7 +188,7 @@ class Cluster:
 
     def connect(self, user: str = "root") -> shardkv.Client:
         ca, certificate, key = self._tls_files(user)
-        return shardkv.connect(self.controllers, cluster="mixed", timeout=3, open_timeout=PATIENCE_S,
+        return shardkv.connect(self.controllers, cluster="mixed", timeout=self.timeout_s, open_timeout=PATIENCE_S,
                                tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key)
 
     # ---- groups
@@ -293,6 +294,8 @@ class Cluster:
         except subprocess.TimeoutExpired:
             server.process = process
             raise Violation(f"server {server} ignores {how.name}; see {server.log}") from None
+        if server.group != CONTROLLERS:
+            self.history_dropped_at = time.monotonic()  # again: it may have flushed more before it exited
         expect(code == (0 if how == signal.SIGTERM else -how), f"server {server} exited with {code} on {how.name}")
 
     @contextlib.contextmanager

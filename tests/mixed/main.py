@@ -20,6 +20,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "client" / "python"))
 
 import faults  # noqa: E402
 import network  # noqa: E402
+import quick  # noqa: E402
 import scenarios  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
@@ -29,7 +30,7 @@ from matrix import Matrix  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from schedule import Schedule  # noqa: E402
-from tenants import Authorization, Quotas, enable_authorization  # noqa: E402
+from tenants import Authorization, Quotas, await_policies, enable_authorization  # noqa: E402
 from ttl import Ttls  # noqa: E402
 from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
@@ -47,7 +48,8 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}. Faults: {', '.join(FAULTS)}.")
     add = parser.add_argument
     add("--build", type=Path, default=Path("build/release"), help="build directory with bin/ and lib/ (build/release)")
-    add("--seed", type=int, default=int(time.time()), help="seed of the first round (the time of day)")
+    add("--quick", action="store_true", help="one short round with a few fixed faults and no wall-clock bounds")
+    add("--seed", type=int, help=f"seed of the first round (the time of day; {quick.SEED} with --quick)")
     add("--minutes", type=float, default=0, help="total duration; with 0, one round injects each fault once (0)")
     add("--round-minutes", type=float, default=15, help="start again from an empty cluster after this long (15)")
     add("--workloads", default=",".join(WORKLOADS), help="comma-separated workloads to run (all)")
@@ -58,6 +60,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--keep-going", action="store_true", help="after a failure, let the other workloads finish the round")
     add("--dir", type=Path, help="where to create the data directory, which is kept after a failure (TMPDIR)")
     arguments = parser.parse_args()
+    if arguments.seed is None:
+        arguments.seed = quick.SEED if arguments.quick else int(time.time())
 
     def names(text: str, known: list[str]) -> list[str]:
         given = [name for name in text.split(",") if name]
@@ -69,6 +73,10 @@ def parse_arguments() -> argparse.Namespace:
     skipped = names(arguments.skip, [*WORKLOADS, *FAULTS])
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
     arguments.faults = [name for name in names(arguments.faults, FAULTS) if name not in skipped]
+    if arguments.quick:
+        if arguments.faults != FAULTS or arguments.minutes or arguments.old or arguments.require_overlap:
+            parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes, --old or --require-overlap")
+        arguments.faults = quick.FAULTS
     arguments.build = arguments.build.resolve()
     needed = [arguments.build / name for name in PROGRAMS]
     if arguments.old:
@@ -106,14 +114,21 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
 
     for name in ALWAYS_SET_UP:
         set_up(name)
-    scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
+    if arguments.quick:
+        quick.prepare(round_)
+    else:
+        scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
     for name in arguments.workloads:
         if name not in ALWAYS_SET_UP:
             set_up(name)
     running = [round_.workloads[name] for name in arguments.workloads]
-    threads = [start_thread(round_, workload.name, workload.loop, thread)
+    await_policies(cluster)
+    threads = [start_thread(round_, workload.name, quick.loop if arguments.quick else Workload.loop, workload, thread)
                for workload in running for thread in range(workload.threads)]
-    Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
+    if arguments.quick:
+        quick.QuickSchedule(round_, running).run()
+    else:
+        Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
 
     round_.note("the faults are over", show=True)
     round_.ending.set()
@@ -140,7 +155,7 @@ def check_final_state(round_: Round) -> None:
     ctl, began = round_.cluster.ctl, now()
     export = ctl.until_done("export", "--confirm=always").out
     round_.check_image(image_of_export("the final export", export, began, now(), True))
-    scrub = ctl("scrub", "--wait", f"--wait-timeout={PATIENCE_S}s", "--timeout=30s")
+    scrub = ctl("scrub", "--wait", f"--wait-timeout={PATIENCE_S}s", "--timeout=1m")
     expect(scrub.code == 0, f"the final scrub failed: {scrub.out} {scrub}")
     ctl.until_done("health")
     round_.cluster.check_processes()
@@ -150,8 +165,9 @@ def check_final_state(round_: Round) -> None:
 def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matrix, seed: int, seconds: float) -> bool:
     directory = Path(tempfile.mkdtemp(prefix=f"shardkv-mixed-{seed}-", dir=arguments.dir)).resolve()
     print(f"== round with seed {seed} in {directory}", flush=True)
-    cluster = Cluster(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin")
-    round_ = Round(cluster, matrix, seed, arguments.keep_going)
+    cluster = Cluster(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin",
+                      timeout_s=PATIENCE_S if arguments.quick else 3)
+    round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)
     cleanup = contextlib.ExitStack()
     try:
         driver = start_thread(round_, "cluster", play, round_, arguments, seconds, cleanup, fatal=True)
@@ -177,7 +193,10 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
 
 
 def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> str:
-    command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", f"--minutes={seconds / 60:.3g}"]
+    command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}"]
+    if arguments.quick:
+        return shlex.join([*command, "--quick", "--workloads=" + ",".join(arguments.workloads)])
+    command.append(f"--minutes={seconds / 60:.3g}")
     if seconds > 15 * 60:
         command.append(f"--round-minutes={arguments.round_minutes:g}")
     if skipped := [name for name in [*WORKLOADS, *FAULTS] if name not in arguments.workloads + arguments.faults]:
@@ -204,7 +223,8 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
         seed += 1
         if not passed or now() >= deadline:
             break
-    print(matrix.render())
+    if not arguments.quick:
+        print(matrix.render())
     if passed and require_overlap and matrix.missing():
         print("FAILED: these pairs never overlapped:", ", ".join(" and ".join(pair) for pair in matrix.missing()))
         return False
@@ -213,7 +233,8 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
 
 def main() -> None:
     arguments = parse_arguments()
-    network.enter_namespace()
+    if not arguments.quick:
+        network.enter_namespace()
     for name in [name for name in os.environ if name.lower().endswith("_proxy") or name == "SHARDKV_TOKEN"]:
         del os.environ[name]
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -55,7 +55,7 @@ class ConsistentScans(Scans):
         except shardkv.NotDone as error:
             old_leader = error.code == shardkv.Code.UNSUPPORTED and began < self.round.new_binaries_since
             self.cluster.read_logs()
-            restarted = self.cluster.history_dropped_at > began - RECOVERY_S
+            restarted = self.cluster.history_dropped_at > (began - RECOVERY_S if self.round.timed else 0)
             left = self.round.group_left_at > began  # a pause or a partition can then pass for a shutdown
             lost_pin = error.code == shardkv.Code.SNAPSHOT_LOST and (restarted or left)
             if old_leader or lost_pin:
@@ -95,7 +95,7 @@ class Jobs(Workload):
         self.number += 1
         output, began = self.round.directory / f"job-{self.number}", now()
         result = self.ctl("job", "run", self.program, f"--input=key:{bank.PREFIX}", f"--output={output}", "--parts=2",
-                          "--timeout=30s")
+                          "--timeout=1m")
         if result.code != 0:
             self.round.tolerate("job", result, began)
             return False

@@ -1,10 +1,11 @@
 """Authorization and quotas, as a user with limited permissions sees them."""
 from __future__ import annotations
 
+import functools
 import random
 from collections.abc import Callable
 
-from cluster import Cluster, Violation, expect
+from cluster import PATIENCE_S, Cluster, Violation, expect, wait_until
 from keys import SHARD_COUNT, key_in
 from workload import RECOVERY_S, Image, Workload, Write, check_transient, now
 
@@ -35,6 +36,19 @@ def is_denied(call: Callable[[], object]) -> bool | None:
     return False
 
 
+def holds_in_all_shards(tenant: shardkv.Client, prefix: str, denied: bool) -> bool:
+    return all(is_denied(functools.partial(tenant.get, key_in(shard, prefix, ""))) == denied for shard in range(SHARD_COUNT))
+
+
+def await_policies(cluster: Cluster) -> None:
+    """Waits until every group enforces the roles and quotas set so far. Groups receive them together, in order."""
+    cluster.ctl.until_done("role", "grant-permission", "tenant", "read", "marker/", done_if="already")
+    with cluster.connect("tenant") as tenant:
+        expect(wait_until(lambda: holds_in_all_shards(tenant, Authorization.prefix, denied=True)
+                          and holds_in_all_shards(tenant, "marker/", denied=False), PATIENCE_S),
+               f"the groups do not enforce the tenant's permissions after {PATIENCE_S} s")
+
+
 class Authorization(Workload):
     """The tenant may use tenant/, never secret/, and shared/ while a permission is granted."""
 
@@ -57,7 +71,7 @@ class Authorization(Workload):
             "delete": lambda: tenant.delete(secret),
             "transaction": lambda: tenant.txn(shardkv.then_put(own, "forbidden"), shardkv.then_delete(secret)),
             "snapshot": lambda: tenant.snapshot([own, secret]),
-            "scan": lambda: list(tenant.scan(prefix=self.prefix)),
+            "scan": lambda: list(tenant.scan(prefix=self.prefix, timeout=1)),  # retries until its timeout
             "watch": lambda: tenant.watch(secret).close(),
         }
         operation = rng.choice(list(forbidden))
@@ -75,14 +89,23 @@ class Authorization(Workload):
         key, began = key_in(rng.randrange(SHARD_COUNT), "shared/", ""), now()
         denied = is_denied(lambda: self.tenant.get(key))
         if denied == self.granted:
-            calm_s = began - self.changed_at - self.round.disturbed_s(self.changed_at)
+            calm_s = began - self.changed_at - self.round.stalled_s(self.changed_at)
             expect(calm_s < SETTLE_S, f"a {'grant' if self.granted else 'revocation'} has no effect on {key} after {calm_s:.0f} s")
-        elif denied is not None and began > self.changed_at + 5:
+        elif denied is not None and self.may_change(began):
             self.granted = not self.granted
             self.ctl.until_done("role", "grant-permission" if self.granted else "revoke-permission", "tenant", "read",
                                 "shared/", done_if="already|has no")
             self.changed_at = now()
             self.round.count("permission changes")
+
+    def may_change(self, moment: float) -> bool:
+        if self.round.timed:
+            return moment > self.changed_at + 5
+        return moment > self.changed_at + 2 and holds_in_all_shards(self.tenant, "shared/", denied=not self.granted)
+
+    def is_covered(self) -> bool:
+        """The third change follows a grant and a revocation that took effect."""
+        return self.progress > 0 and self.round.counts["permission changes"] >= 3
 
     def check_image(self, image: Image) -> None:
         found = {key: value for key, value in image.rows.items() if key.startswith(self.prefix)}
@@ -106,12 +129,17 @@ class Quotas(Workload):
         self.ctl.until_done("quota", "set", "--prefix=quota/rate/", f"--ops={self.RATE}/s")
         self.ctl.until_done("quota", "set", "--prefix=quota/bytes/", f"--bytes={self.LIMIT_BYTES}")
         self.set_at = self.phase_began = now()
+        self.rate_checked = False
         self.stored: list[str] = []
         self.refused: set[str] = set()
+        self.reopened = False  # the storage quota has accepted a write after a refusal
         self.number = 0
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        return self.check_rate() if rng.random() < 0.04 else self.fill(rng)
+        return self.check_rate() if rng.random() < 0.04 or not self.rate_checked else self.fill(rng)
+
+    def is_covered(self) -> bool:
+        return self.rate_checked and self.reopened
 
     def check_rate(self) -> bool:
         keys = [key_in(shard, "quota/rate/", "") for shard in range(SHARD_COUNT)]
@@ -124,9 +152,11 @@ class Quotas(Workload):
                 if error.code != shardkv.Code.SLOW_DOWN:
                     raise
         # Leaders share the rate through the controllers. After a fault, each may use all of it for a while.
-        leaders = 4 if self.round.disturbed_s(began - RECOVERY_S) else 1
+        leaders = 4 if self.round.stalled_s(began - RECOVERY_S) else 1
         allowed = leaders * self.RATE * (now() - began + 3)
-        expect(done <= allowed or began < self.set_at + 5, f"{done} gets in {now() - began:.1f} s passed a limit of {self.RATE}/s")
+        settling = self.round.timed and began < self.set_at + 5  # leaders have yet to divide the rate
+        expect(done <= allowed or settling, f"{done} gets in {now() - began:.1f} s passed a limit of {self.RATE}/s")
+        self.rate_checked |= done > 0
         return done > 0
 
     def fill(self, rng: random.Random) -> bool:
@@ -134,13 +164,14 @@ class Quotas(Workload):
         self.number += 1
         key = key_in(rng.randrange(SHARD_COUNT), "quota/bytes/", self.number)
         denied = is_denied(lambda: self.db.put(key, self.VALUE))
-        calm_s = now() - self.phase_began - self.round.disturbed_s(self.phase_began)
+        calm_s = now() - self.phase_began - self.round.stalled_s(self.phase_began)
         if not denied:
             if len(self.stored) * len(self.VALUE) <= self.LIMIT_BYTES:
                 self.phase_began = now()
             elif calm_s > SETTLE_S + RECOUNT_S:
                 raise Violation(f"{len(self.stored)} rows of 4 KiB passed a quota of {self.LIMIT_BYTES} bytes")
             self.stored.append(key)
+            self.reopened |= denied is False and self.round.counts["quota refusals"] > 0
             expect(denied is None or str(self.db.get(key) or "") == self.VALUE, f"the acknowledged row {key} is missing")
             return False
         self.refused.add(key)

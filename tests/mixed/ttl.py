@@ -6,7 +6,7 @@ import math
 import random
 from dataclasses import dataclass, field
 
-from cluster import expect
+from cluster import PATIENCE_S, expect, wait_until
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, key_in
 from workload import RECOVERY_S, Image, Outcome, Workload, Write, now
 
@@ -44,6 +44,7 @@ class Ttls(Workload):
     def set_up(self) -> None:
         self.leases: list[Lease] = []
         self.numbers = itertools.count()
+        self.renew_within_s = 1
         self.expired_at: dict[str, float] = {}
         self.renewed: dict[str, tuple[float, bool]] = {}  # when it was acknowledged, and whether it left a TTL
 
@@ -51,7 +52,7 @@ class Ttls(Workload):
         return Lease(key_in(shard, PREFIX, next(self.numbers)), ttl_s)
 
     def step(self, rng: random.Random, thread: int) -> bool:
-        if rng.random() < 0.02:
+        if rng.random() < 0.02 or not self.renewed:
             return self.renew(rng)
         if len(self.leases) < 12:
             return self.create(rng)
@@ -84,7 +85,7 @@ class Ttls(Workload):
 
     def renew(self, rng: random.Random) -> bool:
         """A key that was touched or persisted in time must survive its first expiry time."""
-        lease, touch = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), 1), rng.random() < 0.5
+        lease, touch = self.new_lease(rng.randrange(SHARD_WITHOUT_TTLS), self.renew_within_s), rng.random() < 0.5
         if not lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s)):
             return False
         try:
@@ -98,9 +99,22 @@ class Ttls(Workload):
             if error.code != shardkv.Code.NOT_FOUND:
                 raise
             self.check_presence(lease, False, now(), 0)
+            if not self.renewed:  # the machine is too slow for this TTL
+                self.renew_within_s *= 2
             return True
         self.renewed[lease.key] = (now(), touch)
         return True
+
+    def is_covered(self) -> bool:
+        return bool(self.expired_at and self.renewed)
+
+    def finish(self) -> None:
+        """Every key expires eventually."""
+        lease = self.new_lease(0, 0.1)
+        lease.write.perform(lambda: self.db.put(lease.key, VALUE, ttl=lease.ttl_s, timeout=PATIENCE_S))
+        keys = [each.key for each in [*self.leases, lease] if each.write.outcome == Outcome.DONE]
+        expect(wait_until(lambda: not any(self.db.get_many(keys, timeout=PATIENCE_S)), PATIENCE_S),
+               f"some of {keys} have not expired after {PATIENCE_S} s")
 
     def check_image(self, image: Image) -> None:
         for key, (acknowledged, has_ttl) in list(self.renewed.items()):
@@ -140,5 +154,5 @@ class Ttls(Workload):
         lease.seen = True
         if done and write.sent > self.round.upgraded_since:
             late_s = began + remaining_s - (write.acknowledged + lease.ttl_s)
-            allowed_s = LATE_S + (self.round.disturbed_s(write.sent) if paused_s is None else paused_s)
+            allowed_s = LATE_S + (self.round.stalled_s(write.sent) if paused_s is None else paused_s)
             expect(late_s <= allowed_s, f"{lease.key} outlives its TTL of {lease.ttl_s} s by {late_s:.1f} s")

@@ -93,16 +93,18 @@ class Image:
 class Round:
     """One cluster's life, from empty disks to the final checks."""
 
-    def __init__(self, cluster: Cluster, matrix: Matrix, seed: int, keep_going: bool) -> None:
+    def __init__(self, cluster: Cluster, matrix: Matrix, seed: int, keep_going: bool, timed: bool) -> None:
         self.cluster = cluster
         self.directory: Path = cluster.directory
         self.matrix = matrix
         self.seed = seed
+        self.timed = timed  # False: no check may assume that the machine or the cluster is fast
         self.began = now()
         self.workloads: dict[str, Workload] = {}
         self.failures: list[str] = []
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
+        self.faults_began = threading.Event()
         self.ending = threading.Event()  # the faults are over
         self.group_left_at = 0.0  # infinite while a group is leaving
         self.lull = False  # workloads must leave the cluster alone
@@ -162,6 +164,10 @@ class Round:
             return sum(min(stop, end) - max(start, since)
                        for start, stop in zip(self._fault_starts[first:], self._fault_ends[first:]))
 
+    def stalled_s(self, since: float) -> float:
+        """How much of the time from `since` until now the cluster may have stalled. A slow machine can always stall it."""
+        return self.disturbed_s(since) if self.timed else now() - since
+
     def tolerate(self, what: str, result: Result, began: float) -> None:
         """A command may fail with a message while there are faults, unless it reports corruption."""
         self.note(f"{what}: {result}")
@@ -169,7 +175,7 @@ class Round:
         expect(result.code != 2, f"{what} refused its arguments: {result}")
         expect(result.err.strip(), f"{what} failed without a message: {result}")
         expect(not re.search("corrupt|damaged|checksum|other rows", result.err), f"{what} found corruption: {result}")
-        expect(self.disturbed_s(began - RECOVERY_S) > 0, f"{what} failed although there was no fault: {result}")
+        expect(self.stalled_s(began - RECOVERY_S) > 0, f"{what} failed although there was no fault: {result}")
 
     def check_image(self, image: Image) -> None:
         try:
@@ -213,6 +219,10 @@ class Workload:
     def check_restored(self, db: shardkv.Client, restore_began: float) -> None:
         """Checks a cluster that a backup was restored into. Called on other workloads' threads."""
 
+    def is_covered(self) -> bool:
+        """Whether the steps so far have made each kind of check. The quick run waits for it."""
+        return self.progress > 0
+
     def finish(self) -> None:
         """The final check, after the last step."""
 
@@ -225,23 +235,28 @@ class Workload:
             time.sleep(0.1)
         return self.round.matrix.active(self.name)
 
+    def attempt(self, rng: random.Random, thread: int) -> bool:
+        """Runs one step, and counts it if it succeeds."""
+        succeeded, began = False, now()
+        try:
+            with self.active() if self.whole_step_is_active else contextlib.nullcontext():
+                succeeded = self.step(rng, thread)
+        except shardkv.NotDone as error:
+            check_transient(error)
+            self.last_error = error
+        if now() - began > SLOW_STEP_S:
+            self.round.note(f"a step of {self.name} took {now() - began:.0f} s", show=True)
+        if succeeded:
+            self.progress += 1
+        return succeeded
+
     def loop(self, thread: int) -> None:
         """Ends with the first successful step that finishes after the faults are over."""
         rng = self.round.random(f"{self.name} {thread}")
         while not self.round.aborted.is_set():
-            succeeded, began = False, now()
-            try:
-                with self.active() if self.whole_step_is_active else contextlib.nullcontext():
-                    succeeded = self.step(rng, thread)
-            except shardkv.NotDone as error:
-                check_transient(error)
-                self.last_error = error
-            if now() - began > SLOW_STEP_S:
-                self.round.note(f"a step of {self.name} took {now() - began:.0f} s", show=True)
-            if succeeded:
-                self.progress += 1
-                if self.round.ending.is_set():
-                    return
+            succeeded = self.attempt(rng, thread)
+            if succeeded and self.round.ending.is_set():
+                return
             self._pause(rng.uniform(0, 2 * self.pause_s))
             if self.round.ending.is_set() and succeeded:
                 return

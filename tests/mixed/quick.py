@@ -1,0 +1,135 @@
+"""The quick run: all workloads under a fixed sequence of faults, with a verdict that does not depend on speed.
+
+Each phase ends on a condition or on a count of checked steps. The only time limits are hang guards. Workloads that run
+shardctl commands complete one checked step each, which starts with the faults. The others run all the time.
+"""
+from __future__ import annotations
+
+import contextlib
+import signal
+import time
+from collections.abc import Callable, Iterator
+
+from backups import Backups, PointInTime
+from bank import Bank
+from bulk import Bulk
+from cluster import CONTROLLERS, Group, Server, Violation, expect
+from faults import Faults
+from keys import SHARD_COUNT
+from readers import Exports, Jobs
+from registers import Appends, Registers
+from ttl import Ttls
+from watches import Watches
+from workload import Round, Workload, now
+
+SEED = 1
+SEED_ROWS = 2000
+FAULTS = ["kill", "migration", "pause"]
+HANG_S = 300
+SINGLE_STEP = (Backups, PointInTime, Exports, Jobs)
+WRITERS = (Registers, Appends, Bank, Ttls, Watches)
+STEPS_PER_PHASE = 10  # of each of the WRITERS
+
+
+def prepare(round_: Round) -> None:
+    """Loads the seed rows and adds the second group."""
+    bulk = round_.workloads[Bulk.name]
+    assert isinstance(bulk, Bulk)
+    bulk.load_seed_rows(SEED_ROWS)
+    round_.cluster.join(round_.cluster.start_group(buffer_mib=1))
+
+
+def loop(workload: Workload, thread: int) -> None:
+    round_, single_step = workload.round, isinstance(workload, SINGLE_STEP)
+    rng = round_.random(f"{workload.name} {thread}")
+    if single_step:
+        round_.faults_began.wait()
+    while not round_.aborted.is_set() and not round_.ending.is_set():
+        if workload.attempt(rng, thread) and single_step:
+            return
+        round_.ending.wait(rng.uniform(0, 2 * min(2 * workload.pause_s, 1)))
+
+
+class QuickSchedule:
+    def __init__(self, round_: Round, workloads: list[Workload]) -> None:
+        self.round = round_
+        self.cluster = round_.cluster
+        self.workloads = workloads
+        self.faults = Faults(round_)
+
+    def run(self) -> None:
+        first, second = self.cluster.data_groups()
+        self.await_steps(3 * STEPS_PER_PHASE)
+        with self.round.disturbance():
+            self.round.faults_began.set()
+            with self.leader_killed(first):
+                self.await_steps()
+            self.migrate(0, first, second)
+            with self.leader_paused(second):
+                self.await_steps()
+            with self.leader_killed(self.cluster.groups[CONTROLLERS]):
+                self.migrate(SHARD_COUNT - 2, first, second)
+        self.await_steps()
+        self.await_workloads("has not made all of its checks", Workload, lambda workload: workload.is_covered())
+
+    # ---- waiting
+
+    def await_condition(self, pending: Callable[[], str | None]) -> None:
+        """Waits until `pending` no longer names something to wait for."""
+        deadline = now() + HANG_S
+        while (reason := pending()) is not None:
+            expect(now() < deadline, f"after {HANG_S} s, {reason}")
+            if self.round.aborted.is_set() or self.round.failures:
+                raise Violation("the round has failed")
+            time.sleep(0.1)
+
+    def await_workloads(self, problem: str, kinds: type | tuple[type, ...], done: Callable[[Workload], bool]) -> None:
+        self.await_condition(lambda: next((f"{workload.name} {problem}; its last error was {workload.last_error!r}"
+                                           for workload in self.workloads
+                                           if isinstance(workload, kinds) and not done(workload)), None))
+
+    def await_steps(self, count: int = STEPS_PER_PHASE) -> None:
+        goals = {workload.name: workload.progress + count for workload in self.workloads}
+        self.await_workloads("makes no progress", WRITERS, lambda workload: workload.progress >= goals[workload.name])
+
+    def await_leader(self, group: Group, other_than: Server | None = None) -> Server:
+        leader = None
+
+        def pending() -> str | None:
+            nonlocal leader
+            leader = self.cluster.leader(group)
+            return f"group {group.name} has elected no leader" if leader in (None, other_than) else None
+
+        self.await_condition(pending)
+        assert leader is not None
+        return leader
+
+    # ---- faults
+
+    @contextlib.contextmanager
+    def leader_killed(self, group: Group) -> Iterator[None]:
+        leader = self.await_leader(group)
+        with self.faults.injecting("kill", f"{leader}, the leader of group {group.name}"):
+            self.cluster.stop(leader, signal.SIGKILL)
+            self.await_leader(group, other_than=leader)
+            yield
+            self.cluster.start(leader)
+            self.cluster.await_healthy(leader)
+
+    @contextlib.contextmanager
+    def leader_paused(self, group: Group) -> Iterator[None]:
+        """The old leader resumes after its successor has served writes, and must not serve stale reads."""
+        leader = self.await_leader(group)
+        with self.faults.injecting("pause", f"{leader}, the leader of group {group.name}"), self.cluster.paused([leader]):
+            self.await_leader(group, other_than=leader)
+            yield
+        self.cluster.await_healthy(leader)
+
+    def migrate(self, shard: int, *groups: Group) -> None:
+        """Moves the shard to the one of the two groups that does not own it."""
+        source = self.cluster.owners()[shard]
+        target = next(group.id for group in groups if group.id != source)
+        with self.faults.injecting("migration", f"shard {shard} from group {source} to {target}"):
+            self.faults.move(shard, target)
+            self.cluster.await_migrations()
+        expect(self.cluster.owners()[shard] == target, f"shard {shard} has not moved to group {target}")
