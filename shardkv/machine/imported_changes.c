@@ -35,6 +35,7 @@ static size_t count_of(const struct imported_shard *shard)
 
 static void drop_first(struct imported_changes *imported, struct imported_shard *shard)
 {
+    ASSERT(shard->changes != NULL);
     struct blob *data = shard->changes[shard->first].data;
     imported->bytes -= blob_view(data).size + CHANGE_OVERHEAD_BYTES;
     blob_unref(data);
@@ -76,6 +77,7 @@ static void evict_oldest(struct imported_changes *imported)
         if (count_of(shard) == 0) {
             continue;
         }
+        ASSERT(shard->changes != NULL);
         uint64_t time_ms = shard->changes[shard->first].time_ms; /* modulo 2^64 */
         if (oldest == NULL || (int64_t)(time_ms - oldest_ms) < 0) {
             oldest = shard;

@@ -13,8 +13,10 @@ enum { LONG_TTL_MS = 3600 * 1000, LATE_MS_MAX = 1000, ROUNDS = 20 };
 /* Caps the cluster version that leaders see, as before `shardctl upgrade finish`. */
 static uint32_t level_max = NODE_LEVEL_NEWEST;
 
+/* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap option dictates these names. */
 uint32_t __real_node_members_level(struct node *node);
 uint32_t __wrap_node_members_level(struct node *node);
+/* NOLINTEND(bugprone-reserved-identifier) */
 uint32_t __wrap_node_members_level(struct node *node)
 {
     uint32_t level = __real_node_members_level(node);

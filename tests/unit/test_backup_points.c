@@ -138,7 +138,7 @@ static void finish_transfer(struct bank *bank, uint8_t account)
 
 static void finish_all_transfers(struct bank *bank)
 {
-    for (uint8_t i = 0; i < ACCOUNTS; i++) {
+    for (uint8_t i = 0; i < (uint8_t)ACCOUNTS; i++) {
         finish_transfer(bank, i);
     }
 }
@@ -195,7 +195,7 @@ static void take_backup(struct bank *bank)
         struct shard_copy copy;
         assert_true(shard_copy_open(&copy, &catalog, NULL, folder,
                                     (struct shard_file_id){manifest.id, shard, false}));
-        for (uint8_t i = 0; i < ACCOUNTS; i++) {
+        for (uint8_t i = 0; i < (uint8_t)ACCOUNTS; i++) {
             const struct shard_row row = {.key = bytes_of(&i, 1),
                                           .version = bank->versions[i],
                                           .value = bytes_of(&bank->stored[i], sizeof(int64_t))};
