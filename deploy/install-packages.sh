@@ -2,11 +2,12 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|test|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|test|lint|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
 #   test    also what the tests use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables
+#   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   bench   also the peer the benchmark compares with
 #   coverage  also what tests/coverage.sh reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and what judges them
@@ -18,6 +19,7 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     libcurl4-openssl-dev libssl-dev)
 test=(libcmocka-dev g++ clang libclang-rt-14-dev python3-grpcio binutils openssl iproute2 nftables git
     python3-pip python3-setuptools python3-wheel mypy)
+lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client)
 coverage=(gcovr)
 image=(build-essential dpkg-dev debhelper help2man)
@@ -30,12 +32,13 @@ for set in "${sets[@]}"; do
     case "$set" in
     build) wanted+=("${build[@]}") ;;
     test) wanted+=("${test[@]}") ;;
+    lint) wanted+=("${lint[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;
     coverage) wanted+=("${coverage[@]}") ;;
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, test, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, test, lint, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac
