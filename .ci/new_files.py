@@ -7,6 +7,7 @@ in a move would look new, and two unrelated small headers would look alike.
 from __future__ import annotations
 
 import collections
+import functools
 import re
 import subprocess
 from collections.abc import Iterable
@@ -55,10 +56,15 @@ def parse_diffs(output: str) -> list[Diff]:
     return diffs
 
 
+@functools.cache
+def size(lines: Lines) -> int:
+    return sum(map(len, lines))
+
+
 def similarity(first: Lines, second: Lines) -> float:
     """The bytes of the common lines, as a share of the larger file."""
     common = sum(map(len, first & second))
-    return common and common / max(sum(map(len, first)), sum(map(len, second)))
+    return common and common / max(size(first), size(second))
 
 
 class History:

@@ -30,7 +30,12 @@ from matrix import Matrix  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from schedule import Schedule  # noqa: E402
-from tenants import Authorization, Quotas, await_policies, enable_authorization  # noqa: E402
+from tenants import (  # noqa: E402
+    Authorization,
+    Quotas,
+    await_policies,
+    enable_authorization,
+)
 from ttl import Ttls  # noqa: E402
 from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
