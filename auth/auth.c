@@ -11,6 +11,7 @@
 #include "auth/token.h"
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -365,7 +366,8 @@ struct judgement {
 static bool judge_claim(void *context, const struct claim *claim)
 {
     struct judgement *judgement = context;
-    judgement->refused = !(claim->or_server && judgement->who->is_server) &&
+    judgement->refused = !MUTANT(key_permission_not_checked) &&
+                         !(claim->or_server && judgement->who->is_server) &&
                          !roles_may_range(&judgement->rules->roles, judgement->who->user,
                                           claim->right, &claim->range);
     if (judgement->refused) {
@@ -384,7 +386,7 @@ static bool has_right(const struct rules *rules, const struct who *who, enum met
     case METHOD_FOR_USER:
         return rights != 0;
     case METHOD_FOR_ADMIN:
-        return (rights & RIGHT_ADMIN) != 0;
+        return (rights & RIGHT_ADMIN) != 0 || MUTANT(admin_permission_not_checked);
     case METHOD_FOR_NODE:
         return (rights & RIGHT_NODE) != 0;
     case METHOD_FOR_STAFF:

@@ -2,6 +2,7 @@
 #include "auth/token.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <openssl/crypto.h>
 #include <openssl/rand.h>
 #include <openssl/sha.h>
@@ -53,5 +54,5 @@ const struct roles_user *token_user(const struct roles *roles, const char *text,
     uint8_t found[ROLES_HASH_BYTES];
     hash(stored, dot + 1, found);
     bool equal = CRYPTO_memcmp(found, stored + ROLES_SALT_BYTES, sizeof(found)) == 0;
-    return equal && stored != nobody ? user : NULL;
+    return (equal || MUTANT(token_not_verified)) && stored != nobody ? user : NULL;
 }

@@ -3,6 +3,7 @@
 #include "base/vfs.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -62,7 +63,7 @@ int vfs_write_synced(const struct vfs *vfs, const char *path, struct bytes bytes
         return error;
     }
     error = vfs->write_at(vfs->context, file, 0, bytes);
-    if (error == 0) {
+    if (error == 0 && !MUTANT(file_not_synced_before_rename)) {
         error = vfs->sync(vfs->context, file);
     }
     int close_error = vfs->close(vfs->context, file);
@@ -91,7 +92,7 @@ int vfs_write_atomic(const struct vfs *vfs, const char *dir, const char *name, s
         (void)vfs->remove(vfs->context, temporary);
         return error;
     }
-    return vfs->sync_dir(vfs->context, dir[0] == '\0' ? "." : dir);
+    return MUTANT(rename_not_synced) ? 0 : vfs->sync_dir(vfs->context, dir[0] == '\0' ? "." : dir);
 }
 
 /* The directory that holds `path`'s last component: "/a/b" -> "/a", "/a" -> "/", "a" -> ".". */

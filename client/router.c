@@ -2,6 +2,7 @@
 #include "client/router_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
 #include <string.h>
@@ -279,7 +280,7 @@ static void expire(struct router *router, struct command *command)
         break;
     case COMMAND_FLYING:
         command->batch->commands[command->batch_index] = NULL;
-        unknown = write;
+        unknown = write && !MUTANT(timeout_reported_as_not_executed);
         command->last_error = 0;
         break;
     case COMMAND_ENDED:

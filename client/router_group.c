@@ -12,6 +12,7 @@
 #include "client/router_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -431,7 +432,9 @@ static void pack(struct router *router, uint32_t kind, uint32_t count, uint64_t 
             oldest_ns = command->first_sent_ns;
         }
         if (kind == ROUTER_WRITES) {
-            uint64_t lowest = router->shards[command->shard].first->sequence;
+            uint64_t lowest = MUTANT(unreceived_result_acknowledged)
+                                  ? router->next_sequence
+                                  : router->shards[command->shard].first->sequence;
             header.acked_below = lowest < header.acked_below ? lowest : header.acked_below;
         }
     }
@@ -527,7 +530,7 @@ static bool send_block(struct router *router, struct group *group, uint32_t kind
     struct msg_batch_request request = {
         .batch_id = batch->id,
         .cluster_id = router->options.cluster_id,
-        .instance_id = group->instance_id,
+        .instance_id = MUTANT(batch_without_instance_id) ? 0 : group->instance_id,
         .config_number = router->config_number,
         .reads = kind == ROUTER_READS,
         .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,

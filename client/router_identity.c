@@ -1,6 +1,7 @@
 /* Which cluster and which group instances the router talks to. See router_internal.h. */
 #include "client/router_internal.h"
 
+#include "base/mutant.h"
 #include <string.h>
 
 static bool lists_instance(const struct config *config, const struct group *group)
@@ -46,7 +47,7 @@ enum config_relation router__relation(const struct router *router, const struct 
         comparable = true;
         displaced = displaced || is_displaced(config, group);
     }
-    if (!comparable) {
+    if (!comparable || (MUTANT(foreign_config_followed) && !displaced)) {
         return CONFIG_SAME_CLUSTER;
     }
     return displaced ? CONFIG_REPLACEMENT : CONFIG_FOREIGN;

@@ -6,6 +6,7 @@
 #include "client/router_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/quota.h"
 #include "proto/transaction.h"
 #include <stdio.h>
@@ -33,6 +34,9 @@ static void again(struct router *router, struct command *command, int error, uin
 {
     command->batch = NULL;
     command->last_error = error;
+    if (MUTANT(retry_gets_new_sequence) && command->sequence != 0 && command->shard_next == NULL) {
+        command->sequence = router->next_sequence++;
+    }
     router__route(router, command, true, now_ns);
 }
 
@@ -50,7 +54,7 @@ static void all_again(struct router *router, struct batch *batch, int error, boo
                 (void)router__shard_declined(router, &router->shards[command->shard], batch->group,
                                              error);
             }
-            if (maybe_executed) {
+            if (maybe_executed && !MUTANT(lost_attempt_forgotten)) {
                 command->maybe_executed = command->sequence != 0;
             }
             again(router, command, error, now_ns);

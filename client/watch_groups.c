@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -49,7 +50,7 @@ void watch__send(struct watched_group *group, struct watch_part *part, bool canc
         .what = cancel ? WATCH_PREFIX : watch->what,
         .name = cancel ? BYTES_EMPTY : buf_view(&watch->name),
         .resume = part->placed,
-        .after = part->after,
+        .after = MUTANT(watch_resumes_too_late) && part->placed ? part->after + 1 : part->after,
         .cancel = cancel,
     };
     struct buf bytes = {0};

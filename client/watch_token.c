@@ -21,6 +21,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 
 enum { TOKEN_FORMAT_PLAIN = 1, TOKEN_FORMAT_INSTANCE = 2, TOKEN_HEAD_BYTES = 5 };
 
@@ -87,9 +88,9 @@ int watch__token_decode(struct skv_watch *watch, struct router_identity cluster,
     struct bytes positions = get_bytes(&reader, reader_left(&reader) - tail_bytes);
     uint64_t instance_id = tail_bytes > 0 ? get_u64(&reader) : 0;
     reader = reader_of(positions);
-    bool lost =
-        get_varint(&reader) != watch->shard_count ||
-        (instance_id != 0 && cluster.instance_id != 0 && instance_id != cluster.instance_id);
+    bool lost = get_varint(&reader) != watch->shard_count ||
+                (instance_id != 0 && cluster.instance_id != 0 &&
+                 instance_id != cluster.instance_id && !MUTANT(foreign_watch_token_resumed));
     for (uint32_t i = 0; i < watch->part_count; i++) {
         struct watch_part *part = &watch->parts[i];
         uint64_t after = get_varint(&reader);

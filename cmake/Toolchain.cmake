@@ -2,6 +2,7 @@
 #
 #   -DCMAKE_BUILD_TYPE=Release|Debug      optimised (default) or for a debugger; assertions are on in both
 #   -DSHARDKV_SANITIZE=address|thread     address (with undefined behaviour) or thread sanitizer
+#   -DSHARDKV_MUTANTS=ON                  compile the mutation points in (base/mutant.h); for tests only
 #
 # All of it holds in this project's folders only: a parent project keeps its own flags and build type.
 
@@ -10,6 +11,7 @@ if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_BUILD_TYPE)
 endif()
 set(SHARDKV_SANITIZE "" CACHE STRING "empty, 'address' (with undefined) or 'thread'")
 set_property(CACHE SHARDKV_SANITIZE PROPERTY STRINGS "" address thread)
+option(SHARDKV_MUTANTS "Let the environment variable SHARDKV_MUTANT enable a deliberate bug; for tests only" OFF)
 
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)
@@ -23,6 +25,9 @@ set(CMAKE_C_FLAGS_RELEASE "-O2 -g")
 set(CMAKE_C_FLAGS_DEBUG "-Og -g3")
 
 add_compile_definitions(_GNU_SOURCE SHARDKV_VERSION="${PROJECT_VERSION}")
+if(SHARDKV_MUTANTS)
+    add_compile_definitions(SHARDKV_MUTANTS)
+endif()
 set(warnings "")
 if(PROJECT_IS_TOP_LEVEL)  # within another project the compiler may be one that warns of more
     set(warnings -Wall -Wextra -Wconversion -Wshadow -Wswitch-enum -Wvla -Wstrict-prototypes -Wmissing-prototypes

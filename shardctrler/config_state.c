@@ -9,6 +9,7 @@
 
 #include "base/assert.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 #include "shardctrler/change.h"
 #include <inttypes.h>
@@ -284,6 +285,9 @@ static bool apply_change(struct config_state *state, const struct sm_command *co
     case SESSION_EXECUTE:
         return execute(state, change, command->result, session, &record);
     case SESSION_REPEAT:
+        if (MUTANT(config_change_executed_again)) {
+            return execute(state, change, command->result, NULL, NULL);
+        }
         answer(command->result, err_from_wire(known->code), "", known->version);
         return false;
     case SESSION_STALE:
@@ -480,7 +484,8 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
         return ERR_CORRUPT;
     }
     size_t body_size = bytes.size - sizeof(uint32_t);
-    if (crc32c_extend(0, bytes.data, body_size) != load_u32(bytes.data + body_size)) {
+    if (crc32c_extend(0, bytes.data, body_size) != load_u32(bytes.data + body_size) &&
+        !MUTANT(corrupt_controller_state_loaded)) {
         return ERR_CORRUPT;
     }
     struct config_state decoded;

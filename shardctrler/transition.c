@@ -22,6 +22,7 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/flags.h"
+#include "base/mutant.h"
 #include "shardctrler/rebalance.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -83,8 +84,9 @@ struct config *transition_make(const struct config *config, const uint64_t *owne
     struct config *next = config_create(config->number + 1, config->shard_count);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         next->owners[shard] = owners[shard];
-        next->sources[shard] =
-            config->owners[shard] != 0 ? config->owners[shard] : config->sources[shard];
+        next->sources[shard] = config->owners[shard] != 0 || MUTANT(shard_source_forgotten)
+                                   ? config->owners[shard]
+                                   : config->sources[shard];
     }
     struct config_group *all = mem_alloc((group_count + config->group_count + 1) * sizeof(*all));
     size_t count = 0;
@@ -162,7 +164,7 @@ static struct config *make_rebalanced(enum rebalance_rules rules, const struct c
 static bool is_another(const struct config_group *group, const struct config_group *listed)
 {
     return group->foundation != 0 && listed->foundation != 0 &&
-           group->foundation != listed->foundation;
+           group->foundation != listed->foundation && !MUTANT(recreated_group_accepted);
 }
 
 static int refuse_another(const struct config_group *group, const struct config_group *listed,

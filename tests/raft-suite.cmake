@@ -9,7 +9,6 @@ target_link_libraries(raft_suite_objects PRIVATE base raft-core)
 add_executable(raft_suite $<TARGET_OBJECTS:raft_suite_objects>)
 set_target_properties(raft_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_link_libraries(raft_suite PRIVATE base raft-core)
-include(raft/mutants.cmake)
 
 foreach(name InitialElection ReElection ManyElections BasicAgree RPCBytes FollowerFailure LeaderFailure FailAgree
              FailNoAgree ConcurrentStarts Rejoin Backup Count Persist1 Persist2 Persist3 Figure8 UnreliableAgree

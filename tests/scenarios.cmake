@@ -76,62 +76,55 @@ add_dependencies(scenario_suite fault-shim)
 
 # ---- elections ----
 scenario(01 S CrashBetweenTermAndVote "a crash between term and vote written: no double vote"
-    unit:test_raft_election:test_s01_* golden:s01_s02_vote_and_disk see:raft.Mutant.two_votes_in_a_term)
+    unit:test_raft_election:test_s01_* golden:s01_s02_vote_and_disk)
 scenario(02 S VoteBeforeItsSync "no vote is answered before its sync"
-    unit:test_raft_election:test_s02_* golden:s01_s02_vote_and_disk see:raft.Mutant.vote_before_durable
-    see:raft.Mutant.candidacy_before_durable)
+    unit:test_raft_election:test_s02_* golden:s01_s02_vote_and_disk)
 scenario(03 S HeartbeatKeepsTheVote "a heartbeat does not clear the vote; the same candidate is granted again"
     unit:test_raft_election:test_s03_* golden:s03_s04_one_vote_a_term)
 scenario(04 S LeaderVotesForNobody "a leader never votes for another in its term"
     unit:test_raft_election:test_s04_* golden:s03_s04_one_vote_a_term)
 scenario(05 S InflatedTerm "a node returns with an inflated term: at most one election"
-    unit:test_raft_election:test_s05_* golden:s05_inflated_term see:raft.Mutant.votes_while_the_leader_is_heard)
+    unit:test_raft_election:test_s05_* golden:s05_inflated_term)
 scenario(05 P InflatedTermOfAProcess "a node returns with an inflated term: at most one election"
     process:scenario:InflatedTerm)
 scenario(06 S StaleTermVoter "a voter of a stale term is needed for a quorum"
     unit:test_raft_election:test_s06_* golden:s06_stale_term_voter)
 scenario(07 S LongLogLowTerm "a long log of a low term against a short one of a high term: no deadlock of pre-votes"
-    unit:test_raft_election:test_s07_* golden:s07_prevote_long_log_low_term see:raft.Mutant.vote_for_a_shorter_log)
+    unit:test_raft_election:test_s07_* golden:s07_prevote_long_log_low_term)
 scenario(08 S OneWayLinks "one-way and partial links: the leader steps down"
     unit:test_raft_election:test_s08_* golden:s08_one_way_links)
 scenario(08 P OneWayLinksOfProcesses "one-way and partial links: the leader steps down" see:fault.J3 see:fault.J4)
 
 # ---- replication ----
 scenario(09 S Figure8 "an entry of an old term is not committed by counting"
-    unit:test_raft_replication:test_s09_* golden:s09_figure_8 see:raft.TestFigure8 see:raft.TestFigure8Unreliable
-    see:raft.Mutant.commit_an_old_term_by_count)
+    unit:test_raft_replication:test_s09_* golden:s09_figure_8 see:raft.TestFigure8 see:raft.TestFigure8Unreliable)
 scenario(10 S HighCommitInAnEmptyAppend "an empty append with a high commit commits no further than what it matches"
-    unit:test_raft_replication:test_s10_* golden:s10_s12_commit_bounds see:raft.Mutant.commit_beyond_the_append
-    see:raft.Mutant.heartbeat_commit_not_clamped)
+    unit:test_raft_replication:test_s10_* golden:s10_s12_commit_bounds)
 scenario(11 S DuplicatedAppend "a duplicated or reordered append cuts no matching suffix"
-    unit:test_raft_replication:test_s11_* golden:s11_duplicate_and_reordered_append see:raft.Mutant.matching_suffix_cut)
+    unit:test_raft_replication:test_s11_* golden:s11_duplicate_and_reordered_append)
 scenario(12 S NeverCutBelowCommit "nothing committed is ever cut"
     unit:test_raft_replication:test_s12_* golden:s10_s12_commit_bounds)
 scenario(13 S PreviousZeroOrCompacted "prev is index 0, or compacted"
     unit:test_raft_replication:test_s13_* golden:s13_previous_zero_or_compacted)
 scenario(14 S ProgressOnlyGrows "match, next and commit never fall, next stays above match"
     unit:test_raft_replication:test_s14_* golden:s14_s15_progress_and_stale_rejections
-    golden:s14_late_acceptance_during_a_snapshot see:raft.Mutant.match_passes_next)
+    golden:s14_late_acceptance_during_a_snapshot)
 scenario(15 S StaleRejection "a stale rejection, of an old term or further back in the pipeline, moves nothing"
     unit:test_raft_replication:test_s15_* golden:s14_s15_progress_and_stale_rejections)
 scenario(16 S BatchByteLimit "the byte limit of a batch to the byte; a first entry larger than it"
     unit:test_raft_flow:test_s16_* unit:test_raft_log:test_slice_respects_bytes_and_count_but_gives_one
-    golden:s16_batch_byte_limit golden:s16_window_of_a_follower_fed_from_the_disk
-    see:raft.Mutant.window_overfilled)
+    golden:s16_batch_byte_limit golden:s16_window_of_a_follower_fed_from_the_disk)
 scenario(17 S TruncationDuringSync "a sync under way does not count for entries that replaced what it wrote"
-    unit:test_raft_durability:test_s17_* golden:s17_truncation_during_sync
-    see:raft.Mutant.truncation_leaves_old_claims)
+    unit:test_raft_durability:test_s17_* golden:s17_truncation_during_sync)
 scenario(18 S OwnSync "a leader, and a single node, counts itself only after its own sync"
-    unit:test_raft_durability:test_s18_* golden:s18_own_sync golden:s18_followers_commit_without_the_leaders_disk
-    see:raft.Mutant.leader_counts_what_is_not_durable)
+    unit:test_raft_durability:test_s18_* golden:s18_own_sync golden:s18_followers_commit_without_the_leaders_disk)
 scenario(18 P OwnSyncOfAProcess "a single node counts itself only after its sync" process:scenario:OwnSync)
 scenario(19 S FailedSend "a failed send does not stop the heartbeats of the others"
     unit:test_raft_flow:test_s19_* golden:s19_failed_send)
 
 # ---- snapshots ----
 scenario(20 S StaleSnapshot "a stale snapshot cuts no newer log"
-    unit:test_raft_snapshot:test_s20_* golden:s20_s21_snapshot_against_a_log
-    see:raft.Mutant.old_snapshot_replaces_the_log)
+    unit:test_raft_snapshot:test_s20_* golden:s20_s21_snapshot_against_a_log)
 scenario(21 S ConflictAtLastIncluded "a conflict at the last included entry: the log is discarded"
     unit:test_raft_snapshot:test_s21_* golden:s20_s21_snapshot_against_a_log)
 scenario(22 S InstallWhileApplying "a snapshot is installed while entries are being applied"
@@ -166,18 +159,16 @@ scenario(32 P CrashDuringCompaction "a crash during compaction"
 
 # ---- reads and transfer ----
 scenario(33 S NoReadBeforeTheFirstCommit "no read before the first commit of the leader's term"
-    unit:test_raft_read:test_s33_* golden:s33_no_read_before_the_first_commit
-    see:raft.Mutant.read_before_the_first_commit)
+    unit:test_raft_read:test_s33_* golden:s33_no_read_before_the_first_commit)
 scenario(34 S RetriedRead "a read retried across a pause or a change of leader"
-    unit:test_raft_read:test_s34_* golden:s34_reads_and_leader_change see:raft.Mutant.read_confirmed_by_anyone)
+    unit:test_raft_read:test_s34_* golden:s34_reads_and_leader_change)
 scenario(34 P RetriedReadOfProcesses "a read retried across a pause or a change of leader" see:fault.J2 see:fault.J1)
 scenario(35 S Lease "a lease counts from the time of sending; a pause or skewed clocks"
     unit:test_raft_read:test_s35_* golden:s35_lease see:sim.SlowClockRead see:sim.LeaseSkew see:sim.LeasePause)
 scenario(35 P LeaseOfProcesses "a lease counts from the time of sending; a pause or skewed clocks"
     see:fault.J12.Lease see:fault.J12 see:fault.J12.Planted)
 scenario(36 S LeaseGivenUpOnTransfer "a lease is given up on transfer; a delayed order to campaign does nothing"
-    unit:test_raft_read:test_s36_* unit:test_raft_transfer:test_s36_* golden:s36_s37_transfer
-    see:raft.Mutant.lease_kept_on_transfer see:sim.LeaseAndADelayedOrder)
+    unit:test_raft_read:test_s36_* unit:test_raft_transfer:test_s36_* golden:s36_s37_transfer see:sim.LeaseAndADelayedOrder)
 scenario(37 S TransferToADeadTarget "a transfer to a dead target is abandoned"
     unit:test_raft_transfer:test_s37_* unit:test_replica:test_replica_transfer_to_a_dead_target_is_given_up
     golden:s36_s37_transfer see:sim.TransferToTheDead)
@@ -186,10 +177,9 @@ scenario(38 S ReadAcrossAMove "a read queued across a move: ownership is checked
 
 # ---- membership ----
 scenario(39 S OneChangeAtATime "no change before the first commit of the term; one at a time"
-    unit:test_raft_membership:test_s39_* golden:s39_s42_membership_rules see:raft.Mutant.two_changes_at_once
-    see:raft.Mutant.change_before_the_first_commit)
+    unit:test_raft_membership:test_s39_* golden:s39_s42_membership_rules)
 scenario(40 S ChangeRolledBack "an uncommitted change is rolled back with its entry"
-    unit:test_raft_membership:test_s40_* golden:s40_change_rolled_back see:raft.Mutant.change_not_rolled_back)
+    unit:test_raft_membership:test_s40_* golden:s40_change_rolled_back)
 scenario(41 S RemovedServers "a leader removes itself; a removed node does no harm"
     unit:test_raft_membership:test_s41_* golden:s41_removed_servers golden:s41_removal_not_committed_yet)
 scenario(42 S NewestMembership "a change is checked against the newest membership"

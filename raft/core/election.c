@@ -21,6 +21,8 @@
  *      each other for ever. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
+
 static void timer_reset(struct raft_core *core)
 {
     uint32_t ticks = core->options.election_ticks;
@@ -82,7 +84,7 @@ void core__leader_heard(struct raft_core *core, uint64_t leader)
 
 bool core__vote_refused_for_leader(const struct raft_core *core, const struct raft_message *message)
 {
-    if (message->leader_transfer) {
+    if (message->leader_transfer || MUTANT(votes_while_the_leader_is_heard)) {
         return false;
     }
     return core->state == RAFT_LEADER || core->leader_silence < core->options.election_ticks;
@@ -108,7 +110,7 @@ static void become_leader(struct raft_core *core)
      * group says who it was begun with: a replica that is added later knows that from nowhere else,
      * and its snapshots must say it. */
     const struct raft_membership members = *core__members(core);
-    if (members.position.index == 0) {
+    if (members.position.index == 0 && !MUTANT(no_bootstrap_entry)) {
         core__append_membership(core, &members);
     } else {
         core__append_own(core, RAFT_ENTRY_NOOP, BYTES_EMPTY, NULL);
@@ -155,8 +157,9 @@ static void ask_voters(struct raft_core *core, enum raft_message_kind kind, uint
         if (member->role != RAFT_VOTER || member->id == core->options.id) {
             continue;
         }
-        struct raft_message *message = kind == RAFT_MSG_VOTE ? core__hold(core, kind, member->id)
-                                                             : core__send(core, kind, member->id);
+        struct raft_message *message = kind == RAFT_MSG_VOTE && !MUTANT(candidacy_before_durable)
+                                           ? core__hold(core, kind, member->id)
+                                           : core__send(core, kind, member->id);
         message->term = term;
         message->position = core->log.last;
         message->leader_transfer = core->campaign_transfer;
@@ -220,7 +223,8 @@ void core__election_tick(struct raft_core *core)
     }
     /* Nobody to wait for, but a leader that is removing itself may still serve reads by its lease. */
     bool alone = core__is_sole_voter(core) && core->state == RAFT_FOLLOWER &&
-                 core->leader_silence >= core->options.election_ticks;
+                 (core->leader_silence >= core->options.election_ticks ||
+                  MUTANT(sole_voter_ignores_the_lease));
     if (alone || core->election_elapsed >= core->election_timeout) {
         timer_reset(core);
         core__campaign(core, false);
@@ -294,7 +298,7 @@ void core__on_vote_reply(struct raft_core *core, const struct raft_message *mess
 static bool log_up_to_date(const struct raft_core *core, struct raft_position candidate)
 {
     struct raft_position last = core->log.last;
-    return candidate.term > last.term ||
+    return MUTANT(vote_for_a_shorter_log) || candidate.term > last.term ||
            (candidate.term == last.term && candidate.index >= last.index);
 }
 
@@ -318,7 +322,8 @@ void core__on_vote(struct raft_core *core, const struct raft_message *message)
         TRACE(core, "vote.ignored from=%llu", (unsigned long long)message->from);
         return;
     }
-    bool free_to_vote = again || (core->voted_for == 0 && core->leader == 0);
+    bool free_to_vote =
+        again || (core->voted_for == 0 && core->leader == 0) || MUTANT(two_votes_in_a_term);
     if (!free_to_vote || !log_up_to_date(core, message->position)) {
         core__send(core, RAFT_MSG_VOTE_REPLY, message->from)->reject = true;
         return;
@@ -331,5 +336,6 @@ void core__on_vote(struct raft_core *core, const struct raft_message *message)
     timer_reset(core);
     TRACE(core, "vote term=%llu for=%llu", (unsigned long long)core->term,
           (unsigned long long)message->from);
-    core__hold(core, RAFT_MSG_VOTE_REPLY, message->from);
+    (MUTANT(vote_before_durable) ? core__send : core__hold)(core, RAFT_MSG_VOTE_REPLY,
+                                                            message->from);
 }

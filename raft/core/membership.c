@@ -13,6 +13,7 @@
  * the leader. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -67,7 +68,8 @@ bool core__may_campaign(const struct raft_core *core)
     if (members->count < 2 || core__members(core)->position.index <= core->commit) {
         return false;
     }
-    return is_voter_in(core, &members->items[members->count - 2]);
+    return is_voter_in(core, &members->items[members->count - 2]) &&
+           !MUTANT(removed_leader_never_campaigns);
 }
 
 bool core__is_sole_voter(const struct raft_core *core)
@@ -332,10 +334,11 @@ int raft_core_propose_change(struct raft_core *core, const struct raft_change *c
     if (core->state != RAFT_LEADER) {
         return ERR_NOT_LEADER;
     }
-    if (!core__read_ready(core) || core->transfer_target != 0) {
+    if ((!core__read_ready(core) && !MUTANT(change_before_the_first_commit)) ||
+        core->transfer_target != 0) {
         return ERR_BUSY;
     }
-    if (core__members(core)->position.index > core->commit) {
+    if (core__members(core)->position.index > core->commit && !MUTANT(two_changes_at_once)) {
         return ERR_MEMBERSHIP_BUSY;
     }
     struct raft_membership membership;

@@ -4,6 +4,7 @@
  * self counts for what is durable here, never for what is only in memory (dissertation 10.2.1). */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -105,7 +106,8 @@ void core__progress_reset(struct raft_core *core)
 static bool is_same(const struct core_progress *progress, const struct raft_member *member)
 {
     return progress->id == member->id &&
-           (progress->incarnation == 0 || progress->incarnation == member->incarnation);
+           (progress->incarnation == 0 || progress->incarnation == member->incarnation ||
+            MUTANT(match_survives_disk_loss));
 }
 
 void core__progress_follow_members(struct raft_core *core)
@@ -200,7 +202,7 @@ static uint64_t quorum_value(uint64_t values[RAFT_MEMBERS_MAX], size_t count)
         }
         values[at] = value;
     }
-    return values[count / 2];
+    return values[MUTANT(half_is_a_quorum) ? (count - 1) / 2 : count / 2];
 }
 
 uint64_t core__quorum_match(const struct raft_core *core)
@@ -209,9 +211,10 @@ uint64_t core__quorum_match(const struct raft_core *core)
     size_t count = 0;
     for (size_t i = 0; i < core->progress_count; i++) {
         const struct core_progress *progress = &core->progress[i];
-        if (progress->voter) {
-            values[count++] =
-                progress->id == core->options.id ? core->log.durable : progress->match;
+        if (progress->voter || MUTANT(learner_counts_for_commit)) {
+            uint64_t own = MUTANT(leader_counts_what_is_not_durable) ? core->log.last.index
+                                                                     : core->log.durable;
+            values[count++] = progress->id == core->options.id ? own : progress->match;
         }
     }
     return quorum_value(values, count);
@@ -224,8 +227,9 @@ uint64_t core__quorum_round(const struct raft_core *core)
     for (size_t i = 0; i < core->progress_count; i++) {
         const struct core_progress *progress = &core->progress[i];
         if (progress->voter) {
-            values[count++] =
-                progress->id == core->options.id ? core->reads.round : progress->acked_round;
+            values[count++] = progress->id == core->options.id || MUTANT(read_confirmed_by_anyone)
+                                  ? core->reads.round
+                                  : progress->acked_round;
         }
     }
     return quorum_value(values, count);

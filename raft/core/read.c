@@ -22,6 +22,7 @@
  * round; nothing waits in a replica that does not lead. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -96,7 +97,7 @@ bool core__lease_holds(const struct raft_core *core)
     uint64_t election_ticks = core->options.election_ticks;
     uint64_t lease_ticks = election_ticks > uncertain ? (election_ticks - uncertain) * 9 / 10 : 0;
     uint64_t begun = reads->sent_tick[reads->confirmed % CORE_ROUND_RING];
-    return core->tick - begun + 1 <= lease_ticks;
+    return core->tick - begun + 1 <= lease_ticks * (MUTANT(lease_too_long) ? 2 : 1);
 }
 
 int raft_core_read(struct raft_core *core, uint64_t context)
@@ -104,10 +105,10 @@ int raft_core_read(struct raft_core *core, uint64_t context)
     if (core->state != RAFT_LEADER) {
         return ERR_NOT_LEADER;
     }
-    if (!core__read_ready(core)) {
+    if (!core__read_ready(core) && !MUTANT(read_before_the_first_commit)) {
         return ERR_BUSY;
     }
-    if (core__is_sole_voter(core) || core__lease_holds(core)) {
+    if (core__is_sole_voter(core) || core__lease_holds(core) || MUTANT(read_without_quorum)) {
         read_out(core, context, core->commit, 0);
         return 0;
     }
@@ -124,7 +125,8 @@ void core__read_round_start(struct raft_core *core)
     reads->round++;
     reads->sent_tick[reads->round % CORE_ROUND_RING] = core->tick;
     for (size_t i = reads->count - reads->unassigned; i < reads->count; i++) {
-        reads->items[reads->head + i].round = reads->round;
+        reads->items[reads->head + i].round =
+            MUTANT(read_confirmed_by_old_round) ? reads->confirmed : reads->round;
     }
     reads->unassigned = 0;
     core__reads_confirm(core); /* a sole voter is a quorum by itself */

@@ -10,6 +10,8 @@
  *   4. an acceptance names exactly that last entry and leaves when it is durable. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
+
 /* The message's entries are a piece of a log: consecutive, terms in order, none from the future,
  * readable. */
 static bool entries_valid(const struct raft_message *message)
@@ -58,8 +60,10 @@ static void truncate(struct raft_core *core, uint64_t from)
     TRACE(core, "truncate from=%llu last=%llu", (unsigned long long)from,
           (unsigned long long)core->log.last.index);
     core__log_truncate(&core->log, from);
-    core__writes_clamp(core, from - 1);
-    if (core__members_truncate(core, from)) {
+    if (!MUTANT(truncation_leaves_old_claims)) {
+        core__writes_clamp(core, from - 1);
+    }
+    if (!MUTANT(change_not_rolled_back) && core__members_truncate(core, from)) {
         TRACE(core, "membership.rolled_back index=%llu",
               (unsigned long long)core__members(core)->position.index);
     }
@@ -86,7 +90,8 @@ static void refuse(struct raft_core *core, const struct raft_message *message)
 
 void core__accept_up_to(struct raft_core *core, const struct raft_message *message, uint64_t index)
 {
-    struct raft_message *reply = core__hold(core, RAFT_MSG_APPEND_REPLY, message->from);
+    struct raft_message *reply = (MUTANT(acceptance_before_durable) ? core__send : core__hold)(
+        core, RAFT_MSG_APPEND_REPLY, message->from);
     reply->position = (struct raft_position){index, core__log_term_at(&core->log, index)};
     reply->read_round = message->read_round;
 }
@@ -104,6 +109,10 @@ static bool take_entries(struct raft_core *core, const struct raft_message *mess
         first_new++;
     }
     if (first_new == message->entry_count) {
+        if (MUTANT(matching_suffix_cut) && message->position.index + first_new >= core->commit &&
+            message->position.index + first_new < core->log.last.index) {
+            truncate(core, message->position.index + first_new + 1);
+        }
         return true;
     }
     uint64_t from = message->entries[first_new].position.index;
@@ -146,7 +155,8 @@ void core__on_append(struct raft_core *core, const struct raft_message *message)
               (unsigned long long)message->from);
         return;
     }
-    uint64_t commit = message->commit < end ? message->commit : end;
+    uint64_t limit = MUTANT(commit_beyond_the_append) ? core->log.last.index : end;
+    uint64_t commit = message->commit < limit ? message->commit : limit;
     if (commit > core->commit) {
         core__commit_to(core, commit);
     }

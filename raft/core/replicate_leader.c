@@ -15,6 +15,7 @@
  * it is of this term (figure 8); this replica counts only what is durable here. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -70,7 +71,8 @@ void core__commit_to(struct raft_core *core, uint64_t index)
 void core__maybe_commit(struct raft_core *core)
 {
     uint64_t index = core__quorum_match(core);
-    if (index > core->commit && core__log_term_at(&core->log, index) == core->term) {
+    if (index > core->commit && (core__log_term_at(&core->log, index) == core->term ||
+                                 MUTANT(commit_an_old_term_by_count))) {
         core__commit_to(core, index);
     }
 }
@@ -194,7 +196,9 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
     }
     if (progress->heartbeat_due) {
         struct raft_message *message = core__send(core, RAFT_MSG_HEARTBEAT, progress->id);
-        message->commit = core->commit < progress->match ? core->commit : progress->match;
+        message->commit = core->commit < progress->match || MUTANT(heartbeat_commit_not_clamped)
+                              ? core->commit
+                              : progress->match;
         message->read_round = core->reads.round;
         progress->heartbeat_due = false;
     }
@@ -295,7 +299,8 @@ void raft_core_entries_loaded(struct raft_core *core, uint64_t peer,
     while (fit > 1 && !core__window_open(core, progress, entries_bytes(entries, fit))) {
         fit--;
     }
-    progress->load_alone = !core__window_open(core, progress, entries_bytes(entries, fit));
+    progress->load_alone = !core__window_open(core, progress, entries_bytes(entries, fit)) &&
+                           !MUTANT(window_overfilled);
     if (progress->load_alone) {
         return;
     }
@@ -330,7 +335,7 @@ void core__match_reached(struct raft_core *core, struct core_progress *progress,
             TRACE(core, "snapshot.over peer=%llu match=%llu", (unsigned long long)progress->id,
                   (unsigned long long)progress->match);
             core__progress_replicate(progress);
-        } else if (progress->next <= progress->match) {
+        } else if (progress->next <= progress->match && !MUTANT(match_passes_next)) {
             /* still before what our log has: the stream goes on */
             progress->next = progress->match + 1;
         }
@@ -393,7 +398,8 @@ void core__on_append_reply(struct raft_core *core, const struct raft_message *me
     struct raft_position position = message->position;
     if (position.index > core->log.last.index ||
         (position.index >= core->log.start.index &&
-         core__log_term_at(&core->log, position.index) != position.term)) {
+         core__log_term_at(&core->log, position.index) != position.term &&
+         !MUTANT(ack_of_another_term_counts))) {
         TRACE(core, "drop kind=append_reply from=%llu why=not our log",
               (unsigned long long)message->from);
         return;

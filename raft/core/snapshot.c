@@ -21,6 +21,7 @@
  *   4. the next byte wanted is told when all before it are durable. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 
 /* --- counted snapshots --- */
@@ -301,14 +302,14 @@ void core__on_snapshot(struct raft_core *core, const struct raft_message *messag
     if (incoming->installing || incoming->chunk_waits) {
         return; /* answered when that is done; the leader asks again if it must */
     }
-    if (have_it(core, message)) {
+    if (have_it(core, message) && !MUTANT(old_snapshot_replaces_the_log)) {
         core__incoming_drop(core);
         return;
     }
     if (!settle_stream(core, message)) {
         return;
     }
-    if (message->chunk_offset != incoming->offset) {
+    if (message->chunk_offset != incoming->offset && !MUTANT(snapshot_chunk_out_of_order)) {
         want_offset(core, message, incoming->offset);
         return;
     }
@@ -363,7 +364,9 @@ void core__snapshot_installed(struct raft_core *core)
     ASSERT_CMP(position.index, >, core->commit);
     core__log_reset(&core->log, position);
     core__writes_clamp(core, position.index);
-    core__members_reset(core, &incoming->snapshot.membership);
+    if (!MUTANT(snapshot_without_membership)) {
+        core__members_reset(core, &incoming->snapshot.membership);
+    }
     core->commit = position.index;
     TRACE(core, "snapshot.installed index=%llu", (unsigned long long)position.index);
     answer_install(core, true);

@@ -10,6 +10,8 @@
  * disk answers, but has kept everybody waiting for a good part of the last seconds. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
+
 /* The slow disk. What is committed is answered only once it is durable here, so a leader with the slowest disk
  * of the group makes all writes as slow. Each tick at which the others had committed what our disk was still
  * busy with adds 1 to a score, and GAIN if that write is long; each other one takes 1 off. So it rises while long
@@ -46,7 +48,7 @@ static const struct core_progress *best_voter(const struct raft_core *core)
 
 static void timeout_now_send(struct raft_core *core, uint64_t target)
 {
-    core->lease_forfeited = true;
+    core->lease_forfeited = !MUTANT(lease_kept_on_transfer);
     core->transfer_sent = true;
     core__send(core, RAFT_MSG_TIMEOUT_NOW, target);
     TRACE(core, "transfer.timeout_now target=%llu", (unsigned long long)target);

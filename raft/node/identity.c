@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -121,7 +122,8 @@ int identity_check(const struct identity *identity, uint64_t cluster_id, uint64_
                  "name that it was first started with, or another directory");
         return ERR_WRONG_CLUSTER;
     }
-    if (identity->group_id != group_id || identity->replica_id != replica_id) {
+    if (identity->group_id != group_id ||
+        (identity->replica_id != replica_id && !MUTANT(foreign_directory_opened))) {
         snprintf(why, why_size,
                  "the directory belongs to replica %" PRIu64 " of group %" PRIu64
                  ", not replica %" PRIu64 " of group %" PRIu64

@@ -12,6 +12,7 @@
 #include "raft/node/replica_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "raft/node/log_entry.h"
 
 #include <inttypes.h>
@@ -329,7 +330,8 @@ static void choose_entries(struct replica *replica, struct apply_job *job, uint6
 static void hand_entries(struct replica *replica)
 {
     uint64_t durable = replica->status.durable;
-    uint64_t limit = replica->commit < durable ? replica->commit : durable;
+    uint64_t limit =
+        replica->commit < durable || MUTANT(apply_before_durable) ? replica->commit : durable;
     while (!replica->install_pending && replica->apply_jobs < REPLICA_APPLY_JOBS_MAX &&
            replica->handed < limit) {
         struct apply_job *job = mem_calloc(1, sizeof(*job));

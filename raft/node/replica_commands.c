@@ -19,6 +19,7 @@
 #include "raft/node/replica_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 #include "raft/node/log_entry.h"
 
@@ -331,7 +332,9 @@ void replica__waiters_fail_lost(struct replica *replica)
         } else {
             *link = waiter->next;
             replica->waiting_bytes -= waiter->bytes;
-            replica__waiter_fail(waiter, ERR_LEADER_LOST);
+            replica__waiter_fail(waiter, MUTANT(lost_leadership_reported_as_not_executed)
+                                             ? ERR_NOT_LEADER
+                                             : ERR_LEADER_LOST);
         }
     }
     replica->waiters_last = last;
@@ -414,11 +417,11 @@ void replica__reads_confirmed(struct replica *replica, const struct raft_read_re
         replica->reads_asked_last = before;
     }
     group->next = NULL;
-    if (ready->error != 0) {
+    if (ready->error != 0 && !MUTANT(rejected_read_served)) {
         read_group_fail(replica, group, ready->error);
         return;
     }
-    group->index = ready->index;
+    group->index = MUTANT(read_before_apply) ? 0 : ready->index;
     group->next = replica->reads_confirmed;
     replica->reads_confirmed = group;
 }

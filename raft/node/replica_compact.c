@@ -17,6 +17,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -174,7 +175,7 @@ static void compact_behind(struct replica *replica)
     struct raft_position durable = compaction->durable;
     struct raft_membership membership;
     raft_core_status(replica->core, &replica->status);
-    uint64_t limit = durable.index;
+    uint64_t limit = MUTANT(log_compacted_beyond_flush) ? replica->status.applied : durable.index;
     if (replica->status.applied < limit) {
         limit = replica->status.applied;
     }

@@ -21,6 +21,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 
 #include <inttypes.h>
@@ -34,7 +35,8 @@ bool replica__is_empty(const struct replica *replica)
  * found a new one with this replica, who would then be given that one's, and forget its own. */
 bool replica__says_it_is_empty(const struct replica *replica)
 {
-    return replica__is_empty(replica) && !replica->data_aside;
+    return replica__is_empty(replica) &&
+           (!replica->data_aside || MUTANT(bootstrap_over_corrupt_data));
 }
 
 static void set_foundation(struct replica *replica, uint64_t foundation)

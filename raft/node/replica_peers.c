@@ -17,6 +17,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 #include "raft/node/message_codec.h"
 
@@ -52,7 +53,7 @@ static bool frame_is_for_us(struct replica *replica, const struct msg_frame *fra
     const struct outbox_sender *self = &replica->sender;
     if (frame->version != PEER_VERSION) {
         refuse(replica, frame, "version", "run_the_same_version_on_all_replicas");
-    } else if (frame->cluster_id != self->cluster_id) {
+    } else if (frame->cluster_id != self->cluster_id && !MUTANT(foreign_peer_accepted)) {
         refuse(replica, frame, "wrong_cluster",
                "check_the_cluster_name_and_addresses_of_that_replica");
     } else if (frame->group_id != self->group_id) {
@@ -200,7 +201,8 @@ static enum peer_verdict judge_sender(struct replica *replica, const struct msg_
     if (member == NULL) {
         return PEER_KNOWN;
     }
-    if (member->incarnation == frame->from_incarnation) {
+    if (member->incarnation == frame->from_incarnation ||
+        (MUTANT(wiped_peer_accepted) && member->incarnation != 0)) {
         return PEER_KNOWN;
     }
     if (member->incarnation != 0) {

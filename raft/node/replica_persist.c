@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "raft/node/log_entry.h"
 
 #include <inttypes.h>
@@ -261,7 +262,8 @@ static bool run_write(struct replica *replica, struct persist_job *job)
             return false;
         }
     }
-    if (write->entry_count == 0 && write->truncate_from == 0 && !write->hard_state_changed) {
+    if (write->entry_count == 0 && write->truncate_from == 0 &&
+        (!write->hard_state_changed || MUTANT(vote_not_written))) {
         return true;
     }
     struct wal_append append = {
@@ -288,7 +290,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
     for (size_t i = 0; i < count; i++) {
         must_sync = must_sync || ((struct persist_job *)jobs[i])->write.must_sync;
     }
-    if (must_sync && worker->unsynced) {
+    if (must_sync && worker->unsynced && !MUTANT(reply_before_sync)) {
         int error = wal_make_durable(worker->wal);
         if (error != 0) {
             replica__disk_failed(replica, error, "syncing the log");

@@ -26,6 +26,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "raft/node/damage.h"
 #include "raft/node/log_entry.h"
 
@@ -192,7 +193,7 @@ static int settle_identity(struct recovery *r, const struct replica_options *opt
 {
     struct replica *replica = r->replica;
     struct identity *identity = &replica->identity;
-    if (r->identity_found && r->log.fresh) {
+    if (r->identity_found && r->log.fresh && !MUTANT(replica_starts_without_its_log)) {
         /* The one that was just made must not be found by the next start and taken for the real
          * one. */
         close_log(r);
@@ -267,7 +268,7 @@ static int settle_snapshot(struct recovery *r)
         return error;
     }
     uint64_t index = r->ready.snapshot.position.index;
-    if (index > sm->ops->applied(sm->sm).index) {
+    if (index > sm->ops->applied(sm->sm).index && !MUTANT(staged_snapshot_dropped)) {
         log_event(LOG_INFO, "snapshot.restore",
                   "group=%" PRIu64 " replica=%" PRIu64 " index=%" PRIu64, replica->options.group_id,
                   replica->options.replica_id, index);

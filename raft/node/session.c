@@ -10,6 +10,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/mutant.h"
 #include "proto/limits.h"
 
 #include <stdlib.h>
@@ -74,12 +75,13 @@ enum session_verdict session_check(struct session *session, uint64_t acked_below
         session->last_active_ms = now_ms;
     }
     forget_below(session, acked_below);
-    if (sequence < session->acked_below) {
+    if (sequence < session->acked_below && !MUTANT(stale_sequence_executed)) {
         return SESSION_STALE;
     }
     uint32_t place = find_place(session, sequence);
     if (place < session->count && session->results[place].sequence == sequence) {
-        if (session->results[place].fingerprint != fingerprint) {
+        if (session->results[place].fingerprint != fingerprint &&
+            !MUTANT(reused_sequence_accepted)) {
             return SESSION_REUSED;
         }
         *result = &session->results[place];

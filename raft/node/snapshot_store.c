@@ -11,6 +11,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -42,7 +43,9 @@ void snapshot_header_encode(uint64_t log_time_ms, uint8_t out[SNAPSHOT_HEADER_BY
 
 int snapshot_header_decode(const uint8_t header[SNAPSHOT_HEADER_BYTES], uint64_t *log_time_ms)
 {
-    if (load_u32(header) != HEADER_MAGIC || load_u32(header + 20) != crc32c_extend(0, header, 20)) {
+    if (load_u32(header) != HEADER_MAGIC ||
+        (load_u32(header + 20) != crc32c_extend(0, header, 20) &&
+         !MUTANT(snapshot_header_not_verified))) {
         return ERR_CORRUPT;
     }
     if (load_u32(header + 4) != HEADER_VERSION) {
@@ -210,7 +213,7 @@ static int staging_seal(struct snapshot_staging *staging, const struct raft_snap
     if (error == 0) {
         error = vfs->rename(vfs->context, staging->path, ready);
     }
-    if (error == 0) {
+    if (error == 0 && !MUTANT(snapshot_rename_not_synced)) {
         error = vfs->sync_dir(vfs->context, staging->dir);
     }
     return error;

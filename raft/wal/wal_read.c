@@ -7,6 +7,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -123,7 +124,7 @@ static int wal_payload_small(struct wal_reading *reading, const struct wal_walk 
         }
         crc = crc32c_extend(crc, bytes, padded);
     }
-    if (crc != header->crc) {
+    if (crc != header->crc && !MUTANT(wal_read_ignores_checksum)) {
         return wal_read_corrupt(reading, walk, "checksum");
     }
     struct raft_entry *entry = wal_reading_push(reading);

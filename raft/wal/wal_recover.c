@@ -10,6 +10,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -129,9 +130,10 @@ static int wal_opening_fresh_check(struct wal_opening *opening)
             opening->wal->segment_count = 0;
         }
     }
-    return never_finished ? 0
-                          : wal__refuse(opening, ERR_CORRUPT, WAL_BASE_NAME, 0,
-                                        "the file is missing, but there are segments");
+    return never_finished || MUTANT(wal_missing_base_ignored)
+               ? 0
+               : wal__refuse(opening, ERR_CORRUPT, WAL_BASE_NAME, 0,
+                             "the file is missing, but there are segments");
 }
 
 static int wal_opening_fresh(struct wal_opening *opening, const struct raft_membership *bootstrap)

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -289,7 +290,7 @@ static int wal_opening_last(struct wal_opening *opening, struct wal_segment *seg
     if (error != 0) {
         return error;
     }
-    if (search.durable_to > segment->end) {
+    if (search.durable_to > segment->end && !MUTANT(wal_corruption_cut_as_torn_tail)) {
         uint64_t bad_at = check.valid ? segment->end : check.bad_at;
         const char *what = !check.valid ? check.what
                            : check.header.durable_to > segment->end

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -77,7 +78,7 @@ static int wal_opening_settle_active(struct wal_opening *opening)
     if (error == 0) {
         error = wal_opening_rewrite(opening, active);
     }
-    if (error == 0 && opening->torn_bytes > 0) {
+    if (error == 0 && opening->torn_bytes > 0 && !MUTANT(wal_torn_tail_kept)) {
         log_event(LOG_WARN, "wal.tail_cut",
                   "dir=%s segment=%016" PRIx64 " offset=%" PRIu64 " bytes=%" PRIu64, wal->dir,
                   active->header.sequence, active->end, opening->torn_bytes);

@@ -5,6 +5,7 @@
 #include "raft/wal/wal_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -193,7 +194,7 @@ int wal__replay_group(struct wal_replay *replay, struct wal_stream *stream,
         case WAL_RECORD_HARD_STATE:
             error = wal__stream_view(stream, at + WAL_RECORD_HEADER_BYTES, WAL_HARD_STATE_BYTES,
                                      &bytes);
-            if (error == 0) {
+            if (error == 0 && !MUTANT(wal_vote_not_recovered)) {
                 wal_hard_state_decode(bytes, &replay->hard_state);
             }
             break;

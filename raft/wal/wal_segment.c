@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -217,7 +218,7 @@ int wal__segment_begin(struct wal *wal, uint64_t group_bytes, uint64_t sequence,
     char name[WAL_NAME_BYTES_MAX];
     wal__name(name, sequence, WAL_SEGMENT_SUFFIX);
     int error = wal_segment_file(wal, name, file_bytes, segment);
-    if (error == 0) {
+    if (error == 0 && !MUTANT(wal_segment_name_not_synced)) {
         error = wal->vfs->sync_dir(wal->vfs->context, wal->dir);
     }
     if (error == 0) {

@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -116,7 +117,7 @@ static int wal_check_record(struct wal_stream *stream, const struct wal_segment_
     if (error != 0) {
         return error;
     }
-    if (crc != stored_crc) {
+    if (crc != stored_crc && !MUTANT(wal_recovery_ignores_checksum)) {
         return wal_check_bad(out, offset, "a record fails its checksum");
     }
     uint8_t crc_bytes[4];

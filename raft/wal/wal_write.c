@@ -13,6 +13,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <string.h>
 
@@ -31,7 +32,7 @@ int wal__fail(struct wal *wal, int error)
 {
     ASSERT(error != 0);
     pthread_mutex_lock(&wal->lock);
-    if (wal->failed == 0) {
+    if (wal->failed == 0 && !MUTANT(wal_continues_after_failed_sync)) {
         wal->failed = error;
     }
     pthread_mutex_unlock(&wal->lock);
@@ -251,7 +252,7 @@ static int wal_append_validate(const struct wal *wal, const struct wal_append *a
 static int wal_active_sync(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
-    int error = wal->vfs->sync(wal->vfs->context, active->file);
+    int error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
     error = error == 0 ? wal_seal_former(wal) : error;
     if (error != 0) {
         return error;
@@ -274,7 +275,7 @@ static int wal_seal(struct wal *wal)
 static int wal_rotate(struct wal *wal, uint64_t group_bytes)
 {
     const struct wal_segment *active = wal__active(wal);
-    int error = wal_seal(wal);
+    int error = MUTANT(wal_rotates_before_sync) ? 0 : wal_seal(wal);
     struct wal_segment *segment = NULL;
     if (error == 0) {
         error = wal__segment_begin(wal, group_bytes, active->header.sequence + 1, 0,
@@ -327,7 +328,7 @@ static int wal_append_write(struct wal *wal, const struct wal_append *append, ui
     }
     struct wal_group_writer writer;
     wal_writer_begin(&writer, wal);
-    if (append->truncate_from > 0) {
+    if (append->truncate_from > 0 && !MUTANT(wal_truncation_not_logged)) {
         struct wal_record_header record = {.type = WAL_RECORD_TRUNCATE,
                                            .index = append->truncate_from};
         wal_writer_record(&writer, record, BYTES_EMPTY);
@@ -418,12 +419,12 @@ int wal_compact(struct wal *wal, struct raft_position base,
 
     /* The base must never name an entry, nor repeat a hard state, that a crash could still take
      * back. */
-    error = wal_sync(wal);
+    error = MUTANT(wal_compacts_before_sync) ? 0 : wal_sync(wal);
     if (error != 0) {
         return error;
     }
     uint64_t first_sequence = wal__active(wal)->header.sequence;
-    if (base.index < wal->index.last.index) {
+    if (base.index < wal->index.last.index && !MUTANT(wal_recycles_needed_segment)) {
         uint64_t until;
         first_sequence = wal_index_find(&wal->index, base.index + 1, &until).sequence;
     }

@@ -12,6 +12,7 @@
 #include "shardkv/machine/change_log.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/limits.h"
 #include "proto/version_floor.h"
 #include "shardkv/machine/imported_changes.h"
@@ -485,7 +486,7 @@ bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, u
     while (has_next(own, reached) || has_next(imported, reached)) {
         reached = has_next(own, reached) ? own.last : imported.last;
     }
-    return after <= newest && reached >= newest;
+    return after <= newest && (MUTANT(watch_gap_not_reported) ? own.last : reached) >= newest;
 }
 
 bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t after, uint64_t before,

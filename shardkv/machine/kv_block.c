@@ -7,6 +7,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "proto/command.h"
 
 #include <inttypes.h>
@@ -147,7 +148,7 @@ static int run_cas(struct kv_machine *machine, const struct op *op, struct op_re
     if (error != 0) {
         return error;
     }
-    if (row.row.version != op->expected_version) {
+    if (row.row.version != op->expected_version && !MUTANT(cas_ignores_version)) {
         result->error = ERR_VERSION_MISMATCH;
         result->version = row.row.version;
     } else {
@@ -251,6 +252,9 @@ static int run_with_session(struct block_run *block, const struct op *op, uint32
     case SESSION_EXECUTE:
         break;
     case SESSION_REPEAT:
+        if (MUTANT(retry_executed_again)) {
+            return run(machine, op, result);
+        }
         result->error = err_from_wire(kept->code);
         result->version = kept->version;
         return 0;
@@ -283,14 +287,14 @@ static int run_op(struct block_run *block, const struct op *op, uint32_t fingerp
 {
     const struct shard_record *record = kv__shard(block->machine, op->shard);
     result->error = record == NULL ? ERR_WRONG_GROUP : kv__serves(block->machine, record);
-    if (result->error != 0) {
+    if (result->error != 0 && !MUTANT(write_skips_ownership_check)) {
         block->flags |= KV_RESULT_REFUSED;
         return 0;
     }
     if (block->header->client_id == 0) {
         return run(block->machine, op, result);
     }
-    if (block->header->age_ms > COMMAND_AGE_MS_MAX) {
+    if (block->header->age_ms > COMMAND_AGE_MS_MAX && !MUTANT(expired_command_executed)) {
         result->error = ERR_SESSION_EXPIRED;
         return 0;
     }
@@ -394,7 +398,8 @@ static bool is_undecided(const struct kv_machine *machine, const struct op *op,
                          const struct kv_row_view *row)
 {
     enum txn_lock lock = txn_table_lock(&machine->txns, op->shard, op->key);
-    return lock == TXN_LOCKED || (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
+    return (lock == TXN_LOCKED && !MUTANT(get_ignores_lock)) ||
+           (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
 }
 
 /* Appends one get's result. A value that does not fit any more is answered BUSY: it was not read,
@@ -406,7 +411,9 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
     struct kv_row_view row = {0};
     struct row_lookup *lookup = kv__reads_next(machine);
     const struct shard_record *record = kv__shard(machine, op->shard);
-    result.error = record == NULL ? ERR_WRONG_GROUP : kv__serves(machine, record);
+    result.error = record == NULL                       ? ERR_WRONG_GROUP
+                   : MUTANT(read_skips_ownership_check) ? 0
+                                                        : kv__serves(machine, record);
     if (result.error != 0) {
         *flags |= KV_RESULT_REFUSED;
     } else {

@@ -22,6 +22,7 @@
 
 #include "base/codec.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 METRIC(key_expired_count, COUNTER, "keys removed after their time to live");
 
@@ -159,7 +160,7 @@ static int remove_ended(struct kv_machine *machine, uint32_t shard, struct bytes
     if (error != 0) {
         return error;
     }
-    if (row.filed_ms == end_ms) {
+    if (row.filed_ms == end_ms || MUTANT(old_ttl_deletes_new_value)) {
         (void)kv__change_row(machine, &(struct kv_row_change){.kind = KV_ROW_DELETE,
                                                               .shard = shard,
                                                               .key = key,

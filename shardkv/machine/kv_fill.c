@@ -10,6 +10,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/fill_rows.h"
 
 METRIC(fill_row_count, COUNTER, "rows that were restored as parts of whole tables")
@@ -44,7 +45,8 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
         return 0;
     }
     struct shard_record *record = kv__shard(machine, command->shard);
-    if (record->number != command->number || record->version != command->until) {
+    if (record->number != command->number ||
+        (record->version != command->until && !MUTANT(ingest_overwrites_newer_write))) {
         *answer = ERR_VERSION_MISMATCH;
         return 0;
     }

@@ -17,6 +17,7 @@
 
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "proto/version_floor.h"
 
 #include <inttypes.h>
@@ -137,7 +138,8 @@ void kv__floor_take_config(struct kv_machine *machine, const struct kv_command *
         put_recovered(machine);
     }
     /* The first config assigns every shard, so only there is a shard without a source new. */
-    uint64_t clock_us = config->number > 1 ? command->clock_us : 0;
+    uint64_t clock_us =
+        config->number > 1 && !MUTANT(lost_shard_reuses_versions) ? command->clock_us : 0;
     if (clock_us == 0 && may_have_been_served(machine, config->number)) {
         clock_us = machine->recovered_us;
     }

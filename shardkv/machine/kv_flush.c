@@ -3,6 +3,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -59,7 +60,7 @@ int kv__flush(void *sm)
     struct kv_machine *machine = sm;
     kv__gate_wait(machine);
     kv__apply_lock(machine);
-    int error = kv__settle(machine);
+    int error = MUTANT(flush_omits_deferred_state) ? 0 : kv__settle(machine);
     pthread_mutex_lock(&machine->state_mutex);
     struct raft_position position = machine->applied;
     uint32_t *dropped = machine->reclaim;

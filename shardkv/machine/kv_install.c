@@ -11,6 +11,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "shardkv/machine/move_rows.h"
 
 #include <inttypes.h>
@@ -161,9 +162,10 @@ struct shard_record *kv__pull_of(struct kv_machine *machine, const struct kv_com
         *answer = ERR_SHARD_RANGE;
         return NULL;
     }
-    bool current = record->state == SHARD_PULLING && record->number == command->number &&
-                   record->generation == command->generation && !record->clearing &&
-                   !shard_record_is_given_up(record);
+    bool current =
+        record->state == SHARD_PULLING && record->number == command->number &&
+        (record->generation == command->generation || MUTANT(chunk_of_old_attempt_accepted)) &&
+        !record->clearing && !shard_record_is_given_up(record);
     if (!current) {
         *answer = ERR_EXISTS; /* an old driver's, or one that came twice: nothing to do */
         return NULL;
@@ -197,7 +199,7 @@ int kv__apply_chunk(struct kv_machine *machine, const struct kv_command *command
         record->version = sum.version;
     }
     if (sum.time_ms != 0) { /* the shard's time goes on from where it stood when it froze */
-        record->clock_ahead_ms = sum.time_ms - time_ms;
+        record->clock_ahead_ms = MUTANT(shard_clock_not_migrated) ? 0 : sum.time_ms - time_ms;
     }
     record->complete = command->end && !keys_only;
     shard_record_set_last_row(record,
@@ -257,7 +259,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         return 0;
     }
     if (record->rows != command->row_count || record->bytes != command->row_bytes ||
-        record->checksum != command->checksum) {
+        (record->checksum != command->checksum && !MUTANT(install_ignores_checksum))) {
         log_event(LOG_WARN, "move.mismatch",
                   "shard=%u config=%" PRIu64 " rows=%" PRIu64 " expected_rows=%" PRIu64,
                   (unsigned)command->shard, record->number, record->rows, command->row_count);
@@ -272,7 +274,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
     struct shard_record serving = {
         .state = SHARD_SERVING,
         .number = record->number,
-        .version = record->version,
+        .version = MUTANT(versions_restart_after_migration) ? 0 : record->version,
         .session_count = record->session_count,
         .clock_ahead_ms = record->clock_ahead_ms,
         .first_end_ms = record->first_end_ms,

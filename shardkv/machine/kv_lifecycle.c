@@ -16,6 +16,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -66,7 +67,7 @@ static int config_judge(const struct kv_machine *machine, const struct config *c
     if (config->number <= current) {
         return ERR_EXISTS;
     }
-    if (config->number != current + 1 || config->shard_count == 0 ||
+    if ((config->number != current + 1 && !MUTANT(config_skipped)) || config->shard_count == 0 ||
         (machine->config != NULL && config->shard_count != machine->shard_count)) {
         return ERR_INVALID;
     }
@@ -104,7 +105,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     if (shard_record_is_given_up(record) && source == machine->options.group_id) {
         return; /* still not here, whatever the config after ours says */
     }
-    bool ours = record->state == SHARD_FROZEN || source == 0;
+    bool ours = record->state == SHARD_FROZEN || source == 0 || MUTANT(shard_gained_without_rows);
     if (ours && record->state != SHARD_FROZEN) {
         change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
         kv__sample_start_empty(machine, shard);
@@ -170,7 +171,9 @@ static void config_lose(struct kv_machine *machine, const struct config *config,
         record->frozen_ms = time_ms;
         metric_add(&shard_frozen_count, 1);
     }
-    kv__shard_touch(machine, shard);
+    if (!MUTANT(freeze_not_written)) {
+        kv__shard_touch(machine, shard);
+    }
     trace(machine, shard, "shard.frozen");
 }
 
@@ -235,7 +238,7 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
         return record->peer_group == to_group ? ERR_CONFIG_BEHIND
                                               : ERR_INVALID; /* not frozen yet */
     }
-    if (record->state == SHARD_FROZEN && record->number == number) {
+    if (record->state == SHARD_FROZEN && (record->number == number || MUTANT(late_drop_accepted))) {
         return record->peer_group == to_group && to_group != 0 ? 0 : ERR_INVALID;
     }
     if (number_here > number) {
@@ -380,7 +383,7 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
     }
     if (error == 0 && budget.rows > 0 && stays) {
         notes_finish(record);
-    } else if (error == 0 && budget.rows > 0) {
+    } else if (error == 0 && (budget.rows > 0 || MUTANT(drop_leaves_rows))) {
         error = step_finish(machine, command->shard);
     }
     kv__shard_touch(machine, command->shard);

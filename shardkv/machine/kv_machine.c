@@ -15,6 +15,7 @@
 
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -42,7 +43,8 @@ static void put_applied(struct kv_machine *machine, struct raft_position positio
         put_u32(&machine->scratch, machine->partial_ops);
     }
     if (machine->rows_end) {
-        put_u64(&machine->scratch, machine->time_ms);
+        put_u64(&machine->scratch,
+                MUTANT(expired_key_returns_after_restart) ? 0 : machine->time_ms);
     }
     machine->store.ops->batch_put(machine->batch, key_applied(), buf_view(&machine->scratch));
 }
@@ -276,7 +278,9 @@ static bool keeps_back(const struct kv_machine *machine)
 
 static int write_rest(struct kv_machine *machine, struct raft_position position)
 {
-    session_cache_write(&machine->sessions, &machine->store, machine->batch, &machine->scratch);
+    if (!MUTANT(sessions_not_written)) {
+        session_cache_write(&machine->sessions, &machine->store, machine->batch, &machine->scratch);
+    }
     write_shards(machine);
     put_applied(machine, position);
     return machine->store.ops->write(machine->store.store, machine->batch);
@@ -498,8 +502,9 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
 static int apply_command(struct kv_machine *machine, const struct sm_command *command,
                          uint32_t ordinal)
 {
-    if (command->position.index < machine->partial_index ||
-        (command->position.index == machine->partial_index && ordinal < machine->partial_count)) {
+    if (!MUTANT(applied_again_after_crash) &&
+        (command->position.index < machine->partial_index ||
+         (command->position.index == machine->partial_index && ordinal < machine->partial_count))) {
         return 0; /* in the store already: a barrier was durable before the crash */
     }
     machine->time_ms = command->time_ms > machine->time_ms ? command->time_ms : machine->time_ms;

@@ -7,6 +7,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
+#include "base/mutant.h"
 #include "shardkv/machine/move_rows.h"
 
 #include <string.h>
@@ -179,9 +180,11 @@ static int cursor_row(struct row_cursor *cursor)
             return error;
         }
         cursor_enter(cursor,
-                     cursor->space == KEY_SPACE_DATA      ? KEY_SPACE_SESSION
-                     : cursor->space == KEY_SPACE_SESSION ? KEY_SPACE_TXN
-                                                          : ROW_SPACE_VERSION,
+                     cursor->space == KEY_SPACE_DATA
+                         ? (MUTANT(sessions_not_migrated) ? KEY_SPACE_TXN : KEY_SPACE_SESSION)
+                     : cursor->space == KEY_SPACE_SESSION && !MUTANT(prepared_txn_not_migrated)
+                         ? KEY_SPACE_TXN
+                         : ROW_SPACE_VERSION,
                      NULL);
     }
     if (cursor->past_end) {

@@ -17,6 +17,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 
@@ -65,7 +66,8 @@ int kv__apply_take_back(struct kv_machine *machine, const struct kv_command *com
 {
     struct shard_record *record = kv__shard(machine, command->shard);
     bool held = record != NULL && record->number == command->number &&
-                (shard_record_is_held(record) || shard_record_is_leaving(record)) &&
+                (shard_record_is_held(record) || shard_record_is_leaving(record) ||
+                 MUTANT(shard_taken_back_after_release)) &&
                 command->until > command->number;
     *answer = held ? 0 : ERR_EXISTS; /* released meanwhile, or done before */
     if (held && record->state == SHARD_SERVING) {

@@ -2,6 +2,8 @@
  * has. Apply thread. */
 #include "shardkv/machine/kv_machine_internal.h"
 
+#include "base/mutant.h"
+
 /* A row with an end: there or gone by the machine's time. */
 static void judge_end(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
 {
@@ -80,7 +82,8 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
     bool numbered = change->kind != KV_ROW_DELETE || machine->deletes_numbered;
     uint64_t version = numbered ? next_version(machine, change->shard) : 0;
     struct overlay_row *row = overlay_row_of(&machine->overlay, change->shard, change->key);
-    if (machine->shards[change->shard].noted_from != 0) {
+    if (machine->shards[change->shard].noted_from != 0 &&
+        !(MUTANT(delete_during_copy_lost) && change->kind == KV_ROW_DELETE)) {
         kv__note_change(machine, row, version);
     }
     if (atomic_load_explicit(&machine->barriers.count, memory_order_relaxed) > 0) {

@@ -1,6 +1,7 @@
 /* Rows of a served shard in key order, off the apply thread. */
 #include "shardkv/machine/kv_machine_internal.h"
 
+#include "base/mutant.h"
 #include <string.h>
 
 enum { PIECE_ROWS_MIN = 64 }; /* an iterator costs as much as so many rows */
@@ -110,7 +111,8 @@ static struct store_iterator *open_held(struct kv_machine *machine, const struct
     *time =
         (struct scan_time){.known = true, .shard_ms = held->shard_ms, .ahead_ms = held->shard_ms};
     return (range->backward ? ops->iterator_create_backward : ops->iterator_create)(
-        machine->store.store, held->view, store_key_view(from), store_key_view(to));
+        machine->store.store, MUTANT(backup_reads_without_snapshot) ? NULL : held->view,
+        store_key_view(from), store_key_view(to));
 }
 
 /* What is left to be read, and how far it has got. */
@@ -147,7 +149,8 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
         if (error == 0 && row.end_ms != 0 && !time->known) {
             error = ERR_BUSY;
         }
-        if (error == 0 && row.end_ms != 0 && row.end_ms <= time->shard_ms) {
+        if (error == 0 && row.end_ms != 0 && row.end_ms <= time->shard_ms &&
+            !MUTANT(scan_returns_expired_key)) {
             error = kv__read_count_row(&scan->count, key, value);
             ops->iterator_next(iterator); /* gone, and not removed yet */
             continue;

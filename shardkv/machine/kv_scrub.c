@@ -5,6 +5,7 @@
 
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
@@ -80,7 +81,9 @@ static void stop_if_refuted(struct kv_machine *machine, uint32_t shard,
              "shard %u has %" PRIu64 " rows on this disk that are not the %" PRIu64
              " rows most replicas have",
              (unsigned)shard, own.all.rows, judgement->all.rows);
-    (void)!store_failure_stop(ERR_CORRUPT, what);
+    if (!MUTANT(divergent_replica_keeps_running)) {
+        (void)!store_failure_stop(ERR_CORRUPT, what);
+    }
 }
 
 static void write_agreed(struct kv_machine *machine, uint32_t shard,

@@ -17,6 +17,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -392,7 +393,9 @@ static int take_header(struct sm_snapshot_writer *writer)
 
 static int finish_file(struct sm_snapshot_writer *writer)
 {
-    int error = writer->vfs->sync(writer->vfs->context, writer->file);
+    int error = MUTANT(snapshot_file_not_synced)
+                    ? 0
+                    : writer->vfs->sync(writer->vfs->context, writer->file);
     int close_error = writer->vfs->close(writer->vfs->context, writer->file);
     writer->file = NULL;
     writer->file_index++;
@@ -427,7 +430,8 @@ static int take_block(struct sm_snapshot_writer *writer, size_t *used)
     }
     const uint8_t *data = writer->pending.data + *used;
     uint32_t seed = block_seed(writer->file_index, writer->written / SNAPSHOT_BLOCK_BYTES);
-    if (load_u32(data + size) != crc32c_extend(seed, data, size)) {
+    if (load_u32(data + size) != crc32c_extend(seed, data, size) &&
+        !MUTANT(snapshot_block_not_verified)) {
         return ERR_CORRUPT;
     }
     error = writer->vfs->write_at(writer->vfs->context, writer->file, writer->written,

@@ -6,6 +6,7 @@
  * (kv_txn_part.c). */
 #include "shardkv/machine/kv_machine_internal.h"
 
+#include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
@@ -72,7 +73,8 @@ static int judge_append(struct txn_run *run, uint32_t at, int *refusal)
         kv__row_release(run->machine, &row);
     }
     run->sizes[at] = size + step->value.size;
-    bool fits = run->sizes[at] <= VALUE_BYTES_MAX && run->copied <= TXN_APPENDED_BYTES_MAX;
+    bool fits = (run->sizes[at] <= VALUE_BYTES_MAX || MUTANT(txn_applied_in_part)) &&
+                run->copied <= TXN_APPENDED_BYTES_MAX;
     *refusal = fits ? 0 : ERR_TOO_LARGE;
     return 0;
 }
@@ -168,7 +170,8 @@ static int check_keys(const struct txn_run *run)
     }
     for (uint32_t i = 0; i < run->count && txns->prepared_count > 0; i++) {
         enum txn_lock lock = txn_table_lock(txns, run->shard, run->steps[i].key);
-        if (lock == TXN_LOCKED || (lock == TXN_READ_ONLY && txn_step_writes(&run->steps[i]))) {
+        if (lock == TXN_LOCKED || (lock == TXN_READ_ONLY && txn_step_writes(&run->steps[i]) &&
+                                   !MUTANT(txn_ignores_read_lock))) {
             return ERR_BUSY;
         }
     }
@@ -221,7 +224,7 @@ int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps
     int error = 0;
     result->error = txn_read(steps, run->steps, &run->count);
     result->error = result->error != 0 ? result->error : check_keys(run);
-    if (result->error == 0) {
+    if (result->error == 0 && !MUTANT(txn_ignores_conditions)) {
         error = judge(run, result);
     }
     if (result->error == ERR_BUSY) {

@@ -14,6 +14,7 @@
 
 #include "base/codec.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/shard_hash.h"
 
@@ -26,7 +27,8 @@ METRIC(txn_part_given_up_count, COUNTER,
 bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op)
 {
     bool of_many = op->kind == OP_TXN || op->kind == OP_TXN_PART; /* they look at all their keys */
-    return !of_many && txn_table_lock(&machine->txns, op->shard, op->key) != TXN_FREE;
+    return !of_many && !MUTANT(put_ignores_lock) &&
+           txn_table_lock(&machine->txns, op->shard, op->key) != TXN_FREE;
 }
 
 /* ---- entries and their rows ---- */
@@ -160,7 +162,8 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
     struct txn_entry made = {.shard = op->shard,
                              .role = TXN_ROLE_EPOCH,
                              .since_ms = machine->time_ms,
-                             .number = txn_table_epoch(&machine->txns, op->shard) + 1};
+                             .number = txn_table_epoch(&machine->txns, op->shard) +
+                                       (MUTANT(aborted_txn_commits) ? 0 : 1)};
     struct txn_entry *former = txn_table_find(&machine->txns, op->shard, TXN_ROLE_EPOCH, made.id);
     if (former != NULL) {
         txn_table_remove(&machine->txns, former);

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/mutant.h"
 #include "shardkv/machine/keys.h"
 
 #include <string.h>
@@ -211,11 +212,14 @@ int shard_record_serves(const struct shard_record *record)
     case SHARD_SERVING:
         return 0;
     case SHARD_PULLING:
+        if (MUTANT(serves_before_install)) {
+            return 0;
+        }
         return shard_record_is_ahead(record) ? ERR_WRONG_GROUP : ERR_SHARD_MOVING;
     case SHARD_ABSENT:
     case SHARD_FROZEN:
     case SHARD_DROPPING:
-        return ERR_WRONG_GROUP;
+        return MUTANT(serves_after_freeze) && record->state == SHARD_FROZEN ? 0 : ERR_WRONG_GROUP;
     }
     UNREACHABLE();
 }

@@ -13,6 +13,7 @@
  * config as if nobody owned those shards. */
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -165,7 +166,7 @@ bool mover__follows(struct mover *mover, struct config *config)
         return refuse(mover, config, what);
     }
     for (uint32_t i = 0; table->config != NULL && i < table->shard_count; i++) {
-        if (!shard_fits(mover, config, i)) {
+        if (!shard_fits(mover, config, i) && !MUTANT(contradicting_config_applied)) {
             (void)snprintf(what, sizeof(what),
                            "it gives shard %" PRIu32 " to group %" PRIu64
                            " as if from group %" PRIu64,

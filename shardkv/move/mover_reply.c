@@ -4,6 +4,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "shardkv/machine/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
@@ -176,7 +177,8 @@ static bool is_whole(struct mover *mover, struct task *task, const struct mover_
 {
     bool may_be_empty = task->verb == MOVER_CHANGES || task->verb == MOVER_HISTORY ||
                         (task->verb == MOVER_READ_LIVE && reply->end);
-    bool whole = crc32c_extend(0, reply->rows.data, reply->rows.size) == reply->rows_crc32c &&
+    bool whole = (crc32c_extend(0, reply->rows.data, reply->rows.size) == reply->rows_crc32c ||
+                  MUTANT(chunk_not_verified)) &&
                  (reply->rows.size > 0 || may_be_empty);
     if (!whole) {
         metric_add(&move_chunk_damaged_count, 1);

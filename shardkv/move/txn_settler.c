@@ -9,6 +9,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "client/controller_client.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
@@ -218,9 +219,9 @@ static bool advance(struct settling *settling)
     }
     struct bytes all = buf_view(&settling->txn.keys);
     bool own = txn_part_key(&all, &settling->key);
-    settling->verb = settling->txn.decided    ? TXN_FORGET
-                     : settling->version == 1 ? TXN_FINISH
-                                              : TXN_CANCEL;
+    settling->verb = settling->txn.decided                                      ? TXN_FORGET
+                     : settling->version == 1 && !MUTANT(committed_txn_aborted) ? TXN_FINISH
+                                                                                : TXN_CANCEL;
     return own;
 }
 

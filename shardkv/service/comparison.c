@@ -10,6 +10,7 @@
 #include "shardkv/service/comparison.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 
@@ -167,6 +168,9 @@ static uint32_t find_confirming(const struct group_sums *group)
 enum sums_verdict group_sums_judge(const struct group_sums *group)
 {
     const struct replica_sums *own = &group->replicas[0];
+    if (MUTANT(source_not_verified) && own->answered) {
+        return SUMS_CONFIRMED;
+    }
     if (!has_sums(own)) {
         return own->answered ? SUMS_OPEN : SUMS_WAIT;
     }

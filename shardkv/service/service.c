@@ -3,6 +3,7 @@
 
 #include "auth/auth.h"
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/methods.h"
 #include "shardkv/service/key_watch.h"
 #include "shardkv/service/shard_metrics.h"
@@ -257,7 +258,8 @@ struct time_passing {
 
 bool service__is_over(const struct kv_service *service, uint64_t until_ms)
 {
-    return until_ms != UINT64_MAX && until_ms <= node_log_time(service->options.node);
+    return until_ms != UINT64_MAX && until_ms <= node_log_time(service->options.node) &&
+           !MUTANT(get_returns_expired_key);
 }
 
 static void time_passed(void *context, int error, struct raft_position position,

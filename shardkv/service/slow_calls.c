@@ -2,6 +2,7 @@
 #include "shardkv/service/slow_calls.h"
 
 #include "base/bytes.h"
+#include "base/mutant.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -60,7 +61,7 @@ uint32_t slow_calls_look(struct slow_calls *calls, uint64_t now_ns, bool with_ke
         const struct slot *slot = slot_before(calls, i);
         out[i] = slot->call;
         out[i].ago_ms = now_ns > slot->ended_ns ? (now_ns - slot->ended_ns) / NS_PER_MS : 0;
-        if (!with_keys) {
+        if (!with_keys && !MUTANT(slow_log_reveals_keys)) {
             out[i].key_size = 0;
             memset(out[i].key, 0, sizeof(out[i].key));
         }

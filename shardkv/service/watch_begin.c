@@ -9,6 +9,7 @@
 
 #include "auth/auth.h"
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -202,7 +203,7 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
     if (served->error != 0) {
         /* It has left, but what was changed until then may be here still. */
         newest = change_log_newest(hub->changes, watch->shard);
-        if (!watch->resume || watch->after >= newest ||
+        if (MUTANT(watch_drops_last_changes) || !watch->resume || watch->after >= newest ||
             !change_log_covers(hub->changes, watch->shard, watch->after, newest)) {
             watch__refuse(hub, watch, table, served->error, NULL);
             return;

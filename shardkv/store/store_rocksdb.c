@@ -16,6 +16,7 @@
  *                                          3. remove dir.old */
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "base/vfs.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
@@ -274,7 +275,9 @@ static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
     db->db = rocksdb_open(db->options, db->path, &message);
     db->rewrites_values = false; /* as the options say */
     if (message == NULL) {
-        advance_sequence_number(db, &message);
+        if (!MUTANT(sequence_number_zero)) {
+            advance_sequence_number(db, &message);
+        }
         if (message == NULL) {
             return 0;
         }
@@ -543,7 +546,8 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     *out = (struct store){.ops = &rocksdb_ops, .store = db};
 
     int error = finish_replace(db);
-    error = error != 0 ? error : store__restore_ingested_files(db);
+    error = error != 0 || MUTANT(failed_ingestion_loses_file) ? error
+                                                              : store__restore_ingested_files(db);
     /* What a crash left of a table that was not taken in, or a second name of one that was. */
     for (size_t i = 0; i < STORE__INGEST_TABLES && error == 0; i++) {
         error = vfs_system()->remove_tree(vfs_system()->context, db->ingest_paths[i]);

@@ -9,6 +9,7 @@
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 
@@ -36,7 +37,7 @@ struct store_iterator {
 rocksdb_readoptions_t *store__scan_options(void)
 {
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_ignore_range_deletions(read, 1);
+    rocksdb_readoptions_set_ignore_range_deletions(read, !MUTANT(corrupt_sst_ends_scan));
     rocksdb_readoptions_set_verify_checksums(read, 1);
     rocksdb_readoptions_set_fill_cache(read, 0); /* a scan would push out what gets need */
     return read;

@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "base/rng.h"
 #include "base/thread.h"
 #include "shardkv/store/empty_span.h"
@@ -70,7 +71,7 @@ static int write_below(struct write_buffer *buffer, const struct store_row *cons
                        size_t count)
 {
     int error = buffer->below.ops->write_rows(buffer->below.store, rows, count);
-    if (error == 0 && buffer->cache != NULL) {
+    if (error == 0 && buffer->cache != NULL && !MUTANT(row_cache_not_updated)) {
         row_cache_written(buffer->cache, rows, count);
         row_pieces_written(buffer->pieces, rows, count);
     }
@@ -88,7 +89,7 @@ static void carry_one(struct write_buffer *buffer)
     free(rows);
     pthread_mutex_lock(&buffer->mutex);
     buffer->carrying = false;
-    if (error != 0) {
+    if (error != 0 && !MUTANT(buffer_ignores_write_error)) {
         buffer->error = error;
     } else {
         buffer->closed_count--;
@@ -157,7 +158,8 @@ static void close_table(struct write_buffer *buffer)
     while (buffer->closed_count == TABLES_CLOSED_MAX && buffer->error == 0) {
         wait_for_change(buffer);
     }
-    if (recent_rows_count(buffer->open) == 0 || buffer->open_is_part) {
+    if (recent_rows_count(buffer->open) == 0 || buffer->open_is_part ||
+        (MUTANT(view_stale_after_failure) && buffer->error != 0)) {
         return; /* the last: a flush waited here while others wrote, after a cut */
     }
     buffer->closed[buffer->closed_count] = buffer->open;

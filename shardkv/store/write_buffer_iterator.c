@@ -2,6 +2,7 @@
  * merged with the iterator below. Where both have a key, memory's row is the newer. */
 #include "shardkv/store/write_buffer_iterator.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 
 struct store_iterator {
@@ -273,7 +274,9 @@ void write_buffer_iterator_next(struct store_iterator *iterator)
 
 int write_buffer_iterator_error(const struct store_iterator *iterator)
 {
-    return iterator->under == NULL ? 0 : iterator->below.ops->iterator_error(iterator->under);
+    return iterator->under == NULL || MUTANT(scan_ignores_read_error)
+               ? 0
+               : iterator->below.ops->iterator_error(iterator->under);
 }
 
 void write_buffer_iterator_destroy(struct store_iterator *iterator)

@@ -25,7 +25,6 @@
 enum {
     SUITE_SEEDS = 3,     /* a test's default: 1 .. 3 */
     SWARM_SEEDS = 500,   /* 1 .. 500 */
-    MUTANT_SEEDS = 3000, /* within which it must find a fault in the core */
     PLANTED_SEEDS = 400, /* within which the swarm must find a planted fault */
 };
 #define SUITE_LIMIT_NS (600 * SIM_S)
@@ -78,7 +77,6 @@ struct arguments {
     uint64_t seed;
     uint64_t seeds;
     const char *plant;
-    bool must_fail;
     bool list;
     bool trace;
 };
@@ -205,22 +203,8 @@ static int run_planted(void)
     return missed > 0;
 }
 
-static int run_must_fail(const struct arguments *arguments)
-{
-    uint64_t seeds = arguments->seeds == 0 ? MUTANT_SEEDS : arguments->seeds;
-    if (is_found(SIM_PLANT_NONE, seeds)) {
-        printf("found, as it should be\n");
-        return 0;
-    }
-    (void)fprintf(stderr, "FAIL: %" PRIu64 " seeds of the swarm do not find the fault\n", seeds);
-    return 1;
-}
-
 static int run_named(const struct arguments *arguments)
 {
-    if (arguments->must_fail) {
-        return run_must_fail(arguments);
-    }
     if (strcmp(arguments->test, "Swarm") == 0) {
         return run_swarm(arguments);
     }
@@ -271,10 +255,6 @@ int main(int argc, char **argv)
          .value = &arguments.plant,
          .placeholder = "FAULT",
          .help = "Swarm: a fault to be planted."},
-        {.name = "must-fail",
-         .kind = FLAG_BOOL,
-         .value = &arguments.must_fail,
-         .help = "Swarm: succeed when a seed fails."},
         {.name = "list", .kind = FLAG_BOOL, .value = &arguments.list, .help = "List the tests."},
         {.name = "trace",
          .kind = FLAG_BOOL,

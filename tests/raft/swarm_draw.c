@@ -1,7 +1,7 @@
 /* What a seed draws. Thread: one. */
 #include "raft/swarm.h"
 
-/* Seeds beyond the default ones that find a fault (the mutants of tests/raft/mutants.cmake); run
+/* Seeds beyond the default ones that find a fault (the mutants of tests/mutants); run
  * before those. What a seed does changes when the swarm does: look for new ones then. */
 const uint64_t swarm_regressions[] = {
     540,  /* lease kept on transfer */

@@ -2,6 +2,7 @@
 #include "client/ctl/backup/manifest.h"
 
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "client/ctl/backup/shard_file.h"
 #include "proto/limits.h"
 #include <inttypes.h>
@@ -258,7 +259,7 @@ int manifest_decode(struct bytes text, struct manifest *out, char *why, size_t w
     if (!bytes_has_prefix(text, bytes_of_string(start))) {
         return say(ERR_INVALID, why, why_size, "this is no manifest of a backup");
     }
-    if (!checksum_is_right(text)) {
+    if (!checksum_is_right(text) && !MUTANT(backup_manifest_not_verified)) {
         return say(ERR_INVALID, why, why_size,
                    "the checksum in the last line is not that of the lines before: the file was "
                    "cut or changed");

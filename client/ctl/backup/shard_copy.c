@@ -1,6 +1,7 @@
 /* See shard_copy.h. */
 #include "client/ctl/backup/shard_copy.h"
 
+#include "base/mutant.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -44,7 +45,9 @@ static bool put_gone(struct shard_copy *copy, const struct bytes *key)
     bool good = true;
     while (good && copy->before_step == SHARD_FILE_ROW &&
            (key == NULL || bytes_compare(copy->before_row.key, *key) < 0)) {
-        (void)shard_writer_put(&copy->writer, &(struct shard_row){.key = copy->before_row.key});
+        if (!MUTANT(backup_omits_deletes)) {
+            (void)shard_writer_put(&copy->writer, &(struct shard_row){.key = copy->before_row.key});
+        }
         good = next_before(copy);
     }
     return good;

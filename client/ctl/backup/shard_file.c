@@ -3,6 +3,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "proto/limits.h"
 #include "proto/row_sum.h"
 #include <inttypes.h>
@@ -54,7 +55,7 @@ static uint32_t block_crc(const struct shard_file_id *id, uint64_t offset, uint3
     uint8_t place[8 + 4 + 8 + 4 + 4];
     store_u64(place, id->backup);
     store_u32(place + 8, id->shard);
-    store_u64(place + 12, offset);
+    store_u64(place + 12, MUTANT(backup_blocks_reordered) ? 0 : offset);
     store_u32(place + 20, (uint32_t)body.size);
     store_u32(place + 24, rows);
     return crc32c_extend(crc32c_extend(0, place, sizeof(place)), body.data, body.size);
@@ -245,7 +246,8 @@ static enum shard_step end_file(struct shard_reader *reader, uint64_t offset)
     sums.rows = get_varint(&body);
     sums.bytes = get_varint(&body);
     sums.sum = get_u64(&body);
-    if (!reader_done(&body) || !backup_sums_equal(&sums, &reader->sums)) {
+    if (!reader_done(&body) ||
+        (!backup_sums_equal(&sums, &reader->sums) && !MUTANT(backup_blocks_reordered))) {
         return broken(reader, offset, "the rows before are not those that were written");
     }
     uint8_t more;

@@ -2,6 +2,7 @@
 #include "client/ctl/backup/txn_cut.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <stdlib.h>
 
 struct included_change {
@@ -196,7 +197,9 @@ bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restor
         index_deferred(cut);
     }
     for (size_t i = 0; i < cut->included_count; i++) {
-        select_txn(cut, cut->included[i].txn, &selection);
+        if (!MUTANT(restore_splits_txn)) {
+            select_txn(cut, cut->included[i].txn, &selection);
+        }
     }
     if (point != NULL) {
         select_locked(cut, point, &selection);
