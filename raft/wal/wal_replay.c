@@ -189,7 +189,9 @@ int wal__replay_group(struct wal_replay *replay, struct wal_stream *stream,
             error = wal_replay_entry(replay, stream, &header, segment->sequence, at);
             break;
         case WAL_RECORD_TRUNCATE:
-            error = wal_replay_truncate(replay, header.index, at);
+            error = MUTANT(wal_truncation_not_replayed)
+                        ? 0
+                        : wal_replay_truncate(replay, header.index, at);
             break;
         case WAL_RECORD_HARD_STATE:
             error = wal__stream_view(stream, at + WAL_RECORD_HEADER_BYTES, WAL_HARD_STATE_BYTES,

@@ -328,7 +328,7 @@ static int wal_append_write(struct wal *wal, const struct wal_append *append, ui
     }
     struct wal_group_writer writer;
     wal_writer_begin(&writer, wal);
-    if (append->truncate_from > 0 && !MUTANT(wal_truncation_not_logged)) {
+    if (append->truncate_from > 0) {
         struct wal_record_header record = {.type = WAL_RECORD_TRUNCATE,
                                            .index = append->truncate_from};
         wal_writer_record(&writer, record, BYTES_EMPTY);

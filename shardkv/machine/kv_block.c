@@ -286,8 +286,10 @@ static int run_op(struct block_run *block, const struct op *op, uint32_t fingerp
                   struct op_result *result)
 {
     const struct shard_record *record = kv__shard(block->machine, op->shard);
-    result->error = record == NULL ? ERR_WRONG_GROUP : kv__serves(block->machine, record);
-    if (result->error != 0 && !MUTANT(write_skips_ownership_check)) {
+    result->error = record == NULL                        ? ERR_WRONG_GROUP
+                    : MUTANT(write_skips_ownership_check) ? 0
+                                                          : kv__serves(block->machine, record);
+    if (result->error != 0) {
         block->flags |= KV_RESULT_REFUSED;
         return 0;
     }

@@ -5,7 +5,6 @@
  *   raft_suite --test NAME --seeds K       K seeds, from --seed (default 1) on
  *   raft_suite                             every course test with seed 1; at most 600 s of virtual time in all
  *   raft_suite --test Planted              every planted fault is found by the swarm within some seeds
- *   raft_suite --test Swarm --must-fail    with a core that was built with a fault: succeeds when the swarm finds it
  *   --trace                                everything that happens, on stderr
  *
  * Prints per run: name, virtual and real seconds, peers, RPCs, bytes, entries committed, seed. A
