@@ -16,6 +16,7 @@
 
 #include "base/assert.h"
 #include "base/flags.h"
+#include "base/mutant.h"
 #include "client/client_rpc.h"
 #include "proto/instance_id.h"
 #include "proto/messages.h"
@@ -198,7 +199,9 @@ static int expired_error(struct controller_call *call)
 {
     char last[RPC_ERROR_TEXT_BYTES_MAX];
     (void)snprintf(last, sizeof(last), "%.160s", call->text);
-    int error = call->maybe_executed ? ERR_TIMEOUT : call->last_error;
+    int error = call->maybe_executed && !MUTANT(config_timeout_reported_as_not_executed)
+                    ? ERR_TIMEOUT
+                    : call->last_error;
     if (!call->maybe_executed && controller__explain_unconfirmed(call)) {
         return ERR_UNAVAILABLE;
     }

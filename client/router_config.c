@@ -2,6 +2,7 @@
 #include "client/router_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
 
@@ -243,7 +244,7 @@ static bool take_foundation(struct router *router, const struct config *config)
     if (config->foundation != 0) {
         router->foundation = config->foundation;
     }
-    return others || config->number > router->config_number;
+    return MUTANT(stale_config_accepted) || others || config->number > router->config_number;
 }
 
 static int by_sequence(const void *a, const void *b)
@@ -300,7 +301,7 @@ int router_config(struct router *router, const struct config *config, uint64_t n
     take_groups(router, config);
     for (uint32_t i = 0; i < router->shard_count; i++) {
         struct shard *shard = &router->shards[i];
-        if (shard->number <= config->number) {
+        if (shard->number <= config->number || MUTANT(stale_config_accepted)) {
             struct group *owner =
                 config->owners[i] != 0 ? router__group_find(router, config->owners[i]) : NULL;
             struct group *source =

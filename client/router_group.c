@@ -354,7 +354,7 @@ static bool too_old(struct router *router, struct command *command, uint64_t now
         aged_ns - command->first_sent_ns < ROUTER_AGE_NS_MAX) {
         return false;
     }
-    if (!command->maybe_executed) {
+    if (!command->maybe_executed || MUTANT(retry_resets_age)) {
         command->first_sent_ns = aged_ns;
         return false;
     }
@@ -442,7 +442,7 @@ static void pack(struct router *router, uint32_t kind, uint32_t count, uint64_t 
         header.client_id = 0; /* nothing of a session is needed to read */
         header.acked_below = 0;
     }
-    header.age_ms = (aged_ns - oldest_ns) / NS_PER_MS;
+    header.age_ms = MUTANT(retry_age_not_sent) ? 0 : (aged_ns - oldest_ns) / NS_PER_MS;
     buf_clear(&router->block);
     block_put_header(&router->block, &header);
     for (uint32_t i = 0; i < count; i++) {

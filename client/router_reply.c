@@ -16,7 +16,8 @@
 static struct endpoint *endpoint_of(struct router *router, uint64_t connection)
 {
     struct endpoint *at = router->endpoints;
-    while (at != NULL && at->connection != connection) {
+    while (at != NULL && at->connection != connection &&
+           !MUTANT(reply_of_old_connection_accepted)) {
         at = at->next;
     }
     return at;
@@ -142,7 +143,7 @@ void router_note_denied(struct router *router, const char *text)
 
 void router_slept(struct router *router, uint64_t ns)
 {
-    router->slept_ns += ns;
+    router->slept_ns += MUTANT(suspend_not_counted) ? 0 : ns;
 }
 
 /* ---- answers for a whole batch ---- */
@@ -356,7 +357,8 @@ static bool results_check(const struct batch *batch, struct bytes results, enum 
     uint32_t count = 0;
     *busy_count = 0;
     *denied = false;
-    if (results_open(results, &reader, &count) != 0 || count != batch->count) {
+    if (results_open(results, &reader, &count) != 0 ||
+        (count != batch->count && !MUTANT(short_reply_accepted))) {
         return false;
     }
     for (uint32_t i = 0; i < count; i++) {
@@ -439,7 +441,8 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
         return;
     }
     struct batch *batch = router__batch_find(router, response.batch_id);
-    if (batch == NULL || batch->endpoint != endpoint) {
+    if (batch == NULL ||
+        (batch->endpoint != endpoint && !MUTANT(reply_of_old_connection_accepted))) {
         msg_batch_response_deinit(&response); /* not one of ours any more */
         return;
     }

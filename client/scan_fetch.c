@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 
@@ -13,7 +14,10 @@ static struct bytes fetch_start(const struct scan_merge *merge, const struct lan
 {
     struct bytes last = buf_view(&merge->last);
     struct bytes edge = buf_view(&lane->edge);
-    return edge.size == 0 || (last.size > 0 && scan__order(merge, edge, last) < 0) ? last : edge;
+    return edge.size == 0 || (last.size > 0 && !MUTANT(scan_moves_backward) &&
+                              scan__order(merge, edge, last) < 0)
+               ? last
+               : edge;
 }
 
 bool scan_merge_next_fetch(struct scan_merge *merge, uint64_t now_ns, struct scan_fetch *out)
@@ -98,7 +102,7 @@ static int check_rows(const struct scan_merge *merge, struct bytes start, struct
         if (start.size > 0 && scan__order(merge, start, key) >= 0) {
             return ERR_PROTOCOL;
         }
-        if (end.size > 0 && scan__order(merge, key, end) >= 0) {
+        if (end.size > 0 && scan__order(merge, key, end) >= 0 && !MUTANT(scan_passes_its_end)) {
             piece->count = i;
             *over = true;
         }
@@ -120,7 +124,8 @@ static void keep_tagged(const struct scan_merge *merge, struct piece *piece)
 
 static void note_version(struct scan_merge *merge, struct lane *lane, uint64_t version)
 {
-    bool same = !lane->answered || (version != 0 && version == lane->version);
+    bool same = MUTANT(scan_hides_shard_change) || !lane->answered ||
+                (version != 0 && version == lane->version);
     if (!same && !lane->changed) {
         lane->changed = true;
         merge->changed_count++;
@@ -139,6 +144,9 @@ void scan__set_key(struct buf *buf, struct bytes key)
 static void only_see(struct scan_merge *merge, struct lane *lane, const struct piece *piece)
 {
     scan__set_key(&lane->seen, piece->rows[0].key);
+    if (MUTANT(scan_skips_unbuffered_row)) {
+        scan__set_key(&lane->edge, piece->rows[0].key);
+    }
     scan__place(merge, lane);
 }
 
@@ -201,7 +209,10 @@ int scan_merge_take(struct scan_merge *merge, uint32_t shard, struct msg_scan_re
     response->rows = NULL;
     response->row_count = 0;
     bool over = response->end;
-    int error = merge->options.range->backward && !response->ranged ? ERR_UNSUPPORTED : 0;
+    int error = merge->options.range->backward && !response->ranged &&
+                        !MUTANT(forward_page_taken_as_reverse)
+                    ? ERR_UNSUPPORTED
+                    : 0;
     if (error == 0) {
         error = check_rows(merge, fetch_start(merge, lane), piece, &over);
     }

@@ -1,6 +1,7 @@
 /* Life of a merge, and the rows it gives: see scan_merge_internal.h. */
 #include "client/scan_merge_internal.h"
 
+#include "base/mutant.h"
 #include "proto/limits.h"
 
 #include <stdlib.h>
@@ -36,7 +37,8 @@ enum scan_step scan_merge_next_row(struct scan_merge *merge, const struct msg_sc
     if (scan__rows_left(merge) == 0) {
         return SCAN_END;
     }
-    if (merge->blocking_count > 0) {
+    if (merge->blocking_count > 0 &&
+        !(MUTANT(scan_ignores_pending_shard) && merge->heap_count > 0)) {
         return SCAN_WAIT;
     }
     if (merge->heap_count == 0) {

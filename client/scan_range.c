@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "proto/limits.h"
 #include "proto/shard_hash.h"
 
@@ -29,7 +30,7 @@ static void key_before(struct bytes key, struct buf *out)
     out->data[out->size - 1]--;
     size_t more = KEY_BYTES_MAX - out->size;
     memset(buf_reserve(out, more), 0xff, more);
-    out->size += more;
+    out->size += MUTANT(scan_starts_early) ? 0 : more;
 }
 
 /* The first key behind all that begin with `prefix`; empty when there is none. */
@@ -184,5 +185,5 @@ int scan_cursor_decode(const struct scan_range *range, struct bytes cursor, stru
         return ERR_INVALID;
     }
     *last = get_bytes(&reader, cursor.size - CURSOR_HEAD_BYTES);
-    return sum == cursor_sum(range, *last) ? 0 : ERR_INVALID;
+    return sum == cursor_sum(range, *last) || MUTANT(foreign_cursor_accepted) ? 0 : ERR_INVALID;
 }

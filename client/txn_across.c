@@ -23,6 +23,7 @@
 #include "client/client_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "base/rng.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
@@ -277,7 +278,9 @@ static void ended(void *context, const struct skv_result *result)
 /* FINISH or CANCEL where it is prepared; then the caller is told, unless his time is over already. */
 static void end_parts(struct txn_across *across, enum txn_verb verb)
 {
-    struct txn_part part = {.verb = verb, .id = across->id};
+    struct txn_part part = {
+        .verb = MUTANT(client_aborts_committed_txn) && across->part_count > 2 ? TXN_CANCEL : verb,
+        .id = across->id};
     uint32_t timeout_ms = left_ms(across);
     if (timeout_ms == 0) {
         tell(across);

@@ -6,6 +6,7 @@
 #include "proto/command.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <string.h>
 
@@ -216,12 +217,14 @@ static int check_op(const struct op *op, const struct block_header *header, bool
     if (op->shard >= shard_count) {
         return ERR_SHARD_RANGE;
     }
-    if (op->shard != shard_of_key(op->key, shard_count)) {
+    if (op->shard != shard_of_key(op->key, shard_count) && !MUTANT(key_in_wrong_shard_accepted)) {
         return ERR_PROTOCOL;
     }
     bool counted = !reads && header->client_id != 0;
     /* `sequence_before` starts at 0: ascending means nonzero too. */
-    bool sequence_right = counted ? op->sequence > sequence_before : op->sequence == 0;
+    bool sequence_right =
+        counted ? op->sequence > sequence_before || MUTANT(duplicate_sequence_accepted)
+                : op->sequence == 0;
     return sequence_right ? 0 : ERR_PROTOCOL;
 }
 

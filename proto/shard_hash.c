@@ -4,6 +4,7 @@
 #include "proto/shard_hash.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <string.h>
 #include <xxhash.h>
 
@@ -29,7 +30,8 @@ uint32_t shard_of_key(struct bytes key, uint32_t shard_count)
 {
     ASSERT(shard_count > 0);
     struct bytes hashed = shard_hash_tag(key);
-    return (uint32_t)(XXH64(hashed.data, hashed.size, 0) % shard_count);
+    return (uint32_t)(XXH64(hashed.data, hashed.size, MUTANT(shard_hash_changed) ? 1 : 0) %
+                      shard_count);
 }
 
 uint64_t cluster_id_of_name(const char *name)

@@ -8,6 +8,7 @@
  * A connection is the core's channel. When the process has new certificates, the channel's next
  * call makes a new one; who is under way holds the former one, which closes behind the last. */
 #include "base/flags.h"
+#include "base/mutant.h"
 #include "rpc/rpc_internal.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -144,7 +145,7 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     struct rpc__connection *former = NULL;
     pthread_mutex_lock(&channel->lock);
     uint32_t generation = rpc__tls_generation(channel->rpc);
-    if (generation != channel->tls_generation) {
+    if (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate)) {
         former = channel->connection;
         channel->connection = connection_create(channel->rpc, channel->target);
         channel->tls_generation = generation;

@@ -9,6 +9,7 @@
  * anything else for a caller who has gone. */
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "rpc/rpc_internal.h"
 
 #include <stdio.h>
@@ -279,7 +280,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     if (!atomic_load(&server->stopping)) {
         rpc__slot_renew(server, call->method, call->queue);
     }
-    if (atomic_load(&server->stopping)) {
+    if (atomic_load(&server->stopping) && !MUTANT(call_executed_during_shutdown)) {
         metric_add(&rpc_server_call_refused_count, 1);
         rpc_call_fail(call, ERR_SHUTDOWN, NULL);
         return;

@@ -13,6 +13,7 @@
  * `lock` guards `texts`, `channel_credentials` and what the thread waits for; the generation is
  * changed under it. Nothing else is locked within it. */
 #include "base/log.h"
+#include "base/mutant.h"
 #include "base/thread.h"
 #include "base/vfs.h"
 #include "rpc/rpc_internal.h"
@@ -110,7 +111,8 @@ static grpc_ssl_certificate_config_reload_status tls_fetch(void *user_data,
 {
     struct rpc_server *server = user_data;
     struct rpc__tls *tls = server->rpc->tls;
-    if (server->tls_generation == atomic_load_explicit(&tls->generation, memory_order_acquire)) {
+    if (server->tls_generation == atomic_load_explicit(&tls->generation, memory_order_acquire) ||
+        (MUTANT(replaced_certificate_kept) && server->tls_generation != 0)) {
         return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_UNCHANGED;
     }
     pthread_mutex_lock(&tls->lock);
@@ -258,7 +260,7 @@ static void look(struct rpc__tls *tls, bool asked)
     if (read && texts_equal(&found, &tls->texts)) {
         texts_free(&tls->refused);
         tls->complained = false;
-    } else if (read && has_expired(&found)) {
+    } else if (read && has_expired(&found) && !MUTANT(expired_certificate_loaded)) {
         snprintf(why, sizeof(why), "%.150s: the certificate has expired", tls->certificate_file);
     } else if (read && core_can_use(&found)) {
         texts_take(tls, &found);

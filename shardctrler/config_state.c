@@ -157,7 +157,7 @@ static int restore(struct config_state *state, const struct msg_restore_request 
                    size_t why_size)
 {
     uint64_t present = history_latest(state->history)->number;
-    if (request->replaces != present) {
+    if (request->replaces != present && !MUTANT(config_restore_overwrites_newer)) {
         snprintf(why, why_size,
                  "the controllers' newest config is %" PRIu64 ", and %" PRIu64
                  " was to be given up: look again",
@@ -249,7 +249,7 @@ static bool execute(struct config_state *state, const struct change *change, str
         error = advance(state, change, &made, why, sizeof(why));
     }
     uint64_t number = error == 0 ? history_latest(state->history)->number : 0;
-    if (session != NULL) {
+    if (session != NULL && !(MUTANT(rejected_config_change_retried) && error != 0)) {
         record->code = err_to_wire(error);
         record->version = number;
         session_record(session, record);
@@ -307,8 +307,8 @@ static void apply_create(struct config_state *state, struct bytes body)
 {
     struct reader reader = reader_of(body);
     uint64_t shard_count = get_varint(&reader);
-    if (state->history == NULL && reader_done(&reader) && shard_count >= 1 &&
-        shard_count <= SHARD_COUNT_MAX) {
+    if ((state->history == NULL || MUTANT(cluster_created_twice)) && reader_done(&reader) &&
+        shard_count >= 1 && shard_count <= SHARD_COUNT_MAX) {
         state->history = history_create((uint32_t)shard_count);
     }
 }
@@ -407,10 +407,10 @@ void config_state_encode(const struct config_state *state, struct buf *out)
     } else {
         history_encode(state->history, out); /* begins with its count, which is at least 1 */
     }
-    put_varint(out, state->session_count);
+    put_varint(out, MUTANT(controller_sessions_not_written) ? 0 : state->session_count);
     struct buf session;
     buf_init(&session);
-    for (size_t i = 0; i < state->session_count; i++) {
+    for (size_t i = 0; i < state->session_count && !MUTANT(controller_sessions_not_written); i++) {
         put_u64(out, state->sessions[i].client_id);
         buf_clear(&session);
         session_encode(&state->sessions[i].session, &session);

@@ -8,6 +8,7 @@
 #include "shardctrler/history.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "shardctrler/jobs_codec.h"
 #include "shardctrler/transition.h"
 #include <stdio.h>
@@ -507,7 +508,8 @@ int history_get(const struct history *history, uint64_t number, struct config **
     if (number >= history->count) {
         return ERR_CONFIG_UNKNOWN;
     }
-    if (number == history->latest->number) {
+    if (number == history->latest->number ||
+        (MUTANT(old_config_has_new_owners) && number + 1 == history->latest->number)) {
         *out = config_clone(history->latest);
         return 0;
     }
@@ -548,7 +550,8 @@ int history_decode(struct reader *reader, struct history **out)
         if (!good) {
             break;
         }
-        good = config->number == i && config->group_count <= GROUPS_MAX &&
+        good = (config->number == i || MUTANT(misnumbered_history_loaded)) &&
+               config->group_count <= GROUPS_MAX &&
                (history->latest == NULL || config->shard_count == history->latest->shard_count);
         if (history->latest != NULL) {
             config_free(history->latest);

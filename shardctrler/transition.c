@@ -39,7 +39,8 @@ static int by_group_id(const void *a, const void *b)
 static const struct config_group *find_active(const struct config *config, uint64_t id)
 {
     const struct config_group *group = config_find_group(config, id);
-    return group != NULL && !group->departed ? group : NULL;
+    return group != NULL && (!group->departed || MUTANT(shard_moved_to_departed_group)) ? group
+                                                                                        : NULL;
 }
 
 /* Copies the active groups; room for `more` after them. gives. */
@@ -101,7 +102,8 @@ struct config *transition_make(const struct config *config, const uint64_t *owne
             continue;
         }
         for (uint32_t shard = 0; shard < config->shard_count; shard++) {
-            if (next->sources[shard] == old->id) { /* never its owner: it is not active */
+            /* never its owner: it is not active */
+            if (next->sources[shard] == old->id && !MUTANT(departed_source_not_listed)) {
                 config_copy_group(&all[count], old);
                 all[count].leaving = false;
                 all[count++].departed = true;
@@ -269,7 +271,9 @@ static int check_against(const struct config_group *group, const struct config_g
         return ERR_GROUP_EXISTS;
     }
     /* A departed group that comes back may, of course, have its own addresses. */
-    const char *address = other->id != group->id ? shared_address(group, other) : NULL;
+    const char *address = other->id != group->id && !MUTANT(groups_share_address)
+                              ? shared_address(group, other)
+                              : NULL;
     if (address != NULL) {
         snprintf(why, why_size,
                  "address %.100s of group %" PRIu64 " belongs to group %" PRIu64 "%s", address,
@@ -347,7 +351,7 @@ int transition_leave(enum rebalance_rules rules, const struct config *config,
     }
     size_t active_count;
     struct config_group *active = copy_active(config, 0, &active_count);
-    if (group_count == active_count && !force) {
+    if (group_count == active_count && !force && !MUTANT(last_group_leaves)) {
         free(active);
         snprintf(why, why_size,
                  "this leaves no group: no shard would be served (its data stays, frozen); "
@@ -428,7 +432,8 @@ int transition_update_members(const struct config *config, const struct config_g
         return refuse_another(members, listed, why, why_size);
     }
     bool news =
-        members->members_index > listed->members_index && !config_same_replicas(members, listed);
+        (members->members_index > listed->members_index || MUTANT(stale_membership_accepted)) &&
+        !config_same_replicas(members, listed);
     struct config_group next = news || replaces ? *members : *listed;
     next.foundation =
         listed->foundation != 0 && !replaces ? listed->foundation : members->foundation;

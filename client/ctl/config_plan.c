@@ -4,6 +4,7 @@
 #include "client/ctl/config_plan.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -593,7 +594,7 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     }
     check_silent_groups(&planner);
     out->needed_from = planner.first;
-    if (!config_plan_has(out, PLAN_CLAIMED_TWICE)) {
+    if (!config_plan_has(out, PLAN_CLAIMED_TWICE) || MUTANT(config_rebuilt_with_two_owners)) {
         make_configs(&planner);
     }
     free(planner.facts);

@@ -3,6 +3,7 @@
 #include "client/ctl/output.h"
 
 #include "base/bytes.h"
+#include "base/mutant.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -120,7 +121,7 @@ static bool open_beside(struct output *output, const struct stat *before, char *
         return false;
     }
     unfinished = output->temporary;
-    if (before != NULL) {
+    if (before != NULL && !MUTANT(export_widens_file_mode)) {
         take_rights(fd, before);
     } else {
         (void)fchmod(fd, mode_of_new_files());
@@ -181,7 +182,7 @@ bool output_close(struct output *output, bool complete, char *why, size_t why_si
     errno = error;
     const char *path = output->path != NULL ? output->path : "the output";
     bool done = written || !complete || say(why, why_size, "", path);
-    if (output->path != NULL && done && complete) {
+    if (output->path != NULL && done && (complete || MUTANT(failed_export_replaces_file))) {
         done = rename(output->temporary, output->path) == 0 ||
                say(why, why_size, " (a shell's > writes into it)", output->path);
         complete = done;

@@ -39,13 +39,14 @@ static bool is_voter_in(const struct raft_core *core, const struct raft_membersh
     if (self == NULL || self->role != RAFT_VOTER) {
         return false;
     }
-    if (own->foundation != 0 && membership->foundation != own->foundation) {
+    if (own->foundation != 0 && membership->foundation != own->foundation &&
+        !MUTANT(voter_from_before_recovery)) {
         return false;
     }
     /* Who is added as a voter later is named soon after; by then it may be on another disk already. */
     bool may_be_unnamed = membership->foundation == 0 || membership->position.index <= 1;
-    return own->incarnation == 0 || self->incarnation == own->incarnation ||
-           (self->incarnation == 0 && may_be_unnamed);
+    return MUTANT(wiped_replica_campaigns) || own->incarnation == 0 ||
+           self->incarnation == own->incarnation || (self->incarnation == 0 && may_be_unnamed);
 }
 
 bool core__votes(const struct raft_core *core)
@@ -166,7 +167,8 @@ static int remove_member(struct raft_membership *membership, uint64_t id)
 {
     const struct raft_member *member = raft_membership_find(membership, id);
     if (member == NULL ||
-        (member->role == RAFT_VOTER && raft_membership_voter_count(membership) == 1)) {
+        (member->role == RAFT_VOTER && raft_membership_voter_count(membership) == 1 &&
+         !MUTANT(last_voter_removed))) {
         return ERR_MEMBERSHIP_BAD; /* a group without voters could never decide anything again */
     }
     size_t at = (size_t)(member - membership->members);
@@ -206,8 +208,10 @@ static int renew_member(struct raft_membership *membership, const struct raft_ch
         if (raft_membership_voter_count(membership) == 1) {
             return ERR_MEMBERSHIP_BAD;
         }
-        member->role = RAFT_LEARNER;
-        member->returns = true;
+        if (!MUTANT(replaced_disk_keeps_vote)) {
+            member->role = RAFT_LEARNER;
+            member->returns = true;
+        }
     }
     member->incarnation = change->incarnation;
     return 0;

@@ -93,7 +93,8 @@ bool core__lease_holds(const struct raft_core *core)
         reads->confirmed == 0 || reads->round - reads->confirmed >= CORE_ROUND_RING) {
         return false;
     }
-    uint64_t uncertain = 1 + (uint64_t)core->options.late_ticks_max;
+    uint64_t uncertain =
+        MUTANT(lease_ignores_late_ticks) ? 1 : 1 + (uint64_t)core->options.late_ticks_max;
     uint64_t election_ticks = core->options.election_ticks;
     uint64_t lease_ticks = election_ticks > uncertain ? (election_ticks - uncertain) * 9 / 10 : 0;
     uint64_t begun = reads->sent_tick[reads->confirmed % CORE_ROUND_RING];
@@ -155,6 +156,9 @@ void core__reads_confirm(struct raft_core *core)
         return;
     }
     reads->confirmed = round;
+    if (MUTANT(lease_starts_at_reply)) {
+        reads->sent_tick[round % CORE_ROUND_RING] = core->tick;
+    }
     size_t served = 0;
     while (served < reads->count - reads->unassigned &&
            reads->items[reads->head + served].round <= round) {

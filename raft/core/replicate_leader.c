@@ -369,8 +369,8 @@ static void on_reject(struct raft_core *core, struct core_progress *progress,
                       const struct raft_message *message)
 {
     uint64_t rejected = message->position.index;
-    bool stale = rejected <= progress->match || rejected >= progress->next ||
-                 progress->mode == RAFT_SNAPSHOT ||
+    bool stale = (rejected <= progress->match && !MUTANT(stale_rejection_accepted)) ||
+                 rejected >= progress->next || progress->mode == RAFT_SNAPSHOT ||
                  (progress->mode == RAFT_PROBE && rejected != progress->next - 1);
     uint64_t term = core__log_term_at(&core->log, rejected);
     if (stale || (term != 0 && term != message->position.term)) {

@@ -353,7 +353,7 @@ static void answer_install(struct raft_core *core, bool installed)
     reply->snapshot_id = snapshot->id;
     reply->position = snapshot->position;
     reply->chunk_offset = installed ? snapshot->size_bytes : 0;
-    reply->reject = !installed;
+    reply->reject = !installed && !MUTANT(failed_snapshot_acknowledged);
 }
 
 void core__snapshot_installed(struct raft_core *core)

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "raft/node/log_entry.h"
 #include "raft/node/node.h"
 
@@ -79,6 +80,11 @@ static int detach(const struct attached_log *log, struct raft_entry *entry, size
     entry->data = blob_view(entry->owner);
     name_of(entry->position, name);
     (void)atomic_fetch_add(log->file_bytes, size);
+    if (MUTANT(attachment_name_not_synced)) {
+        char path[VFS_PATH_BYTES_MAX];
+        int error = vfs_path(path, log->dir, name);
+        return error != 0 ? error : vfs_write_synced(log->vfs, path, attached);
+    }
     return vfs_write_atomic(log->vfs, log->dir, name, attached);
 }
 
@@ -247,7 +253,8 @@ int attached_log_sweep(const struct attached_log *log)
     for (size_t at = 0; at < names.size && error == 0;) {
         char path[VFS_PATH_BYTES_MAX];
         const char *name = (const char *)names.data + at;
-        bool needed = strtoull(name, NULL, 16) > stats.base.index;
+        bool needed = strtoull(name, NULL, 16) >
+                      stats.base.index + (MUTANT(attachment_deleted_early) ? 1 : 0);
         error = vfs_path(path, log->dir, name);
         error = error != 0 ? error
                 : needed   ? add_size(log->vfs, path, &kept_bytes)

@@ -19,6 +19,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "base/thread.h"
 
 #include <inttypes.h>
@@ -125,10 +126,10 @@ static void route(struct node *node, struct node_event *event)
     struct in_passing *passing = &node->in_passing[event->as.job->worker];
     bool alone = worker->out == 0;
     worker->out++;
-    if (passing->running || passing->next != NULL) {
+    if ((passing->running || passing->next != NULL) && !MUTANT(inline_job_overtaken)) {
         *passing->behind_end = event;
         passing->behind_end = &event->next;
-    } else if (alone && may_run_in_passing(node, event->as.job)) {
+    } else if ((alone || MUTANT(inline_job_reordered)) && may_run_in_passing(node, event->as.job)) {
         passing->next = event;
     } else {
         hand_to_worker(node, event);

@@ -11,6 +11,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "raft/node/damage.h"
 
 #include <inttypes.h>
@@ -508,7 +509,8 @@ void replica_poll(struct replica *replica)
         tell_role(replica);
     }
     if (replica->members_unsettled &&
-        replica->commit >= replica->status.membership.position.index) {
+        (replica->commit >= replica->status.membership.position.index ||
+         MUTANT(uncommitted_membership_published))) {
         replica->members_unsettled = false;
         replica__foundation_committed(replica);
         replica__identity_check_members(replica);

@@ -120,6 +120,10 @@ static struct entry_waiter *waiter_for(struct entry_waiter *waiters, const struc
     while (waiters != NULL && waiters->position.index < entry->position.index) {
         waiters = waiters->next;
     }
+    if (MUTANT(waiter_without_term) && waiters != NULL &&
+        waiters->position.index == entry->position.index) {
+        return waiters;
+    }
     return waiters != NULL && raft_position_equal(waiters->position, entry->position) ? waiters
                                                                                       : NULL;
 }
@@ -139,7 +143,9 @@ static void answer(struct apply_job *job, const struct raft_entry *entries, size
         while (job->waiters != NULL && job->waiters->position.index <= entry->position.index) {
             struct entry_waiter *waiter = job->waiters;
             job->waiters = waiter->next;
-            if (!raft_position_equal(waiter->position, entry->position)) {
+            if (MUTANT(waiter_without_term)
+                    ? waiter->position.index != entry->position.index
+                    : !raft_position_equal(waiter->position, entry->position)) {
                 /* Another leader's entry stands in its place: it will never be. But what was said
                  * is 'unknown' as soon as it was in a log; nobody may build on more. */
                 replica__waiter_fail(waiter, ERR_LEADER_LOST);

@@ -325,7 +325,8 @@ void replica__waiters_fail_lost(struct replica *replica)
         bool ours = status->state == RAFT_LEADER && waiter->position.term == status->term;
         bool committed =
             waiter->position.index <= replica->commit &&
-            raft_core_term_at(replica->core, waiter->position.index) == waiter->position.term;
+            (raft_core_term_at(replica->core, waiter->position.index) == waiter->position.term ||
+             MUTANT(waiter_without_term));
         if (ours || committed) {
             last = waiter;
             link = &waiter->next;

@@ -62,7 +62,8 @@ static enum peer_verdict judge_as_newcomer(struct replica *replica, const struct
     if (frame->reads == NODE_LEVEL_FIRST) {
         return judge_first_release(replica);
     }
-    if (frame->to_incarnation != replica->identity.incarnation) {
+    if (frame->to_incarnation != replica->identity.incarnation &&
+        !MUTANT(message_for_old_disk_accepted)) {
         return PEER_GREETS;
     }
     if (frame->foundation != 0 && frame->foundation != replica->identity.foundation) {
@@ -116,7 +117,9 @@ static uint64_t first_in_the_way(const struct replica *replica)
         uint64_t id = first->members[i].id;
         const struct peer_seen *seen = replica__seen(replica, id);
         if (id != replica->options.replica_id &&
-            !(replica__is_there(replica, seen) && seen->empty && seen->knows_us)) {
+            !(replica__is_there(replica, seen) && seen->empty && seen->knows_us) &&
+            !(MUTANT(bootstrap_without_all_members) &&
+              (i != 1 || replica__is_there(replica, seen)))) {
             return id;
         }
     }
@@ -144,6 +147,10 @@ static void found(struct replica *replica)
     for (uint32_t i = 0; i < membership.count; i++) {
         struct raft_member *member = &membership.members[i];
         const struct peer_seen *seen = replica__seen(replica, member->id);
+        if (MUTANT(bootstrap_without_all_members) && seen == NULL &&
+            member->id != replica->options.replica_id) {
+            continue;
+        }
         member->incarnation = member->id == replica->options.replica_id
                                   ? replica->identity.incarnation
                                   : seen->incarnation;
@@ -190,7 +197,9 @@ void replica__foundation_committed(struct replica *replica)
 {
     uint64_t foundation = replica->status.membership.foundation;
     /* Who has one already knows better than the older part of a log that it is being given. */
-    if (foundation != 0 && replica->identity.foundation == 0) {
+    if (foundation != 0 &&
+        (replica->identity.foundation == 0 ||
+         (MUTANT(old_log_changes_group_identity) && replica->identity.foundation != foundation))) {
         set_foundation(replica, foundation);
         replica__identity_changed(replica);
     }

@@ -235,7 +235,7 @@ static enum peer_verdict judge_sender(struct replica *replica, const struct msg_
     replica->sender_stale = true;
     replica->identity_dirty = true;
     replica->greetings_since_news = 0;
-    return PEER_PARK;
+    return MUTANT(peer_accepted_before_durable) ? PEER_KNOWN : PEER_PARK;
 }
 
 static void write_identity(struct replica *replica)
@@ -344,7 +344,9 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
     case PEER_KNOWN:
         break;
     }
-    replica__log_time_receive(replica, &frame);
+    if (!MUTANT(peer_log_time_ignored)) {
+        replica__log_time_receive(replica, &frame);
+    }
     step_messages(replica, &frame, frame_bytes, verdict == PEER_KNOWN);
     return frame.from;
 }

@@ -76,6 +76,10 @@ static struct persist_job *job_create(struct replica *replica, enum persist_kind
 static void hold_frame(void *context, uint64_t peer, struct buf *frame, bool replies)
 {
     struct persist_job *job = context;
+    if (MUTANT(held_message_sent_early)) {
+        job->base.replica->env.send(job->base.replica->env.context, peer, frame, replies);
+        return;
+    }
     struct held_frame *held = &job->held[job->held_count++];
     held->peer = peer;
     held->frame = *frame;
@@ -132,7 +136,10 @@ static void learn_log_times(struct replica *replica, const struct raft_write *wr
             if (replica->status.state == RAFT_LEADER) {
                 replica__log_time_seen(replica, entry.time_ms);
             } else {
-                replica__log_time_follow(replica, entry.time_ms);
+                if (!MUTANT(log_time_not_followed)) {
+                    (MUTANT(log_time_leaps) ? replica__log_time_seen
+                                            : replica__log_time_follow)(replica, entry.time_ms);
+                }
             }
             replica->log_time_behind_install = true;
             return;
@@ -211,7 +218,8 @@ static int run_chunk(struct persist_worker *worker, const struct raft_write *wri
 static int store_log_time(struct replica *replica, uint64_t log_time_ms)
 {
     struct persist_worker *worker = &replica->persist;
-    if (log_time_ms == worker->stored.log_time_ms) {
+    if (log_time_ms == worker->stored.log_time_ms ||
+        (MUTANT(stored_log_time_only_grows) && log_time_ms < worker->stored.log_time_ms)) {
         return 0;
     }
     worker->stored.log_time_ms = log_time_ms;
@@ -222,6 +230,10 @@ static int run_install(struct replica *replica, struct persist_job *job)
 {
     struct persist_worker *worker = &replica->persist;
     const struct raft_snapshot *snapshot = job->install;
+    if (MUTANT(log_reset_before_snapshot) &&
+        wal_reset(worker->wal, snapshot->position, &snapshot->membership, false) != 0) {
+        return ERR_IO;
+    }
     int error = snapshot_staging_finish(&worker->staging, snapshot, &job->ready_path);
     if (error == ERR_CORRUPT) {
         log_event(LOG_WARN, "snapshot.not_intact",
@@ -233,10 +245,12 @@ static int run_install(struct replica *replica, struct persist_job *job)
     }
     if (error == 0) {
         job->log_time_ms = worker->staging.log_time_ms;
-        error = store_log_time(replica, job->log_time_ms);
+        error = MUTANT(snapshot_without_log_time) ? 0 : store_log_time(replica, job->log_time_ms);
     }
     if (error == 0) {
-        error = wal_reset(worker->wal, snapshot->position, &snapshot->membership, false);
+        error = MUTANT(log_kept_after_snapshot)
+                    ? 0
+                    : wal_reset(worker->wal, snapshot->position, &snapshot->membership, false);
         worker->unsynced = false; /* a reset is durable and nothing older is left */
     }
     const struct attached_log log = replica__log(replica);
@@ -306,7 +320,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
         }
     }
     /* The mark is not synced, so nobody need wait for it. */
-    int error = wal_mark(worker->wal);
+    int error = MUTANT(sync_mark_not_written) ? 0 : wal_mark(worker->wal);
     if (error != 0) {
         replica__disk_failed(replica, error, "marking the log");
     }
@@ -315,7 +329,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
 
 static bool run_compact(struct replica *replica, struct persist_job *job)
 {
-    int error = store_log_time(replica, job->log_time_ms);
+    int error = MUTANT(log_time_lost_by_compaction) ? 0 : store_log_time(replica, job->log_time_ms);
     if (error == 0) {
         error = wal_compact(replica->persist.wal, job->compact_base, &job->compact_membership);
     }
@@ -407,7 +421,9 @@ static void persist_done(struct replica_job *base)
         } else if (job->install != NULL) {
             replica->install_pending = false;
             if (!replica->log_time_behind_install) {
-                replica__log_time_follow(replica, job->log_time_ms);
+                (MUTANT(log_time_leaps_past_snapshot)
+                     ? replica__log_time_seen
+                     : replica__log_time_follow)(replica, job->log_time_ms);
             }
             replica__compaction_reset(replica);
             replica__restore_submit(replica, job->install, job->ready_path);

@@ -166,7 +166,8 @@ static uint64_t foundation_of(const struct recovery *r)
 {
     uint64_t known = r->replica->identity.foundation;
     if (known != 0 && r->log.last.index != 0) {
-        return log_names(r, known) ? newest_foundation(r) : known;
+        return log_names(r, known) || MUTANT(partial_log_sets_group_identity) ? newest_foundation(r)
+                                                                              : known;
     }
     return r->log.membership.foundation;
 }
@@ -303,13 +304,13 @@ static int compare_applied(struct recovery *r)
                  r->log.base.index, applied.index);
         return complain(r, ERR_CORRUPT, what, LEFT_ALONE);
     }
-    if (applied.index > r->log.last.index) {
+    if (applied.index > r->log.last.index && !MUTANT(store_ahead_of_log_accepted)) {
         snprintf(what, sizeof(what),
                  "the state machine holds entry %" PRIu64 " but the log ends with entry %" PRIu64,
                  applied.index, r->log.last.index);
         return complain(r, ERR_CORRUPT, what, LEFT_ALONE);
     }
-    if (term_at(&r->log, applied.index) != applied.term) {
+    if (term_at(&r->log, applied.index) != applied.term && !MUTANT(store_of_another_log_accepted)) {
         snprintf(what, sizeof(what),
                  "entry %" PRIu64 " is of term %" PRIu64 " in the log, of term %" PRIu64
                  " in the state machine",
@@ -365,6 +366,9 @@ static int recover_log_time(struct recovery *r)
         next += count;
     }
     /* What the identity has was our own reckoning, and may be far ahead of entries that came later. */
+    if (MUTANT(log_time_leaps_at_restart) && found && time_ms < replica->identity.log_time_ms) {
+        found = false;
+    }
     replica__log_time_follow(replica, found ? time_ms : replica->identity.log_time_ms);
     return 0;
 }
@@ -393,7 +397,9 @@ static int start_core(struct recovery *r)
 {
     struct replica *replica = r->replica;
     struct raft_core_options options = core_options(replica);
-    attached_log_cut_tail(&r->log);
+    if (!MUTANT(entry_recovered_without_attachment)) {
+        attached_log_cut_tail(&r->log);
+    }
     struct raft_core_state *state = &(struct raft_core_state){
         .hard_state = r->log.hard_state,
         .snapshot = {.position = r->log.base, .membership = r->log.membership},

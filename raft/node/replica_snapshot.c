@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -164,7 +165,8 @@ void replica__snapshots_offer(struct replica *replica)
         outgoing_close(replica, out);
         return;
     }
-    out->snapshot.membership = membership;
+    out->snapshot.membership =
+        MUTANT(snapshot_has_latest_membership) ? replica->status.membership : membership;
     snapshot_header_encode(replica__log_time(replica), out->header);
     out->next = replica->outgoing;
     replica->outgoing = out;

@@ -58,7 +58,7 @@ static void forget_below(struct session *session, uint64_t acked_below)
         return;
     }
     session->acked_below = acked_below;
-    uint32_t gone = find_place(session, acked_below);
+    uint32_t gone = find_place(session, acked_below + (MUTANT(result_forgotten_early) ? 1 : 0));
     if (gone > 0) {
         session->count -= gone;
         memmove(session->results, session->results + gone,
@@ -71,7 +71,8 @@ enum session_verdict session_check(struct session *session, uint64_t acked_below
                                    const struct session_result **result)
 {
     *result = NULL;
-    if (now_ms > session->last_active_ms) {
+    if (now_ms > session->last_active_ms &&
+        !(MUTANT(active_session_expires) && session->last_active_ms != 0)) {
         session->last_active_ms = now_ms;
     }
     forget_below(session, acked_below);
@@ -86,6 +87,9 @@ enum session_verdict session_check(struct session *session, uint64_t acked_below
         }
         *result = &session->results[place];
         return SESSION_REPEAT;
+    }
+    if (MUTANT(full_session_evicts_result) && session->count >= SESSION_OUTSTANDING_MAX) {
+        session->count--;
     }
     return session->count >= SESSION_OUTSTANDING_MAX ? SESSION_FULL : SESSION_EXECUTE;
 }
@@ -120,7 +124,9 @@ void session_record(struct session *session, const struct session_result *result
 
 bool session_is_expired(const struct session *session, uint64_t now_ms)
 {
-    return now_ms > session->last_active_ms && now_ms - session->last_active_ms > SESSION_TTL_MS;
+    return now_ms > session->last_active_ms &&
+           now_ms - session->last_active_ms >
+               SESSION_TTL_MS / (MUTANT(session_expires_early) ? 2 : 1);
 }
 
 void session_encode(const struct session *session, struct buf *out)
@@ -133,7 +139,7 @@ void session_encode(const struct session *session, struct buf *out)
     for (uint32_t i = 0; i < session->count; i++) {
         const struct session_result *result = &session->results[i];
         put_varint(out, result->sequence - before);
-        put_u32(out, result->fingerprint);
+        put_u32(out, MUTANT(fingerprint_not_stored) ? 0 : result->fingerprint);
         put_varint(out, result->code);
         put_varint(out, result->version);
         before = result->sequence;

@@ -79,8 +79,9 @@ static void meta_encode(const struct raft_snapshot *snapshot, uint64_t log_time_
 static int meta_decode(struct bytes bytes, struct snapshot_ready *out)
 {
     if (bytes.size < META_CHECKED_FROM || memcmp(bytes.data, meta_magic, META_MAGIC_BYTES) != 0 ||
-        load_u32(bytes.data + META_MAGIC_BYTES) !=
-            crc32c_extend(0, bytes.data + META_CHECKED_FROM, bytes.size - META_CHECKED_FROM)) {
+        (!MUTANT(snapshot_metadata_not_verified) &&
+         load_u32(bytes.data + META_MAGIC_BYTES) !=
+             crc32c_extend(0, bytes.data + META_CHECKED_FROM, bytes.size - META_CHECKED_FROM))) {
         return ERR_CORRUPT;
     }
     struct reader reader =

@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 
 #include <string.h>
 
@@ -18,7 +19,7 @@ static uint32_t wal_crc_seed(uint64_t salt, uint64_t offset)
 {
     uint8_t seed[16];
     store_u64(seed, salt);
-    store_u64(seed + 8, offset);
+    store_u64(seed + 8, MUTANT(wal_checksum_omits_offset) ? 0 : offset);
     return crc32c_extend(0, seed, sizeof(seed));
 }
 

@@ -3,6 +3,7 @@
 #include "raft/wal/wal_index.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -103,7 +104,9 @@ void wal_index_truncate(struct wal_index *index, uint64_t from)
         return;
     }
     uint64_t term = wal_index_term_at(index, from - 1);
-    index->point_count = wal_index_points_below(index, from);
+    if (!MUTANT(wal_index_keeps_truncated_entries)) {
+        index->point_count = wal_index_points_below(index, from);
+    }
     index->term_run_count = wal_index_runs_below(index, from);
     index->last = (struct raft_position){from - 1, term};
     index->point_wanted = true;

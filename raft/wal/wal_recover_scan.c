@@ -188,8 +188,9 @@ static int wal_opening_sealed(struct wal_opening *opening, struct wal_segment *s
     }
     struct raft_position last = opening->replay.last;
     segment->sealed = next != &wal__active(opening->wal)->header;
-    if (segment->end != next->previous_end || next->start.index != last.index ||
-        (last.term != 0 && next->start.term != last.term)) {
+    if (!MUTANT(wal_segment_gap_ignored) &&
+        (segment->end != next->previous_end || next->start.index != last.index ||
+         (last.term != 0 && next->start.term != last.term))) {
         return wal__refuse_segment(opening, ERR_CORRUPT, next->sequence, 0,
                                    "the segment does not begin where the one before it ends");
     }

@@ -76,7 +76,7 @@ static int wal_opening_settle_active(struct wal_opening *opening)
         error = vfs->truncate(vfs->context, active->file, active->header.file_bytes);
     }
     if (error == 0) {
-        error = wal_opening_rewrite(opening, active);
+        error = MUTANT(wal_recovery_trusts_page_cache) ? 0 : wal_opening_rewrite(opening, active);
     }
     if (error == 0 && opening->torn_bytes > 0 && !MUTANT(wal_torn_tail_kept)) {
         log_event(LOG_WARN, "wal.tail_cut",
@@ -86,7 +86,7 @@ static int wal_opening_settle_active(struct wal_opening *opening)
             wal__write_zeroes(vfs, active->file, active->end, active->end + opening->torn_bytes, 0);
     }
     if (error == 0) {
-        error = vfs->sync(vfs->context, active->file);
+        error = MUTANT(wal_recovery_skips_sync) ? 0 : vfs->sync(vfs->context, active->file);
     }
     if (error == 0) {
         wal->durable_to = active->end;
@@ -202,7 +202,9 @@ int wal__opening_settle(struct wal_opening *opening, uint64_t first_sequence)
     struct wal *wal = opening->wal;
     /* The base and the segments may have been read under names that a power loss would still take
      * back. */
-    int error = wal->vfs->sync_dir(wal->vfs->context, wal->dir);
+    int error = MUTANT(wal_recovery_skips_directory_sync)
+                    ? 0
+                    : wal->vfs->sync_dir(wal->vfs->context, wal->dir);
     for (size_t i = 0; i < wal->segment_count && error == 0; i++) {
         error = wal_opening_repair_header(opening, wal->segments[i]);
     }

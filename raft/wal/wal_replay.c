@@ -217,9 +217,10 @@ int wal__replay_finish(struct wal_replay *replay)
     if (replay->missing_until > base.index || replay->base_term != base.term) {
         return wal_replay_bad(replay, 0, "the log does not hold the entries after its base");
     }
-    if (found->term < promised->term ||
-        (found->term == promised->term && promised->voted_for != 0 &&
-         found->voted_for != promised->voted_for)) {
+    if (!MUTANT(wal_lost_vote_ignored) &&
+        (found->term < promised->term ||
+         (found->term == promised->term && promised->voted_for != 0 &&
+          found->voted_for != promised->voted_for))) {
         return wal_replay_bad(replay, 0, "the log's hard state is older than its base's");
     }
     ASSERT_CMP(replay->index->last.index, ==, replay->last.index);

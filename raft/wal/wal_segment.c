@@ -203,7 +203,7 @@ int wal__segment_begin(struct wal *wal, uint64_t group_bytes, uint64_t sequence,
     }
     segment->header = (struct wal_segment_header){
         .sequence = sequence,
-        .salt = rng_next(&wal->rng),
+        .salt = MUTANT(wal_salt_reused) ? 1 : rng_next(&wal->rng),
         .file_bytes = file_bytes,
         .start = start,
         .flags = flags,
@@ -310,7 +310,7 @@ static int wal_retired_recycle(struct wal *wal)
         struct wal_segment *segment = NULL;
         pthread_mutex_lock(&wal->lock);
         for (size_t i = 0; i < wal->retired_count; i++) {
-            if (wal->retired[i]->reader_count == 0) {
+            if (wal->retired[i]->reader_count == 0 || MUTANT(wal_recycles_segment_in_use)) {
                 segment = wal->retired[i];
                 wal->retired[i] = wal->retired[--wal->retired_count];
                 break;

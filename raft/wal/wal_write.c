@@ -148,7 +148,7 @@ static void wal_writer_begin(struct wal_group_writer *writer, struct wal *wal)
         .salt = active->header.salt,
         .group_at = active->end,
         .staged_at = active->end,
-        .header = {.durable_to = wal->durable_to},
+        .header = {.durable_to = MUTANT(wal_synced_offset_not_recorded) ? 0 : wal->durable_to},
     };
     buf_clear(&wal->staging);
     buf_append(&wal->staging, header_place, sizeof(header_place));
@@ -193,7 +193,7 @@ static int wal_write_witness(struct wal *wal, const struct wal_segment *segment,
 int wal__write_mark(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
-    return wal_write_witness(wal, active, active->end);
+    return wal_write_witness(wal, active, MUTANT(wal_sync_mark_empty) ? 0 : active->end);
 }
 
 /* The segments before the active one say that the log goes on behind them. Only once something in the
@@ -253,7 +253,7 @@ static int wal_active_sync(struct wal *wal)
 {
     const struct wal_segment *active = wal__active(wal);
     int error = MUTANT(wal_append_not_synced) ? 0 : wal->vfs->sync(wal->vfs->context, active->file);
-    error = error == 0 ? wal_seal_former(wal) : error;
+    error = error == 0 && !MUTANT(wal_segment_not_sealed) ? wal_seal_former(wal) : error;
     if (error != 0) {
         return error;
     }
@@ -390,7 +390,8 @@ int wal_mark(struct wal *wal)
 {
     int error = wal__failed(wal);
     /* Behind something newer it would be a lie. */
-    bool owed = wal->mark_owed && wal->durable_to == wal__active(wal)->end;
+    bool owed = wal->mark_owed &&
+                (wal->durable_to == wal__active(wal)->end || MUTANT(wal_marks_unsynced_write));
     wal->mark_owed = false;
     if (error != 0 || !owed) {
         return error;
@@ -446,11 +447,11 @@ static int wal_reset_all(struct wal *wal, struct raft_position position,
     struct wal_segment *segment = NULL;
     /* The old log may be gone after this, but until the base says so a crash must find it whole: a
      * last segment whose header was never synced is dropped only when it is the last. */
-    int error = wal_seal(wal);
+    int error = MUTANT(wal_resets_before_sync) ? 0 : wal_seal(wal);
     if (error == 0) {
         error = wal__segment_begin(wal, 0, sequence, WAL_SEGMENT_BEGINS_LOG, position, &segment);
     }
-    if (error == 0) {
+    if (error == 0 && !MUTANT(wal_reset_not_synced)) {
         error = wal->vfs->sync(wal->vfs->context, segment->file);
     }
     if (error == 0) {
@@ -478,7 +479,7 @@ int wal_reset(struct wal *wal, struct raft_position position,
     }
     bool held = wal_index_term_at(&wal->index, position.index) == position.term &&
                 position.index >= wal->index.base.index && position.index <= wal->index.last.index;
-    if (keep_suffix && held) {
+    if ((keep_suffix || MUTANT(wal_reset_keeps_suffix)) && held) {
         return wal_compact(wal, position, membership);
     }
     error = wal_reset_all(wal, position, membership);

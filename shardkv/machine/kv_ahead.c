@@ -16,6 +16,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 
@@ -63,7 +64,7 @@ static void judge_copy(struct kv_machine *machine, uint32_t shard, uint64_t name
     struct shard_record *record = &machine->shards[shard];
     bool copies = shard_record_is_ahead(record);
     const char *event = "job.begun";
-    if (copies && name == 0) {
+    if (copies && name == 0 && !MUTANT(canceled_copy_keeps_rows)) {
         shard_record_restart(record);
         record->state = SHARD_DROPPING;
         record->peer_group = 0;

@@ -324,7 +324,9 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
         ops[i] = (struct coming_op){.op.kind = OP_PUT};
         ops[i].error = block_next(reader, &ops[i].op);
         if (ops[i].error == 0) {
-            ops[i].fingerprint = crc32c_extend(0, start, (size_t)(reader->reader.at - start));
+            ops[i].fingerprint = MUTANT(fingerprint_omits_value)
+                                     ? crc32c_extend(0, ops[i].op.key.data, ops[i].op.key.size)
+                                     : crc32c_extend(0, start, (size_t)(reader->reader.at - start));
         }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             shards[shard_count++] = ops[i].op.shard;
@@ -342,7 +344,7 @@ static uint32_t ops_applied_before(const struct kv_machine *machine,
 {
     bool next =
         command->position.index == machine->partial_index && ordinal == machine->partial_count;
-    return next ? machine->partial_ops : 0;
+    return next && !MUTANT(operation_applied_again_after_crash) ? machine->partial_ops : 0;
 }
 
 int kv__apply_block(struct kv_machine *machine, const struct sm_command *command, uint32_t ordinal)
@@ -377,7 +379,8 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
             error = run_op(&block, &coming->op, coming->fingerprint, &result);
         }
         if (error == 0 && machine->overlay.copied_bytes > machine->options.copied_bytes_max) {
-            error = kv__barrier(machine, command->position.index, ordinal, i + 1);
+            error = kv__barrier(machine, command->position.index, ordinal,
+                                MUTANT(barrier_omits_last_operation) ? i : i + 1);
         }
         if (error != 0) {
             return error;
@@ -411,7 +414,10 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
 {
     struct op_result result = {0};
     struct kv_row_view row = {0};
-    struct row_lookup *lookup = kv__reads_next(machine);
+    bool skip = MUTANT(get_returns_neighbor_value) &&
+                (kv__shard(machine, op->shard) == NULL ||
+                 kv__serves(machine, kv__shard(machine, op->shard)) != 0);
+    struct row_lookup *lookup = skip ? NULL : kv__reads_next(machine);
     const struct shard_record *record = kv__shard(machine, op->shard);
     result.error = record == NULL                       ? ERR_WRONG_GROUP
                    : MUTANT(read_skips_ownership_check) ? 0

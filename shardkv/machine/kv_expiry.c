@@ -55,13 +55,15 @@ void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *co
     uint64_t now_ms = kv__shard_time(machine, shard);
     uint64_t source_ms = machine->time_ms + command->clock_offset_ms;
     if (command->has_clock && record->first_end_ms != 0 && (int64_t)(source_ms - now_ms) > 0) {
-        now_ms = source_ms;
+        now_ms = MUTANT(ttl_stops_while_frozen) ? now_ms : source_ms;
     }
     /* A prepared transaction finishes as of the shard time at which it was prepared. A shard without expiring keys
      * arrives without its clock. If this group's log time were earlier, the transaction would take a key that it has
      * just written with a TTL for expired. If it were later, the transaction would seem older than it is. */
     const struct txn_entry *entry =
-        txn_table_has(&machine->txns, shard) ? machine->txns.shards[shard].prepared : NULL;
+        txn_table_has(&machine->txns, shard) && !MUTANT(prepared_ttl_lost_in_migration)
+            ? machine->txns.shards[shard].prepared
+            : NULL;
     if (entry != NULL && record->first_end_ms == 0) {
         now_ms = command->has_clock ? source_ms : 0;
     }

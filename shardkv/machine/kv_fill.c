@@ -24,7 +24,10 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
         return error;
     }
     bool locks = shard < machine->txns.shard_count && machine->txns.shards[shard].prepared != NULL;
-    return machine->keeps_changes || record->noted_from != 0 || locks ? ERR_UNSUPPORTED : 0;
+    return (machine->keeps_changes && !MUTANT(ingest_bypasses_watch)) ||
+                   (record->noted_from != 0 && !MUTANT(ingest_bypasses_migration)) || locks
+               ? ERR_UNSUPPORTED
+               : 0;
 }
 
 /* ---- the log's side ---- */
@@ -72,7 +75,9 @@ static struct store_iterator *open_span(struct kv_machine *machine, const struct
     struct store_key to;
     key_of_data(rows->shard, rows->first_key, &from);
     key_of_data(rows->shard, rows->last_key, &to);
-    to.data[to.size++] = 0;
+    if (!MUTANT(ingest_overwrites_last_key)) {
+        to.data[to.size++] = 0;
+    }
     return machine->store.ops->iterator_create(machine->store.store, NULL, store_key_view(&from),
                                                store_key_view(&to));
 }

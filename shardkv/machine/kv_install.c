@@ -163,7 +163,8 @@ struct shard_record *kv__pull_of(struct kv_machine *machine, const struct kv_com
         return NULL;
     }
     bool current =
-        record->state == SHARD_PULLING && record->number == command->number &&
+        record->state == SHARD_PULLING &&
+        (record->number == command->number || MUTANT(chunk_of_old_config_accepted)) &&
         (record->generation == command->generation || MUTANT(chunk_of_old_attempt_accepted)) &&
         !record->clearing && !shard_record_is_given_up(record);
     if (!current) {
@@ -180,7 +181,8 @@ int kv__apply_chunk(struct kv_machine *machine, const struct kv_command *command
     if (record == NULL) {
         return 0;
     }
-    if (record->complete || !bytes_equal(command->after_row, shard_record_last_row(record))) {
+    if (record->complete || (!bytes_equal(command->after_row, shard_record_last_row(record)) &&
+                             !MUTANT(duplicate_chunk_accepted))) {
         *answer = ERR_EXISTS;
         return 0;
     }
@@ -215,7 +217,7 @@ static void restart(struct kv_machine *machine, uint32_t shard)
 {
     struct shard_record *record = &machine->shards[shard];
     shard_record_restart(record);
-    record->clearing = true;
+    record->clearing = !MUTANT(failed_copy_keeps_rows);
     kv__shard_touch(machine, shard);
     machine->table_dirty = true;
     metric_add(&move_restart_count, 1);
@@ -254,7 +256,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
     if (record == NULL) {
         return 0;
     }
-    if (!record->complete) {
+    if (!record->complete && !MUTANT(install_before_last_chunk)) {
         *answer = ERR_BUSY;
         return 0;
     }
@@ -289,7 +291,9 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
     shard_record_clear(record);
     *record = serving;
     kv__sample_start_if_unwritten(machine, command->shard);
-    kv__floor_shard_served(machine, command->shard);
+    if (!MUTANT(migrated_shard_reuses_versions)) {
+        kv__floor_shard_served(machine, command->shard);
+    }
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;
     return 0;

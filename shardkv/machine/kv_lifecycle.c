@@ -71,13 +71,14 @@ static int config_judge(const struct kv_machine *machine, const struct config *c
         (machine->config != NULL && config->shard_count != machine->shard_count)) {
         return ERR_INVALID;
     }
-    if (!may_take(machine, config, on)) {
+    if (!may_take(machine, config, on) && !MUTANT(config_applied_during_migration)) {
         return ERR_BUSY;
     }
     for (uint32_t i = 0; i < config->shard_count; i++) {
         bool absent = machine->config == NULL || machine->shards[i].state == SHARD_ABSENT ||
                       shard_record_is_ahead(&machine->shards[i]);
-        if (absent && config->owners[i] == machine->options.group_id &&
+        if (absent && !MUTANT(lost_shard_served_empty) &&
+            config->owners[i] == machine->options.group_id &&
             config->sources[i] == machine->options.group_id) {
             log_event(LOG_ERROR, "config.contradiction", "config=%" PRIu64 " shard=%u",
                       config->number, (unsigned)i);
@@ -163,6 +164,9 @@ static void config_lose(struct kv_machine *machine, const struct config *config,
         return;
     }
     shard_record_freeze(record);
+    if (MUTANT(source_drops_before_copy) && owner != 0) {
+        record->state = SHARD_DROPPING;
+    }
     record->number = config->number;
     record->peer_group = owner;
     record->clearing = live && owner != 0;
@@ -196,7 +200,10 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         machine->shards = mem_calloc(config->shard_count, sizeof(*machine->shards));
         machine->shard_dirty = mem_calloc(config->shard_count, sizeof(*machine->shard_dirty));
         machine->dirty_shards = mem_calloc(config->shard_count, sizeof(*machine->dirty_shards));
-        machine->serves_from = command->number > config->number ? command->number : config->number;
+        machine->serves_from =
+            command->number > config->number && !MUTANT(wiped_group_serves_old_config)
+                ? command->number
+                : config->number;
         uint8_t serves_from[sizeof(uint64_t)];
         store_u64(serves_from, machine->serves_from);
         machine->store.ops->batch_put(machine->batch, key_serves_from(),
@@ -239,12 +246,19 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
                                               : ERR_INVALID; /* not frozen yet */
     }
     if (record->state == SHARD_FROZEN && (record->number == number || MUTANT(late_drop_accepted))) {
-        return record->peer_group == to_group && to_group != 0 ? 0 : ERR_INVALID;
+        return (record->peer_group == to_group && to_group != 0) ||
+                       MUTANT(drop_from_wrong_group_accepted)
+                   ? 0
+                   : ERR_INVALID;
     }
     if (number_here > number) {
         return ERR_NOT_FOUND; /* that config was settled here: what it took was dropped */
     }
     /* Under this very config: gone already, or never taken from us by it. */
+    if (MUTANT(unfrozen_shard_exported) && record->state != SHARD_ABSENT &&
+        record->state != SHARD_DROPPING) {
+        return 0;
+    }
     return record->state == SHARD_ABSENT || record->state == SHARD_DROPPING ? ERR_NOT_FOUND
                                                                             : ERR_INVALID;
 }
@@ -273,7 +287,9 @@ int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command,
 static int step_finish(struct kv_machine *machine, uint32_t shard)
 {
     struct shard_record *record = &machine->shards[shard];
-    session_cache_drop_shard(&machine->sessions, shard);
+    if (!MUTANT(drop_leaves_cached_sessions)) {
+        session_cache_drop_shard(&machine->sessions, shard);
+    }
     txn_table_drop_shard(&machine->txns, shard);
     if (record->state == SHARD_DROPPING) {
         struct store_key agreed;
@@ -358,7 +374,8 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
 {
     struct shard_record *record = kv__shard(machine, command->shard);
     bool stays = record != NULL && record->state == SHARD_SERVING;
-    bool steps = record != NULL && record->number == command->number &&
+    bool steps = record != NULL &&
+                 (record->number == command->number || MUTANT(late_delete_step_accepted)) &&
                  (record->state == SHARD_DROPPING ||
                   ((record->state == SHARD_PULLING || stays) && record->clearing));
     if (!steps) {
@@ -375,7 +392,7 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
     if (error == 0 && !stays) {
         error = delete_rows(machine, KEY_SPACE_END, command->shard, &budget);
     }
-    if (error == 0 && !stays) {
+    if (error == 0 && !stays && !MUTANT(drop_leaves_sessions)) {
         error = delete_rows(machine, KEY_SPACE_SESSION, command->shard, &budget);
     }
     if (error == 0 && !stays) {
@@ -419,10 +436,13 @@ static int expire_row(struct kv_machine *machine, struct bytes key, struct bytes
         session_deinit(&session);
         return ERR_CORRUPT;
     }
-    if (session_is_expired(&session, time_ms)) {
+    if (session_is_expired(&session,
+                           MUTANT(session_expiry_ignores_log_time) ? UINT64_MAX : time_ms)) {
         machine->store.ops->batch_delete(machine->batch, key);
         machine->batch_rows = true;
-        session_cache_drop(&machine->sessions, shard, *client_id);
+        if (!MUTANT(expired_session_stays_cached)) {
+            session_cache_drop(&machine->sessions, shard, *client_id);
+        }
         ASSERT_CMP(machine->shards[shard].session_count, >, 0);
         machine->shards[shard].session_count--;
         metric_add(&session_expired_count, 1);
@@ -435,7 +455,9 @@ int kv__apply_expire(struct kv_machine *machine, const struct kv_command *comman
                      int *answer)
 {
     struct shard_record *record = kv__shard(machine, command->shard);
-    *answer = record == NULL ? ERR_SHARD_RANGE : shard_record_serves(record);
+    *answer = record == NULL                          ? ERR_SHARD_RANGE
+              : MUTANT(frozen_shard_expires_sessions) ? 0
+                                                      : shard_record_serves(record);
     if (*answer != 0) {
         return 0;
     }

@@ -28,6 +28,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "shardkv/machine/move_rows.h"
 
 #include <inttypes.h>
@@ -47,7 +48,7 @@ enum {
  * stay however batches are cut: here go those of this batch, and in kv__unsum_row those before it. */
 void kv__note_change(struct kv_machine *machine, struct overlay_row *row, uint64_t number)
 {
-    if (row->note != 0 && !row->deleted) {
+    if (row->note != 0 && !row->deleted && !MUTANT(change_records_depend_on_batching)) {
         machine->notes[row->note - 1].key = BYTES_EMPTY;
     }
     if (machine->note_count == machine->note_capacity) {

@@ -2,6 +2,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
+#include "base/mutant.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -164,7 +165,9 @@ void kv__unload(struct kv_machine *machine)
     change_log_clear(machine->changes);
     machine->note_count = 0;
     overlay_clear(&machine->overlay);
-    session_cache_clear(&machine->sessions);
+    if (!MUTANT(session_cache_survives_snapshot)) {
+        session_cache_clear(&machine->sessions);
+    }
     for (uint32_t i = 0; i < machine->shard_count; i++) {
         shard_record_clear(&machine->shards[i]);
     }

@@ -281,7 +281,9 @@ static int write_rest(struct kv_machine *machine, struct raft_position position)
     if (!MUTANT(sessions_not_written)) {
         session_cache_write(&machine->sessions, &machine->store, machine->batch, &machine->scratch);
     }
-    write_shards(machine);
+    if (!MUTANT(shard_state_not_atomic)) {
+        write_shards(machine);
+    }
     put_applied(machine, position);
     return machine->store.ops->write(machine->store.store, machine->batch);
 }
@@ -316,6 +318,9 @@ int kv__barrier(struct kv_machine *machine, uint64_t index, uint32_t count, uint
     machine->partial_index = index;
     machine->partial_count = count;
     machine->partial_ops = ops;
+    if (MUTANT(barrier_marks_entry_applied)) {
+        return write_all(machine, (struct raft_position){index, get_applied(machine).term});
+    }
     return write_all(machine, get_applied(machine));
 }
 
@@ -365,22 +370,24 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_PRUNE_ENDS:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
-        return kv__has_unwritten_rows(machine) || keeps_back(machine);
+        return !MUTANT(scan_command_skips_barrier) &&
+               (kv__has_unwritten_rows(machine) || keeps_back(machine));
     case KV_COMMAND_MARK: /* open a view of all that came before them */
     case KV_COMMAND_NOTE:
     case KV_COMMAND_HOLD:
     case KV_COMMAND_PIN:
-        return kv__has_unwritten_rows(machine) || keeps_back(machine);
+        return !MUTANT(view_command_skips_barrier) &&
+               (kv__has_unwritten_rows(machine) || keeps_back(machine));
     case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
-        return true;
+        return !MUTANT(ingest_skips_barrier);
     case KV_COMMAND_HAND_OVER_PARTS:
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
     case KV_COMMAND_TAKE_BACK:
     case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
-        return machine->overlay.count > 0;
+        return machine->overlay.count > 0 && !MUTANT(handover_skips_barrier);
     case KV_COMMAND_CONFIG:
     case KV_COMMAND_DROP:
     case KV_COMMAND_CONFIG_LIVE:
@@ -541,7 +548,7 @@ static int apply(void *sm, const struct sm_batch *batch)
         error = apply_command(machine, command, ordinal);
     }
     if (error == 0) {
-        if (machine->partial_index <= batch->last.index) {
+        if (machine->partial_index <= batch->last.index || MUTANT(short_replay_forgets_barrier)) {
             machine->partial_index = 0;
             machine->partial_count = 0;
             machine->partial_ops = 0;
@@ -565,7 +572,9 @@ static int apply(void *sm, const struct sm_batch *batch)
         kv__set_applied(machine, batch->last);
         kv__publish_changes(machine);
     }
-    machine->failure = error;
+    if (!MUTANT(failed_batch_flushed)) {
+        machine->failure = error;
+    }
     kv__apply_unlock(machine);
     return error;
 }

@@ -8,6 +8,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/row_sum.h"
 #include "shardkv/machine/move_rows.h"
 
@@ -315,7 +316,7 @@ static int count_space(struct kv_machine *machine, struct kv_mark *mark, uint64_
             from.size = bound.size;
         }
     }
-    *end = *end && !shorter;
+    *end = *end && (!shorter || MUTANT(checksum_omits_rows));
     buf_deinit(&bound);
     return error;
 }

@@ -44,6 +44,9 @@ int kv__apply_release(struct kv_machine *machine, const struct kv_command *comma
     *answer = kv__source_check(record, number, command->number, command->group);
     if (*answer == 0 && shard_record_is_held(record)) {
         record->clearing = false;
+        if (MUTANT(source_drops_on_release)) {
+            record->state = SHARD_DROPPING;
+        }
         changed(machine, command->shard);
     }
     return 0;

@@ -28,7 +28,8 @@ int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
                 struct kv_row_view *out)
 {
     *out = (struct kv_row_view){0};
-    const struct overlay_row *row = overlay_find(&machine->overlay, shard, key);
+    const struct overlay_row *row =
+        MUTANT(append_ignores_batch) ? NULL : overlay_find(&machine->overlay, shard, key);
     if (row != NULL) {
         out->found = !row->deleted;
         out->row =

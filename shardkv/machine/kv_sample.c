@@ -19,6 +19,7 @@
 #include "shardkv/machine/kv_sample.h"
 
 #include "base/log.h"
+#include "base/mutant.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/move_rows.h"
 
@@ -192,8 +193,10 @@ struct key_sample kv_sample_check(struct kv_machine *machine, uint32_t shard, ui
     const struct kv_mark *mark = kv__mark_find(machine, shard, index);
     if (mark != NULL && mark->counted && key_sample_is_complete(&mark->expected)) {
         result.sums = mark->expected.sums;
-        result.state = sample_sums_equal(mark->sums.sample, result.sums) ? KEY_SAMPLE_TRACKED
-                                                                         : KEY_SAMPLE_MISMATCH;
+        result.state =
+            sample_sums_equal(mark->sums.sample, result.sums) || MUTANT(key_sample_not_compared)
+                ? KEY_SAMPLE_TRACKED
+                : KEY_SAMPLE_MISMATCH;
     }
     pthread_mutex_unlock(&machine->state_mutex);
     return result;

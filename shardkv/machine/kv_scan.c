@@ -300,10 +300,14 @@ bool kv_machine_session_count(struct kv_machine *machine, uint64_t *count)
 
 int kv_machine_serves(struct kv_machine *machine, uint32_t shard, uint64_t *number)
 {
-    kv__apply_lock(machine);
+    if (!MUTANT(scan_races_with_shard_drop)) {
+        kv__apply_lock(machine);
+    }
     struct kv_table *table = kv_machine_table(machine);
     int error = kv_table_serves_under(table, shard, number);
     kv_table_unref(table);
-    kv__apply_unlock(machine);
+    if (!MUTANT(scan_races_with_shard_drop)) {
+        kv__apply_unlock(machine);
+    }
     return error;
 }

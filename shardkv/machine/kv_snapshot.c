@@ -246,7 +246,8 @@ static int load_block(struct sm_snapshot_reader *reader, uint32_t index, uint64_
     }
     if (error == 0) {
         store_u32(reader->block + size,
-                  crc32c_extend(block_seed(index, block), reader->block, size));
+                  crc32c_extend(MUTANT(snapshot_blocks_reordered) ? 0 : block_seed(index, block),
+                                reader->block, size));
         reader->block_size = size + CRC_BYTES;
         reader->block_file = index;
         reader->block_index = block;
@@ -429,7 +430,9 @@ static int take_block(struct sm_snapshot_writer *writer, size_t *used)
         return ERR_BUSY;
     }
     const uint8_t *data = writer->pending.data + *used;
-    uint32_t seed = block_seed(writer->file_index, writer->written / SNAPSHOT_BLOCK_BYTES);
+    uint32_t seed = MUTANT(snapshot_blocks_reordered)
+                        ? 0
+                        : block_seed(writer->file_index, writer->written / SNAPSHOT_BLOCK_BYTES);
     if (load_u32(data + size) != crc32c_extend(seed, data, size) &&
         !MUTANT(snapshot_block_not_verified)) {
         return ERR_CORRUPT;
@@ -465,8 +468,9 @@ int kv__receive_write(struct sm_snapshot_writer *writer, struct bytes bytes)
 
 int kv__receive_finish(struct sm_snapshot_writer *writer)
 {
-    if (!writer->has_header || writer->file_index != writer->list.count ||
-        writer->pending.size != 0) {
+    if (!writer->has_header ||
+        (!MUTANT(incomplete_snapshot_accepted) &&
+         (writer->file_index != writer->list.count || writer->pending.size != 0))) {
         return ERR_CORRUPT;
     }
     int error = writer->vfs->sync_dir(writer->vfs->context, writer->files_dir);

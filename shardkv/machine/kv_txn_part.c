@@ -27,6 +27,10 @@ METRIC(txn_part_given_up_count, COUNTER,
 bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op)
 {
     bool of_many = op->kind == OP_TXN || op->kind == OP_TXN_PART; /* they look at all their keys */
+    if (MUTANT(put_ignores_read_lock) &&
+        txn_table_lock(&machine->txns, op->shard, op->key) != TXN_LOCKED) {
+        return false;
+    }
     return !of_many && !MUTANT(put_ignores_lock) &&
            txn_table_lock(&machine->txns, op->shard, op->key) != TXN_FREE;
 }

@@ -17,6 +17,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/limits.h"
 
 #include <stdlib.h>
@@ -36,6 +37,11 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
     /* A transaction may still append to a key that has ended since it was locked: 0 would say that it stays. */
     uint64_t ttl_ms = row->end_ms == 0 ? 0 : row->end_ms > now_ms ? row->end_ms - now_ms : 1;
     uint64_t txn = change->txn != 0 ? change->txn : CHANGE_TXN_NONE;
+    if (MUTANT(watch_change_duplicated)) {
+        struct kept_change copy = {
+            .shard = change->shard, .kind = kind, .number = number, .key = change->key};
+        change_log_add(machine->changes, &copy);
+    }
     change_log_add(machine->changes, &(struct kept_change){.shard = change->shard,
                                                            .kind = kind,
                                                            .number = number,

@@ -1,6 +1,7 @@
 /* Packing of moved rows. Pure. */
 #include "shardkv/machine/move_rows.h"
 
+#include "base/mutant.h"
 #include "proto/limits.h"
 #include "raft/node/session.h"
 
@@ -65,5 +66,5 @@ int move_session_pack(struct bytes stored, uint64_t frozen_ms, struct buf *out)
 
 int move_session_unpack(struct bytes packed, uint64_t now_ms, struct buf *out)
 {
-    return rewrite(packed, now_ms, out);
+    return rewrite(packed, MUTANT(migrated_session_expires_early) ? 0 : now_ms, out);
 }

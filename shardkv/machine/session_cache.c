@@ -5,6 +5,7 @@
 #include "shardkv/machine/session_cache.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "shardkv/machine/keys.h"
 
 #include <stdlib.h>
@@ -97,7 +98,8 @@ static void forget(struct session_cache *cache, struct session_entry *entry)
 static struct session_entry *find(struct session_cache *cache, uint32_t shard, uint64_t client_id)
 {
     struct session_entry *entry = *bucket_of(cache, shard, client_id);
-    while (entry != NULL && (entry->client_id != client_id || entry->shard != shard)) {
+    while (entry != NULL && (entry->client_id != client_id ||
+                             (entry->shard != shard && !MUTANT(session_shared_between_shards)))) {
         entry = entry->hash_next;
     }
     return entry;
@@ -224,7 +226,7 @@ void session_cache_trim(struct session_cache *cache)
     /* Twice round: what was used is spared the first time. */
     for (uint64_t i = 2ull * cache->count; i > 0 && session_cache_is_full(cache); i--) {
         struct session_entry *entry = cache->oldest;
-        if (entry->dirty || entry->used) {
+        if ((entry->dirty && !MUTANT(dirty_session_evicted)) || entry->used) {
             entry->used = false;
             list_remove(cache, entry);
             list_add(cache, entry);

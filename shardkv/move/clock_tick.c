@@ -1,6 +1,8 @@
 /* See clock_tick.h. */
 #include "shardkv/move/clock_tick.h"
 
+#include "base/mutant.h"
+
 /* The clock of a frozen shard keeps running, as does that of a shard that waits to be installed. */
 static bool has_expiring_keys(const struct kv_table *table)
 {
@@ -51,7 +53,7 @@ uint64_t clock_tick_next(struct clock_tick *tick, const struct kv_table *table, 
         tick->leader_since_ms = now_ms;
         tick->checked_ms = now_ms;
     }
-    if (!has_expiring_keys(table)) {
+    if (!has_expiring_keys(table) || MUTANT(idle_time_not_logged)) {
         return UINT64_MAX;
     }
     uint64_t last_ms = applied_ms > tick->proposed_ms ? applied_ms : tick->proposed_ms;

@@ -11,6 +11,7 @@
 #include "shardkv/move/move_service_internal.h"
 
 #include "base/log.h"
+#include "base/mutant.h"
 #include "shardkv/machine/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
@@ -275,7 +276,8 @@ static int check_released(const struct move_call *call)
 {
     bool held = kv_move_is_held(call->service->options.machine, call->request.shard,
                                 call->request.config_number);
-    return held ? ERR_BUSY : 0; /* asked again, it is released first */
+    /* asked again, it is released first */
+    return held && !MUTANT(checksum_sent_before_release) ? ERR_BUSY : 0;
 }
 
 static void totals_serve(void *context, int error)

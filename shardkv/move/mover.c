@@ -5,6 +5,7 @@
  * next. It ends when the table shows nothing more to do for it, or when its source group does not
  * answer. */
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>
@@ -184,7 +185,8 @@ static enum mover_verb pull_verb(const struct task *task, const struct shard_rec
     if (record->live && !shard_record_has_all_keys(record)) {
         return MOVER_READ_LIVE;
     }
-    if (record->live && !(task->frozen && record->noted_to >= task->last_change)) {
+    if (record->live && !(task->frozen && (record->noted_to >= task->last_change ||
+                                           MUTANT(last_changes_not_copied)))) {
         return task->near && !task->frozen ? MOVER_HAND_OVER : MOVER_CHANGES;
     }
     return MOVER_READ; /* of a live copy: the sessions */

@@ -157,7 +157,7 @@ bool mover__follows(struct mover *mover, struct config *config)
     if (namesake && count_held(table) > 0) {
         return refuse(mover, config, "it tells of another group under this one's id");
     }
-    if (namesake) {
+    if (namesake && !MUTANT(recreated_group_claims_shards)) {
         disown(mover, config);
     }
     if (table->config != NULL && config->shard_count != table->shard_count) {

@@ -295,7 +295,9 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
     task->near = is_near(mover, task, reply);
     task->frozen = reply->end && reply->frozen;
     task->last_change = reply->to_change;
-    if (reply->to_change != task->after_change) { /* else nothing was changed */
+    /* else nothing was changed */
+    if (reply->to_change != task->after_change &&
+        !(MUTANT(last_changes_not_copied) && task->frozen)) {
         propose_changes(mover, task, reply);
     }
     if (task->frozen) { /* everybody waits: what comes next is asked for while these get into the log */

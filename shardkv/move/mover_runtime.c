@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "base/thread.h"
 #include "client/controller_client.h"
 #include "proto/instance_id.h"
@@ -700,7 +701,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
     controller_client_confirm_first(runtime->controllers);
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
     mover_options.steps = steps_of;
-    mover_options.imported = imported_of;
+    mover_options.imported = MUTANT(watch_history_not_migrated) ? NULL : imported_of;
     mover_options.outrun = tell_outrun;
     mover_options.context = runtime;
     runtime->mover = mover_create(&mover_options);

@@ -1,6 +1,8 @@
 /* What the replicas' sums come to. Pure. */
 #include "shardkv/service/scrubber.h"
 
+#include "base/mutant.h"
+
 static bool has_sums(const struct replica_sums *replica)
 {
     return replica->answered && replica->error == 0;
@@ -74,7 +76,8 @@ enum scrub_verdict scrub_judge(const struct group_sums *group, const struct scru
     struct kv_sums majority = {0};
     /* A majority that has lost rows decides nothing: another replica may still have them. */
     bool mismatch = group_sums_most_samples_are(group, KEY_SAMPLE_MISMATCH);
-    bool decided = !mismatch && group_sums_majority(group, &majority);
+    bool decided = (!mismatch || MUTANT(sample_mismatch_stops_intact_replica)) &&
+                   group_sums_majority(group, &majority);
     bool alike = are_alike(group);
     for (uint32_t i = 0; i < group->count && !decided && !mismatch && alike; i++) {
         if (group->replicas[i].error == ERR_NOT_FOUND) {
@@ -92,7 +95,7 @@ enum scrub_verdict scrub_judge(const struct group_sums *group, const struct scru
         }
         out->differing[out->differing_count++] = replica->id;
         if (decided && has_sums(replica) && out->replica_id == 0 &&
-            !another_differs(group, state, replica->id)) {
+            (!another_differs(group, state, replica->id) || MUTANT(scrub_stops_second_replica))) {
             out->replica_id = replica->id;
         }
     }

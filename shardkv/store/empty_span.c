@@ -1,6 +1,7 @@
 /* See empty_span.h. Nobody waits for the mutex, whose holder may be reading the disk: he searches as without a span. */
 #include "shardkv/store/empty_span.h"
 
+#include "base/mutant.h"
 #include <pthread.h>
 #include <stdlib.h>
 
@@ -45,7 +46,8 @@ bool empty_span_has(struct empty_span *span, uint64_t epoch, struct bytes key)
     }
     bool has = atomic_load(&span->epoch) == epoch &&
                bytes_compare(key, buf_view(&span->from)) >= 0 &&
-               (span->to.size == 0 || bytes_compare(key, buf_view(&span->to)) < 0);
+               (span->to.size == 0 || bytes_compare(key, buf_view(&span->to)) <
+                                          (MUTANT(empty_span_includes_end) ? 1 : 0));
     span->saved += has;
     if (has && span->saved == EMPTY_SPAN_MISSES_MIN) {
         span->misses_wanted = EMPTY_SPAN_MISSES_MIN;
@@ -63,7 +65,7 @@ static void learn(struct empty_span *span, uint64_t epoch, struct bytes key)
     bool known = span->below->ops->next_key(span->below->store, key, &span->to);
     buf_clear(&span->from);
     buf_append_bytes(&span->from, key);
-    atomic_store(&span->epoch, known ? epoch : NO_EPOCH);
+    atomic_store(&span->epoch, known || MUTANT(empty_span_without_end) ? epoch : NO_EPOCH);
     span->saved = 0;
     span->misses = 0;
 }

@@ -9,6 +9,7 @@
 #include "shardkv/store/recent_rows.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "shardkv/store/row_keys.h"
 
 #include <pthread.h>
@@ -164,7 +165,7 @@ static struct recent_row *find(const struct recent_rows *rows, struct bytes key,
         uint64_t slot = rows->slots[at];
         if ((slot ^ hash) >> 32 == 0) {
             struct recent_row *row = &rows->rows[(uint32_t)slot - 1];
-            if (bytes_equal(row->row.key, key)) {
+            if (bytes_equal(row->row.key, key) || MUTANT(buffer_compares_only_hashes)) {
                 return row;
             }
         }
@@ -257,7 +258,8 @@ void recent_rows_put(struct recent_rows *rows, struct bytes key, struct bytes va
 {
     struct recent_row *row = row_of(rows, key);
     if (value.size > 0 && value.size <= row->room &&
-        atomic_load_explicit(&rows->references, memory_order_acquire) == 1) {
+        (atomic_load_explicit(&rows->references, memory_order_acquire) == 1 ||
+         MUTANT(value_overwritten_while_read))) {
         memcpy((uint8_t *)row->row.value.data, value.data, value.size); /* it is this table's */
         row->row.value.size = value.size;
     } else {
@@ -287,6 +289,10 @@ void recent_rows_give(struct recent_rows *rows, struct bytes key, struct buf *va
 
 void recent_rows_delete(struct recent_rows *rows, struct bytes key)
 {
+    if (MUTANT(buffer_omits_tombstone) &&
+        find(rows, key, XXH3_64bits(key.data, key.size)) == NULL) {
+        return;
+    }
     struct recent_row *row = row_of(rows, key);
     row->row.value.size = 0;
     row->row.deleted = true;
@@ -338,7 +344,7 @@ static void take_within(const struct recent_row *row, const struct row_bounds *b
                         struct store_row_list *out)
 {
     if (row->prefix < bounds->low || row->prefix > bounds->high ||
-        bytes_compare(row->row.key, bounds->from) < 0 ||
+        (bytes_compare(row->row.key, bounds->from) < 0 && !MUTANT(buffer_scan_starts_early)) ||
         (bounds->to.size > 0 && bytes_compare(row->row.key, bounds->to) >= 0)) {
         return;
     }
@@ -352,7 +358,9 @@ static bool is_one_chain(const struct row_bounds *bounds)
 {
     uint64_t next = ((bounds->low >> CHAIN_SHIFT) + 1) << CHAIN_SHIFT;
     return bounds->from.size >= CHAIN_BYTES && bounds->to.size > 0 &&
-           (bounds->high < next || (bounds->high == next && bounds->to.size <= CHAIN_BYTES));
+           (bounds->high < next ||
+            (bounds->high == next &&
+             (bounds->to.size <= CHAIN_BYTES || MUTANT(buffer_scan_omits_next_shard))));
 }
 
 /* The chain's newest rows, down to the one that `until` is for; 0: to the end. */

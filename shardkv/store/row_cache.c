@@ -14,6 +14,7 @@
 #include "shardkv/store/row_cache.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -332,7 +333,7 @@ void row_cache_add(struct row_cache *cache, uint64_t epoch, struct bytes key, st
     struct part *part = part_of(cache, hash);
     pthread_mutex_lock(&part->mutex);
     /* Asked under the lock: a writer who is later will find this row and put it right. */
-    if (atomic_load(&cache->epoch) == epoch) {
+    if (atomic_load(&cache->epoch) == epoch || MUTANT(row_cache_accepts_stale_read)) {
         write_row(cache, part, (uint32_t)hash, key, value);
     }
     pthread_mutex_unlock(&part->mutex);
@@ -353,7 +354,7 @@ static void learn(struct row_cache *cache, uint64_t hash, const struct store_row
         }
     } else if (keep && (known || !part->full)) { /* what is only written pushes nothing out */
         write_row(cache, part, (uint32_t)hash, row->key, row->value);
-    } else if (known) {
+    } else if (known && !(MUTANT(row_cache_keeps_deleted_row) && row->deleted)) {
         free_slot(part, at);
     }
     pthread_mutex_unlock(&part->mutex);

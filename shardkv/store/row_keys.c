@@ -1,6 +1,7 @@
 /* See row_keys.h. */
 #include "shardkv/store/row_keys.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 
 static struct bytes view_of(const struct row_key *key)
@@ -24,6 +25,9 @@ static int compare_parts(const void *a, const void *b)
 
 static int compare_keys(const void *a, const void *b)
 {
+    if (MUTANT(buffer_sorts_by_prefix)) {
+        return 0;
+    }
     return bytes_compare(view_of(&((const struct place *)a)->key),
                          view_of(&((const struct place *)b)->key));
 }

@@ -6,6 +6,7 @@
 #include "shardkv/store/row_pieces.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -387,7 +388,7 @@ bool row_pieces_find(struct row_pieces *pieces, struct bytes from, struct bytes 
     size_t end = first;
     struct bytes at = from;
     while (end < pieces->count && bytes_compare(at, to) < 0 &&
-           bytes_compare(pieces->list[end]->from, at) <= 0) {
+           (bytes_compare(pieces->list[end]->from, at) <= 0 || MUTANT(scan_cache_skips_gap))) {
         at = pieces->list[end]->to;
         end++;
     }
@@ -469,7 +470,9 @@ static struct row_piece *renew(const struct row_piece *old, const struct written
         int order = i == old->count       ? 1
                     : j == written->count ? -1
                                           : bytes_compare(old->rows[i].key, written->rows[j]->key);
-        const struct store_row *row = order < 0 ? &old->rows[i] : written->rows[j];
+        const struct store_row *row = order < 0 || (MUTANT(scan_cache_not_updated) && order == 0)
+                                          ? &old->rows[i]
+                                          : written->rows[j];
         if (!row->deleted) {
             piece_add(piece, row->key, row->value);
         }

@@ -11,6 +11,7 @@
  * The writer's thread; store__next_key, by which gets learn of new ground, on any. */
 #include "shardkv/store/store_rocksdb_internal.h"
 
+#include "base/mutant.h"
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -174,7 +175,9 @@ static char *make_table(const struct store_rocksdb *db, const char *path,
 static char *take_in(const struct store_rocksdb *db, const char *const *paths, size_t count)
 {
     char *message = NULL;
-    rocksdb_flush(db->db, db->flush, &message);
+    if (!MUTANT(bulk_write_overtakes_memtable)) {
+        rocksdb_flush(db->db, db->flush, &message);
+    }
     if (message == NULL) {
         rocksdb_ingest_external_file(db->db, paths, count, db->ingest, &message);
     }

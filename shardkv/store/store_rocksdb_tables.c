@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -86,7 +87,8 @@ static bool share(const struct store_rocksdb *db, const char *file)
     char *message = NULL;
     rocksdb_ingestexternalfileoptions_t *unchanged = rocksdb_ingestexternalfileoptions_create();
     rocksdb_ingestexternalfileoptions_set_move_files(unchanged, 1);
-    rocksdb_ingestexternalfileoptions_set_allow_global_seqno(unchanged, 0);
+    rocksdb_ingestexternalfileoptions_set_allow_global_seqno(
+        unchanged, MUTANT(ingest_modifies_attachment) ? 1 : 0);
     rocksdb_ingest_external_file(db->db, paths, 1, unchanged, &message);
     rocksdb_ingestexternalfileoptions_destroy(unchanged);
     bool taken = message == NULL;
@@ -115,7 +117,9 @@ int store__table_take(void *store, const struct store_table *table)
     struct store_rocksdb *db = store;
     char *message = NULL;
     store__end_aside(db);
-    rocksdb_flush(db->db, db->flush, &message);
+    if (!MUTANT(ingest_overtakes_memtable)) {
+        rocksdb_flush(db->db, db->flush, &message);
+    }
     int error = store__failed(db, "flush", message);
     if (error != 0) {
         return error;

@@ -76,7 +76,8 @@ static struct store_iterator *take_aside(struct store__aside *aside, const struc
     pthread_mutex_lock(&aside->mutex);
     for (size_t i = aside->count; i > 0 && found == NULL; i--) {
         const struct store_iterator *other = aside->iterators[i - 1];
-        if (other->view == view && bytes_compare(buf_view(&other->from), from) <= 0 &&
+        if ((other->view == view || MUTANT(iterator_of_another_view_reused)) &&
+            bytes_compare(buf_view(&other->from), from) <= 0 &&
             bytes_compare(from, buf_view(&other->to)) <= 0) {
             found = take_out(aside, i - 1);
         }
@@ -202,7 +203,9 @@ struct store_iterator *store__iterator_create(void *store, const struct store_vi
     count_nothing();
     if (iterator != NULL) {
         metric_add(&store_iterators_resumed_count, 1);
-        set_bounds(iterator, from, to);
+        if (!MUTANT(reused_iterator_keeps_bounds)) {
+            set_bounds(iterator, from, to);
+        }
     } else {
         iterator = make_iterator(db, view, from, to);
         iterator->view = is_piece ? view : NULL;

@@ -173,7 +173,7 @@ static void close_table(struct write_buffer *buffer)
 static int settle(struct write_buffer *buffer)
 {
     pthread_mutex_lock(&buffer->mutex);
-    if (!buffer->open_is_part) {
+    if (!buffer->open_is_part && !MUTANT(flush_omits_open_table)) {
         close_table(buffer);
     }
     uint64_t goal = buffer->closed_total;
@@ -268,7 +268,8 @@ static int buffer_write_rows(void *store, const struct store_row *const *rows, s
 {
     struct write_buffer *buffer = store;
     ASSERT(!buffer->open_is_part);
-    int error = settle(buffer); /* they are newer than what is in memory */
+    /* they are newer than what is in memory */
+    int error = MUTANT(direct_write_overtakes_buffer) ? 0 : settle(buffer);
     return error != 0 ? error : write_below(buffer, rows, count);
 }
 
@@ -285,8 +286,12 @@ static int buffer_table_take(void *store, const struct store_table *table)
     int error = settle(buffer);
     error = error != 0 ? error : buffer->below.ops->table_take(buffer->below.store, table);
     if (buffer->cache != NULL) { /* its rows are still right; what is known to be absent is not */
-        row_cache_written(buffer->cache, NULL, 0);
-        row_pieces_clear(buffer->pieces);
+        if (!MUTANT(ingest_keeps_empty_span)) {
+            row_cache_written(buffer->cache, NULL, 0);
+        }
+        if (!MUTANT(ingest_keeps_scan_cache)) {
+            row_pieces_clear(buffer->pieces);
+        }
     }
     return error;
 }
@@ -307,7 +312,7 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
     if (buffer->cache == NULL) {
         return buffer->below.ops->get(buffer->below.store, NULL, key, out);
     }
-    uint64_t epoch = row_cache_epoch(buffer->cache);
+    uint64_t epoch = MUTANT(empty_span_survives_write) ? 0 : row_cache_epoch(buffer->cache);
     if (empty_span_has(buffer->span, epoch, key)) {
         return ERR_NOT_FOUND;
     }
@@ -331,13 +336,18 @@ static int get_now(struct write_buffer *buffer, struct bytes key, struct store_v
     pthread_mutex_lock(&buffer->mutex);
     struct recent_rows *table = buffer->open;
     const struct store_row *row = recent_rows_find(table, key);
-    for (size_t i = buffer->closed_count; row == NULL && i > 0; i--) {
-        table = buffer->closed[i - 1];
+    for (size_t i = buffer->closed_count;
+         row == NULL && i > (MUTANT(get_skips_table_being_written) && buffer->carrying ? 1 : 0);
+         i--) {
+        table = MUTANT(buffer_reads_oldest_table_first) ? buffer->closed[buffer->closed_count - i]
+                                                        : buffer->closed[i - 1];
         row = recent_rows_find(table, key);
     }
     int error = row != NULL ? found(row, table, out) : 0;
     pthread_mutex_unlock(&buffer->mutex);
-    return row != NULL ? error : get_below(buffer, key, out);
+    return row != NULL && !(MUTANT(get_ignores_tombstone) && error == ERR_NOT_FOUND)
+               ? error
+               : get_below(buffer, key, out);
 }
 
 static int get_in_view(struct write_buffer *buffer, const struct store_view *view, struct bytes key,
@@ -388,7 +398,9 @@ static struct store_view *view_open(void *store)
     struct write_buffer *buffer = store;
     struct store_view *view = mem_calloc(1, sizeof(*view));
     pthread_mutex_lock(&buffer->mutex);
-    close_table(buffer); /* what a view holds must not change */
+    if (!MUTANT(view_omits_open_table)) {
+        close_table(buffer); /* what a view holds must not change */
+    }
     for (size_t i = buffer->closed_count; i > 0; i--) {
         table_list_add(&view->tables, buffer->closed[i - 1]);
     }
@@ -499,7 +511,7 @@ static int buffer_checkpoint(void *store, const char *dir)
 {
     struct write_buffer *buffer = store;
     ASSERT(!buffer->open_is_part);
-    int error = settle(buffer);
+    int error = MUTANT(checkpoint_omits_buffer) ? 0 : settle(buffer);
     return error != 0 ? error : buffer->below.ops->checkpoint(buffer->below.store, dir);
 }
 
@@ -513,10 +525,13 @@ static int buffer_replace(void *store, const char *dir)
 {
     struct write_buffer *buffer = store;
     ASSERT(!buffer->open_is_part);
-    int error = settle(buffer); /* nobody writes meanwhile; and if it fails, nothing is lost */
+    /* nobody writes meanwhile; and if it fails, nothing is lost */
+    int error = MUTANT(buffer_survives_snapshot) ? 0 : settle(buffer);
     error = error != 0 ? error : buffer->below.ops->replace(buffer->below.store, dir);
     if (buffer->cache != NULL) {
-        row_cache_clear(buffer->cache);
+        if (!MUTANT(row_cache_survives_snapshot)) {
+            row_cache_clear(buffer->cache);
+        }
         row_pieces_clear(buffer->pieces);
     }
     return error;
@@ -640,7 +655,10 @@ void write_buffer_abandon(struct store *store)
 void write_buffer_close(struct store *store)
 {
     if (store->store != NULL) {
-        (void)settle(store->store); /* a failure was told by the store below; the log has it all */
+        if (!MUTANT(close_drops_buffer)) {
+            /* a failure was told by the store below; the log has it all */
+            (void)settle(store->store);
+        }
     }
     write_buffer_abandon(store);
 }

@@ -58,7 +58,9 @@ static struct store_row_list merge_runs(struct row_run newer, struct row_run old
         int order = i == newer.count   ? 1
                     : j == older.count ? -1
                                        : compare_rows(&newer.rows[i], &older.rows[j]);
-        out.rows[out.count] = order <= 0 ? newer.rows[i] : older.rows[j];
+        out.rows[out.count] = order <= 0 && !(MUTANT(scan_prefers_older_table) && order == 0)
+                                  ? newer.rows[i]
+                                  : older.rows[j];
         out.count++;
         i += order <= 0;
         j += order >= 0;
@@ -171,7 +173,8 @@ static void find_row(struct store_iterator *iterator)
     const struct store_ops *ops = iterator->below.ops;
     for (;;) {
         bool under = iterator->under != NULL && ops->iterator_valid(iterator->under);
-        if (!under && write_buffer_iterator_error(iterator) != 0) {
+        if (!under && write_buffer_iterator_error(iterator) != 0 &&
+            !MUTANT(scan_continues_after_read_error)) {
             iterator->valid = false; /* rows of memory alone would look like the whole */
             return;
         }
@@ -182,13 +185,13 @@ static void find_row(struct store_iterator *iterator)
         }
         const struct store_row *row = &iterator->rows.rows[iterator->at];
         int order = under ? bytes_compare(row->key, ops->iterator_key(iterator->under)) : -1;
-        order = under && iterator->backward ? -order : order;
+        order = under && iterator->backward && !MUTANT(reverse_scan_omits_buffer) ? -order : order;
         if (order > 0) {
             iterator->in_memory = false;
             iterator->valid = true;
             return;
         }
-        if (order == 0) {
+        if (order == 0 && !MUTANT(scan_returns_shadowed_row)) {
             ops->iterator_next(iterator->under); /* an older word on the same key */
         }
         if (!row->deleted) {

@@ -463,6 +463,33 @@ static void test_kv_service_scan_waits_for_an_apply_to_tell(void **state)
     assert_int_equal(fixture->waiter.error, 0);
 }
 
+static void *check_ownership(void *context)
+{
+    struct service_fixture *fixture = context;
+    uint64_t number = 0;
+    waiter_add(&fixture->waiter, kv_machine_serves(fixture->machine, 2, &number),
+               (struct bytes){0});
+    return NULL;
+}
+
+/* A scan checks ownership after it has read its rows. An apply may have started by then. */
+static void test_kv_service_ownership_check_waits_for_apply(void **state)
+{
+    struct service_fixture *fixture = *state;
+    pthread_t thread;
+    waiter_reset(&fixture->waiter);
+    kv__apply_lock(fixture->machine);
+    assert_int_equal(pthread_create(&thread, NULL, check_ownership, fixture), 0);
+    nanosleep(&(struct timespec){.tv_nsec = 100 * (long)NS_PER_MS}, NULL);
+    pthread_mutex_lock(&fixture->waiter.mutex);
+    uint32_t count = fixture->waiter.count;
+    pthread_mutex_unlock(&fixture->waiter.mutex);
+    kv__apply_unlock(fixture->machine);
+    assert_int_equal(pthread_join(thread, NULL), 0);
+    assert_int_equal(count, 0);
+    assert_int_equal(fixture->waiter.error, 0);
+}
+
 /* A program that begins with a scan may know only a config that is newer than the move. */
 static void test_kv_service_scan_tells_who_serves_a_shard_until_it_is_here(void **state)
 {
@@ -741,6 +768,7 @@ int main(void)
         SERVICE_TEST(test_kv_service_move_verbs_are_fenced_and_answered),
         SERVICE_TEST(test_kv_service_status_without_sizes_waits_for_nobody),
         SERVICE_TEST(test_kv_service_scan_waits_for_an_apply_to_tell),
+        SERVICE_TEST(test_kv_service_ownership_check_waits_for_apply),
         SERVICE_TEST(test_kv_service_scan_keeps_to_its_range_up_and_down),
         SERVICE_TEST(test_kv_service_scan_tells_what_the_replicas_agreed_upon),
         SERVICE_TEST(test_kv_service_moment_is_held_counted_and_let_go),

@@ -2,6 +2,7 @@
  * merged with the backup's rows, both in the order of keys. */
 #include "client/ctl/backup/past.h"
 
+#include "base/mutant.h"
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -242,7 +243,7 @@ static enum found take_point(struct reading *reading, const struct journal_head 
     if (!covers_backup) {
         return FOUND_NEWER;
     }
-    if (!covers_added) {
+    if (!covers_added && !MUTANT(restore_includes_unread_txn)) {
         memcpy(reading->limit, reading->point, now->shard_count * sizeof(*reading->limit));
         return FOUND_LATE;
     }

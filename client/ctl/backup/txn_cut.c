@@ -202,12 +202,16 @@ bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restor
         }
     }
     if (point != NULL) {
-        select_locked(cut, point, &selection);
+        if (!MUTANT(restore_omits_unfinished_txn)) {
+            select_locked(cut, point, &selection);
+        }
     }
     for (size_t i = 0; i < selection.count; i++) { /* the selection grows meanwhile */
         struct deferred_change *selected = &cut->deferred[selection.items[i]];
         if (selected->previous != NULL) {
-            select_txn(cut, selected->previous->txn, &selection);
+            if (!MUTANT(restore_omits_earlier_txn)) {
+                select_txn(cut, selected->previous->txn, &selection);
+            }
         }
         restore(context, selected->change);
         selected->change = NULL;

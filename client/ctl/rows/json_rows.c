@@ -3,6 +3,8 @@
  * the parser. */
 #include "client/ctl/rows/rows_internal.h"
 
+#include "base/mutant.h"
+
 enum { TAIL_BYTES_MAX = 256 };
 
 static enum jsonl_dialect dialect_of(const struct rows *rows)
@@ -156,7 +158,9 @@ enum rows_step rows__next_object(struct rows *rows, struct jsonl_row *row, uint6
         int c = source_peek(source);
         *line = source->line;
         if (c < 0) {
-            return rows->in_array ? tell_no_end(rows, TAKEN_NO_END, why, why_size) : ROWS_END;
+            return rows->in_array && !MUTANT(truncated_import_accepted)
+                       ? tell_no_end(rows, TAKEN_NO_END, why, why_size)
+                       : ROWS_END;
         }
         enum taken taken = TAKEN;
         buf_clear(&rows->text);
