@@ -6,6 +6,7 @@
 #include "client/router_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "proto/quota.h"
 #include "proto/transaction.h"
 #include <stdio.h>
@@ -15,7 +16,8 @@
 static struct endpoint *endpoint_of(struct router *router, uint64_t connection)
 {
     struct endpoint *at = router->endpoints;
-    while (at != NULL && at->connection != connection) {
+    while (at != NULL && at->connection != connection &&
+           !MUTANT(reply_of_old_connection_accepted)) {
         at = at->next;
     }
     return at;
@@ -33,6 +35,9 @@ static void again(struct router *router, struct command *command, int error, uin
 {
     command->batch = NULL;
     command->last_error = error;
+    if (MUTANT(retry_gets_new_sequence) && command->sequence != 0 && command->shard_next == NULL) {
+        command->sequence = router->next_sequence++;
+    }
     router__route(router, command, true, now_ns);
 }
 
@@ -50,7 +55,7 @@ static void all_again(struct router *router, struct batch *batch, int error, boo
                 (void)router__shard_declined(router, &router->shards[command->shard], batch->group,
                                              error);
             }
-            if (maybe_executed) {
+            if (maybe_executed && !MUTANT(lost_attempt_forgotten)) {
                 command->maybe_executed = command->sequence != 0;
             }
             again(router, command, error, now_ns);
@@ -138,7 +143,7 @@ void router_note_denied(struct router *router, const char *text)
 
 void router_slept(struct router *router, uint64_t ns)
 {
-    router->slept_ns += ns;
+    router->slept_ns += MUTANT(suspend_not_counted) ? 0 : ns;
 }
 
 /* ---- answers for a whole batch ---- */
@@ -352,7 +357,8 @@ static bool results_check(const struct batch *batch, struct bytes results, enum 
     uint32_t count = 0;
     *busy_count = 0;
     *denied = false;
-    if (results_open(results, &reader, &count) != 0 || count != batch->count) {
+    if (results_open(results, &reader, &count) != 0 ||
+        (count != batch->count && !MUTANT(short_reply_accepted))) {
         return false;
     }
     for (uint32_t i = 0; i < count; i++) {
@@ -435,7 +441,8 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
         return;
     }
     struct batch *batch = router__batch_find(router, response.batch_id);
-    if (batch == NULL || batch->endpoint != endpoint) {
+    if (batch == NULL ||
+        (batch->endpoint != endpoint && !MUTANT(reply_of_old_connection_accepted))) {
         msg_batch_response_deinit(&response); /* not one of ours any more */
         return;
     }

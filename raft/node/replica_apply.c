@@ -12,6 +12,7 @@
 #include "raft/node/replica_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "raft/node/log_entry.h"
 
 #include <inttypes.h>
@@ -119,6 +120,10 @@ static struct entry_waiter *waiter_for(struct entry_waiter *waiters, const struc
     while (waiters != NULL && waiters->position.index < entry->position.index) {
         waiters = waiters->next;
     }
+    if (MUTANT(waiter_without_term) && waiters != NULL &&
+        waiters->position.index == entry->position.index) {
+        return waiters;
+    }
     return waiters != NULL && raft_position_equal(waiters->position, entry->position) ? waiters
                                                                                       : NULL;
 }
@@ -138,7 +143,9 @@ static void answer(struct apply_job *job, const struct raft_entry *entries, size
         while (job->waiters != NULL && job->waiters->position.index <= entry->position.index) {
             struct entry_waiter *waiter = job->waiters;
             job->waiters = waiter->next;
-            if (!raft_position_equal(waiter->position, entry->position)) {
+            if (MUTANT(waiter_without_term)
+                    ? waiter->position.index != entry->position.index
+                    : !raft_position_equal(waiter->position, entry->position)) {
                 /* Another leader's entry stands in its place: it will never be. But what was said
                  * is 'unknown' as soon as it was in a log; nobody may build on more. */
                 replica__waiter_fail(waiter, ERR_LEADER_LOST);
@@ -329,7 +336,8 @@ static void choose_entries(struct replica *replica, struct apply_job *job, uint6
 static void hand_entries(struct replica *replica)
 {
     uint64_t durable = replica->status.durable;
-    uint64_t limit = replica->commit < durable ? replica->commit : durable;
+    uint64_t limit =
+        replica->commit < durable || MUTANT(apply_before_durable) ? replica->commit : durable;
     while (!replica->install_pending && replica->apply_jobs < REPLICA_APPLY_JOBS_MAX &&
            replica->handed < limit) {
         struct apply_job *job = mem_calloc(1, sizeof(*job));

@@ -21,6 +21,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 #include "proto/messages.h"
 
 #include <inttypes.h>
@@ -34,7 +35,8 @@ bool replica__is_empty(const struct replica *replica)
  * found a new one with this replica, who would then be given that one's, and forget its own. */
 bool replica__says_it_is_empty(const struct replica *replica)
 {
-    return replica__is_empty(replica) && !replica->data_aside;
+    return replica__is_empty(replica) &&
+           (!replica->data_aside || MUTANT(bootstrap_over_corrupt_data));
 }
 
 static void set_foundation(struct replica *replica, uint64_t foundation)
@@ -60,7 +62,8 @@ static enum peer_verdict judge_as_newcomer(struct replica *replica, const struct
     if (frame->reads == NODE_LEVEL_V0_1) {
         return judge_first_release(replica);
     }
-    if (frame->to_incarnation != replica->identity.incarnation) {
+    if (frame->to_incarnation != replica->identity.incarnation &&
+        !MUTANT(message_for_old_disk_accepted)) {
         return PEER_GREETS;
     }
     if (frame->foundation != 0 && frame->foundation != replica->identity.foundation) {
@@ -114,7 +117,9 @@ static uint64_t first_in_the_way(const struct replica *replica)
         uint64_t id = first->members[i].id;
         const struct peer_seen *seen = replica__seen(replica, id);
         if (id != replica->options.replica_id &&
-            !(replica__is_there(replica, seen) && seen->empty && seen->knows_us)) {
+            !(replica__is_there(replica, seen) && seen->empty && seen->knows_us) &&
+            !(MUTANT(bootstrap_without_all_members) &&
+              (i != 1 || replica__is_there(replica, seen)))) {
             return id;
         }
     }
@@ -142,6 +147,10 @@ static void found(struct replica *replica)
     for (uint32_t i = 0; i < membership.count; i++) {
         struct raft_member *member = &membership.members[i];
         const struct peer_seen *seen = replica__seen(replica, member->id);
+        if (MUTANT(bootstrap_without_all_members) && seen == NULL &&
+            member->id != replica->options.replica_id) {
+            continue;
+        }
         member->incarnation = member->id == replica->options.replica_id
                                   ? replica->identity.incarnation
                                   : seen->incarnation;
@@ -188,7 +197,9 @@ void replica__foundation_committed(struct replica *replica)
 {
     uint64_t foundation = replica->status.membership.foundation;
     /* Who has one already knows better than the older part of a log that it is being given. */
-    if (foundation != 0 && replica->identity.foundation == 0) {
+    if (foundation != 0 &&
+        (replica->identity.foundation == 0 ||
+         (MUTANT(old_log_changes_group_identity) && replica->identity.foundation != foundation))) {
         set_foundation(replica, foundation);
         replica__identity_changed(replica);
     }

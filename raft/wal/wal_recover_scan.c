@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -187,8 +188,9 @@ static int wal_opening_sealed(struct wal_opening *opening, struct wal_segment *s
     }
     struct raft_position last = opening->replay.last;
     segment->sealed = next != &wal__active(opening->wal)->header;
-    if (segment->end != next->previous_end || next->start.index != last.index ||
-        (last.term != 0 && next->start.term != last.term)) {
+    if (!MUTANT(wal_segment_gap_ignored) &&
+        (segment->end != next->previous_end || next->start.index != last.index ||
+         (last.term != 0 && next->start.term != last.term))) {
         return wal__refuse_segment(opening, ERR_CORRUPT, next->sequence, 0,
                                    "the segment does not begin where the one before it ends");
     }
@@ -289,7 +291,7 @@ static int wal_opening_last(struct wal_opening *opening, struct wal_segment *seg
     if (error != 0) {
         return error;
     }
-    if (search.durable_to > segment->end) {
+    if (search.durable_to > segment->end && !MUTANT(wal_corruption_cut_as_torn_tail)) {
         uint64_t bad_at = check.valid ? segment->end : check.bad_at;
         const char *what = !check.valid ? check.what
                            : check.header.durable_to > segment->end

@@ -5,6 +5,7 @@
 #include "raft/wal/wal_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -188,12 +189,14 @@ int wal__replay_group(struct wal_replay *replay, struct wal_stream *stream,
             error = wal_replay_entry(replay, stream, &header, segment->sequence, at);
             break;
         case WAL_RECORD_TRUNCATE:
-            error = wal_replay_truncate(replay, header.index, at);
+            error = MUTANT(wal_truncation_not_replayed)
+                        ? 0
+                        : wal_replay_truncate(replay, header.index, at);
             break;
         case WAL_RECORD_HARD_STATE:
             error = wal__stream_view(stream, at + WAL_RECORD_HEADER_BYTES, WAL_HARD_STATE_BYTES,
                                      &bytes);
-            if (error == 0) {
+            if (error == 0 && !MUTANT(wal_vote_not_recovered)) {
                 wal_hard_state_decode(bytes, &replay->hard_state);
             }
             break;
@@ -214,9 +217,10 @@ int wal__replay_finish(struct wal_replay *replay)
     if (replay->missing_until > base.index || replay->base_term != base.term) {
         return wal_replay_bad(replay, 0, "the log does not hold the entries after its base");
     }
-    if (found->term < promised->term ||
-        (found->term == promised->term && promised->voted_for != 0 &&
-         found->voted_for != promised->voted_for)) {
+    if (!MUTANT(wal_lost_vote_ignored) &&
+        (found->term < promised->term ||
+         (found->term == promised->term && promised->voted_for != 0 &&
+          found->voted_for != promised->voted_for))) {
         return wal_replay_bad(replay, 0, "the log's hard state is older than its base's");
     }
     ASSERT_CMP(replay->index->last.index, ==, replay->last.index);

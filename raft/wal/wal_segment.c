@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -202,7 +203,7 @@ int wal__segment_begin(struct wal *wal, uint64_t group_bytes, uint64_t sequence,
     }
     segment->header = (struct wal_segment_header){
         .sequence = sequence,
-        .salt = rng_next(&wal->rng),
+        .salt = MUTANT(wal_salt_reused) ? 1 : rng_next(&wal->rng),
         .file_bytes = file_bytes,
         .start = start,
         .flags = flags,
@@ -217,7 +218,7 @@ int wal__segment_begin(struct wal *wal, uint64_t group_bytes, uint64_t sequence,
     char name[WAL_NAME_BYTES_MAX];
     wal__name(name, sequence, WAL_SEGMENT_SUFFIX);
     int error = wal_segment_file(wal, name, file_bytes, segment);
-    if (error == 0) {
+    if (error == 0 && !MUTANT(wal_segment_name_not_synced)) {
         error = wal->vfs->sync_dir(wal->vfs->context, wal->dir);
     }
     if (error == 0) {
@@ -309,7 +310,7 @@ static int wal_retired_recycle(struct wal *wal)
         struct wal_segment *segment = NULL;
         pthread_mutex_lock(&wal->lock);
         for (size_t i = 0; i < wal->retired_count; i++) {
-            if (wal->retired[i]->reader_count == 0) {
+            if (wal->retired[i]->reader_count == 0 || MUTANT(wal_recycles_segment_in_use)) {
                 segment = wal->retired[i];
                 wal->retired[i] = wal->retired[--wal->retired_count];
                 break;

@@ -7,6 +7,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/mutant.h"
 #include "proto/command.h"
 
 #include <inttypes.h>
@@ -147,7 +148,7 @@ static int run_cas(struct kv_machine *machine, const struct op *op, struct op_re
     if (error != 0) {
         return error;
     }
-    if (row.row.version != op->expected_version) {
+    if (row.row.version != op->expected_version && !MUTANT(cas_ignores_version)) {
         result->error = ERR_VERSION_MISMATCH;
         result->version = row.row.version;
     } else {
@@ -251,6 +252,9 @@ static int run_with_session(struct block_run *block, const struct op *op, uint32
     case SESSION_EXECUTE:
         break;
     case SESSION_REPEAT:
+        if (MUTANT(retry_executed_again)) {
+            return run(machine, op, result);
+        }
         result->error = err_from_wire(kept->code);
         result->version = kept->version;
         return 0;
@@ -282,7 +286,9 @@ static int run_op(struct block_run *block, const struct op *op, uint32_t fingerp
                   struct op_result *result)
 {
     const struct shard_record *record = kv__shard(block->machine, op->shard);
-    result->error = record == NULL ? ERR_WRONG_GROUP : kv__serves(block->machine, record);
+    result->error = record == NULL                        ? ERR_WRONG_GROUP
+                    : MUTANT(write_skips_ownership_check) ? 0
+                                                          : kv__serves(block->machine, record);
     if (result->error != 0) {
         block->flags |= KV_RESULT_REFUSED;
         return 0;
@@ -290,7 +296,7 @@ static int run_op(struct block_run *block, const struct op *op, uint32_t fingerp
     if (block->header->client_id == 0) {
         return run(block->machine, op, result);
     }
-    if (block->header->age_ms > COMMAND_AGE_MS_MAX) {
+    if (block->header->age_ms > COMMAND_AGE_MS_MAX && !MUTANT(expired_command_executed)) {
         result->error = ERR_SESSION_EXPIRED;
         return 0;
     }
@@ -318,7 +324,9 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
         ops[i] = (struct coming_op){.op.kind = OP_PUT};
         ops[i].error = block_next(reader, &ops[i].op);
         if (ops[i].error == 0) {
-            ops[i].fingerprint = crc32c_extend(0, start, (size_t)(reader->reader.at - start));
+            ops[i].fingerprint = MUTANT(fingerprint_omits_value)
+                                     ? crc32c_extend(0, ops[i].op.key.data, ops[i].op.key.size)
+                                     : crc32c_extend(0, start, (size_t)(reader->reader.at - start));
         }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             shards[shard_count++] = ops[i].op.shard;
@@ -336,7 +344,7 @@ static uint32_t ops_applied_before(const struct kv_machine *machine,
 {
     bool next =
         command->position.index == machine->partial_index && ordinal == machine->partial_count;
-    return next ? machine->partial_ops : 0;
+    return next && !MUTANT(operation_applied_again_after_crash) ? machine->partial_ops : 0;
 }
 
 int kv__apply_block(struct kv_machine *machine, const struct sm_command *command, uint32_t ordinal)
@@ -371,7 +379,8 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
             error = run_op(&block, &coming->op, coming->fingerprint, &result);
         }
         if (error == 0 && machine->overlay.copied_bytes > machine->options.copied_bytes_max) {
-            error = kv__barrier(machine, command->position.index, ordinal, i + 1);
+            error = kv__barrier(machine, command->position.index, ordinal,
+                                MUTANT(barrier_omits_last_operation) ? i : i + 1);
         }
         if (error != 0) {
             return error;
@@ -394,7 +403,8 @@ static bool is_undecided(const struct kv_machine *machine, const struct op *op,
                          const struct kv_row_view *row)
 {
     enum txn_lock lock = txn_table_lock(&machine->txns, op->shard, op->key);
-    return lock == TXN_LOCKED || (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
+    return (lock == TXN_LOCKED && !MUTANT(get_ignores_lock)) ||
+           (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
 }
 
 /* Appends one get's result. A value that does not fit any more is answered BUSY: it was not read,
@@ -404,9 +414,14 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
 {
     struct op_result result = {0};
     struct kv_row_view row = {0};
-    struct row_lookup *lookup = kv__reads_next(machine);
+    bool skip = MUTANT(get_returns_neighbor_value) &&
+                (kv__shard(machine, op->shard) == NULL ||
+                 kv__serves(machine, kv__shard(machine, op->shard)) != 0);
+    struct row_lookup *lookup = skip ? NULL : kv__reads_next(machine);
     const struct shard_record *record = kv__shard(machine, op->shard);
-    result.error = record == NULL ? ERR_WRONG_GROUP : kv__serves(machine, record);
+    result.error = record == NULL                       ? ERR_WRONG_GROUP
+                   : MUTANT(read_skips_ownership_check) ? 0
+                                                        : kv__serves(machine, record);
     if (result.error != 0) {
         *flags |= KV_RESULT_REFUSED;
     } else {

@@ -4,6 +4,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "shardkv/machine/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
@@ -174,7 +175,8 @@ static bool is_whole(struct mover *mover, struct task *task, const struct mover_
 {
     bool may_be_empty = task->verb == MOVER_CHANGES || task->verb == MOVER_HISTORY ||
                         (task->verb == MOVER_READ_LIVE && reply->end);
-    bool whole = crc32c_extend(0, reply->rows.data, reply->rows.size) == reply->rows_crc32c &&
+    bool whole = (crc32c_extend(0, reply->rows.data, reply->rows.size) == reply->rows_crc32c ||
+                  MUTANT(chunk_not_verified)) &&
                  (reply->rows.size > 0 || may_be_empty);
     if (!whole) {
         metric_add(&move_chunk_damaged_count, 1);
@@ -291,7 +293,9 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
     task->near = is_near(mover, task, reply);
     task->frozen = reply->end && reply->frozen;
     task->last_change = reply->to_change;
-    if (reply->to_change != task->after_change) { /* else nothing was changed */
+    /* else nothing was changed */
+    if (reply->to_change != task->after_change &&
+        !(MUTANT(last_changes_not_copied) && task->frozen)) {
         propose_changes(mover, task, reply);
     }
     if (task->frozen) { /* everybody waits: what comes next is asked for while these get into the log */

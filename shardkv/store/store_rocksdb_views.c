@@ -9,6 +9,7 @@
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include "base/metrics.h"
+#include "base/mutant.h"
 
 #include <stdlib.h>
 
@@ -36,7 +37,7 @@ struct store_iterator {
 rocksdb_readoptions_t *store__scan_options(void)
 {
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_ignore_range_deletions(read, 1);
+    rocksdb_readoptions_set_ignore_range_deletions(read, !MUTANT(corrupt_sst_ends_scan));
     rocksdb_readoptions_set_verify_checksums(read, 1);
     rocksdb_readoptions_set_fill_cache(read, 0); /* a scan would push out what gets need */
     return read;
@@ -75,7 +76,8 @@ static struct store_iterator *take_aside(struct store__aside *aside, const struc
     pthread_mutex_lock(&aside->mutex);
     for (size_t i = aside->count; i > 0 && found == NULL; i--) {
         const struct store_iterator *other = aside->iterators[i - 1];
-        if (other->view == view && bytes_compare(buf_view(&other->from), from) <= 0 &&
+        if ((other->view == view || MUTANT(iterator_of_another_view_reused)) &&
+            bytes_compare(buf_view(&other->from), from) <= 0 &&
             bytes_compare(from, buf_view(&other->to)) <= 0) {
             found = take_out(aside, i - 1);
         }
@@ -201,7 +203,9 @@ struct store_iterator *store__iterator_create(void *store, const struct store_vi
     count_nothing();
     if (iterator != NULL) {
         metric_add(&store_iterators_resumed_count, 1);
-        set_bounds(iterator, from, to);
+        if (!MUTANT(reused_iterator_keeps_bounds)) {
+            set_bounds(iterator, from, to);
+        }
     } else {
         iterator = make_iterator(db, view, from, to);
         iterator->view = is_piece ? view : NULL;

@@ -5,7 +5,6 @@
  *   raft_suite --test NAME --seeds K       K seeds, from --seed (default 1) on
  *   raft_suite                             every course test with seed 1; at most 600 s of virtual time in all
  *   raft_suite --test Planted              every planted fault is found by the swarm within some seeds
- *   raft_suite --test Swarm --must-fail    with a core that was built with a fault: succeeds when the swarm finds it
  *   --trace                                everything that happens, on stderr
  *
  * Prints per run: name, virtual and real seconds, peers, RPCs, bytes, entries committed, seed. A
@@ -25,7 +24,6 @@
 enum {
     SUITE_SEEDS = 3,     /* a test's default: 1 .. 3 */
     SWARM_SEEDS = 500,   /* 1 .. 500 */
-    MUTANT_SEEDS = 3000, /* within which it must find a fault in the core */
     PLANTED_SEEDS = 400, /* within which the swarm must find a planted fault */
 };
 #define SUITE_LIMIT_NS (600 * SIM_S)
@@ -78,7 +76,6 @@ struct arguments {
     uint64_t seed;
     uint64_t seeds;
     const char *plant;
-    bool must_fail;
     bool list;
     bool trace;
 };
@@ -205,22 +202,8 @@ static int run_planted(void)
     return missed > 0;
 }
 
-static int run_must_fail(const struct arguments *arguments)
-{
-    uint64_t seeds = arguments->seeds == 0 ? MUTANT_SEEDS : arguments->seeds;
-    if (is_found(SIM_PLANT_NONE, seeds)) {
-        printf("found, as it should be\n");
-        return 0;
-    }
-    (void)fprintf(stderr, "FAIL: %" PRIu64 " seeds of the swarm do not find the fault\n", seeds);
-    return 1;
-}
-
 static int run_named(const struct arguments *arguments)
 {
-    if (arguments->must_fail) {
-        return run_must_fail(arguments);
-    }
     if (strcmp(arguments->test, "Swarm") == 0) {
         return run_swarm(arguments);
     }
@@ -271,10 +254,6 @@ int main(int argc, char **argv)
          .value = &arguments.plant,
          .placeholder = "FAULT",
          .help = "Swarm: a fault to be planted."},
-        {.name = "must-fail",
-         .kind = FLAG_BOOL,
-         .value = &arguments.must_fail,
-         .help = "Swarm: succeed when a seed fails."},
         {.name = "list", .kind = FLAG_BOOL, .value = &arguments.list, .help = "List the tests."},
         {.name = "trace",
          .kind = FLAG_BOOL,

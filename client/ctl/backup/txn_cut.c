@@ -2,6 +2,7 @@
 #include "client/ctl/backup/txn_cut.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include <stdlib.h>
 
 struct included_change {
@@ -184,15 +185,21 @@ bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restor
         index_deferred(cut);
     }
     for (size_t i = 0; i < cut->included.count; i++) {
-        select_txn(cut, cut->included.items[i].txn, &selection);
+        if (!MUTANT(restore_splits_txn)) {
+            select_txn(cut, cut->included.items[i].txn, &selection);
+        }
     }
     if (point != NULL) {
-        select_locked(cut, point, &selection);
+        if (!MUTANT(restore_omits_unfinished_txn)) {
+            select_locked(cut, point, &selection);
+        }
     }
     for (size_t i = 0; i < selection.count; i++) { /* the selection grows meanwhile */
         struct deferred_change *selected = &cut->deferred.items[selection.items[i]];
         if (selected->previous != NULL) {
-            select_txn(cut, selected->previous->txn, &selection);
+            if (!MUTANT(restore_omits_earlier_txn)) {
+                select_txn(cut, selected->previous->txn, &selection);
+            }
         }
         restore(context, selected->change);
         selected->change = NULL;
