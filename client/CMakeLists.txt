@@ -1,9 +1,4 @@
-skv_room(NAME client
-    SOURCES client.c client_blocking.c client_connection.c client_groups.c client_many.c client_rpc.c controller_client.c controller_watch.c
-            cluster_snapshot.c scan_pin.c snapshot_protocol.c
-            controller_identity.c router_identity.c
-            router.c router_check.c router_config.c router_group.c router_reply.c
-            scan.c scan_fetch.c scan_lanes.c scan_merge.c scan_range.c snapshot.c timers.c transaction.c watch.c watch_groups.c watch_parts.c watch_places.c watch_token.c txn_across.c
+skv_room(NAME client EXCEPT "^(ctl|examples)/"
     USES base proto rpc)
 skv_binary(NAME shardctl
     SOURCES ctl/backup/catalog.c ctl/backup/class_rows.c ctl/backup/command.c ctl/backup/filler.c ctl/backup/folder_check.c

@@ -1,4 +1,5 @@
-# skv_room(NAME <path> SOURCES ... USES <rooms> [LIBRARIES ...])
+# skv_room(NAME <path> [EXCEPT <regex>] USES <rooms> [LIBRARIES ...])
+#   Its sources are all .c files below <path>, except main.c and those whose path matches EXCEPT.
 #   One static library a room. <path> is the folder from the root ("raft/core"); its target is the same with '-' for '/'.
 #   (As part of another project, which may have a 'client' of its own, 'shardkv-room-' stands before it.) Files include
 #   each other as "room/file.h". The only include directory of a room is build/rooms/<target>, which holds a link to that
@@ -30,10 +31,15 @@ function(skv__uses target scope)
 endfunction()
 
 function(skv_room)
-    cmake_parse_arguments(R "" "NAME" "SOURCES;USES;LIBRARIES" ${ARGN})
+    cmake_parse_arguments(R "" "NAME;EXCEPT" "GENERATED;USES;LIBRARIES" ${ARGN})
+    file(GLOB_RECURSE sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} *.c)
+    list(REMOVE_ITEM sources main.c)
+    if(R_EXCEPT)
+        list(FILTER sources EXCLUDE REGEX "${R_EXCEPT}")
+    endif()
     skv__room_target(${R_NAME} target)
     skv__room_view(${R_NAME})
-    add_library(${target} STATIC ${R_SOURCES})
+    add_library(${target} STATIC ${sources} ${R_GENERATED})
     target_include_directories(${target} PUBLIC ${PROJECT_BINARY_DIR}/rooms/${target})
     skv__uses(${target} PUBLIC ${R_USES})
     target_link_libraries(${target} PRIVATE ${R_LIBRARIES} Threads::Threads)

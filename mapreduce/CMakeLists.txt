@@ -1,5 +1,5 @@
 # Jobs and the files between map and reduce, for the worker and for shardctl.
-skv_room(NAME mapreduce SOURCES files.c folder.c groups.c job.c job_end.c job_rerun.c job_snapshot.c runs.c USES client base
+skv_room(NAME mapreduce EXCEPT "^(apps/|ctl/|find|input|moments|program|run[.]|share|slot|task|worker)" USES client base
     LIBRARIES PkgConfig::XXHASH)
 target_link_libraries(mapreduce PUBLIC PkgConfig::JANSSON)  # job.h has its types
 

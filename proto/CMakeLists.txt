@@ -39,11 +39,7 @@ add_custom_command(
 # Not our code, not our warnings.
 set_source_files_properties(${proto_tables} PROPERTIES COMPILE_OPTIONS -w)
 
-skv_room(NAME proto
-    SOURCES balance_plan.c command.c config.c config_codec.c descriptors.c fill_rows.c messages_admin.c messages_controller.c
-            messages_fill.c messages_kv.c messages_parts.c messages_peer.c messages_roles.c messages_scan.c messages_snapshot.c messages_standard.c messages_watch.c quota.c roles.c
-            instance_id.c row_sum.c shard_hash.c transaction.c wire.c
-            ${proto_tables} ${descriptors}
+skv_room(NAME proto GENERATED ${proto_tables} ${descriptors}
     USES base
     LIBRARIES nanopb::protobuf-nanopb-static PkgConfig::XXHASH)
 skv__room_target(proto target)

@@ -1,7 +1,6 @@
-set(ctl ${CMAKE_SOURCE_DIR}/client/ctl)
 # Files for load, one case a way of saving them.
-set(ctl_rows ${ctl}/encoding.c ${ctl}/jsonl.c ${ctl}/rows/guess.c ${ctl}/rows/json_rows.c ${ctl}/rows/pairs.c ${ctl}/rows/rows.c
-    ${ctl}/rows/source.c ${ctl}/rows/table.c)
+set(ctl_rows ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/guess.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/json_rows.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/pairs.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/rows.c
+    ${CMAKE_SOURCE_DIR}/client/ctl/rows/source.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/table.c)
 skv_test(NAME test_ctl_rows SOURCES unit/test_ctl_rows.c ${ctl_rows} USES client proto base LIBRARIES PkgConfig::JANSSON
     LABELS unit client TIMEOUT 120)
 # shardctl and Kv.Scan against real processes (skv_cluster_suite is in cluster.cmake).
@@ -20,24 +19,24 @@ skv_test(NAME test_ctl_health SOURCES unit/test_ctl_health.c unit/ctl_run.c USES
     LIBRARIES PkgConfig::JANSSON LABELS unit client ARGS $<TARGET_FILE:shardctl-bin> TIMEOUT 120)
 add_dependencies(test_ctl_health shardctl-bin)
 # What all commands share, without main().
-set(ctl_common ${ctl}/ctl.c ${ctl}/judge.c ${ctl}/view.c ${ctl}/words.c)
+set(ctl_common ${CMAKE_SOURCE_DIR}/client/ctl/ctl.c ${CMAKE_SOURCE_DIR}/client/ctl/judge.c ${CMAKE_SOURCE_DIR}/client/ctl/view.c ${CMAKE_SOURCE_DIR}/client/ctl/words.c)
 foreach(test judge words)
     skv_test(NAME test_ctl_${test} SOURCES unit/test_ctl_${test}.c ${ctl_common} USES client rpc proto base
         LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 endforeach()
-set(ctl_moves ${ctl}/moves.c ${ctl}/moves_history.c ${ctl}/moves_time.c)
+set(ctl_moves ${CMAKE_SOURCE_DIR}/client/ctl/moves.c ${CMAKE_SOURCE_DIR}/client/ctl/moves_history.c ${CMAKE_SOURCE_DIR}/client/ctl/moves_time.c)
 skv_test(NAME test_ctl_moves SOURCES unit/test_ctl_moves.c ${ctl_moves} ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
-skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${ctl}/top_screen.c ${ctl}/top_layout.c ${ctl_moves}
-    ${ctl}/encoding.c ${ctl_common}
+skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/client/ctl/top_screen.c ${CMAKE_SOURCE_DIR}/client/ctl/top_layout.c ${ctl_moves}
+    ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES proto base LABELS unit client TIMEOUT 30)
-skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${ctl}/output.c USES client base LABELS unit client TIMEOUT 30)
-set(ctl_backup_files ${ctl}/backup/catalog.c ${ctl}/backup/folder_check.c ${ctl}/backup/journal.c ${ctl}/backup/journal_file.c
-    ${ctl}/backup/manifest.c ${ctl}/backup/past.c ${ctl}/backup/place.c
-    ${ctl}/backup/place_bucket.c ${ctl}/backup/place_folder.c ${ctl}/backup/rate.c ${ctl}/backup/s3_access.c ${ctl}/backup/s3_client.c
-    ${ctl}/backup/s3_xml.c ${ctl}/backup/shard_copy.c ${ctl}/backup/shard_file.c ${ctl}/backup/shard_rows.c
-    ${ctl}/backup/spread.c ${ctl}/backup/txn_cut.c ${ctl}/backup/when.c)
+skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/client/ctl/output.c USES client base LABELS unit client TIMEOUT 30)
+set(ctl_backup_files ${CMAKE_SOURCE_DIR}/client/ctl/backup/catalog.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/folder_check.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal_file.c
+    ${CMAKE_SOURCE_DIR}/client/ctl/backup/manifest.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/past.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/place.c
+    ${CMAKE_SOURCE_DIR}/client/ctl/backup/place_bucket.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/place_folder.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/rate.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_access.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_client.c
+    ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_xml.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_copy.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_file.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_rows.c
+    ${CMAKE_SOURCE_DIR}/client/ctl/backup/spread.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/txn_cut.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/when.c)
 foreach(test files chain journal points s3 spread)
     skv_test(NAME test_backup_${test} SOURCES unit/test_backup_${test}.c ${ctl_backup_files} USES client proto base
         LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client TIMEOUT 60)
