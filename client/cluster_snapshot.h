@@ -18,7 +18,7 @@
 
 #include "base/array.h"
 #include "client/client_internal.h"
-#include "proto/roles.h"
+#include "proto/access.h"
 
 struct snapshot_shard {
     uint64_t group;   /* that served it; 0: the shard is not part of the snapshot */

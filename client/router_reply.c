@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "proto/quota.h"
+#include "proto/access.h"
 #include "proto/transaction.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -21,10 +21,10 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/access.h"
 #include "proto/config.h"
 #include "proto/key_sample.h"
 #include "proto/limits.h"
-#include "proto/roles.h"
 
 /* ---- parts ---- */
 

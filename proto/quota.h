@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/codec.h"
 #include "base/error.h"
+#include "proto/access.h"
 
 enum {
     QUOTA_USER_BYTES_MAX = 256,   /* as a user's name */
@@ -51,25 +52,6 @@ void quotas_encode(const struct quotas *quotas, struct buf *out);
 /* Into the place of what `quotas` held. False: that was none, and it holds nothing. */
 bool quotas_decode(struct reader *reader, struct quotas *quotas) MUST_USE;
 
-/* An operation over a rate is answered ERR_BUSY, 'not executed, try again', so that every library
- * does, and with this version: in how many milliseconds. RESULT_LOCKED is another one. */
-#define RESULT_SLOW_DOWN (1ull << 32)
-static inline uint64_t result_slow_down(uint32_t wait_ms)
-{
-    return RESULT_SLOW_DOWN + wait_ms;
-}
-/* One that would store more than a quota of bytes has room for is answered ERR_NO_SPACE, so that every
- * library takes it for not done, and with this version: trying again soon does not help. */
-#define RESULT_QUOTA_FULL 1ull
-/* 0: that is not what it was answered with. */
-static inline uint32_t result_wait_ms(int error, uint64_t version)
-{
-    return error == ERR_BUSY && version > RESULT_SLOW_DOWN &&
-                   version <= RESULT_SLOW_DOWN + UINT32_MAX
-               ? (uint32_t)(version - RESULT_SLOW_DOWN)
-               : 0;
-}
-
 /* "user 'shop'", "prefix 'orders/'" or "all keys", printable and cut to fit. */
 enum { QUOTA_NAME_TEXT_BYTES = 112 };
 void quota_name(const struct quota *quota, char out[QUOTA_NAME_TEXT_BYTES]);
@@ -97,6 +79,5 @@ const struct quota_use *quota_uses_find(const struct quota_uses *uses, const cha
 void quota_uses_encode(const struct quota_uses *uses, struct buf *out);
 /* Into an empty one. ERR_CORRUPT leaves it so. No bytes at all are no uses. */
 int quota_uses_decode(struct bytes bytes, struct quota_uses *out) MUST_USE;
-enum { QUOTA_USES_BYTES_MAX = 256 * 1024 };
 
 #endif

@@ -8,8 +8,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { FORMAT_FIRST = 1, FORMAT_QUOTAS = 2, FORMAT_FOUNDATION = 3 };
-
 /* ---- life ---- */
 
 void roles_init(struct roles *roles)
@@ -564,9 +562,9 @@ void roles_encode_first(const struct roles *roles, struct buf *out)
 
 void roles_encode(const struct roles *roles, struct buf *out)
 {
-    uint8_t format = roles->foundation != 0    ? FORMAT_FOUNDATION
-                     : roles->quotas.count > 0 ? FORMAT_QUOTAS
-                                               : FORMAT_FIRST;
+    uint8_t format = roles->foundation != 0    ? ROLES_FORMAT_FOUNDATION
+                     : roles->quotas.count > 0 ? ROLES_FORMAT_QUOTAS
+                                               : ROLES_FORMAT_FIRST;
     put_u8(out, format);
     put_varint(out, roles->version);
     put_u8(out, roles->enabled);
@@ -590,10 +588,10 @@ void roles_encode(const struct roles *roles, struct buf *out)
             put_sized(out, bytes_of(role->permissions[k].prefix, role->permissions[k].prefix_size));
         }
     }
-    if (format >= FORMAT_QUOTAS) {
+    if (format >= ROLES_FORMAT_QUOTAS) {
         quotas_encode(&roles->quotas, out);
     }
-    if (format == FORMAT_FOUNDATION) {
+    if (format == ROLES_FORMAT_FOUNDATION) {
         put_u64(out, roles->foundation);
         put_varint(out, roles->inherited_version);
     }
@@ -658,7 +656,7 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     struct roles read;
     roles_init(&read);
     uint8_t format = get_u8(&reader);
-    bool right = format >= FORMAT_FIRST && format <= FORMAT_FOUNDATION;
+    bool right = format >= ROLES_FORMAT_FIRST && format <= ROLES_FORMAT_FOUNDATION;
     read.version = get_varint(&reader);
     uint8_t enabled = get_u8(&reader);
     read.enabled = enabled == 1;
@@ -672,9 +670,9 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     for (uint64_t i = 0; right && i < count; i++) {
         right = get_role(&reader, &read);
     }
-    if (right && format == FORMAT_QUOTAS) {
+    if (right && format == ROLES_FORMAT_QUOTAS) {
         right = quotas_decode(&reader, &read.quotas) && read.quotas.count > 0;
-    } else if (right && format == FORMAT_FOUNDATION) {
+    } else if (right && format == ROLES_FORMAT_FOUNDATION) {
         right = quotas_decode(&reader, &read.quotas);
         read.foundation = get_u64(&reader);
         read.inherited_version = get_varint(&reader);
@@ -687,13 +685,4 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     roles_deinit(roles);
     *roles = read;
     return 0;
-}
-
-uint64_t roles_version_of(struct bytes bytes)
-{
-    struct reader reader = reader_of(bytes);
-    uint8_t format = get_u8(&reader);
-    bool right = format >= FORMAT_FIRST && format <= FORMAT_FOUNDATION;
-    uint64_t version = get_varint(&reader);
-    return right && !reader.failed ? version : 0;
 }

@@ -26,16 +26,11 @@ enum right {
 enum { RIGHTS_ALL = RIGHT_READ | RIGHT_WRITE | RIGHT_ADMIN | RIGHT_NODE };
 
 enum {
-    ROLES_NAME_BYTES_MAX = 256, /* with its NUL */
     ROLES_PREFIX_BYTES_MAX = 256,
     ROLES_USERS_MAX = 4096,
     ROLES_ROLES_MAX = 1024,
     ROLES_OF_USER_MAX = 32,
     ROLES_PERMISSIONS_MAX = 64, /* of one role */
-    ROLES_BYTES_MAX = 4 << 20,  /* all of it, encoded */
-    ROLES_SALT_BYTES = 16,      /* random */
-    ROLES_HASH_BYTES = 32,      /* SHA-256 of the salt and the token */
-    ROLES_TOKEN_BYTES = ROLES_SALT_BYTES + ROLES_HASH_BYTES,
 };
 
 #define ROLES_ADMIN "admin"
@@ -75,39 +70,6 @@ struct roles {
     struct quotas quotas;     /* hold whether or not rights are switched on */
 };
 
-/* What is asked for; the numbers travel. */
-enum roles_change_kind {
-    ROLES_ENABLE = 1,
-    ROLES_DISABLE = 2,
-    ROLES_USER_ADD = 3,    /* user, perhaps with a token */
-    ROLES_USER_DELETE = 4, /* user */
-    ROLES_USER_TOKEN = 5,  /* user, token; an empty one takes the former away */
-    ROLES_USER_GRANT = 6,  /* user, role */
-    ROLES_USER_REVOKE = 7, /* user, role */
-    ROLES_ROLE_ADD = 8,    /* role */
-    ROLES_ROLE_DELETE = 9, /* role; users lose it */
-    ROLES_ROLE_GRANT = 10, /* role, rights, prefix */
-    ROLES_ROLE_REVOKE = 11,
-    ROLES_QUOTA_SET = 12,    /* user or prefix, operations, bytes */
-    ROLES_QUOTA_REMOVE = 13, /* user or prefix */
-    ROLES_RESTORE = 14,      /* state: in the place of all that is there */
-};
-struct roles_change {
-    enum roles_change_kind kind;
-    char user[ROLES_NAME_BYTES_MAX];
-    char role[ROLES_NAME_BYTES_MAX];
-    uint32_t rights;
-    struct bytes prefix;
-    struct bytes token;  /* ROLES_TOKEN_BYTES, or none */
-    uint64_t operations; /* of a quota, as quotas_set takes them */
-    uint64_t bytes;
-    struct bytes state; /* roles_encode's */
-    /* Who asks, as the server that took the request has found out. "": nobody it knows. */
-    char by[ROLES_NAME_BYTES_MAX];
-    uint64_t at_ms;      /* when, by the clock of that server */
-    uint64_t foundation; /* of its group; 0: not known */
-};
-
 void roles_init(struct roles *roles);
 void roles_deinit(struct roles *roles);
 
@@ -129,13 +91,6 @@ const struct roles_user *roles_find_user(const struct roles *roles, const char *
  * WRITE. */
 uint32_t roles_rights(const struct roles *roles, const struct roles_user *user);
 
-/* Keys: those that begin with `prefix`, behind `after` and before `before`; empty: no such
- * bound. */
-struct roles_range {
-    struct bytes prefix;
-    struct bytes after;
-    struct bytes before;
-};
 /* The right to one key. */
 bool roles_may_key(const struct roles *roles, const struct roles_user *user, enum right right,
                    struct bytes key);
@@ -158,7 +113,5 @@ void roles_encode(const struct roles *roles, struct buf *out);
 void roles_encode_first(const struct roles *roles, struct buf *out);
 /* Into an inited state, in the place of what it holds. ERR_CORRUPT leaves it as it was. */
 int roles_decode(struct bytes bytes, struct roles *roles) MUST_USE;
-/* Only the version of encoded ones; 0 when they cannot be read. */
-uint64_t roles_version_of(struct bytes bytes);
 
 #endif

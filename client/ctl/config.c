@@ -9,6 +9,7 @@
 
 #include "base/vfs.h"
 #include "proto/methods.h"
+#include "proto/roles.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>

@@ -2,7 +2,7 @@
  * too late. */
 #include "router_fixture.h"
 
-#include "proto/quota.h"
+#include "proto/access.h"
 
 static void test_connection_lost_retries_under_the_same_sequence(void **state)
 {

@@ -1,0 +1,83 @@
+/* The parts of roles and quotas that appear in messages: a change request, size limits, and the
+ * results of an operation that exceeds a quota. policy/roles.h and policy/quota.h have the rules. */
+#ifndef PROTO_ACCESS_H
+#define PROTO_ACCESS_H
+
+#include "base/bytes.h"
+#include "base/error.h"
+
+enum {
+    ROLES_NAME_BYTES_MAX = 256, /* including the NUL */
+    ROLES_BYTES_MAX = 4 << 20,  /* all users, roles and quotas, encoded */
+    ROLES_SALT_BYTES = 16,      /* random */
+    ROLES_HASH_BYTES = 32,      /* SHA-256 of the salt and the token */
+    ROLES_TOKEN_BYTES = ROLES_SALT_BYTES + ROLES_HASH_BYTES,
+    QUOTA_USES_BYTES_MAX = 256 * 1024,
+};
+
+/* The keys that begin with `prefix` and sort after `after` and before `before`. An empty field is no bound. */
+struct roles_range {
+    struct bytes prefix;
+    struct bytes after;
+    struct bytes before;
+};
+
+/* The first byte of encoded roles; roles_encode() describes each format. */
+enum { ROLES_FORMAT_FIRST = 1, ROLES_FORMAT_QUOTAS = 2, ROLES_FORMAT_FOUNDATION = 3 };
+
+/* Returns the version of encoded roles without decoding the rest; 0 if they are unreadable. */
+uint64_t roles_version_of(struct bytes bytes);
+
+/* The numbers are part of the wire format. */
+enum roles_change_kind {
+    ROLES_ENABLE = 1,
+    ROLES_DISABLE = 2,
+    ROLES_USER_ADD = 3,    /* user, perhaps with a token */
+    ROLES_USER_DELETE = 4, /* user */
+    ROLES_USER_TOKEN = 5,  /* user, token; an empty one takes the former away */
+    ROLES_USER_GRANT = 6,  /* user, role */
+    ROLES_USER_REVOKE = 7, /* user, role */
+    ROLES_ROLE_ADD = 8,    /* role */
+    ROLES_ROLE_DELETE = 9, /* role; users lose it */
+    ROLES_ROLE_GRANT = 10, /* role, rights, prefix */
+    ROLES_ROLE_REVOKE = 11,
+    ROLES_QUOTA_SET = 12,    /* user or prefix, operations, bytes */
+    ROLES_QUOTA_REMOVE = 13, /* user or prefix */
+    ROLES_RESTORE = 14,      /* state: replaces everything */
+};
+struct roles_change {
+    enum roles_change_kind kind;
+    char user[ROLES_NAME_BYTES_MAX];
+    char role[ROLES_NAME_BYTES_MAX];
+    uint32_t rights;
+    struct bytes prefix;
+    struct bytes token;  /* ROLES_TOKEN_BYTES, or none */
+    uint64_t operations; /* of a quota, as quotas_set takes them */
+    uint64_t bytes;
+    struct bytes state; /* roles_encode's */
+    /* The caller, as authenticated by the server that received the request; "" if unknown. */
+    char by[ROLES_NAME_BYTES_MAX];
+    uint64_t at_ms;      /* when, by the clock of that server */
+    uint64_t foundation; /* the instance ID of its group; 0 if unknown */
+};
+
+/* An operation that exceeds a rate limit fails with ERR_BUSY, which every client retries. Its version
+ * field is this value plus the milliseconds to wait. RESULT_LOCKED is another such version. */
+#define RESULT_SLOW_DOWN (1ull << 32)
+static inline uint64_t result_slow_down(uint32_t wait_ms)
+{
+    return RESULT_SLOW_DOWN + wait_ms;
+}
+/* An operation that would exceed a storage quota fails with ERR_NO_SPACE, which every client treats as
+ * not executed. This version tells the client that an early retry is useless. */
+#define RESULT_QUOTA_FULL 1ull
+/* Returns 0 if the result is not a rate limit. */
+static inline uint32_t result_wait_ms(int error, uint64_t version)
+{
+    return error == ERR_BUSY && version > RESULT_SLOW_DOWN &&
+                   version <= RESULT_SLOW_DOWN + UINT32_MAX
+               ? (uint32_t)(version - RESULT_SLOW_DOWN)
+               : 0;
+}
+
+#endif
