@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "raft/node/log_entry.h"
-#include "raft/node/node.h"
+#include "raft/node/replica_types.h"
 
 #include <inttypes.h>
 #include <stdio.h>

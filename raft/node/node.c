@@ -15,21 +15,6 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-struct node_options node_options_default(void)
-{
-    return (struct node_options){
-        .tick_ns = 10 * NS_PER_MS,
-        .election_ticks = 30,
-        .heartbeat_ticks = 10,
-        .mailbox_bytes_max = 64ull * 1024 * 1024,
-        .mailbox_items_max = 65536,
-        .entry_bytes_max = 1024 * 1024,
-        .flush_log_bytes = 64ull * 1024 * 1024,
-        .segment_bytes = 16ull * 1024 * 1024,
-        .cache_bytes_max = 8ull * 1024 * 1024,
-    };
-}
-
 /* ---- what the replica calls ------------------------------------------------------------------ */
 
 static void env_send(void *context, uint64_t peer, struct buf *frame, bool replies)

@@ -24,6 +24,21 @@ METRIC(raft_election_count, COUNTER, "elections that this replica stood for")
 METRIC(raft_leader_change_count, COUNTER,
        "times that a leader was there, after none or another one")
 
+struct node_options node_options_default(void)
+{
+    return (struct node_options){
+        .tick_ns = 10 * NS_PER_MS,
+        .election_ticks = 30,
+        .heartbeat_ticks = 10,
+        .mailbox_bytes_max = 64ull * 1024 * 1024,
+        .mailbox_items_max = 65536,
+        .entry_bytes_max = 1024 * 1024,
+        .flush_log_bytes = 64ull * 1024 * 1024,
+        .segment_bytes = 16ull * 1024 * 1024,
+        .cache_bytes_max = 8ull * 1024 * 1024,
+    };
+}
+
 struct replica_options replica_options_default(void)
 {
     struct node_options node = node_options_default();

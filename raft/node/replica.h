@@ -40,7 +40,7 @@
 
 #include "base/clock.h"
 #include "base/vfs.h"
-#include "raft/node/node.h"
+#include "raft/node/replica_types.h"
 
 enum {
     REPLICA_READS_WAITING_MAX = 65536, /* over it ERR_BUSY */
