@@ -16,7 +16,7 @@
 #ifndef AUTH_AUTH_H
 #define AUTH_AUTH_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/config.h"
 #include "proto/roles.h"
 #include "rpc/rpc.h"

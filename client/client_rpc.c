@@ -2,7 +2,7 @@
 #include "client/client_rpc.h"
 
 #include "base/codec.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "rpc/rpc.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -16,7 +16,7 @@
 #ifndef CLIENT_CLUSTER_SNAPSHOT_H
 #define CLIENT_CLUSTER_SNAPSHOT_H
 
-#include "base/array.h"
+#include "base/containers/array.h"
 #include "client/client_internal.h"
 #include "proto/access.h"
 

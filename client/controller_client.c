@@ -15,7 +15,7 @@
 #include "client/controller_internal.h"
 
 #include "base/assert.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "client/client_rpc.h"
 #include "proto/instance_id.h"

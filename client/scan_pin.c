@@ -2,7 +2,7 @@
 #include "client/scan_pin.h"
 
 #include "base/assert.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 
 #include <stdlib.h>
 

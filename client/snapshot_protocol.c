@@ -7,10 +7,10 @@
  *   or a committed transaction is still prepared */
 #include "client/snapshot_protocol.h"
 
-#include "base/array.h"
+#include "base/containers/array.h"
 #include "base/assert.h"
 #include "base/rng.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 

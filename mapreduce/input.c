@@ -3,7 +3,7 @@
 #include "mapreduce/task.h"
 
 #include "base/codec.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "proto/methods.h"

@@ -3,7 +3,7 @@
 #include "mapreduce/program.h"
 
 #include "base/clock.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -3,8 +3,8 @@
 
 #include "base/clock.h"
 #include "base/codec.h"
-#include "base/queue.h"
-#include "base/thread.h"
+#include "base/threads/queue.h"
+#include "base/threads/thread.h"
 #include "mapreduce/runs.h"
 #include "rpc/rpc.h"
 

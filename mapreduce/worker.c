@@ -1,8 +1,8 @@
 /* shardkv-worker: runs tasks of jobs (mapreduce/slot.h). The program's own copies that run one task each begin here,
  * too (mapreduce/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/log.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "mapreduce/share.h"
 #include "mapreduce/slot.h"
 

@@ -5,7 +5,7 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/log.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include <gnutls/abstract.h>
 #include <gnutls/gnutls.h>

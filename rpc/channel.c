@@ -7,7 +7,7 @@
  *
  * A connection is the core's channel. When the process has new certificates, the channel's next
  * call makes a new one; who is under way holds the former one, which closes behind the last. */
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "rpc/rpc_internal.h"
 #include <arpa/inet.h>

@@ -5,7 +5,7 @@
  * was surely not executed, a lost connection may have been): so a failure carries the exact error
  * as trailing metadata too. A peer that does not send it is judged by its status alone, on the
  * careful side. */
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "rpc/rpc_internal.h"
 #include <grpc/byte_buffer_reader.h>
 #include <stdio.h>

@@ -8,7 +8,7 @@
  * channels, then the queues, the threads, the core. Nothing may be started on a queue that was shut
  * down, and nothing can be: whoever starts something holds a server or a channel. */
 #include "base/log.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "rpc/rpc_internal.h"
 #include <grpc/support/log.h>
 #include <string.h>

@@ -4,8 +4,8 @@
  * Invariants under the lock: `at` is a timer's index in the heap, or HEAP_NO_INDEX;
  * `running` is the timer whose `fire` is being called (without the lock), and only the thread sets
  * or clears it. A timer being destroyed is closing: it never enters the heap again. */
-#include "base/heap.h"
-#include "base/thread.h"
+#include "base/containers/heap.h"
+#include "base/threads/thread.h"
 #include "rpc/rpc_internal.h"
 
 struct rpc_timer {

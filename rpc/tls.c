@@ -14,8 +14,8 @@
  * changed under it. Nothing else is locked within it. */
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/thread.h"
-#include "base/vfs.h"
+#include "base/threads/thread.h"
+#include "base/vfs/vfs.h"
 #include "rpc/rpc_internal.h"
 #include <assert.h>
 #include <dlfcn.h>

@@ -6,7 +6,7 @@
 #include "base/bytes.h"
 #include "base/codec.h"
 #include "base/log.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "proto/messages.h"
 #include "proto/methods.h"
 #include "raft/node/node.h"

@@ -14,7 +14,7 @@
 #ifndef SHARDCTRLER_CONFIG_MACHINE_H
 #define SHARDCTRLER_CONFIG_MACHINE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/config.h"
 #include "raft/node/state_machine.h"
 

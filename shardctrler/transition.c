@@ -21,7 +21,7 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "shardctrler/rebalance.h"
 #include <inttypes.h>

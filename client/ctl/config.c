@@ -7,7 +7,7 @@
 #include "client/ctl/config_groups.h"
 #include "client/ctl/roles_lost.h"
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/methods.h"
 #include "proto/roles.h"
 #include <inttypes.h>

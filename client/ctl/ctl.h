@@ -5,7 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/clock.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "client/controller_client.h"
 #include "client/shardkv.h"
 #include "proto/messages.h"

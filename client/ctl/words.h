@@ -4,7 +4,7 @@
 #define CLIENT_CTL_WORDS_H
 
 #include "base/error.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 
 /* argv with flags of other tools as those of `flags`: --endpoints as --controllers, -w json as
  * --json. gives *out, an array that NULL ends; its words are argv's or static. What stands

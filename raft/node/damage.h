@@ -4,7 +4,7 @@
 #ifndef RAFT_NODE_DAMAGE_H
 #define RAFT_NODE_DAMAGE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 enum { DAMAGE_REASON_BYTES_MAX = 512 }; /* with NUL */
 

@@ -19,7 +19,7 @@
 #define RAFT_NODE_IDENTITY_H
 
 #include "base/error.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "raft/core/types.h"
 
 enum { IDENTITY_PEERS_MAX = 2 * RAFT_MEMBERS_MAX };

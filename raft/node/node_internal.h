@@ -8,7 +8,7 @@
 #ifndef RAFT_NODE_NODE_INTERNAL_H
 #define RAFT_NODE_NODE_INTERNAL_H
 
-#include "base/queue.h"
+#include "base/threads/queue.h"
 #include "proto/limits.h"
 #include "raft/node/node.h"
 #include "raft/node/replica.h"

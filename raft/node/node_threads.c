@@ -20,7 +20,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
  * special. The file `identity` follows it. */
 #include "raft/node/recover_command.h"
 
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
 #include "raft/node/attachment.h"

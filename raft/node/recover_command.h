@@ -3,7 +3,7 @@
 #ifndef RAFT_NODE_RECOVER_COMMAND_H
 #define RAFT_NODE_RECOVER_COMMAND_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "raft/core/types.h"
 
 #include <stdio.h>

@@ -39,7 +39,7 @@
 #define RAFT_NODE_REPLICA_H
 
 #include "base/clock.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "raft/node/replica_types.h"
 
 enum {

@@ -5,7 +5,7 @@
 
 #include "base/clock.h"
 #include "base/error.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/node_level.h"
 #include "raft/core/core.h"
 #include "raft/node/state_machine.h"

@@ -14,7 +14,7 @@
 #define RAFT_NODE_SERVER_MAIN_H
 
 #include "auth/auth.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 

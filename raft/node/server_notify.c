@@ -2,7 +2,7 @@
  * every server needs. */
 #include "raft/node/server_notify.h"
 
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "base/log.h"
 
 #include <errno.h>

@@ -5,8 +5,8 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/metrics.h"
-#include "base/queue.h"
-#include "base/thread.h"
+#include "base/threads/queue.h"
+#include "base/threads/thread.h"
 
 #include <dlfcn.h>
 #include <errno.h>

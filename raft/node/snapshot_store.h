@@ -24,7 +24,7 @@
 #ifndef RAFT_NODE_SNAPSHOT_STORE_H
 #define RAFT_NODE_SNAPSHOT_STORE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "raft/node/state_machine.h"
 
 enum { SNAPSHOT_HEADER_BYTES = 24 };

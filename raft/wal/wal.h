@@ -18,7 +18,7 @@
 #define RAFT_WAL_WAL_H
 
 #include "base/error.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "raft/core/types.h"
 
 struct wal;

@@ -5,7 +5,7 @@
 #ifndef SHARDKV_MACHINE_IMPORTED_CHANGES_H
 #define SHARDKV_MACHINE_IMPORTED_CHANGES_H
 
-#include "base/array.h"
+#include "base/containers/array.h"
 #include "shardkv/machine/change_log.h"
 
 /* A shard's changes after number `gone` and up to `last`; none if the two are equal. */

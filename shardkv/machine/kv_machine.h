@@ -17,7 +17,7 @@
 #ifndef SHARDKV_MACHINE_KV_MACHINE_H
 #define SHARDKV_MACHINE_KV_MACHINE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/key_sample.h"
 #include "proto/transaction.h"
 #include "raft/node/state_machine.h"

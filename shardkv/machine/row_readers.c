@@ -3,7 +3,7 @@
 #include "shardkv/machine/row_readers.h"
 
 #include "base/assert.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "shardkv/machine/keys.h"
 
 #include <pthread.h>

@@ -6,7 +6,7 @@
 #ifndef SHARDKV_MOVE_MOVE_SERVICE_H
 #define SHARDKV_MOVE_MOVE_SERVICE_H
 
-#include "base/worker.h"
+#include "base/threads/worker.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"

@@ -4,7 +4,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
-#include "base/yield.h"
+#include "base/threads/yield.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/mover.h"
 

@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "client/controller_client.h"
 #include "proto/instance_id.h"
 #include "proto/messages.h"

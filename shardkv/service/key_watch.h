@@ -13,7 +13,7 @@
 #define SHARDKV_SERVICE_KEY_WATCH_H
 
 #include "base/clock.h"
-#include "base/worker.h"
+#include "base/threads/worker.h"
 #include "proto/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"

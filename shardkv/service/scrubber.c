@@ -4,7 +4,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "shardkv/machine/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 

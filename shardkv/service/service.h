@@ -7,7 +7,7 @@
 #ifndef SHARDKV_SERVICE_SERVICE_H
 #define SHARDKV_SERVICE_SERVICE_H
 
-#include "base/worker.h"
+#include "base/threads/worker.h"
 #include "proto/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"

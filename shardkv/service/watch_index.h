@@ -8,7 +8,7 @@
 #define SHARDKV_SERVICE_WATCH_INDEX_H
 
 #include "base/bytes.h"
-#include "base/hash_table.h"
+#include "base/containers/hash_table.h"
 #include "proto/limits.h"
 #include "proto/messages.h"
 

@@ -2,7 +2,7 @@
  * nor a stdio stream. */
 #include "shardkv/store/store_assert.h"
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #undef NDEBUG /* otherwise assert.h does not declare __assert_fail */
 #include <assert.h>

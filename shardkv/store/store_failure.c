@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "shardkv/store/store_assert.h"
 
 #include <pthread.h>

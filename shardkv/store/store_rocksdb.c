@@ -17,7 +17,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 

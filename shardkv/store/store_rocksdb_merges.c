@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/metrics.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <stdlib.h>

@@ -14,7 +14,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "base/rng.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"

@@ -4,7 +4,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/error.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "proto/limits.h"
 #include <stdarg.h>
 #include <stdlib.h>

@@ -8,7 +8,7 @@
  * administrator for all). Requests are as empty as can be, so what is let in changes nothing.
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "proto/messages.h"
 #include "proto/messages_snapshot.h"
 #include "proto/methods.h"

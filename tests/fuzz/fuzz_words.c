@@ -2,7 +2,7 @@
  * of the command line and of the linearizability checker. First byte says which reader. */
 #include "fuzz/fuzz.h"
 
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "client/ctl/encoding.h"
 #include "client/ctl/jsonl.h"
 #include "lin/history_json.h"

@@ -2,7 +2,7 @@
 #include "fuzz/service_host.h"
 
 #include "base/assert.h"
-#include "base/worker.h"
+#include "base/threads/worker.h"
 #include "proto/messages.h"
 
 #include <stdio.h>

@@ -5,7 +5,7 @@
 #ifndef TESTS_LIB_FAKE_STORE_H
 #define TESTS_LIB_FAKE_STORE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "shardkv/store/store.h"
 
 struct fake_store;

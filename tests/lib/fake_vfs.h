@@ -15,7 +15,7 @@
 #define TESTS_LIB_FAKE_VFS_H
 
 #include "base/rng.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #define FAKE_SECTOR_BYTES 512u
 

@@ -1,7 +1,7 @@
 /* lin_generate: prints a generated history as JSON lines, as it was made or with one mutation. For
  * trying lincheck. */
 #include "base/clock.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "lin/generate.h"
 
 #include <stdio.h>

@@ -8,7 +8,7 @@
 #ifndef TESTS_NODE_KV_MACHINE_H
 #define TESTS_NODE_KV_MACHINE_H
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "node/harness.h"
 
 enum kv_kind { KV_PUT = 1, KV_APPEND, KV_GET };

@@ -9,7 +9,7 @@
  *
  * Prints per run: name, virtual and real seconds, peers, RPCs, bytes, entries committed, seed. A
  * failure prints the seed and the command that replays it and ends with status 1. */
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "raft/sim_report.h"
 #include "raft/suite.h"
 #include "raft/swarm.h"

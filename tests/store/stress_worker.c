@@ -1,6 +1,6 @@
 /* The process that owns the store. See stress.h. */
 #include "base/assert.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "shardkv/store/store_failure.h"
 #include "store/faults.h"
 #include "store/stress.h"

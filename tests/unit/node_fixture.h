@@ -13,7 +13,7 @@
 #include <cmocka.h>
 
 #include "base/clock.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "node/kv_machine.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"

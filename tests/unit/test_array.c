@@ -1,7 +1,7 @@
 /* The growable array: growth, zero fill, overflow, and a comparison with a fixed array. */
 #include "unit/base_test.h"
 
-#include "base/array.h"
+#include "base/containers/array.h"
 #include "base/rng.h"
 
 struct pair {

@@ -2,7 +2,7 @@
 #include "unit/base_test.h"
 
 #include "base/bytes.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "monitor/exporter.h"
 #include "rpc/certificates.h"
 

@@ -3,7 +3,7 @@
 #include "unit/base_test.h"
 
 #include "base/clock.h"
-#include "base/flags.h"
+#include "base/flags/flags.h"
 
 static struct settings {
     bool tls;

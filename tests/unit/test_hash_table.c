@@ -1,7 +1,7 @@
 /* The hash table: duplicates, misuse, and a comparison with a list, including iteration order. */
 #include "unit/base_test.h"
 
-#include "base/hash_table.h"
+#include "base/containers/hash_table.h"
 #include "base/rng.h"
 
 enum { KEY_COUNT = 300, STEPS = 10000 };

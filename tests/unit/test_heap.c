@@ -1,7 +1,7 @@
 /* The heap: order, reported indexes, misuse, and a comparison with a linear search. */
 #include "unit/base_test.h"
 
-#include "base/heap.h"
+#include "base/containers/heap.h"
 #include "base/rng.h"
 
 enum { ITEM_COUNT = 200, STEPS = 20000, KEY_INVALID = -1 };

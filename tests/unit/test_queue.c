@@ -2,7 +2,7 @@
 #include "unit/base_test.h"
 
 #include "base/clock.h"
-#include "base/queue.h"
+#include "base/threads/queue.h"
 
 #include <pthread.h>
 #include <sched.h>

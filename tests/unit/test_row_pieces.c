@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "lib/fake_store.h"
 #include "shardkv/store/row_pieces.h"
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* Certificates that are replaced while servers and clients run: files that are written anew, and
  * links that are switched. Renewals are told by what a new connection ends with. */
 #include "base/log.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "rpc/certificates.h"
 #include "rpc/world.h"
 #include <dlfcn.h>

@@ -2,7 +2,7 @@
 #include "raft/node/server_unlink.h"
 
 #include "base/clock.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -10,7 +10,7 @@
 #include "base/codec.h"
 #include "base/metrics.h"
 #include "base/rng.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "lib/fake_store.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"

@@ -10,7 +10,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/rng.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <dirent.h>

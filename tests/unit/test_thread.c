@@ -1,7 +1,7 @@
 /* base/thread: what a thread is born with. */
 #include "unit/base_test.h"
 
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include <signal.h>
 #include <string.h>
 #include <sys/resource.h>

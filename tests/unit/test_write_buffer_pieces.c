@@ -9,7 +9,7 @@
 
 #include "base/codec.h"
 #include "base/rng.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 #include "lib/fake_store.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_keys.h"

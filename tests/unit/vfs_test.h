@@ -4,7 +4,7 @@
 
 #include "unit/base_test.h"
 
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include <stdio.h>
 

@@ -2,7 +2,7 @@
 #ifndef CLIENT_CTL_BACKUP_CLASS_ROWS_H
 #define CLIENT_CTL_BACKUP_CLASS_ROWS_H
 
-#include "base/heap.h"
+#include "base/containers/heap.h"
 #include "client/ctl/backup/past.h"
 
 struct class_source {        /* all borrowed */

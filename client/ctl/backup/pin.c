@@ -2,7 +2,7 @@
 #include "client/ctl/backup/pin.h"
 
 #include "base/assert.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include <errno.h>
 #include <semaphore.h>
 #include <signal.h>

@@ -2,7 +2,7 @@
 #include "client/ctl/backup/place.h"
 
 #include "base/assert.h"
-#include "base/worker.h"
+#include "base/threads/worker.h"
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>

@@ -1,7 +1,7 @@
 /* See rate.h. */
 #include "client/ctl/backup/rate.h"
 
-#include "base/flags.h"
+#include "base/flags/flags.h"
 #include "proto/limits.h"
 #include <stdio.h>
 #include <string.h>

@@ -4,7 +4,7 @@
 
 #include "base/clock.h"
 #include "base/error.h"
-#include "base/yield.h"
+#include "base/threads/yield.h"
 
 struct rate {
     uint64_t bytes_a_second; /* 0: no bound */

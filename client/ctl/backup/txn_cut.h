@@ -17,7 +17,7 @@
 #ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
 #define CLIENT_CTL_BACKUP_TXN_CUT_H
 
-#include "base/array.h"
+#include "base/containers/array.h"
 #include "client/ctl/backup/journal_file.h"
 
 /* A change of a key, read from the journal. Its value is stored in a temporary file. */

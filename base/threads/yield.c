@@ -1,5 +1,5 @@
 /* See yield.h. */
-#include "base/yield.h"
+#include "base/threads/yield.h"
 
 #include "base/clock.h"
 

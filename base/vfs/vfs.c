@@ -1,6 +1,6 @@
 /* What is built from the vtable's primitives, the same over the real file system and the
  * simulator's. Any thread that may block. */
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"

@@ -1,12 +1,12 @@
 /* A queue of jobs and one thread. */
-#include "base/worker.h"
+#include "base/threads/worker.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/metrics.h"
-#include "base/queue.h"
-#include "base/thread.h"
+#include "base/threads/queue.h"
+#include "base/threads/thread.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>

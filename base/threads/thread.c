@@ -1,5 +1,5 @@
 /* See thread.h. A new thread inherits the mask of the one that starts it. */
-#include "base/thread.h"
+#include "base/threads/thread.h"
 
 #include <signal.h>
 #include <sys/resource.h>

@@ -1,5 +1,5 @@
 /* See array.h. */
-#include "base/array.h"
+#include "base/containers/array.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"

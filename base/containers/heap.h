@@ -5,7 +5,7 @@
 #ifndef BASE_HEAP_H
 #define BASE_HEAP_H
 
-#include "base/array.h"
+#include "base/containers/array.h"
 
 #include <stdbool.h>
 #include <stdint.h>

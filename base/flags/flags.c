@@ -4,7 +4,7 @@
  * abbreviations (so that a new flag could break a script) and words its own errors. Thread: main,
  * before others start. The order of strength is command line, environment, config file (flags_file.c),
  * default. Nothing is allocated but one array for the length of the call, and the file's text. */
-#include "base/flags_internal.h"
+#include "base/flags/flags_internal.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"

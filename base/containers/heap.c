@@ -1,5 +1,5 @@
 /* See heap.h. Invariant: no node sorts before its parent, which is at (index - 1) / 2. */
-#include "base/heap.h"
+#include "base/containers/heap.h"
 
 #include "base/assert.h"
 

@@ -10,7 +10,7 @@
 #ifndef BASE_HASH_TABLE_H
 #define BASE_HASH_TABLE_H
 
-#include "base/array.h"
+#include "base/containers/array.h"
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -8,7 +8,7 @@
  * ERR_IO and logged here, where errno and the path are known. A failed sync or close is ERR_IO
  * whatever errno says: after it nobody knows what is on the disk, so it must not look like a
  * refused write that can be tried again. */
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include "base/assert.h"
 #include "base/clock.h"

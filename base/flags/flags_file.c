@@ -6,10 +6,10 @@
  * There are no quotes, no continued lines and no sections: a line means what it shows, and whatever
  * looks like more is refused rather than taken for a part of the value. A line that a stronger source
  * overrules is checked all the same, as it would be in force the day that source is gone. */
-#include "base/flags_internal.h"
+#include "base/flags/flags_internal.h"
 
 #include "base/assert.h"
-#include "base/vfs.h"
+#include "base/vfs/vfs.h"
 
 #include <ctype.h>
 #include <inttypes.h>

@@ -6,7 +6,7 @@
  *
  * Invariants: count <= capacity; capacity is a power of two; bytes is the sum over the items in the
  * ring. */
-#include "base/queue.h"
+#include "base/threads/queue.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"

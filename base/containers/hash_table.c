@@ -1,6 +1,6 @@
 /* See hash_table.h. Entries are stored densely, and those of one bucket form a chain. A link in a
  * chain is 1 + the index of an entry, or 0 at the end. There are never more entries than buckets. */
-#include "base/hash_table.h"
+#include "base/containers/hash_table.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"

@@ -2,7 +2,7 @@
 #ifndef BASE_FLAGS_INTERNAL_H
 #define BASE_FLAGS_INTERNAL_H
 
-#include "base/flags.h"
+#include "base/flags/flags.h"
 
 /* Where an error is told: what the caller gave us. */
 struct complaint {
