@@ -1,3 +1,3 @@
 skv_room(NAME auth
-    USES base proto rpc
+    USES base proto policy rpc
     LIBRARIES PkgConfig::CRYPTO)

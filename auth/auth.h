@@ -18,7 +18,7 @@
 
 #include "base/vfs/vfs.h"
 #include "proto/config.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include "rpc/rpc.h"
 
 struct auth;

@@ -4,7 +4,7 @@
 
 #include "proto/command.h"
 #include "proto/methods.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 
 struct request_method {
     const char *name; /* of proto/methods.h */

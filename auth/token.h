@@ -4,7 +4,7 @@
 #ifndef AUTH_TOKEN_H
 #define AUTH_TOKEN_H
 
-#include "proto/roles.h"
+#include "policy/roles.h"
 
 enum {
     TOKEN_SECRET_BYTES = 32,

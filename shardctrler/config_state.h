@@ -5,7 +5,7 @@
 
 #include "base/error.h"
 #include "proto/messages.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include "raft/core/types.h"
 #include "raft/node/session.h"
 #include "raft/node/state_machine.h"

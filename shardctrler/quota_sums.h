@@ -6,7 +6,7 @@
 
 #include "base/clock.h"
 #include "proto/config.h"
-#include "proto/quota.h"
+#include "policy/quota.h"
 
 /* A group that has said nothing for so long is silent, and what it told counts no more. */
 #define QUOTA_SUMS_SILENT_NS (5 * NS_PER_S)

@@ -30,7 +30,7 @@ skv_test(NAME test_ctl_moves SOURCES unit/test_ctl_moves.c ${ctl_moves} ${ctl_co
 skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/client/ctl/top_screen.c ${CMAKE_SOURCE_DIR}/client/ctl/top_layout.c ${ctl_moves}
     ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
-skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES proto base LABELS unit client TIMEOUT 30)
+skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES policy LABELS unit client TIMEOUT 30)
 skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/client/ctl/output.c USES client base LABELS unit client TIMEOUT 30)
 set(ctl_backup_files ${CMAKE_SOURCE_DIR}/client/ctl/backup/catalog.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/folder_check.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal_file.c
     ${CMAKE_SOURCE_DIR}/client/ctl/backup/manifest.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/past.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/place.c

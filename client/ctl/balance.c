@@ -2,7 +2,7 @@
  * since operations a second are a difference, shows what would come of it, and asks for the moves, which are
  * jobs like any other. Thread: main. */
 #include "client/ctl/moves.h"
-#include "proto/balance_plan.h"
+#include "policy/balance_plan.h"
 
 #include "proto/methods.h"
 #include <stdlib.h>

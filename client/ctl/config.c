@@ -9,7 +9,7 @@
 
 #include "base/vfs/vfs.h"
 #include "proto/methods.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>

@@ -4,7 +4,7 @@
 #define CLIENT_CTL_ROLES_H
 
 #include "client/ctl/ctl.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 
 /* CTL_DONE, or said already. */
 int ctl_change_roles(struct ctl *ctl, const struct roles_change *change);

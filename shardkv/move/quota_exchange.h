@@ -4,7 +4,7 @@
 #ifndef SHARDKV_MOVE_QUOTA_EXCHANGE_H
 #define SHARDKV_MOVE_QUOTA_EXCHANGE_H
 
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include "rpc/rpc.h"
 #include "shardkv/service/service.h"
 

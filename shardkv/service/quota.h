@@ -18,7 +18,7 @@
 #include "auth/auth.h"
 #include "base/clock.h"
 #include "proto/command.h"
-#include "proto/quota.h"
+#include "policy/quota.h"
 #include "shardkv/machine/kv_machine.h"
 
 struct quota_gate;

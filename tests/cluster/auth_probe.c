@@ -12,7 +12,7 @@
 #include "proto/messages.h"
 #include "proto/messages_snapshot.h"
 #include "proto/methods.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include "proto/transaction.h"
 #include "rpc/rpc.h"
 #include <semaphore.h>

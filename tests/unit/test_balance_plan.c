@@ -1,4 +1,4 @@
-#include "proto/balance_plan.h"
+#include "policy/balance_plan.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -5,7 +5,7 @@
 #include "auth/auth.h"
 #include "proto/command.h"
 #include "proto/methods.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 
 #include <stdatomic.h>
 #include <stdio.h>

@@ -4,7 +4,7 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "proto/limits.h"
-#include "proto/roles.h"
+#include "policy/roles.h"
 #include <stdio.h>
 #include <string.h>
 

@@ -1,5 +1,5 @@
 /* See roles.h. */
-#include "proto/roles.h"
+#include "policy/roles.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,5 +1,5 @@
 /* See balance_plan.h. */
-#include "proto/balance_plan.h"
+#include "policy/balance_plan.h"
 
 #include "base/bytes.h"
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* See quota.h. */
-#include "proto/quota.h"
+#include "policy/quota.h"
 
 #include "base/assert.h"
 #include <stdio.h>

@@ -14,7 +14,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "proto/quota.h"
+#include "policy/quota.h"
 
 /* A set of these is a uint32_t. Their numbers travel and are stored. */
 enum right {

@@ -1,0 +1,1 @@
+skv_room(NAME policy USES base proto)
