@@ -2,8 +2,8 @@
 #include "auth/request.h"
 
 #include "base/assert.h"
-#include "proto/messages.h"
-#include "proto/messages_snapshot.h"
+#include "proto/messages/messages.h"
+#include "proto/messages/messages_snapshot.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
 #include <stdarg.h>

@@ -10,7 +10,7 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include <stdatomic.h>

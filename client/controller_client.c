@@ -19,7 +19,7 @@
 #include "base/mutant.h"
 #include "client/client_rpc.h"
 #include "proto/instance_id.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <semaphore.h>
 #include <stdio.h>

@@ -17,7 +17,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>

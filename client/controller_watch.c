@@ -15,7 +15,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "client/client_rpc.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)

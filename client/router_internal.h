@@ -24,7 +24,7 @@
 #include "base/rng.h"
 #include "client/router.h"
 #include "client/timers.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 enum { ROUTER_WRITES = 0, ROUTER_READS = 1, ROUTER_KINDS = 2 };
 

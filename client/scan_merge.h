@@ -10,7 +10,7 @@
 #define CLIENT_SCAN_MERGE_H
 
 #include "client/scan_range.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct scan_merge;
 

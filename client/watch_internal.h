@@ -15,7 +15,7 @@
 #define CLIENT_WATCH_INTERNAL_H
 
 #include "client/client_internal.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct watch_part;
 

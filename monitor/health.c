@@ -4,7 +4,7 @@
 
 #include "base/assert.h"
 #include "monitor/services.h"
-#include "proto/messages_standard.h"
+#include "proto/messages/messages_standard.h"
 
 #include <pthread.h>
 #include <stdlib.h>

@@ -4,7 +4,7 @@
 
 #include "monitor/services.h"
 #include "proto/descriptors.h"
-#include "proto/messages_standard.h"
+#include "proto/messages/messages_standard.h"
 
 enum { GRPC_NOT_FOUND = 5, GRPC_UNIMPLEMENTED = 12 };
 

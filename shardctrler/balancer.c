@@ -7,7 +7,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"

@@ -10,7 +10,7 @@
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/change.h"
 #include <inttypes.h>
 #include <stdio.h>

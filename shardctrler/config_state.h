@@ -4,7 +4,7 @@
 #define SHARDCTRLER_CONFIG_STATE_H
 
 #include "base/error.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "policy/roles.h"
 #include "raft/core/types.h"
 #include "raft/node/session.h"

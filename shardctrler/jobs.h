@@ -15,7 +15,7 @@
 
 #include "base/error.h"
 #include "proto/config.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 /* `config` with every job done and every leaving group gone: what a change is to be made from. gives. */
 struct config *jobs_done(const struct config *config);

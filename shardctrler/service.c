@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
 #include "shardctrler/change.h"

@@ -7,7 +7,7 @@
 #include "auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "raft/node/node.h"
 #include <pthread.h>

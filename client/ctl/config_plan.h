@@ -11,7 +11,7 @@
 #define CLIENT_CTL_CONFIG_PLAN_H
 
 #include "proto/config.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 /* One group, as its leader tells it. */
 struct plan_group {

@@ -8,7 +8,7 @@
 #include "base/flags/flags.h"
 #include "client/controller_client.h"
 #include "client/shardkv.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "rpc/rpc.h"
 #include <jansson.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 #include "client/ctl/shard_floor.h"
 
 #include "client/client_internal.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/version_floor.h"
 #include <time.h>

@@ -4,7 +4,7 @@
 #include "raft/node/node_internal.h"
 
 #include "base/assert.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 #include "raft/node/outbox.h"
 
 #include "base/assert.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/message_codec.h"
 #include "raft/node/replica.h"
 

@@ -20,7 +20,7 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/log_entry.h"
 
 #include <stdatomic.h>

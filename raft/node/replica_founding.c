@@ -22,7 +22,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <inttypes.h>
 

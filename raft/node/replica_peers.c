@@ -18,7 +18,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/message_codec.h"
 
 #include <inttypes.h>

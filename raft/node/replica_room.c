@@ -11,7 +11,7 @@
 #include "raft/node/replica_internal.h"
 
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <inttypes.h>
 

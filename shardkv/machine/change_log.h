@@ -16,7 +16,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct change_log;
 

@@ -19,7 +19,7 @@
 #define SHARDKV_MACHINE_KV_BARRIER_H
 
 #include "proto/command.h"
-#include "proto/messages_snapshot.h"
+#include "proto/messages/messages_snapshot.h"
 #include "shardkv/machine/kv_machine.h"
 
 enum {

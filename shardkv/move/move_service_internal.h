@@ -6,7 +6,7 @@
 #ifndef SHARDKV_MOVE_MOVE_SERVICE_INTERNAL_H
 #define SHARDKV_MOVE_MOVE_SERVICE_INTERNAL_H
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/move_service.h"

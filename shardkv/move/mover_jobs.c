@@ -9,7 +9,7 @@
  * for the controllers to know: the source's log decides it (kv_return.c). */
 #include "base/assert.h"
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>

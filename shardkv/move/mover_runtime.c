@@ -9,7 +9,7 @@
 #include "base/threads/thread.h"
 #include "client/controller_client.h"
 #include "proto/instance_id.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardkv/machine/change_log.h"
 #include "shardkv/machine/kv_command.h"

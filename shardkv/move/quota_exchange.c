@@ -4,7 +4,7 @@
 #include "base/bytes.h"
 #include "base/log.h"
 #include "client/controller_client.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <pthread.h>

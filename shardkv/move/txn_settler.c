@@ -11,7 +11,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "client/controller_client.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 

@@ -11,7 +11,7 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>

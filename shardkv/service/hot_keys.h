@@ -4,7 +4,7 @@
 #define SHARDKV_SERVICE_HOT_KEYS_H
 
 #include "base/bytes.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct hot_keys;
 

@@ -14,7 +14,7 @@
 
 #include "base/clock.h"
 #include "base/threads/worker.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"

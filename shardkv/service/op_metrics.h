@@ -10,7 +10,7 @@
 
 #include "base/clock.h"
 #include "proto/command.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardkv/service/hot_keys.h"
 
 struct op_metrics;

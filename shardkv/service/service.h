@@ -8,7 +8,7 @@
 #define SHARDKV_SERVICE_SERVICE_H
 
 #include "base/threads/worker.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"

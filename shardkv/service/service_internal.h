@@ -3,7 +3,7 @@
 #define SHARDKV_SERVICE_SERVICE_INTERNAL_H
 
 #include "proto/command.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/brakes.h"

@@ -4,7 +4,7 @@
 #define SHARDKV_SERVICE_SLOW_CALLS_H
 
 #include "base/clock.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct slow_calls;
 

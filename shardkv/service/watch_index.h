@@ -10,7 +10,7 @@
 #include "base/bytes.h"
 #include "base/containers/hash_table.h"
 #include "proto/limits.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct watcher; /* key_watch_internal.h */
 

@@ -8,7 +8,7 @@
 #include "client/shardkv.h"
 #include "lib/suite.h"
 #include "proto/command.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include <errno.h>

@@ -5,7 +5,7 @@
 #include "abuse/scene.h"
 #include "base/clock.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/node/message_codec.h"

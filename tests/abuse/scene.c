@@ -4,7 +4,7 @@
 #include "base/clock.h"
 #include "client/shardkv.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
 #include <pthread.h>

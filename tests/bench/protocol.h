@@ -5,7 +5,7 @@
 #define TESTS_BENCH_PROTOCOL_H
 
 #include "bench/target.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 struct protocol_answer {
     int error;

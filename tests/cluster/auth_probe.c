@@ -9,8 +9,8 @@
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
-#include "proto/messages.h"
-#include "proto/messages_snapshot.h"
+#include "proto/messages/messages.h"
+#include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "policy/roles.h"
 #include "proto/transaction.h"

@@ -3,7 +3,7 @@
 #include "client/controller_client.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "rpc/rpc.h"

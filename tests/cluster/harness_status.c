@@ -3,7 +3,7 @@
 #include "base/clock.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
 #include <stdio.h>

@@ -5,7 +5,7 @@
 #include "cluster/append_load.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/shard_hash.h"
 #include <glob.h>
 #include <pthread.h>

@@ -4,7 +4,7 @@
 #include "client/shardkv.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 

@@ -8,7 +8,7 @@
 #include "fault/shim_use.h"
 #include "lib/suite.h"
 #include "proto/config.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <dirent.h>
 #include <signal.h>

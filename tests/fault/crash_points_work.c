@@ -4,7 +4,7 @@
 
 #include "client/shardkv.h"
 #include "lib/suite.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <signal.h>
 #include <stdio.h>

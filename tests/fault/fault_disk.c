@@ -5,7 +5,7 @@
 #include "client/shardkv.h"
 #include "cluster/harness_net.h"
 #include "fault/members.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <errno.h>
 #include <sched.h>

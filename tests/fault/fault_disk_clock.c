@@ -11,7 +11,7 @@
 #include "base/assert.h"
 #include "client/shardkv.h"
 #include "cluster/harness_net.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <signal.h>

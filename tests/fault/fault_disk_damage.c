@@ -6,7 +6,7 @@
 #include "fault/fault_disk.h"
 
 #include "base/assert.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <dirent.h>
 #include <errno.h>

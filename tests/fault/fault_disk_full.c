@@ -6,7 +6,7 @@
 
 #include "base/assert.h"
 #include "client/shardkv.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "client/shardkv.h"
 #include "cluster/append_load.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <signal.h>
 #include <stdio.h>

@@ -3,7 +3,7 @@
 #include "fault/members.h"
 
 #include "cluster/harness_net.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>

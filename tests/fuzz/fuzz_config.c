@@ -8,7 +8,7 @@
 #include "fuzz/fuzz.h"
 
 #include "base/crc32c.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/config_state.h"
 #include "shardctrler/transition.h"

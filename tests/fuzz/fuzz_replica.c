@@ -9,7 +9,7 @@
 
 #include "base/crc32c.h"
 #include "node/kv_ask.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/log_entry.h"
 #include "raft/node/message_codec.h"
 

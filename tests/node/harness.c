@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 #include <stdio.h>
 #include <stdlib.h>

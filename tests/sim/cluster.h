@@ -5,7 +5,7 @@
 
 #include "client/shardkv.h"
 #include "proto/config.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardkv/machine/kv_table.h"
 #include "sim/sim.h"
 

@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "client/controller_client.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/node/node.h"

@@ -2,7 +2,7 @@
 #include "sim/sim_node_internal.h"
 
 #include "base/assert.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "sim/applied.h"
 #include "sim/sometimes.h"
 

@@ -1,7 +1,7 @@
 /* Moves of shards when something goes wrong at exactly the wrong moment, in a whole cluster. The
  * numbers are those of SCENARIOS.md. */
 #include "lib/fake_store.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/node/node.h"

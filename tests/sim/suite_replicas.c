@@ -1,6 +1,6 @@
 /* One group when its leader, its members or its clients' sessions are in trouble, as a whole
  * cluster: clients, library, servers. The numbers are those of SCENARIOS.md. */
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/node/node.h"

@@ -1,6 +1,6 @@
 /* The course's tests of shards: who serves what, and that moved shards are whole, gone at the
  * source, and in nobody's way. */
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/node/node.h"

@@ -9,7 +9,7 @@
 
 #include "base/clock.h"
 #include "proto/command.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "rpc/rpc.h"
 #include <pthread.h>
 

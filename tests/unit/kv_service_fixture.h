@@ -10,7 +10,7 @@
 
 #include <cmocka.h>
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_command.h"

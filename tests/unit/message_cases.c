@@ -4,7 +4,7 @@
  * long. */
 #include "unit/message_cases.h"
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -12,7 +12,7 @@
 #include <cmocka.h>
 
 #include "client/router.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/shard_hash.h"
 #include <stdio.h>
 #include <stdlib.h>

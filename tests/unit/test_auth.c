@@ -7,7 +7,7 @@
 #include "auth/auth.h"
 #include "auth/token.h"
 #include "proto/command.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 #include "unit/proto_test.h"
 
 #include "proto/config.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include <pthread.h>
 #include <stdio.h>
 

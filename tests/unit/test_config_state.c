@@ -2,7 +2,7 @@
 #include "base/crc32c.h"
 #include "config_test.h"
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/config_state.h"
 #include <string.h>

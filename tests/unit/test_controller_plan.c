@@ -4,7 +4,7 @@
 
 #include "fuzz/service_host.h"
 #include "lib/fake_vfs.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardctrler/service.h"
 #include <string.h>

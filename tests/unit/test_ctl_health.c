@@ -8,7 +8,7 @@
 
 #include "base/assert.h"
 #include "lib/keywords.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
 #include "unit/ctl_run.h"

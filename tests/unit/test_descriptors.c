@@ -2,7 +2,7 @@
 #include "unit/base_test.h"
 
 #include "proto/descriptors.h"
-#include "proto/messages_standard.h"
+#include "proto/messages/messages_standard.h"
 
 static struct bytes text(const char *words)
 {

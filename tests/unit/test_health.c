@@ -3,7 +3,7 @@
 #include "rpc/world.h"
 
 #include "monitor/health.h"
-#include "proto/messages_standard.h"
+#include "proto/messages/messages_standard.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>

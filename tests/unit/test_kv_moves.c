@@ -11,7 +11,7 @@
 
 #include "base/clock.h"
 #include "base/crc32c.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "shardctrler/jobs.h"
 #include "shardkv/move/mover.h"
 #include <stdio.h>

@@ -3,7 +3,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/rng.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/message_codec.h"
 #include "raft/node/outbox.h"
 #include "raft/node/replica.h"

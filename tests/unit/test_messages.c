@@ -4,7 +4,7 @@
 
 #include "base/codec.h"
 #include "proto/limits.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include <stdio.h>
 #include <string.h>
 

@@ -5,7 +5,7 @@
 #include "unit/node_fixture.h"
 
 #include "base/log.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>

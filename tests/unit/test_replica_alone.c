@@ -3,7 +3,7 @@
  * from outside. */
 #include "base/log.h"
 #include "node/kv_machine.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/identity.h"
 #include "raft/node/message_codec.h"
 #include "raft/wal/wal.h"

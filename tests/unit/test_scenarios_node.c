@@ -2,7 +2,7 @@
  * for what. Virtual time and fake disks; in 57 the two peers are messages made by hand. */
 #include "base/log.h"
 #include "node/kv_ask.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "raft/node/log_entry.h"
 #include "raft/node/message_codec.h"
 

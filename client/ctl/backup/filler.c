@@ -9,7 +9,7 @@
 #include "client/client_internal.h"
 #include "client/ctl/backup/spread.h"
 #include "proto/fill_rows.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include <semaphore.h>

@@ -8,7 +8,7 @@
 
 #include "client/cluster_snapshot.h"
 #include "client/ctl/backup/shard_file.h"
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include <semaphore.h>
 
 struct moment_question { /* a call that may be under way */

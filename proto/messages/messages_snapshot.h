@@ -4,7 +4,7 @@
 #ifndef PROTO_MESSAGES_SNAPSHOT_H
 #define PROTO_MESSAGES_SNAPSHOT_H
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 
 enum {
     SNAPSHOT_KEYS_MAX = 1024,

@@ -1,7 +1,7 @@
 /* The messages of the Kv service: see messages.h.
  *
  * Thread: any; no state. Keys and values of a decoded message are views into its bytes. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,8 +1,8 @@
 /* See messages_snapshot.h. */
-#include "proto/messages_snapshot.h"
+#include "proto/messages/messages_snapshot.h"
 
 #include "base/assert.h"
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include <stdlib.h>
 

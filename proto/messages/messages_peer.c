@@ -1,7 +1,7 @@
 /* The messages of peer.proto: see messages.h.
  *
  * Thread: any; no state. Raft messages and rows stay packed: they are views into the bytes. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 #include "proto/peer.pb.h"
 
 #include "base/assert.h"

@@ -1,5 +1,5 @@
 /* Kv.Fill's messages: see messages.h. Thread: any; no state. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 void msg_fill_request_encode(const struct msg_fill_request *message, struct buf *out)
 {

@@ -3,7 +3,7 @@
  * Thread: any; no state. Invariant: what config_decode gives has tables as long as its counts say,
  * groups by ascending id, and names no group that is not listed, so that nobody above checks it
  * again. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /* Kv.Watch's messages: see messages.h.
  *
  * Thread: any; no state. Keys and values of a decoded response are views into its bytes; its arrays are its own. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include <stdlib.h>

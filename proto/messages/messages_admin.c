@@ -1,7 +1,7 @@
 /* The messages of the Admin service: see messages.h.
  *
  * Thread: any; no state. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include <stdlib.h>

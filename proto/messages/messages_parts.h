@@ -7,9 +7,9 @@
 #ifndef PROTO_MESSAGES_PARTS_H
 #define PROTO_MESSAGES_PARTS_H
 
-#include "proto/messages.h"
+#include "proto/messages/messages.h"
 #include "proto/shardkv.pb.h"
-#include "proto/wire.h"
+#include "proto/messages/wire.h"
 
 void msg__load_request_header(const shardkv_v1_RequestHeader *pb, struct msg_request_header *out);
 /* Nothing is written for a header of zeroes: both sides read it so. */

@@ -1,7 +1,7 @@
 /* nanopb's callbacks, bound to views, texts and lists: see wire.h.
  *
  * Thread: any; all state is in the caller's structs. */
-#include "proto/wire.h"
+#include "proto/messages/wire.h"
 
 #include "base/assert.h"
 #include <string.h>

@@ -2,7 +2,7 @@
  *
  * Thread: any; no state. Rows of a decoded response are views into its bytes, in one array that the
  * decoder gives. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

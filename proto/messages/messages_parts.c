@@ -1,7 +1,7 @@
 /* Headers, routes and groups: see messages_parts.h.
  *
  * Thread: any; no state. */
-#include "proto/messages_parts.h"
+#include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,9 +1,9 @@
 /* See messages_standard.h. Thread: any; no state. */
-#include "proto/messages_standard.h"
+#include "proto/messages/messages_standard.h"
 
 #include "proto/grpc/health/v1/health.pb.h"
 #include "proto/grpc/reflection/v1/reflection.pb.h"
-#include "proto/wire.h"
+#include "proto/messages/wire.h"
 
 #include <string.h>
 
