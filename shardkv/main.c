@@ -7,7 +7,7 @@
 #include "raft/node/damage.h"
 #include "raft/node/recover_command.h"
 #include "raft/node/server_main.h"
-#include "raft/node/server_unlink.h"
+#include "interpose/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"

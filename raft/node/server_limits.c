@@ -14,8 +14,8 @@
  * it a nice value keeps that. */
 #include "raft/node/server_limits.h"
 
-#include "raft/node/server_accept.h"
-#include "raft/node/server_reads.h"
+#include "interpose/server_accept.h"
+#include "interpose/server_reads.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -8,7 +8,7 @@
 #include "base/rng.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
-#include "raft/node/server_abseil.h"
+#include "interpose/server_abseil.h"
 #include "raft/node/server_data.h"
 #include "raft/node/server_limits.h"
 #include "raft/node/server_notify.h"

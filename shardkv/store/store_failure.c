@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/vfs/vfs.h"
-#include "shardkv/store/store_assert.h"
+#include "interpose/store_assert.h"
 
 #include <pthread.h>
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* shardkv-bench: measures a shardkv cluster, or etcd with the same client. --help tells all. */
 #include "base/log.h"
 #include "bench/report.h"
-#include "raft/node/server_abseil.h"
+#include "interpose/server_abseil.h"
 #include "rpc/rpc.h"
 #include <signal.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* One connection's turn (raft/node/server_reads.c): recvmsg, asked as gRPC's core asks, behind an
  * edge of epoll and with the kernel telling how much is left. */
-#include "raft/node/server_reads.h"
+#include "interpose/server_reads.h"
 
 #include <arpa/inet.h>
 #include <errno.h>

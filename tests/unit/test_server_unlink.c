@@ -1,5 +1,5 @@
 /* Tables are freed a piece at a time, and only when nobody can read them any more (raft/node/server_unlink.h). */
-#include "raft/node/server_unlink.h"
+#include "interpose/server_unlink.h"
 
 #include "base/clock.h"
 #include "base/vfs/vfs.h"

@@ -1,5 +1,5 @@
 /* See server_abseil.h. */
-#include "raft/node/server_abseil.h"
+#include "interpose/server_abseil.h"
 
 #include <assert.h>
 #include <dlfcn.h>

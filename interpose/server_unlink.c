@@ -1,6 +1,6 @@
 /* See server_unlink.h. A descriptor keeps the nameless file, and one thread cuts it shorter. Whatever fails here, the
  * descriptor is closed, and that is a plain unlink. */
-#include "raft/node/server_unlink.h"
+#include "interpose/server_unlink.h"
 
 #include "base/bytes.h"
 #include "base/clock.h"

@@ -10,7 +10,7 @@
  * turn it is told that there is no more, and the kernel is asked to ring again for what is left,
  * behind everything else that is ready. For that we remember how the core asked for the bell:
  * epoll_ctl. The test abuse.Resets fails without this. */
-#include "raft/node/server_reads.h"
+#include "interpose/server_reads.h"
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>

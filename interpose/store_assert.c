@@ -1,6 +1,6 @@
 /* See store_assert.h. The failing thread may hold any lock, so the override uses neither the log
  * nor a stdio stream. */
-#include "shardkv/store/store_assert.h"
+#include "interpose/store_assert.h"
 
 #include "base/vfs/vfs.h"
 

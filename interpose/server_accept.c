@@ -9,7 +9,7 @@
  * to the listener and resets that connection, which queues a new event after those of the other
  * sockets. The event cannot be lost: if the backlog is full, another client has taken the slot that
  * was just freed, and has triggered an event itself. */
-#include "raft/node/server_accept.h"
+#include "interpose/server_accept.h"
 
 #include "base/clock.h"
 #include "base/log.h"

@@ -1,0 +1,1 @@
+skv_room(NAME interpose USES base)
