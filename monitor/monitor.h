@@ -5,7 +5,7 @@
 
 #include "monitor/exporter.h"
 #include "proto/methods.h"
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 
 struct monitor;
 

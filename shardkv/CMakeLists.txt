@@ -6,4 +6,4 @@ endforeach()
 skv_binary(NAME shardkv SOURCES main.c USES shardkv/move shardkv/service shardkv/machine shardkv/store client raft/node monitor)
 # All of them, for tests.
 add_library(shardkv INTERFACE)
-target_link_libraries(shardkv INTERFACE shardkv-move shardkv-service shardkv-machine shardkv-store)
+target_link_libraries(shardkv INTERFACE server shardkv-move shardkv-service shardkv-machine shardkv-store)

@@ -8,7 +8,7 @@ target_link_libraries(test-bench PUBLIC client proto rpc base m PRIVATE PkgConfi
 
 add_executable(shardkv-bench bench/main.c)
 set_target_properties(shardkv-bench PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
-target_link_libraries(shardkv-bench PRIVATE raft-node test-bench)
+target_link_libraries(shardkv-bench PRIVATE interpose test-bench)
 
 # Scans against single gets: bench/scan.sh.
 add_executable(shardkv-scan-bench bench/scan.c)

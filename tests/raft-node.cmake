@@ -35,7 +35,7 @@ skv_test(NAME test_replica_random SOURCES unit/test_replica_random.c USES raft/n
     LIBRARIES test-node-harness LABELS unit raft-node TIMEOUT 240)
 skv_test(NAME test_replica_recover SOURCES unit/test_replica_recover.c USES raft/node base
     LIBRARIES test-node-harness LABELS unit raft-node TIMEOUT 120)
-skv_test(NAME test_replica_room SOURCES unit/test_replica_room.c USES raft/node auth rpc base LIBRARIES test-node-harness
+skv_test(NAME test_replica_room SOURCES unit/test_replica_room.c USES server auth rpc base LIBRARIES test-node-harness
     LABELS unit raft-node TIMEOUT 60)
 skv_test(NAME test_replica_reads SOURCES unit/test_replica_reads.c USES raft/node base LIBRARIES test-node-harness
     LABELS unit raft-node TIMEOUT 60)

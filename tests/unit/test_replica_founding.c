@@ -4,7 +4,7 @@
 #include "node/kv_ask.h"
 #include "raft/node/damage.h"
 #include "raft/node/identity.h"
-#include "raft/node/recover_command.h"
+#include "server/recover_command.h"
 #include "raft/wal/wal.h"
 
 #include <setjmp.h>

@@ -2,7 +2,7 @@
  * counts as little room (server_room.c). */
 #include "base/log.h"
 #include "node/kv_ask.h"
-#include "raft/node/server_room.h"
+#include "server/server_room.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,7 +2,7 @@
  * kernel's line while the servers' threads look at what others have sent: accept4, asked as the
  * core asks, behind an edge of epoll. And servers go before other processes. */
 #include "interpose/server_accept.h"
-#include "raft/node/server_limits.h"
+#include "server/server_limits.h"
 #include "rpc/world.h"
 #include <arpa/inet.h>
 #include <errno.h>

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 #include <stdio.h>
 #include <string.h>
 

@@ -1,5 +1,5 @@
 /* Memory that a burst has left behind goes back to the system (raft/node/server_limits.c). */
-#include "raft/node/server_limits.h"
+#include "server/server_limits.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -3,7 +3,7 @@
 #include "unit/base_test.h"
 
 #include "base/clock.h"
-#include "raft/node/server_notify.h"
+#include "server/server_notify.h"
 
 #include <stddef.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 #include "unit/base_test.h"
 
 #include "base/log.h"
-#include "raft/node/server_reload.h"
+#include "server/server_reload.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

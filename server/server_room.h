@@ -2,7 +2,7 @@
 #ifndef RAFT_NODE_SERVER_ROOM_H
 #define RAFT_NODE_SERVER_ROOM_H
 
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 
 /* What is kept free, of --disk-reserve, on a disk of this size. */
 uint64_t server_room_reserve(uint64_t asked_bytes, uint64_t disk_bytes);

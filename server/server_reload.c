@@ -1,5 +1,5 @@
 /* See server_reload.h. */
-#include "raft/node/server_reload.h"
+#include "server/server_reload.h"
 
 #include "base/assert.h"
 #include "base/log.h"

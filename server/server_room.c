@@ -1,5 +1,5 @@
 /* See server_room.h. */
-#include "raft/node/server_room.h"
+#include "server/server_room.h"
 
 #include "base/assert.h"
 #include "base/clock.h"

@@ -2,7 +2,7 @@
 #ifndef RAFT_NODE_SERVER_RELOAD_H
 #define RAFT_NODE_SERVER_RELOAD_H
 
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 
 /* The log's level is taken from them; for every other setting that is not as it was, a line in the log says that it
  * holds after the next start. When they are wrong, one says what is, and nothing changes. `rows`: the whole table,

@@ -12,7 +12,7 @@
  * server goes before ordinary processes, by its nice value; where the kernel shares the cores among
  * sessions first (autogroup), by that of its session, if it has one of its own. Whoever has given
  * it a nice value keeps that. */
-#include "raft/node/server_limits.h"
+#include "server/server_limits.h"
 
 #include "interpose/server_accept.h"
 #include "interpose/server_reads.h"

@@ -1,7 +1,7 @@
 /* The bootstrap of a server process; see server_main.h. Main thread only. SIGTERM and SIGINT are
  * blocked before the first thread exists, as is SIGHUP, so that every thread inherits the mask and only
  * stop_wait below sees them: no handler, and therefore nothing that must be async-signal-safe. */
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 
 #include "base/assert.h"
 #include "base/log.h"
@@ -9,11 +9,11 @@
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "interpose/server_abseil.h"
-#include "raft/node/server_data.h"
-#include "raft/node/server_limits.h"
-#include "raft/node/server_notify.h"
-#include "raft/node/server_reload.h"
-#include "raft/node/server_room.h"
+#include "server/server_data.h"
+#include "server/server_limits.h"
+#include "server/server_notify.h"
+#include "server/server_reload.h"
+#include "server/server_room.h"
 
 #include <errno.h>
 #include <fcntl.h>

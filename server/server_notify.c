@@ -1,6 +1,6 @@
 /* See server_notify.h. By hand, as the protocol is one datagram, and a library for it would be one more that
  * every server needs. */
-#include "raft/node/server_notify.h"
+#include "server/server_notify.h"
 
 #include "base/flags/flags.h"
 #include "base/log.h"

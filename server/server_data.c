@@ -3,11 +3,11 @@
  * Data put aside is never deleted before the replica has all of its group's again: should the others be lost
  * meanwhile, it may be the best there is (docs/OPERATIONS.md). For the same reason nobody founds a group with a
  * replica that has data aside (replica_founding.c): its own first one may need that data. */
-#include "raft/node/server_data.h"
+#include "server/server_data.h"
 
 #include "base/log.h"
 #include "raft/node/damage.h"
-#include "raft/node/server_notify.h"
+#include "server/server_notify.h"
 
 #include <errno.h>
 #include <fcntl.h>

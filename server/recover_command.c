@@ -1,7 +1,7 @@
 /* See recover_command.h. The membership that makes the survivor the only voter is an entry at the end of its log,
  * as if a leader of a later term had written it: a crash leaves it there or not, and the next start needs nothing
  * special. The file `identity` follows it. */
-#include "raft/node/recover_command.h"
+#include "server/recover_command.h"
 
 #include "base/flags/flags.h"
 #include "base/rng.h"
@@ -11,7 +11,7 @@
 #include "raft/node/identity.h"
 #include "raft/node/log_entry.h"
 #include "raft/node/node.h"
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 #include "raft/wal/wal.h"
 
 #include <fcntl.h>

@@ -3,7 +3,7 @@
 #ifndef RAFT_NODE_SERVER_DATA_H
 #define RAFT_NODE_SERVER_DATA_H
 
-#include "raft/node/server_main.h"
+#include "server/server_main.h"
 
 /* Makes it, locks it for the life of the process, and settles what was noted of damage (damage.h): a replica
  * whose group has other members puts its data aside and begins anew with nothing, so that its leader takes it
