@@ -6,7 +6,7 @@
 #include "server/server_data.h"
 
 #include "base/log.h"
-#include "raft/node/damage.h"
+#include "raft/replica/storage/damage.h"
 #include "server/server_notify.h"
 
 #include <errno.h>

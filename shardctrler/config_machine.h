@@ -16,7 +16,7 @@
 
 #include "base/vfs/vfs.h"
 #include "proto/config.h"
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 
 enum config_command {
     CONFIG_COMMAND_CREATE = 1,

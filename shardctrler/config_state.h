@@ -7,8 +7,8 @@
 #include "proto/messages/messages.h"
 #include "policy/roles.h"
 #include "raft/core/types.h"
-#include "raft/node/session.h"
-#include "raft/node/state_machine.h"
+#include "raft/replica/session.h"
+#include "raft/replica/state_machine.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 

@@ -4,7 +4,7 @@
 #include "base/rng.h"
 #include "client/controller_client.h"
 #include "monitor/monitor.h"
-#include "raft/node/damage.h"
+#include "raft/replica/storage/damage.h"
 #include "server/recover_command.h"
 #include "server/server_main.h"
 #include "interpose/server_unlink.h"

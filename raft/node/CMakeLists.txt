@@ -1,2 +1,2 @@
 skv_room(NAME raft/node
-    USES base raft/core raft/wal proto rpc auth)
+    USES base raft/core raft/wal raft/replica proto rpc auth)

@@ -15,7 +15,7 @@
 #ifndef RAFT_NODE_NODE_H
 #define RAFT_NODE_NODE_H
 
-#include "raft/node/replica_types.h"
+#include "raft/replica/replica_types.h"
 
 struct node;
 struct rpc;

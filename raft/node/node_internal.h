@@ -11,7 +11,7 @@
 #include "base/threads/queue.h"
 #include "proto/limits.h"
 #include "raft/node/node.h"
-#include "raft/node/replica.h"
+#include "raft/replica/replica.h"
 #include "raft/node/transport.h"
 
 #include <pthread.h>

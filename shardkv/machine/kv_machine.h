@@ -20,7 +20,7 @@
 #include "base/vfs/vfs.h"
 #include "proto/key_sample.h"
 #include "proto/transaction.h"
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 #include "shardkv/machine/kv_sums.h"
 #include "shardkv/machine/kv_table.h"
 #include "shardkv/store/store.h"

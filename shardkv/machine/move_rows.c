@@ -3,7 +3,7 @@
 
 #include "base/mutant.h"
 #include "proto/limits.h"
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 
 #include <xxhash.h>
 

@@ -5,7 +5,7 @@
 #ifndef SHARDKV_MACHINE_SESSION_CACHE_H
 #define SHARDKV_MACHINE_SESSION_CACHE_H
 
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 #include "shardkv/store/store.h"
 
 struct session_entry {

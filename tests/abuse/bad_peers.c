@@ -8,7 +8,7 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/message_codec.h"
 #include "rpc/rpc.h"
 #include <pthread.h>
 #include <stdio.h>

@@ -6,8 +6,8 @@
 
 #include "base/crc32c.h"
 #include "base/rng.h"
-#include "raft/node/log_entry.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/storage/log_entry.h"
+#include "raft/replica/message_codec.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -10,8 +10,8 @@
 #include "base/crc32c.h"
 #include "node/kv_ask.h"
 #include "proto/messages/messages.h"
-#include "raft/node/log_entry.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/storage/log_entry.h"
+#include "raft/replica/message_codec.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -12,7 +12,7 @@
 
 #include "base/crc32c.h"
 #include "lib/fake_vfs.h"
-#include "raft/node/snapshot_store.h"
+#include "raft/replica/storage/snapshot_store.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -17,7 +17,7 @@
 #define TESTS_NODE_HARNESS_H
 
 #include "lib/fake_vfs.h"
-#include "raft/node/replica.h"
+#include "raft/replica/replica.h"
 #include "raft/sim_clock.h"
 
 enum { HARNESS_SLOTS_MAX = 9 };

@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 
 #include <pthread.h>
 #include <stdlib.h>

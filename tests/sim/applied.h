@@ -5,7 +5,7 @@
 #ifndef TESTS_SIM_APPLIED_H
 #define TESTS_SIM_APPLIED_H
 
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 
 void applied_begin(void);
 void applied_end(void);

@@ -4,7 +4,7 @@
 #include "sim/oracle.h"
 
 #include "base/assert.h"
-#include "raft/node/replica.h"
+#include "raft/replica/replica.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/sim_node.h"
 

@@ -10,7 +10,7 @@
 #include "sim/sim_node_internal.h"
 
 #include "base/assert.h"
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 #include "sim/sim_net.h"
 #include "sim/sometimes.h"
 

@@ -4,7 +4,7 @@
 #define TESTS_SIM_SIM_NODE_H
 
 #include "raft/node/node.h"
-#include "raft/node/replica.h"
+#include "raft/replica/replica.h"
 #include "sim/sim.h"
 
 struct replica *sim_node_replica(struct node *node);

@@ -5,7 +5,7 @@
 
 #include "base/metrics.h"
 #include "raft/core/core_internal.h"
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "sim/sim.h"
 

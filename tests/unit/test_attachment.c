@@ -7,8 +7,8 @@
 #include <cmocka.h>
 
 #include "lib/fake_vfs.h"
-#include "raft/node/attachment.h"
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/attachment.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -4,9 +4,9 @@
 #include "base/crc32c.h"
 #include "base/rng.h"
 #include "proto/messages/messages.h"
-#include "raft/node/message_codec.h"
-#include "raft/node/outbox.h"
-#include "raft/node/replica.h"
+#include "raft/replica/message_codec.h"
+#include "raft/replica/outbox.h"
+#include "raft/replica/replica.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,10 +2,10 @@
  * header of a snapshot's stream. Round trips, every truncation, every flipped bit. */
 #include "lib/fake_vfs.h"
 #include "lib/keywords.h"
-#include "raft/node/damage.h"
-#include "raft/node/identity.h"
-#include "raft/node/log_entry.h"
-#include "raft/node/snapshot_store.h"
+#include "raft/replica/storage/damage.h"
+#include "raft/replica/storage/identity.h"
+#include "raft/replica/storage/log_entry.h"
+#include "raft/replica/storage/snapshot_store.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

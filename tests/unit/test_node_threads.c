@@ -3,7 +3,7 @@
 #include "base/log.h"
 #include "node/kv_machine.h"
 #include "raft/node/node_internal.h"
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -4,8 +4,8 @@
 #include "base/log.h"
 #include "node/kv_machine.h"
 #include "proto/messages/messages.h"
-#include "raft/node/identity.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/storage/identity.h"
+#include "raft/replica/message_codec.h"
 #include "raft/wal/wal.h"
 
 #include <setjmp.h>

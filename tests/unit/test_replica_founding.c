@@ -2,8 +2,8 @@
  * by all of its first members, and nobody who has forgotten something counts for it. */
 #include "base/log.h"
 #include "node/kv_ask.h"
-#include "raft/node/damage.h"
-#include "raft/node/identity.h"
+#include "raft/replica/storage/damage.h"
+#include "raft/replica/storage/identity.h"
 #include "server/recover_command.h"
 #include "raft/wal/wal.h"
 

@@ -3,8 +3,8 @@
 #include "base/log.h"
 #include "node/kv_ask.h"
 #include "proto/messages/messages.h"
-#include "raft/node/log_entry.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/storage/log_entry.h"
+#include "raft/replica/message_codec.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

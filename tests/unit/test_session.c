@@ -1,6 +1,6 @@
 /* The session table: what executes once, what is repeated, what is refused, and its bytes. */
 #include "proto/limits.h"
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

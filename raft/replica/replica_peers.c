@@ -12,14 +12,14 @@
  *
  * Who is not (yet) a member may speak: a leader whose entry about itself has not reached us, a candidate. The core
  * counts members only. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
-#include "raft/node/message_codec.h"
+#include "raft/replica/message_codec.h"
 
 #include <inttypes.h>
 

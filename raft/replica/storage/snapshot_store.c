@@ -5,7 +5,7 @@
  *   2. meta is written, synced; in-<id> synced             (the same)
  *   3. in-<id> becomes ready-*; `snapshot` is synced       (crash after: start restores it)
  * Only then does the caller reset the log and, later, restore and remove. */
-#include "raft/node/snapshot_store.h"
+#include "raft/replica/storage/snapshot_store.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

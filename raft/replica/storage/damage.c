@@ -1,5 +1,5 @@
 /* See damage.h. */
-#include "raft/node/damage.h"
+#include "raft/replica/storage/damage.h"
 
 #include <string.h>
 

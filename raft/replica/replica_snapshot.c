@@ -8,7 +8,7 @@
  * At most one is being made. An older one lives on while the core is still sending it to somebody.
  * One that nobody asks for any more does not hold back compaction (replica_compact.c), so it goes
  * with the next one. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

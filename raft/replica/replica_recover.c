@@ -22,13 +22,13 @@
  *   applied is after the log's end         damage: the log lost what was applied (we apply only
  *                                          what is durable in it)
  *   log and state machine of two terms     they do not belong together */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "raft/node/damage.h"
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/damage.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -8,7 +8,7 @@
  *
  * So one full disk costs its group a replica, as a dead one would, and no writes; a majority of them costs writes, and
  * no reads. Nobody's process ends, and with room all goes on by itself. Loop thread. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/log.h"
 #include "proto/messages/messages.h"

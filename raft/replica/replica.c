@@ -5,14 +5,14 @@
  *   commands and reads -> core -> { messages to the outbox, write to the persist worker with what
  *   is held, reads, loads } until the core is quiet; then entries to the apply worker, the outbox
  *   to the peers, news to the observer. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "raft/node/damage.h"
+#include "raft/replica/storage/damage.h"
 
 #include <inttypes.h>
 #include <stdarg.h>

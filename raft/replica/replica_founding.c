@@ -17,7 +17,7 @@
  *
  * A member says in each frame which disk it takes the receiver for. Who hears another number than its own
  * is not meant: it has nothing and the group does not know it yet, or its disk was replaced by another. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -17,7 +17,7 @@
 #ifndef RAFT_NODE_ATTACHMENT_H
 #define RAFT_NODE_ATTACHMENT_H
 
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 #include "raft/wal/wal.h"
 #include <stdatomic.h>
 

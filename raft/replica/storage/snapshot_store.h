@@ -25,7 +25,7 @@
 #define RAFT_NODE_SNAPSHOT_STORE_H
 
 #include "base/vfs/vfs.h"
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 
 enum { SNAPSHOT_HEADER_BYTES = 24 };
 

@@ -8,7 +8,7 @@
 #include "base/vfs/vfs.h"
 #include "proto/node_level.h"
 #include "raft/core/core.h"
-#include "raft/node/state_machine.h"
+#include "raft/replica/state_machine.h"
 
 struct msg_slow_parts; /* proto/messages.h */
 

@@ -13,7 +13,7 @@
  *   - while a snapshot is on its way, by up to twice as many bytes as it has: its receiver would
  *     otherwise need another one, for ever; and if it cannot keep up with that, another one is the
  *     shorter way. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -11,7 +11,7 @@
  *
  * One membership change at a time, as always, and only while a majority is there without the one that is
  * changed; so a group that is losing its second disk is not talked into giving up its last one. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

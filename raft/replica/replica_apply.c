@@ -9,11 +9,11 @@
  * start) is read from the log by the job itself. Should an install cut the log away from under such
  * a job, it applies nothing and the restore behind it, which holds all of that, takes its place;
  * reads in between see that `applied` did not get there and are refused. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* The payload of a command entry; its format is in log_entry.h. */
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include "base/assert.h"
 

@@ -6,7 +6,7 @@
  * Encoded: u8 version = 1, varint acked_below, varint last_active_ms, varint count, count x {
  * varint sequence minus the one before (the first: minus acked_below), u32 fingerprint, varint
  * code, varint version }. */
-#include "raft/node/session.h"
+#include "raft/replica/session.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,12 +1,12 @@
 /* See attachment.h. */
-#include "raft/node/attachment.h"
+#include "raft/replica/storage/attachment.h"
 
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "raft/node/log_entry.h"
-#include "raft/node/replica_types.h"
+#include "raft/replica/storage/log_entry.h"
+#include "raft/replica/replica_types.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -40,7 +40,7 @@
 
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
-#include "raft/node/replica_types.h"
+#include "raft/replica/replica_types.h"
 
 enum {
     REPLICA_READS_WAITING_MAX = 65536, /* over it ERR_BUSY */

@@ -1,6 +1,6 @@
 /* Entries that take long, and where their time went. An entry is stamped four times on the loop, and once when it is
  * applied; all of it costs five looks at the clock, however many commands it has. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -1,10 +1,10 @@
 /* Gathers messages into frames; see outbox.h. Order within a peer is kept. */
-#include "raft/node/outbox.h"
+#include "raft/replica/outbox.h"
 
 #include "base/assert.h"
 #include "proto/messages/messages.h"
-#include "raft/node/message_codec.h"
-#include "raft/node/replica.h"
+#include "raft/replica/message_codec.h"
+#include "raft/replica/replica.h"
 
 #include <stdlib.h>
 #include <string.h>

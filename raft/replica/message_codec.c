@@ -1,5 +1,5 @@
 /* Raft messages as bytes; the format is in message_codec.h. */
-#include "raft/node/message_codec.h"
+#include "raft/replica/message_codec.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

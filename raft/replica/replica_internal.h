@@ -8,11 +8,11 @@
 #define RAFT_NODE_REPLICA_INTERNAL_H
 
 #include "base/rng.h"
-#include "raft/node/attachment.h"
-#include "raft/node/identity.h"
-#include "raft/node/outbox.h"
-#include "raft/node/replica.h"
-#include "raft/node/snapshot_store.h"
+#include "raft/replica/storage/attachment.h"
+#include "raft/replica/storage/identity.h"
+#include "raft/replica/outbox.h"
+#include "raft/replica/replica.h"
+#include "raft/replica/storage/snapshot_store.h"
 #include "raft/wal/wal.h"
 #include <stdatomic.h>
 

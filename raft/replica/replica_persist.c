@@ -8,12 +8,12 @@
  *
  * A failed write or sync is final: the process ends, nothing held is sent, nothing is retried
  * (after a failed fsync the kernel may have dropped the pages while calling them clean). */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -16,12 +16,12 @@
  * The newest entry may be old, so a replica that has restarted or is catching up cannot tell the
  * current log time from the log. The leader therefore also sends its log time in its frames,
  * heartbeats included. A leader change then loses one network delay, however idle the group is. */
-#include "raft/node/replica_internal.h"
+#include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
-#include "raft/node/log_entry.h"
+#include "raft/replica/storage/log_entry.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>

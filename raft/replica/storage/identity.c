@@ -1,5 +1,5 @@
 /* The identity file; see identity.h for its bytes. */
-#include "raft/node/identity.h"
+#include "raft/replica/storage/identity.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
