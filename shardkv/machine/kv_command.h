@@ -13,7 +13,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/key_sample.h"
-#include "shardkv/machine/kv_sums.h"
+#include "shardkv/machine/checksum/kv_sums.h"
 
 /* A leader proposes a command only from the level (proto/node_level.h) of its section on. Every
  * replica applies all of them, because a log may hold entries of any release. No release writes

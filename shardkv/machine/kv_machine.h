@@ -21,7 +21,7 @@
 #include "proto/key_sample.h"
 #include "proto/transaction.h"
 #include "raft/replica/state_machine.h"
-#include "shardkv/machine/kv_sums.h"
+#include "shardkv/machine/checksum/kv_sums.h"
 #include "shardkv/machine/kv_table.h"
 #include "shardkv/store/store.h"
 

@@ -2,15 +2,15 @@
 #ifndef SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 #define SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/machine/overlay.h"
-#include "shardkv/machine/row_readers.h"
+#include "shardkv/machine/read/row_readers.h"
 #include "shardkv/machine/session_cache.h"
-#include "shardkv/machine/txn_table.h"
+#include "shardkv/machine/transaction/txn_table.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

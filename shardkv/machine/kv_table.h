@@ -5,7 +5,7 @@
 #define SHARDKV_MACHINE_KV_TABLE_H
 
 #include "proto/config.h"
-#include "shardkv/machine/scrub_state.h"
+#include "shardkv/machine/checksum/scrub_state.h"
 #include "shardkv/machine/shard_record.h"
 
 struct kv_table {

@@ -12,7 +12,7 @@
 
 #include "base/log.h"
 #include "base/mutant.h"
-#include "shardkv/machine/kv_sample.h"
+#include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>

@@ -2,7 +2,7 @@
  * which the next one is asked for while the one before it gets into the log. */
 #include "base/assert.h"
 #include "base/metrics.h"
-#include "shardkv/machine/kv_move_clock.h"
+#include "shardkv/machine/migration/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>

@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "shardkv/machine/kv_move_clock.h"
+#include "shardkv/machine/migration/kv_move_clock.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>

@@ -11,7 +11,7 @@
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/clock_tick.h"
 #include "shardkv/move/mover.h"

@@ -7,7 +7,7 @@
 #ifndef SHARDKV_SERVICE_KEY_WATCH_INTERNAL_H
 #define SHARDKV_SERVICE_KEY_WATCH_INTERNAL_H
 
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/key_watch.h"
 #include "shardkv/service/watch_index.h"

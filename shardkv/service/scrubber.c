@@ -5,7 +5,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
-#include "shardkv/machine/kv_sample.h"
+#include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>

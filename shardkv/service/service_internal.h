@@ -4,7 +4,7 @@
 
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "shardkv/machine/kv_barrier.h"
+#include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/brakes.h"
 #include "shardkv/service/op_metrics.h"

@@ -3,7 +3,7 @@
 #include "shardkv/service/service_internal.h"
 
 #include "proto/methods.h"
-#include "shardkv/machine/kv_sample.h"
+#include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/service/scrubber.h"
 
 #include <stdio.h>

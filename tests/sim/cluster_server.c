@@ -11,7 +11,7 @@
 #include "shardctrler/service.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
 #include "shardkv/service/scrubber.h"

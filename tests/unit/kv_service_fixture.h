@@ -15,7 +15,7 @@
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/machine/row_readers.h"
+#include "shardkv/machine/read/row_readers.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/service/scrubber.h"
 #include "shardkv/service/service.h"

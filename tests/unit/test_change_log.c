@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 #include "kv_fixture.h"
 
 #include "proto/shard_hash.h"
-#include "shardkv/machine/kv_barrier.h"
+#include "shardkv/machine/read/kv_barrier.h"
 
 #include <stdio.h>
 #include <stdlib.h>

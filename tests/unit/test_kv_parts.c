@@ -3,7 +3,7 @@
 #include "kv_fixture.h"
 
 #include "shardkv/machine/keys.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 #include "shardkv/machine/overlay.h"
 #include "shardkv/machine/session_cache.h"
 #include <stdio.h>

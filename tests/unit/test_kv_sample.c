@@ -3,7 +3,7 @@
 
 #include "proto/fill_rows.h"
 #include "shardkv/machine/keys.h"
-#include "shardkv/machine/kv_sample.h"
+#include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/machine/overlay.h"
 #include "shardkv/service/scrubber.h"
 

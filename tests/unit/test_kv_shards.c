@@ -5,7 +5,7 @@
 
 #include "proto/config.h"
 #include "shardkv/machine/keys.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

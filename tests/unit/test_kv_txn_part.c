@@ -3,7 +3,7 @@
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 
 #include <stdio.h>
 #include <stdlib.h>

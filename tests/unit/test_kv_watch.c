@@ -4,7 +4,7 @@
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "lib/operations.h"
 #include "proto/limits.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <stdio.h>
 

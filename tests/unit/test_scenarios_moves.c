@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "lib/operations.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 /* ---- 38, 59, 60: who serves, when ---- */
 

@@ -6,7 +6,7 @@
 #define SHARDKV_MACHINE_IMPORTED_CHANGES_H
 
 #include "base/containers/array.h"
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 
 /* A shard's changes after number `gone` and up to `last`; none if the two are equal. */
 struct kept_range {

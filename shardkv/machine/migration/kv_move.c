@@ -8,7 +8,7 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <string.h>
 

@@ -1,6 +1,6 @@
 /* See row_readers.h. `next` gives lookups out; the mutex guards who is at it, and the threads sleep
  * on `work`. */
-#include "shardkv/machine/row_readers.h"
+#include "shardkv/machine/read/row_readers.h"
 
 #include "base/assert.h"
 #include "base/threads/thread.h"

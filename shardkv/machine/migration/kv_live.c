@@ -29,7 +29,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex. */
-#include "shardkv/machine/kv_barrier.h"
+#include "shardkv/machine/read/kv_barrier.h"
 
 #include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"

@@ -9,13 +9,13 @@
  * memory would cost as much as all else here. A change that would waste much of a chunk has one for itself.
  *
  * A change in a chunk: its head, the key and the value, and then nothing up to the next multiple of HEAD_ALIGNMENT. */
-#include "shardkv/machine/change_log.h"
+#include "shardkv/machine/watch/change_log.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/limits.h"
 #include "proto/version_floor.h"
-#include "shardkv/machine/imported_changes.h"
+#include "shardkv/machine/watch/imported_changes.h"
 
 #include <assert.h>
 #include <pthread.h>

@@ -10,7 +10,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/row_sum.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <stdlib.h>
 #include <string.h>

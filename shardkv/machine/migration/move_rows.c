@@ -1,5 +1,5 @@
 /* Packing of moved rows. Pure. */
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include "base/mutant.h"
 #include "proto/limits.h"

@@ -1,5 +1,5 @@
 /* See imported_changes.h. */
-#include "shardkv/machine/imported_changes.h"
+#include "shardkv/machine/watch/imported_changes.h"
 
 #include "base/assert.h"
 

@@ -1,5 +1,5 @@
 /* See scrub_state.h. */
-#include "shardkv/machine/scrub_state.h"
+#include "shardkv/machine/checksum/scrub_state.h"
 
 #include "base/codec.h"
 

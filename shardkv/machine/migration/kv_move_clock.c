@@ -1,9 +1,9 @@
 /* See kv_move_clock.h. */
-#include "shardkv/machine/kv_move_clock.h"
+#include "shardkv/machine/migration/kv_move_clock.h"
 
 #include "shardkv/machine/keys.h"
-#include "shardkv/machine/move_rows.h"
-#include "shardkv/machine/txn_table.h"
+#include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/transaction/txn_table.h"
 
 static const uint8_t version_key[] = {ROW_SPACE_VERSION};
 

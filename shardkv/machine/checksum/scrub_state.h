@@ -10,7 +10,7 @@
 
 #include "base/error.h"
 #include "proto/limits.h"
-#include "shardkv/machine/kv_sums.h"
+#include "shardkv/machine/checksum/kv_sums.h"
 
 struct scrub_difference {
     uint32_t shard;

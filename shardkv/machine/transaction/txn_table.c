@@ -1,5 +1,5 @@
 /* See txn_table.h. */
-#include "shardkv/machine/txn_table.h"
+#include "shardkv/machine/transaction/txn_table.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -15,7 +15,7 @@
 #define SHARDKV_MACHINE_KV_MOVE_CLOCK_H
 
 #include "base/bytes.h"
-#include "shardkv/machine/kv_sums.h"
+#include "shardkv/machine/checksum/kv_sums.h"
 #include "shardkv/machine/kv_table.h"
 
 /* Returns the rows to propose for a chunk: `rows`, or a changed copy in the empty `scratch`.

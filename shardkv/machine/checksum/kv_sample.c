@@ -16,12 +16,12 @@
  * store therefore changes only when the store loses or alters a row by itself, and no later write
  * hides it. The sums wrap around and nothing asserts on them: replicas whose stores differ get
  * different samples, which only the scrub and the backup look at. */
-#include "shardkv/machine/kv_sample.h"
+#include "shardkv/machine/checksum/kv_sample.h"
 
 #include "base/log.h"
 #include "base/mutant.h"
 #include "shardkv/machine/kv_machine_internal.h"
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <inttypes.h>
 

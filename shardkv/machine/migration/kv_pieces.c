@@ -9,7 +9,7 @@
  * Reading is for any thread. Whoever reads takes the reader off the list, so nobody waits for him. */
 #include "shardkv/machine/kv_machine_internal.h"
 
-#include "shardkv/machine/move_rows.h"
+#include "shardkv/machine/migration/move_rows.h"
 
 #include <stdlib.h>
 
