@@ -12,7 +12,7 @@
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
 #include "shardkv/move/quota_exchange.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/service.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/write_buffer.h"

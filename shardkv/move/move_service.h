@@ -10,7 +10,7 @@
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/service/comparison.h"
+#include "shardkv/service/checksum/comparison.h"
 #include "shardkv/service/service.h"
 
 struct move_service;

@@ -16,7 +16,7 @@
 #include "shardkv/move/clock_tick.h"
 #include "shardkv/move/mover.h"
 #include "shardkv/move/txn_settler.h"
-#include "shardkv/service/strain.h"
+#include "shardkv/service/migration/strain.h"
 
 #include <inttypes.h>
 #include <pthread.h>

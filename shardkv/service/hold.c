@@ -8,7 +8,7 @@
  * them, too (comparison.h); a leader that the majority refutes ends, as when a shard moves. Nothing is kept between
  * two calls but what the machine has counted. */
 #include "shardkv/machine/checksum/kv_sample.h"
-#include "shardkv/service/comparison.h"
+#include "shardkv/service/checksum/comparison.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 

@@ -5,8 +5,8 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/methods.h"
-#include "shardkv/service/key_watch.h"
-#include "shardkv/service/shard_metrics.h"
+#include "shardkv/service/watch/key_watch.h"
+#include "shardkv/service/metrics/shard_metrics.h"
 
 #include <stdio.h>
 #include <stdlib.h>

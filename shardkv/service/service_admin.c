@@ -6,7 +6,7 @@
 #include "auth/auth.h"
 #include "base/assert.h"
 #include "proto/methods.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include <stdio.h>
 #include <stdlib.h>

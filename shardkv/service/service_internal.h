@@ -6,12 +6,12 @@
 #include "proto/messages/messages.h"
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
-#include "shardkv/service/brakes.h"
-#include "shardkv/service/op_metrics.h"
-#include "shardkv/service/quota.h"
+#include "shardkv/service/migration/brakes.h"
+#include "shardkv/service/metrics/op_metrics.h"
+#include "shardkv/service/quota/quota.h"
 #include "shardkv/service/service.h"
-#include "shardkv/service/slow_calls.h"
-#include "shardkv/service/strain.h"
+#include "shardkv/service/metrics/slow_calls.h"
+#include "shardkv/service/migration/strain.h"
 
 #include <pthread.h>
 

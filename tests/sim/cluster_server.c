@@ -14,7 +14,7 @@
 #include "shardkv/machine/migration/move_rows.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/service.h"
 #include "shardkv/store/write_buffer.h"
 #include "sim/sim_node.h"

@@ -4,7 +4,7 @@
 #include "raft/node/node.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 #include "sim/shard_test.h"
 #include "sim/suite.h"
 

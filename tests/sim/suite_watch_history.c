@@ -1,7 +1,7 @@
 /* Watchers of one key whose shard migrates to groups that nobody has watched before. One watcher stays connected, and
  * the other resumes from a token. Each must get every put once, in order. Thread: one. */
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/service/key_watch.h"
+#include "shardkv/service/watch/key_watch.h"
 #include "sim/job_test.h"
 #include "sim/suite.h"
 

@@ -17,7 +17,7 @@
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/machine/read/row_readers.h"
 #include "shardkv/move/move_service.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/service.h"
 #include <pthread.h>
 

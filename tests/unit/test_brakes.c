@@ -1,5 +1,5 @@
 /* What programs may write to a shard whose copy has to catch up. */
-#include "shardkv/service/brakes.h"
+#include "shardkv/service/migration/brakes.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,7 +2,7 @@
 #include "unit/base_test.h"
 
 #include "base/rng.h"
-#include "shardkv/service/bucket.h"
+#include "shardkv/service/quota/bucket.h"
 #include <stdlib.h>
 
 enum { OFFERED_MAX = 400000 };

@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "lib/keywords.h"
-#include "shardkv/service/comparison.h"
+#include "shardkv/service/checksum/comparison.h"
 
 #include <string.h>
 

@@ -5,7 +5,7 @@
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/machine/overlay.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include <stdio.h>
 

@@ -2,7 +2,7 @@
 #include "unit/kv_fixture.h"
 
 #include "proto/row_sum.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include <stdio.h>
 #include <string.h>

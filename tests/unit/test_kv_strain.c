@@ -1,5 +1,5 @@
 /* Whether programs wait longer than usual: shardkv/service/strain.h. */
-#include "shardkv/service/strain.h"
+#include "shardkv/service/migration/strain.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* Operations that are counted: alone, in blocks, refused, and what is no block. */
 #include "unit/base_test.h"
 
-#include "shardkv/service/op_metrics.h"
+#include "shardkv/service/metrics/op_metrics.h"
 
 #include <stdio.h>
 

@@ -5,7 +5,7 @@
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "shardkv/service/quota.h"
+#include "shardkv/service/quota/quota.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,7 +1,7 @@
 /* The ring of what took long: shardkv/service/slow_calls.h. */
 #include "unit/base_test.h"
 
-#include "shardkv/service/slow_calls.h"
+#include "shardkv/service/metrics/slow_calls.h"
 
 #include <string.h>
 

@@ -1,6 +1,6 @@
 /* See op_metrics.h. Operations of a block that follow each other and ended alike are added
  * together: a busy leader answers some hundred thousand a second. */
-#include "shardkv/service/op_metrics.h"
+#include "shardkv/service/metrics/op_metrics.h"
 
 #include "base/assert.h"
 #include "base/outcomes.h"

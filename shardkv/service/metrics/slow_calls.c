@@ -1,5 +1,5 @@
 /* See slow_calls.h. */
-#include "shardkv/service/slow_calls.h"
+#include "shardkv/service/metrics/slow_calls.h"
 
 #include "base/bytes.h"
 #include "base/mutant.h"

@@ -1,5 +1,5 @@
 /* See watch_index.h. */
-#include "shardkv/service/watch_index.h"
+#include "shardkv/service/watch/watch_index.h"
 
 #include "base/assert.h"
 #include "base/crc32c.h"

@@ -1,5 +1,5 @@
 /* See shard_metrics.h. A shard has lines while it is here, in whatever state. */
-#include "shardkv/service/shard_metrics.h"
+#include "shardkv/service/metrics/shard_metrics.h"
 
 #include "base/assert.h"
 #include "base/metrics.h"

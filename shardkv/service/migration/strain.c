@@ -1,4 +1,4 @@
-#include "shardkv/service/strain.h"
+#include "shardkv/service/migration/strain.h"
 
 enum {
     /* How fast 'usual' follows: much slower upwards, or a copy that lasts would become what is usual. */

@@ -13,7 +13,7 @@
 #define SHARDKV_SERVICE_SCRUBBER_H
 
 #include "shardkv/machine/kv_command.h"
-#include "shardkv/service/comparison.h"
+#include "shardkv/service/checksum/comparison.h"
 
 #define SCRUB_RATE_DEFAULT  (16ull * 1024 * 1024) /* bytes a second, of each replica */
 #define SCRUB_EVERY_DEFAULT (24 * 3600 * NS_PER_S)

@@ -5,7 +5,7 @@
 
 #include "base/clock.h"
 #include "shardkv/machine/kv_machine.h"
-#include "shardkv/service/op_metrics.h"
+#include "shardkv/service/metrics/op_metrics.h"
 
 struct shard_metrics;
 

@@ -1,6 +1,6 @@
 /* See scrubber.h. The thread does what can be done now, and sleeps until something changes or is due. It has
  * at most one proposal and one comparison out; their ends wake it. */
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -1,5 +1,5 @@
 /* Kv.Watch's streams: what clients do becomes events in the hub's inbox. On the rpc's threads. */
-#include "shardkv/service/key_watch_internal.h"
+#include "shardkv/service/watch/key_watch_internal.h"
 
 #include "base/assert.h"
 

@@ -11,7 +11,7 @@
 #include "base/clock.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "shardkv/service/hot_keys.h"
+#include "shardkv/service/metrics/hot_keys.h"
 
 struct op_metrics;
 

@@ -1,6 +1,6 @@
 /* See hot_keys.h. Two spans are kept, the one that fills and the one before, so that a look has a whole one whenever it
  * comes. How many operations go between two samples follows from how many came in the span before. */
-#include "shardkv/service/hot_keys.h"
+#include "shardkv/service/metrics/hot_keys.h"
 
 #include <assert.h>
 #include <pthread.h>

@@ -2,7 +2,7 @@
  * for each client and piece of the log. Those that are behind read their own shard's changes until they are where the
  * others are. A client that takes no more puts its watches behind; what was sent to it so far is known exactly, so
  * nothing is told twice. */
-#include "shardkv/service/key_watch_internal.h"
+#include "shardkv/service/watch/key_watch_internal.h"
 
 #include "base/assert.h"
 #include "base/metrics.h"

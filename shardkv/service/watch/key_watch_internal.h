@@ -9,8 +9,8 @@
 
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
-#include "shardkv/service/key_watch.h"
-#include "shardkv/service/watch_index.h"
+#include "shardkv/service/watch/key_watch.h"
+#include "shardkv/service/watch/watch_index.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

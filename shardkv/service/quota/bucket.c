@@ -1,5 +1,5 @@
 /* See bucket.h. */
-#include "shardkv/service/bucket.h"
+#include "shardkv/service/quota/bucket.h"
 
 #include "base/assert.h"
 

@@ -1,5 +1,5 @@
 /* See brakes.h. */
-#include "shardkv/service/brakes.h"
+#include "shardkv/service/migration/brakes.h"
 
 #include "base/bytes.h"
 #include "base/metrics.h"

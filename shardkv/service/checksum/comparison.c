@@ -7,7 +7,7 @@
  *
  * Of a hold one replica is asked first, the witness. The questions to the others are spare: they rest until he is late or
  * has answered, and are then either asked, or turned into the word to forget the hold. */
-#include "shardkv/service/comparison.h"
+#include "shardkv/service/checksum/comparison.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"

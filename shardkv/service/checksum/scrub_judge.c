@@ -1,5 +1,5 @@
 /* What the replicas' sums come to. Pure. */
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include "base/mutant.h"
 

@@ -1,6 +1,6 @@
 /* See key_watch.h and key_watch_internal.h. The job runs on the worker's thread, one at a time: whoever has something
  * for it wakes it, and it runs again until there is nothing left. */
-#include "shardkv/service/key_watch_internal.h"
+#include "shardkv/service/watch/key_watch_internal.h"
 
 #include "auth/auth.h"
 #include "base/assert.h"

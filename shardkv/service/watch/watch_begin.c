@@ -5,7 +5,7 @@
  *      WATCH_BEHIND, behind the change that it named, or behind the shard's newest <--------------------------------'
  *
  * The watches that come while one read is under way share the next. */
-#include "shardkv/service/key_watch_internal.h"
+#include "shardkv/service/watch/key_watch_internal.h"
 
 #include "auth/auth.h"
 #include "base/assert.h"

@@ -2,12 +2,12 @@
  *
  * The quotas are copied from `auth` when its number for them has changed; what is known of one that
  * stays is kept. */
-#include "shardkv/service/quota.h"
+#include "shardkv/service/quota/quota.h"
 
 #include "base/assert.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "shardkv/service/bucket.h"
+#include "shardkv/service/quota/bucket.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

@@ -4,7 +4,7 @@
 
 #include "proto/methods.h"
 #include "shardkv/machine/checksum/kv_sample.h"
-#include "shardkv/service/scrubber.h"
+#include "shardkv/service/checksum/scrubber.h"
 
 #include <stdio.h>
 
