@@ -9,10 +9,10 @@ skv_binary(NAME shardctl
             ctl/backup/restore_floor.c ctl/backup/spread.c ctl/backup/take.c
             ctl/backup/turns.c ctl/backup/verify.c ctl/backup/when.c
             ctl/backup/pin.c ctl/backup/summary.c ctl/export_probe.c ctl/export_snapshot.c ctl/shard_floor.c
-            ctl/balance.c ctl/config.c ctl/config_file.c ctl/config_groups.c ctl/config_plan.c ctl/ctl.c ctl/dry_run.c ctl/encoding.c ctl/export.c ctl/export_shard.c ctl/health.c ctl/join_check.c ctl/jsonl.c ctl/judge.c ctl/kv.c ctl/list.c ctl/load.c ctl/main.c ctl/member.c ctl/moves.c ctl/moves_history.c ctl/moves_time.c ctl/output.c
-            ctl/progress.c ctl/quota.c ctl/roles.c ctl/roles_lost.c ctl/rows/guess.c ctl/rows/json_rows.c ctl/rows/pairs.c ctl/rows/rows.c
-            ctl/rows/source.c ctl/rows/table.c ctl/scrub.c ctl/settle.c ctl/shards.c ctl/status.c ctl/top.c ctl/top_layout.c ctl/top_screen.c ctl/txn.c ctl/upgrade.c ctl/view.c ctl/watch.c ctl/words.c
-    USES client auth proto rpc base
+            ctl/balance.c ctl/config.c ctl/config_file.c ctl/config_groups.c ctl/config_plan.c ctl/ctl.c ctl/dry_run.c ctl/export.c ctl/export_shard.c ctl/health.c ctl/join_check.c ctl/judge.c ctl/kv.c ctl/list.c ctl/load.c ctl/main.c ctl/member.c ctl/moves.c ctl/moves_history.c ctl/moves_time.c ctl/output.c
+            ctl/progress.c ctl/quota.c ctl/roles.c ctl/roles_lost.c
+ ctl/scrub.c ctl/settle.c ctl/shards.c ctl/status.c ctl/top.c ctl/top_layout.c ctl/top_screen.c ctl/txn.c ctl/upgrade.c ctl/view.c ctl/watch.c ctl/words.c
+    USES client formats auth proto rpc base
     LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)
 include(install/install.cmake)
 include(python/install.cmake)

@@ -1,7 +1,7 @@
 /* See program.h: rows as lines, and back. */
 #include "mapreduce/program.h"
 
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 #include "mapreduce/program_careful.h"
 
 #include <string.h>

@@ -2,7 +2,7 @@
 #include "mapreduce/program.h"
 
 #include "base/codec.h"
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 #include "mapreduce/groups.h"
 #include "mapreduce/runs.h"
 

@@ -1,17 +1,17 @@
 # Files for load, one case a way of saving them.
-set(ctl_rows ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/guess.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/json_rows.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/pairs.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/rows.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/rows/source.c ${CMAKE_SOURCE_DIR}/client/ctl/rows/table.c)
+set(ctl_rows ${CMAKE_SOURCE_DIR}/formats/encoding.c ${CMAKE_SOURCE_DIR}/formats/jsonl.c ${CMAKE_SOURCE_DIR}/formats/import/guess.c ${CMAKE_SOURCE_DIR}/formats/import/json_rows.c ${CMAKE_SOURCE_DIR}/formats/import/pairs.c ${CMAKE_SOURCE_DIR}/formats/import/rows.c
+    ${CMAKE_SOURCE_DIR}/formats/import/source.c ${CMAKE_SOURCE_DIR}/formats/import/table.c)
 skv_test(NAME test_ctl_rows SOURCES unit/test_ctl_rows.c ${ctl_rows} USES client proto base LIBRARIES PkgConfig::JANSSON
     LABELS unit client TIMEOUT 120)
 # shardctl and Kv.Scan against real processes (skv_cluster_suite is in cluster.cmake).
-skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c USES client rpc proto base TIMEOUT 240
+skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
+    ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 240
     TESTS ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth ShardIsServedWhileItsNewGroupIsDead
           DryRunShowsWhatTheChangeDoes)
 skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 240
     TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
-skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
+skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
+    ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
 skv_cluster_suite(watch SOURCES cluster/watch_suite.c USES client rpc proto base TIMEOUT 420 TESTS EachChangeOnce)
 skv_cluster_suite(operations SOURCES cluster/operations_suite.c USES client rpc proto base TIMEOUT 120
     TESTS EveryOperationThroughEveryDoor KeysExpireForEverybody)
@@ -28,7 +28,7 @@ set(ctl_moves ${CMAKE_SOURCE_DIR}/client/ctl/moves.c ${CMAKE_SOURCE_DIR}/client/
 skv_test(NAME test_ctl_moves SOURCES unit/test_ctl_moves.c ${ctl_moves} ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/client/ctl/top_screen.c ${CMAKE_SOURCE_DIR}/client/ctl/top_layout.c ${ctl_moves}
-    ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${ctl_common}
+    ${CMAKE_SOURCE_DIR}/formats/encoding.c ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES policy LABELS unit client TIMEOUT 30)
 skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/client/ctl/output.c USES client base LABELS unit client TIMEOUT 30)

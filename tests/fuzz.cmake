@@ -45,7 +45,7 @@ skv_fuzz(NAME core SOURCES fuzz/core_host.c USES raft/core MUTATIONS 4000)
 skv_fuzz(NAME wal USES raft/core raft/wal LIBRARIES test-fake-vfs MUTATIONS 4000)
 skv_fuzz(NAME peer USES raft/core raft/node MUTATIONS 200000)
 skv_fuzz(NAME config USES shardctrler MUTATIONS 12000)
-skv_fuzz(NAME words SOURCES ${CMAKE_SOURCE_DIR}/client/ctl/encoding.c ${CMAKE_SOURCE_DIR}/client/ctl/jsonl.c
+skv_fuzz(NAME words SOURCES ${CMAKE_SOURCE_DIR}/formats/encoding.c ${CMAKE_SOURCE_DIR}/formats/jsonl.c
     USES client proto LIBRARIES test-lin PkgConfig::JANSSON MUTATIONS 200000)
 skv_fuzz(NAME kv SOURCES lib/fake_store.c USES shardkv proto LIBRARIES test-fake-vfs MUTATIONS 6000)
 skv_fuzz(NAME snapshot USES raft/node raft/core LIBRARIES test-fake-vfs MUTATIONS 20000)

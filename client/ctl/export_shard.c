@@ -1,7 +1,7 @@
 /* See export_shard.h. Functions that return an int return an exit code. */
 #include "client/ctl/export_shard.h"
 
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 
 #include <errno.h>
 #include <string.h>

@@ -3,7 +3,7 @@
 
 #include "client/ctl/backup/pin.h"
 #include "client/ctl/export_probe.h"
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /* The operations on a key (proto/operations.h): one command of the library each. Thread: main. */
 #include "client/client_internal.h"
 #include "client/ctl/ctl.h"
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 #include "client/ctl/list.h"
 
 #include "base/assert.h"

@@ -3,7 +3,7 @@
 #define CLIENT_CTL_LIST_H
 
 #include "client/ctl/ctl.h"
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 
 struct list_flags {
     bool prefix, from_key;

@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "client/ctl/ctl.h"
 #include "client/ctl/progress.h"
-#include "client/ctl/rows/rows.h"
+#include "formats/import/rows.h"
 
 #include <errno.h>
 #include <fcntl.h>

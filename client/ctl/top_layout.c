@@ -1,7 +1,7 @@
 /* The lines of `shardctl top`, for people and for programs: see top_screen.h. */
 #include "client/ctl/top_screen.h"
 
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 
 #include <string.h>
 

@@ -1,6 +1,6 @@
 /* txn: conditions and changes of several keys, all or nothing. Thread: main. */
 #include "client/ctl/ctl.h"
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,7 +1,7 @@
 /* skv_scan_... over real processes: rows are read while shards move, leaders are killed and others write.
  * Rows that were there all the time come exactly once and in order, and none that never was. */
 #include "base/rng.h"
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 #include "client/shardkv.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"

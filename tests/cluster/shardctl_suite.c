@@ -1,7 +1,7 @@
 /* shardctl and Kv.Scan against a small cluster of real processes: pieces of a scan, exports while
  * shards move, what administrators do and are told. */
 #include "base/clock.h"
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
 #include "proto/messages/messages.h"

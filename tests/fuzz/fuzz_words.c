@@ -3,8 +3,8 @@
 #include "fuzz/fuzz.h"
 
 #include "base/flags/flags.h"
-#include "client/ctl/encoding.h"
-#include "client/ctl/jsonl.h"
+#include "formats/encoding.h"
+#include "formats/jsonl.h"
 #include "lin/history_json.h"
 #include "proto/limits.h"
 

@@ -6,8 +6,8 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/encoding.h"
-#include "client/ctl/jsonl.h"
+#include "formats/encoding.h"
+#include "formats/jsonl.h"
 #include "proto/limits.h"
 #include <stdlib.h>
 #include <string.h>

@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/rows/rows.h"
+#include "formats/import/rows.h"
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>

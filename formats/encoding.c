@@ -1,5 +1,5 @@
 /* Hexadecimal and base64. Pure; any thread. */
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 
 #include "base/codec.h"
 #include <string.h>

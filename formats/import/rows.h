@@ -19,8 +19,8 @@
 #ifndef CLIENT_CTL_ROWS_ROWS_H
 #define CLIENT_CTL_ROWS_ROWS_H
 
-#include "client/ctl/jsonl.h"
-#include "client/ctl/rows/source.h"
+#include "formats/jsonl.h"
+#include "formats/import/source.h"
 #include "proto/limits.h"
 
 enum rows_format {

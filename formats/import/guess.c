@@ -1,6 +1,6 @@
 /* What a file is, from its first piece. Only what can be nothing else is taken for it; the rest
  * gets an advice with one right line in it. */
-#include "client/ctl/rows/rows_internal.h"
+#include "formats/import/rows_internal.h"
 
 #include <ctype.h>
 #include <stdarg.h>

@@ -2,7 +2,7 @@
 #ifndef CLIENT_CTL_ROWS_ROWS_INTERNAL_H
 #define CLIENT_CTL_ROWS_ROWS_INTERNAL_H
 
-#include "client/ctl/rows/rows.h"
+#include "formats/import/rows.h"
 
 #include <stdio.h>
 #include <string.h>

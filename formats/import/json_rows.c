@@ -1,7 +1,7 @@
 /* JSON objects as rows: one a line, or wherever they stand. A file that is one array, or one
  * object around etcd's "kvs", is walked bracket by bracket, and only the row at hand is given to
  * the parser. */
-#include "client/ctl/rows/rows_internal.h"
+#include "formats/import/rows_internal.h"
 
 #include "base/mutant.h"
 

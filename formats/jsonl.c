@@ -2,9 +2,9 @@
  *
  * jansson reads numbers into 64 bits, which would lose digits or refuse the row, so where one
  * matters the text is read again with each number as { "\1": "its text" }. */
-#include "client/ctl/jsonl.h"
+#include "formats/jsonl.h"
 
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 #include "proto/limits.h"
 #include <ctype.h>
 #include <jansson.h>

@@ -1,6 +1,6 @@
 /* See source.h. A byte order mark says what the text is; without one, UTF-16 is known by the zeros
  * between its first letters, since every format here begins with a letter of ASCII. */
-#include "client/ctl/rows/source.h"
+#include "formats/import/source.h"
 
 #include "base/codec.h"
 #include <errno.h>

@@ -1,8 +1,8 @@
 /* Tables: records of fields between separators, as RFC 4180 has them and spreadsheets write them.
  * A field in quotes may hold separators, ends of lines, and quotes as pairs. */
-#include "client/ctl/rows/rows_internal.h"
+#include "formats/import/rows_internal.h"
 
-#include "client/ctl/encoding.h"
+#include "formats/encoding.h"
 #include <ctype.h>
 
 /* ---- records ---- */

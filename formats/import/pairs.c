@@ -1,6 +1,6 @@
 /* KEY=value lines, as .env files, shells and property files have them. Those do not agree on
  * backslashes in double quotes nor on a # behind a value, so such lines are refused. */
-#include "client/ctl/rows/rows_internal.h"
+#include "formats/import/rows_internal.h"
 
 #include <ctype.h>
 

@@ -1,5 +1,5 @@
 /* See rows.h: choosing the reader, and the formats whose rows are lines. */
-#include "client/ctl/rows/rows_internal.h"
+#include "formats/import/rows_internal.h"
 
 #include <jansson.h>
 
