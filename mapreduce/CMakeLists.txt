@@ -3,11 +3,10 @@ skv_room(NAME mapreduce EXCEPT "^(apps/|ctl/|find|input|moments|program|run[.]|s
     LIBRARIES PkgConfig::XXHASH)
 target_link_libraries(mapreduce PUBLIC PkgConfig::JANSSON)  # job.h has its types
 
-set(rows ${PROJECT_SOURCE_DIR}/client/ctl/backup/moment.c)
 skv_binary(NAME shardkv-worker
     SOURCES find.c input.c moments.c program.c program_careful.c program_process.c run.c share.c slot.c task.c task_commit.c task_files.c
-            task_map.c task_reduce.c task_runs.c worker.c ${rows}
-    USES mapreduce formats client rpc proto base LIBRARIES PkgConfig::JANSSON ${CMAKE_DL_LIBS})
+            task_map.c task_reduce.c task_runs.c worker.c
+    USES mapreduce backup formats client rpc proto base LIBRARIES PkgConfig::JANSSON ${CMAKE_DL_LIBS})
 
 # Applications lie in a folder that shardctl finds from its own, in the build as when installed.
 set(applications_dir ${CMAKE_INSTALL_LIBDIR}/shardkv)
@@ -15,7 +14,7 @@ file(RELATIVE_PATH applications_from_bin /prefix/${CMAKE_INSTALL_BINDIR} /prefix
 
 # `shardctl job`: shardctl knows nothing of this room, whose files add the command to it.
 add_library(mapreduce-ctl OBJECT ctl/job.c ctl/job_input.c ctl/job_ranges.c ctl/job_submit.c ctl/job_watch.c moments.c)
-target_link_libraries(mapreduce-ctl PRIVATE mapreduce formats client rpc proto base PkgConfig::JANSSON)
+target_link_libraries(mapreduce-ctl PRIVATE mapreduce backup formats client rpc proto base PkgConfig::JANSSON)
 target_compile_definitions(mapreduce-ctl PRIVATE SHARDKV_APPLICATIONS="${applications_from_bin}")
 target_sources(shardctl-bin PRIVATE $<TARGET_OBJECTS:mapreduce-ctl>)
 target_link_libraries(shardctl-bin PRIVATE $<LINK_ONLY:mapreduce>)

@@ -10,7 +10,7 @@
 #ifndef MAPREDUCE_MOMENTS_H
 #define MAPREDUCE_MOMENTS_H
 
-#include "client/ctl/backup/moment.h"
+#include "backup/write/moment.h"
 
 /* What is read of the cluster. */
 struct moments_wanted {

@@ -32,11 +32,11 @@ skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/clien
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES policy LABELS unit client TIMEOUT 30)
 skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/client/ctl/output.c USES client base LABELS unit client TIMEOUT 30)
-set(ctl_backup_files ${CMAKE_SOURCE_DIR}/client/ctl/backup/catalog.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/folder_check.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/journal_file.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/backup/manifest.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/past.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/place.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/backup/place_bucket.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/place_folder.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/rate.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_access.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_client.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/backup/s3_xml.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_copy.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_file.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/shard_rows.c
-    ${CMAKE_SOURCE_DIR}/client/ctl/backup/spread.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/txn_cut.c ${CMAKE_SOURCE_DIR}/client/ctl/backup/when.c)
+set(ctl_backup_files ${CMAKE_SOURCE_DIR}/backup/files/catalog.c ${CMAKE_SOURCE_DIR}/backup/files/folder_check.c ${CMAKE_SOURCE_DIR}/backup/files/journal.c ${CMAKE_SOURCE_DIR}/backup/files/journal_file.c
+    ${CMAKE_SOURCE_DIR}/backup/files/manifest.c ${CMAKE_SOURCE_DIR}/backup/restore/past.c ${CMAKE_SOURCE_DIR}/backup/storage/place.c
+    ${CMAKE_SOURCE_DIR}/backup/storage/place_bucket.c ${CMAKE_SOURCE_DIR}/backup/storage/place_folder.c ${CMAKE_SOURCE_DIR}/backup/write/rate.c ${CMAKE_SOURCE_DIR}/backup/storage/s3_access.c ${CMAKE_SOURCE_DIR}/backup/storage/s3_client.c
+    ${CMAKE_SOURCE_DIR}/backup/storage/s3_xml.c ${CMAKE_SOURCE_DIR}/backup/write/shard_copy.c ${CMAKE_SOURCE_DIR}/backup/files/shard_file.c ${CMAKE_SOURCE_DIR}/backup/files/shard_rows.c
+    ${CMAKE_SOURCE_DIR}/backup/restore/spread.c ${CMAKE_SOURCE_DIR}/backup/restore/txn_cut.c ${CMAKE_SOURCE_DIR}/backup/when.c)
 foreach(test files chain journal points s3 spread)
     skv_test(NAME test_backup_${test} SOURCES unit/test_backup_${test}.c ${ctl_backup_files} USES client proto base
         LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client TIMEOUT 60)

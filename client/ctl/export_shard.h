@@ -8,7 +8,7 @@
 #ifndef CLIENT_CTL_EXPORT_SHARD_H
 #define CLIENT_CTL_EXPORT_SHARD_H
 
-#include "client/ctl/backup/turns.h"
+#include "backup/write/turns.h"
 #include "client/ctl/ctl.h"
 #include "client/ctl/progress.h"
 

@@ -1,7 +1,7 @@
 /* See export_snapshot.h. Functions that return an int return an exit code, or SNAPSHOT_LOST. */
 #include "client/ctl/export_snapshot.h"
 
-#include "client/ctl/backup/pin.h"
+#include "backup/write/pin.h"
 #include "client/ctl/export_probe.h"
 #include "formats/jsonl.h"
 

@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/backup/shard_copy.h"
+#include "backup/write/shard_copy.h"
 #include "lib/keywords.h"
 #include <inttypes.h>
 #include <stdio.h>

@@ -6,8 +6,8 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/backup/folder_check.h"
-#include "client/ctl/backup/rate.h"
+#include "backup/files/folder_check.h"
+#include "backup/write/rate.h"
 #include "lib/keywords.h"
 #include "proto/limits.h"
 #include <fcntl.h>

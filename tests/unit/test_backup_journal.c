@@ -7,9 +7,9 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/backup/past.h"
-#include "client/ctl/backup/shard_copy.h"
-#include "client/ctl/backup/when.h"
+#include "backup/restore/past.h"
+#include "backup/write/shard_copy.h"
+#include "backup/when.h"
 #include "proto/shard_hash.h"
 
 #include <inttypes.h>

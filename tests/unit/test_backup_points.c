@@ -7,8 +7,8 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/backup/past.h"
-#include "client/ctl/backup/shard_copy.h"
+#include "backup/restore/past.h"
+#include "backup/write/shard_copy.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>

@@ -5,10 +5,10 @@
 
 #include <cmocka.h>
 
-#include "client/ctl/backup/place.h"
-#include "client/ctl/backup/s3_access.h"
-#include "client/ctl/backup/s3_client.h"
-#include "client/ctl/backup/s3_xml.h"
+#include "backup/storage/place.h"
+#include "backup/storage/s3_access.h"
+#include "backup/storage/s3_client.h"
+#include "backup/storage/s3_xml.h"
 #include "lib/keywords.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "client/ctl/backup/spread.h"
+#include "backup/restore/spread.h"
 #include "proto/fill_rows.h"
 
 enum { SHARDS = 100 };

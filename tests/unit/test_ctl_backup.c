@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "client/ctl/backup/catalog.h"
+#include "backup/files/catalog.h"
 #include "lib/keywords.h"
 #include "proto/shard_hash.h"
 #include "unit/ctl_run.h"

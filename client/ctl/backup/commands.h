@@ -2,8 +2,8 @@
 #ifndef CLIENT_CTL_BACKUP_COMMANDS_H
 #define CLIENT_CTL_BACKUP_COMMANDS_H
 
-#include "client/ctl/backup/catalog.h"
-#include "client/ctl/backup/rate.h"
+#include "backup/files/catalog.h"
+#include "backup/write/rate.h"
 #include "client/ctl/ctl.h"
 
 struct backup_options {

@@ -14,8 +14,8 @@
 #include "client/ctl/backup/commands.h"
 
 #include "base/rng.h"
-#include "client/ctl/backup/mark.h"
-#include "client/ctl/backup/past.h"
+#include "backup/write/mark.h"
+#include "backup/restore/past.h"
 #include <inttypes.h>
 #include <pthread.h>
 #include <signal.h>

@@ -1,7 +1,7 @@
 /* shardctl backup ls: the backups of a place. Thread: main. */
 #include "client/ctl/backup/commands.h"
 
-#include "client/ctl/backup/past.h"
+#include "backup/restore/past.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

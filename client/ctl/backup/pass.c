@@ -1,9 +1,9 @@
 /* See pass.h. */
 #include "client/ctl/backup/pass.h"
 
-#include "client/ctl/backup/class_rows.h"
-#include "client/ctl/backup/filler.h"
-#include "client/ctl/backup/spread.h"
+#include "backup/restore/class_rows.h"
+#include "backup/restore/filler.h"
+#include "backup/restore/spread.h"
 #include "client/ctl/progress.h"
 #include "proto/fill_rows.h"
 #include "proto/row_sum.h"

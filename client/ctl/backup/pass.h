@@ -3,8 +3,8 @@
 #ifndef CLIENT_CTL_BACKUP_PASS_H
 #define CLIENT_CTL_BACKUP_PASS_H
 
-#include "client/ctl/backup/past.h"
-#include "client/ctl/backup/rate.h"
+#include "backup/restore/past.h"
+#include "backup/write/rate.h"
 #include "client/ctl/ctl.h"
 
 enum pass_kind {

@@ -1,7 +1,7 @@
 /* shardctl backup prune: removes old backups, and none that a newer one stands on. Thread: main. */
 #include "client/ctl/backup/commands.h"
 
-#include "client/ctl/backup/journal.h"
+#include "backup/files/journal.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -12,10 +12,10 @@
 #include "client/ctl/ctl.h"
 
 #include "client/ctl/backup/commands.h"
-#include "client/ctl/backup/folder_check.h"
+#include "backup/files/folder_check.h"
 #include "client/ctl/backup/pass.h"
 #include "client/ctl/backup/restore_floor.h"
-#include "client/ctl/backup/when.h"
+#include "backup/when.h"
 #include <inttypes.h>
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 #ifndef CLIENT_CTL_BACKUP_SUMMARY_H
 #define CLIENT_CTL_BACKUP_SUMMARY_H
 
-#include "client/ctl/backup/catalog.h"
+#include "backup/files/catalog.h"
 
 struct backup_summary {
     const char *path; /* the destination, as it was given */

@@ -14,12 +14,12 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "client/ctl/backup/commands.h"
-#include "client/ctl/backup/moment.h"
-#include "client/ctl/backup/pin.h"
-#include "client/ctl/backup/rate.h"
-#include "client/ctl/backup/shard_copy.h"
+#include "backup/write/moment.h"
+#include "backup/write/pin.h"
+#include "backup/write/rate.h"
+#include "backup/write/shard_copy.h"
 #include "client/ctl/backup/summary.h"
-#include "client/ctl/backup/turns.h"
+#include "backup/write/turns.h"
 #include "client/ctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>

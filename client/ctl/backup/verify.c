@@ -1,8 +1,8 @@
 /* shardctl backup verify: reads all backups of a place as restores would, and tells all that is wrong. Thread: main. */
 #include "client/ctl/backup/commands.h"
 
-#include "client/ctl/backup/folder_check.h"
-#include "client/ctl/backup/journal.h"
+#include "backup/files/folder_check.h"
+#include "backup/files/journal.h"
 #include "client/ctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>

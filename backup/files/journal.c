@@ -1,0 +1,270 @@
+/* See journal.h. */
+#include "backup/files/journal.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* ---- names ---- */
+
+enum { NUMBER_DIGITS = 12, CHAIN_DIGITS = 8 };
+
+bool journal_is_file_name(const char *name)
+{
+    static const char tail[] = ".log";
+    size_t digits = strspn(name, "0123456789");
+    return digits == NUMBER_DIGITS && name[digits] == '-' &&
+           strspn(name + digits + 1, "0123456789abcdef") == CHAIN_DIGITS &&
+           strcmp(name + digits + 1 + CHAIN_DIGITS, tail) == 0;
+}
+
+static const char *chain_of(const char *path)
+{
+    return strrchr(path, '-') + 1;
+}
+
+uint64_t journal_number(const char *name)
+{
+    return strtoull(strrchr(name, '/') + 1, NULL, 10);
+}
+
+size_t journal_chain_end(const struct journal *journal, size_t first)
+{
+    size_t end = first + 1;
+    while (end < journal->count &&
+           strcmp(chain_of(journal->names[first]), chain_of(journal->names[end])) == 0) {
+        end++;
+    }
+    return end;
+}
+
+/* takes the names out of `found`, which has them by number: whoever writes at the same time, into a bucket, has files
+ * between. */
+static void take_chains(struct journal *journal, struct place_names *found)
+{
+    for (size_t i = 0; i < found->count; i++) {
+        for (size_t j = i; found->items[i] != NULL && j < found->count; j++) {
+            char *name = found->items[j];
+            bool same = name != NULL && strcmp(chain_of(found->items[i]), chain_of(name)) == 0;
+            if (same && j > i) {
+                journal->names[journal->count++] = name;
+                found->items[j] = NULL;
+            } else if (same) {
+                journal->names[journal->count++] = mem_strdup(name);
+            }
+        }
+    }
+}
+
+bool journal_list(struct place *place, struct journal *out)
+{
+    struct place_names names = {0};
+    struct place_names found = {0};
+    *out = (struct journal){.place = place};
+    place->absent = false;
+    bool good = place->ops->list(place, JOURNAL_FOLDER, &names) || place->absent;
+    for (size_t i = 0; good && i < names.count; i++) {
+        char path[BACKUP_PATH_BYTES_MAX];
+        if (journal_is_file_name(names.items[i])) {
+            place_name(JOURNAL_FOLDER, names.items[i], path);
+            place_names_add(&found, path, false);
+        }
+    }
+    out->names = mem_calloc(found.count + 1, sizeof(*out->names));
+    take_chains(out, &found);
+    place_names_deinit(&names);
+    place_names_deinit(&found);
+    return good;
+}
+
+void journal_deinit(struct journal *journal)
+{
+    for (size_t i = 0; i < journal->count; i++) {
+        free(journal->names[i]);
+    }
+    free(journal->names);
+    *journal = (struct journal){0};
+}
+
+/* ---- walking ---- */
+
+static void note_cut(struct journal_walk *walk)
+{
+    if (walk->reader.why[0] != '\0' && walk->why[0] == '\0') {
+        (void)snprintf(walk->why, sizeof(walk->why), "%s: %s", walk->journal->names[walk->at],
+                       walk->reader.why);
+    }
+}
+
+/* The file at walk->at, or the first behind it that has a head. */
+static bool open_file(struct journal_walk *walk)
+{
+    for (; walk->at < walk->end; walk->at++) {
+        if (journal_reader_open(&walk->reader, walk->journal->place,
+                                walk->journal->names[walk->at])) {
+            return true;
+        }
+        note_cut(walk);
+        journal_reader_close(&walk->reader);
+    }
+    return false;
+}
+
+bool journal_walk_open(struct journal_walk *walk, const struct journal *journal, size_t first,
+                       size_t end)
+{
+    *walk = (struct journal_walk){.journal = journal, .at = first, .end = end};
+    if (!open_file(walk)) {
+        return false;
+    }
+    walk->why[0] = '\0';
+    journal_head_copy(&walk->reader.head, &walk->now);
+    return true;
+}
+
+static bool joins(const struct journal_head *now, const struct journal_head *next)
+{
+    bool same = now->chain == next->chain && now->shard_count == next->shard_count;
+    for (uint32_t i = 0; same && i < now->shard_count; i++) {
+        same = now->places[i].after == next->places[i].after;
+    }
+    return same;
+}
+
+/* False: it was the last, or what comes next cannot be joined. */
+static bool next_file(struct journal_walk *walk)
+{
+    note_cut(walk);
+    journal_reader_close(&walk->reader);
+    walk->at++;
+    if (!open_file(walk)) {
+        return false;
+    }
+    if (!joins(&walk->now, &walk->reader.head)) {
+        if (walk->why[0] == '\0') {
+            (void)snprintf(walk->why, sizeof(walk->why),
+                           "%s: it does not begin where the file before ends",
+                           walk->journal->names[walk->at]);
+        }
+        return false;
+    }
+    walk->why[0] = '\0'; /* whatever was cut off was written again */
+    return true;
+}
+
+/* False: a change before it is missing. */
+static bool pass_item(struct journal_walk *walk, const struct journal_item *item)
+{
+    struct watch_place *place = &walk->now.places[item->shard];
+    if (item->kind == JOURNAL_WHOLE || item->kind == JOURNAL_POINT) {
+        walk->now.whole_ms =
+            item->time_ms > walk->now.whole_ms ? item->time_ms : walk->now.whole_ms;
+    } else if (item->kind == JOURNAL_GROUP) {
+        place->group = item->number;
+    } else if (item->number == place->after + 1) {
+        place->after = item->number;
+    } else {
+        (void)snprintf(walk->why, sizeof(walk->why),
+                       "%s: change %" PRIu64 " of shard %" PRIu32 " follows on %" PRIu64,
+                       walk->journal->names[walk->at], item->number, item->shard, place->after);
+        return false;
+    }
+    return true;
+}
+
+bool journal_walk_next(struct journal_walk *walk, struct journal_item *item)
+{
+    enum journal_step step;
+    while ((step = journal_reader_next(&walk->reader, item)) != JOURNAL_ITEM) {
+        if (!next_file(walk)) {
+            return false;
+        }
+    }
+    return pass_item(walk, item);
+}
+
+void journal_walk_close(struct journal_walk *walk)
+{
+    journal_reader_close(&walk->reader);
+    journal_head_deinit(&walk->now);
+}
+
+/* ---- with backups ---- */
+
+bool journal_continues(const struct journal_head *head, const struct manifest *manifest)
+{
+    bool known = head->foundation != 0 && manifest->foundation != 0;
+    bool good = head->shard_count == manifest->shard_count &&
+                (!known || head->foundation == manifest->foundation);
+    for (uint32_t i = 0; good && i < head->shard_count; i++) {
+        good = head->places[i].after <= manifest->shards[i].change;
+    }
+    return good;
+}
+
+/* Up to when all is there, by the last file that has a head. */
+static uint64_t find_end(const struct journal *journal, size_t begin, size_t end)
+{
+    uint64_t whole_ms = 0;
+    for (size_t i = end; i-- > begin && whole_ms == 0;) {
+        struct journal_walk walk;
+        struct journal_item item;
+        if (journal_walk_open(&walk, journal, i, end)) {
+            while (journal_walk_next(&walk, &item)) {
+            }
+            whole_ms = walk.now.whole_ms;
+        }
+        journal_walk_close(&walk);
+    }
+    return whole_ms;
+}
+
+void journal_spans_find(const struct journal *journal, const struct catalog *catalog,
+                        struct journal_spans *out)
+{
+    *out = (struct journal_spans){.items = mem_calloc(journal->count + 1, sizeof(*out->items))};
+    for (size_t i = 0; i < journal->count; i = journal_chain_end(journal, i)) {
+        struct journal_span *span = &out->items[out->count];
+        struct journal_walk walk;
+        *span = (struct journal_span){.begin = i, .end = journal_chain_end(journal, i)};
+        if (journal_walk_open(&walk, journal, i, span->end)) {
+            journal_head_copy(&walk.now, &span->head);
+            span->to_ms = find_end(journal, i, span->end);
+            out->count++;
+        }
+        journal_walk_close(&walk);
+        for (size_t j = 0; j < catalog->count && span->first == NULL; j++) {
+            const struct catalog_entry *entry = &catalog->entries[j];
+            bool usable = entry->error == 0 && entry->manifest.ended_ms <= span->to_ms &&
+                          journal_continues(&span->head, &entry->manifest);
+            span->first = usable ? entry : NULL;
+        }
+    }
+}
+
+void journal_spans_deinit(struct journal_spans *spans)
+{
+    for (size_t i = 0; i < spans->count; i++) {
+        journal_head_deinit(&spans->items[i].head);
+    }
+    free(spans->items);
+    *spans = (struct journal_spans){0};
+}
+
+size_t journal_find_start(const struct journal *journal, size_t begin, size_t end,
+                          const struct manifest *manifest)
+{
+    size_t low = begin; /* this one, or one behind it */
+    size_t high = end;
+    while (high - low > 1) {
+        size_t middle = low + (high - low) / 2;
+        struct journal_reader reader;
+        bool before = journal_reader_open(&reader, journal->place, journal->names[middle]) &&
+                      journal_continues(&reader.head, manifest);
+        journal_reader_close(&reader);
+        low = before ? middle : low;
+        high = before ? high : middle;
+    }
+    return low;
+}

@@ -1,0 +1,138 @@
+/* A file of the journal: every change of every key, as `shardctl backup --follow` writes them down beside the backups
+ * (backup.h), so that rows can be had as they were at any moment since.
+ *
+ *   journal/000000000012-1a2b3c4d.log     by number; and by its chain
+ *
+ * Files of one chain have all changes of all shards between them, each shard's in its order. Whoever cannot go on
+ * without a gap begins a new chain. A file that was cut is read up to there; what came after it was lost, unless the
+ * next file goes on at that very place, as after its writer was killed: each file says in its head where it begins.
+ *
+ * With the signs of backup.h:
+ *
+ *   head         "shkvjrnl"   8 bytes
+ *                u32          JOURNAL_FORMAT
+ *                u32          size of what follows, without the crc
+ *                             u64 chain, u64 foundation, varint whole_ms, varint shards,
+ *                             for each shard: varint after, varint group
+ *                u32          crc of all before
+ *   then blocks  u32          size of the body
+ *                u32          items in it; 0: this is the end
+ *                u32          crc of: the chain, the block's offset as u64, the two above, the body
+ *                body         items: u8 kind, varint shard, varint number, varint time_ms,
+ *                             of a change also: varint ttl_ms, sized key, sized value
+ *
+ * A *consistent point* is a change number for each shard such that every transaction has either all or none of its
+ * changes up to these numbers. Points and transaction IDs are stored as items of kind JOURNAL_WHOLE with a nonzero
+ * `number`. Version 0.2 ignores that field, so it can still read and continue the journal after a rollback.
+ *
+ *   number & 3   number >> 2
+ *   0            milliseconds, > 0  the next change has this journal_item.locked_ms; time_ms is 0
+ *   1            a transaction ID   the following changes of this file have this journal_item.txn; time_ms is 0
+ *   2            a count            the shard's last so many changes are not in the next point; time_ms is 0
+ *   3            0                  a consistent point
+ *
+ * A block is written when it has JOURNAL_BLOCK_BYTES, and whenever the file is to be durable. One thread a file. */
+#ifndef CLIENT_CTL_BACKUP_JOURNAL_FILE_H
+#define CLIENT_CTL_BACKUP_JOURNAL_FILE_H
+
+#include "backup/storage/place.h"
+#include "client/watch_internal.h"
+
+#define JOURNAL_FOLDER "journal"
+enum { JOURNAL_FORMAT = 1, JOURNAL_BLOCK_BYTES = 1024 * 1024 };
+
+enum journal_kind {
+    JOURNAL_PUT = KEY_PUT,
+    JOURNAL_DELETE = KEY_DELETE,
+    JOURNAL_EXPIRED = KEY_EXPIRED,
+    JOURNAL_WHOLE = 8, /* whatever was acknowledged by time_ms stands before this */
+    JOURNAL_GROUP = 9, /* group `number` tells the shard's changes from here on */
+    /* As JOURNAL_WHOLE, and those writes are in a consistent point, all of whose changes precede this item. */
+    JOURNAL_POINT = 10,
+};
+
+struct journal_item {
+    enum journal_kind kind;
+    uint32_t shard;
+    uint64_t number;  /* of a change: they follow each other without a gap */
+    uint64_t time_ms; /* unix time */
+    uint64_t ttl_ms;  /* PUT: how long the key had to live then; 0: it does not expire */
+    struct bytes key;
+    struct bytes value;
+    uint64_t txn;       /* of a change: as msg_key_change.txn */
+    uint32_t locked_ms; /* of a change: as msg_key_change.locked_ms */
+    /* POINT: [shard_count], how many of each shard's last changes are not in it; NULL: all are */
+    const uint64_t *ahead;
+};
+
+static inline bool journal_is_change(enum journal_kind kind)
+{
+    return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED;
+}
+
+struct journal_head {
+    uint64_t chain;
+    uint64_t foundation; /* of the controllers; 0: not known */
+    uint64_t whole_ms;   /* what was acknowledged by then stands before this file */
+    uint32_t shard_count;
+    struct watch_place *places; /* [shard_count] */
+};
+void journal_head_copy(const struct journal_head *head, struct journal_head *out);
+void journal_head_deinit(struct journal_head *head); /* also of a zeroed one */
+
+void journal_file_name(uint64_t number, uint64_t chain, char out[BACKUP_PATH_BYTES_MAX]);
+
+/* ---- writing ---- */
+
+struct journal_writer {
+    struct place_sink *sink; /* NULL: none is open */
+    uint64_t chain;
+    uint32_t shard_count;
+    uint64_t txn;    /* of the last change */
+    uint64_t offset; /* bytes written */
+    struct buf body; /* of the block that is being filled */
+    uint32_t items;  /* in it */
+    bool failed;     /* all later calls do nothing */
+    char why[BACKUP_WHY_BYTES];
+};
+
+/* `name` with the folder's. What fails is told by journal_writer_sync or _close. */
+void journal_writer_open(struct journal_writer *writer, struct place *place, const char *name,
+                         const struct journal_head *head);
+void journal_writer_put(struct journal_writer *writer, const struct journal_item *item);
+/* Whether a file of this place can be made durable without closing it. */
+bool journal_writer_can_sync(const struct journal_writer *writer);
+/* All that was put outlasts a loss of power. False: writer->why. */
+bool journal_writer_sync(struct journal_writer *writer) MUST_USE;
+/* The same, and the file's end; a second call does nothing. */
+bool journal_writer_close(struct journal_writer *writer) MUST_USE;
+
+/* ---- reading ---- */
+
+struct journal_reader {
+    struct place_source *source; /* NULL: none is open */
+    struct journal_head head;
+    uint64_t offset; /* of the block after the present one */
+    struct buf body;
+    size_t at;                  /* in it */
+    uint32_t items_left;        /* in it */
+    uint64_t txn;               /* of the next change */
+    uint32_t locked_ms;         /* the same */
+    uint64_t *ahead;            /* [head.shard_count], of the next point */
+    bool ahead_used;            /* by the point that was returned last */
+    char why[BACKUP_WHY_BYTES]; /* what is wrong, with the offset; "" if nothing is */
+};
+
+enum journal_step {
+    JOURNAL_ITEM,
+    JOURNAL_END, /* of a file that was closed */
+    JOURNAL_CUT, /* no more can be read. reader->why "": it was not closed, and whatever is there was given */
+};
+
+/* False: reader->why; there is no such file, or it was cut within its head. */
+bool journal_reader_open(struct journal_reader *reader, struct place *place, const char *name);
+/* `item` is good until the next call. Each was checked before it is given. */
+enum journal_step journal_reader_next(struct journal_reader *reader, struct journal_item *item);
+void journal_reader_close(struct journal_reader *reader); /* also of a zeroed or closed one */
+
+#endif

@@ -1,0 +1,70 @@
+/* The manifest of a backup (backup.h): which files it has, and what each must be. Text, a JSON object a line:
+ *
+ *   {"shardkv_backup": 1, "id": "<16 hex digits>", "cluster": "<name>" or null, "begun_unix_ms", "ended_unix_ms",
+ *    "program": "<version>", "shards": N, "rows", "bytes", "moments": "each shard as of one moment"}
+ *   {"shard": 0, "file", "file_bytes", "rows", "bytes", "sum": "<16 hex digits>",
+ *    "group", "moment": index in that group's log, "change": the newest change of the shard there}    for each shard
+ *   {"crc32c": "<8 hex digits>"}      of all bytes before this line
+ *
+ * Later versions also write, where they know it, "foundation" in the first line: the controllers', in hexadecimals; and
+ * for each shard "unix_ms": when its moment was.
+ *
+ * Since 0.3 the first line has "consistent": true if all shards are of one cluster snapshot, so that no transaction is
+ * split. Earlier versions ignore the field, and their backups count as not consistent.
+ *
+ * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
+ * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
+ * the file; "rows", "bytes" and "sum" are always the shard's.
+ *
+ * Pure, but for the two that read and write the file. */
+#ifndef CLIENT_CTL_BACKUP_MANIFEST_H
+#define CLIENT_CTL_BACKUP_MANIFEST_H
+
+#include "base/bytes.h"
+#include "base/error.h"
+#include "backup/storage/place.h"
+#include <stdbool.h>
+
+#define BACKUP_MANIFEST_NAME "manifest"
+/* What ERR_NOT_FOUND of manifest_read means to people. */
+#define BACKUP_NO_MANIFEST                                                                         \
+    "there is no file '" BACKUP_MANIFEST_NAME                                                      \
+    "', which is written last: this is no backup, or one that did not get to its end"
+
+struct manifest_shard {
+    uint64_t file_bytes;
+    struct backup_sums sums;   /* of the shard's rows */
+    struct backup_sums stored; /* of what the file has: the same, unless these are changes */
+    bool changes;
+    uint64_t group; /* 0: nobody ever had the shard, and it is empty */
+    uint64_t moment;
+    uint64_t change;
+    uint64_t time_ms; /* of the moment, by the clock of who took the backup; 0: not known */
+};
+
+struct manifest {
+    uint64_t id;
+    uint64_t parent;     /* the backup that its changes stand on; 0: none has changes */
+    uint64_t foundation; /* the controllers'; 0: not known */
+    char *cluster;       /* NULL: it was not named */
+    uint64_t begun_ms, ended_ms;
+    bool consistent;          /* all shards are of one cluster snapshot */
+    struct backup_sums total; /* its `sum` is not used */
+    uint32_t shard_count;
+    struct manifest_shard *shards;
+};
+
+void manifest_deinit(struct manifest *manifest); /* also of a zeroed one */
+/* Of all its shards' files. */
+uint64_t manifest_file_bytes(const struct manifest *manifest);
+void manifest_encode(const struct manifest *manifest, struct buf *out);
+/* Replaces *out. ERR_INVALID, ERR_UNSUPPORTED (a newer format): `why` says what is wrong, and where. */
+int manifest_decode(struct bytes text, struct manifest *out, char *why, size_t why_size) MUST_USE;
+
+/* The file in the backup's folder: all of it, to outlast a loss of power, or nothing. False: place->why. */
+bool manifest_write(const struct manifest *manifest, struct place *place, const char *folder);
+/* ERR_NOT_FOUND: there is none, so the folder has no (whole) backup; otherwise as manifest_decode, and ERR_IO. */
+int manifest_read(struct place *place, const char *folder, struct manifest *out, char *why,
+                  size_t why_size) MUST_USE;
+
+#endif

@@ -1,0 +1,579 @@
+/* See past.h. What the journal has is gathered in memory, key by key, with the values in a file beside; then it is
+ * merged with the backup's rows, both in the order of keys. */
+#include "backup/restore/past.h"
+
+#include "base/mutant.h"
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+const char *past_time_text(uint64_t ms, char out[PAST_TIME_BYTES])
+{
+    time_t seconds = (time_t)(ms / 1000);
+    struct tm utc;
+    size_t size = strftime(out, PAST_TIME_BYTES, "%Y-%m-%d %H:%M:%S", gmtime_r(&seconds, &utc));
+    (void)snprintf(out + size, PAST_TIME_BYTES - size, ".%03u UTC", (unsigned)(ms % 1000));
+    return out;
+}
+
+/* ---- gathering ------------------------------------------------------------------------------- */
+
+static struct bytes key_of(const struct past_change *change)
+{
+    return bytes_of(change->key, change->key_size);
+}
+
+/* Of one key's changes the newest first. */
+static int by_key(const void *a, const void *b)
+{
+    const struct past_change *one = *(struct past_change *const *)a;
+    const struct past_change *other = *(struct past_change *const *)b;
+    int order = one->shard != other->shard ? (one->shard < other->shard ? -1 : 1)
+                                           : bytes_compare(key_of(one), key_of(other));
+    return order != 0 ? order : (one->number > other->number ? -1 : 1);
+}
+
+/* Sorts them, and keeps of each key the newest. */
+static void settle(struct past *past)
+{
+    size_t kept = 0;
+    if (past->count > 1) {
+        qsort(past->changes, past->count, sizeof(struct past_change *), by_key);
+    }
+    for (size_t i = 0; i < past->count; i++) {
+        struct past_change *change = past->changes[i];
+        const struct past_change *last = kept > 0 ? past->changes[kept - 1] : NULL;
+        if (last != NULL && last->shard == change->shard &&
+            bytes_equal(key_of(last), key_of(change))) {
+            free(change);
+        } else {
+            past->changes[kept++] = change;
+        }
+    }
+    past->count = kept;
+    past->sorted = kept;
+}
+
+static bool open_values(struct past *past)
+{
+    const char *folder = getenv("TMPDIR");
+    struct buf path = {0};
+    buf_printf(&path, "%s/shardctl-restore-XXXXXX", folder != NULL ? folder : "/tmp");
+    buf_append(&path, "", 1);
+    past->values = mkstemp((char *)path.data);
+    if (past->values >= 0) {
+        (void)unlink((const char *)path.data);
+    }
+    buf_deinit(&path);
+    return past->values >= 0;
+}
+
+/* False: errno. */
+static bool keep_value(struct past *past, struct bytes value)
+{
+    if (value.size > 0 && past->values < 0 && !open_values(past)) {
+        return false;
+    }
+    while (value.size > 0) {
+        ssize_t done = pwrite(past->values, value.data, value.size, (off_t)past->value_bytes);
+        if (done <= 0 && errno != EINTR) {
+            return false;
+        }
+        size_t size = done > 0 ? (size_t)done : 0;
+        past->value_bytes += size;
+        value = bytes_of(value.data + size, value.size - size);
+    }
+    return true;
+}
+
+static void add(struct past *past, struct past_change *change)
+{
+    if (past->count == past->capacity && past->count > 2 * past->sorted) {
+        settle(past); /* so memory grows with the keys, and not with their changes */
+    }
+    if (past->count == past->capacity) {
+        past->capacity = past->capacity == 0 ? 1024 : past->capacity * 2;
+        past->changes = mem_realloc(past->changes, past->capacity * sizeof(*past->changes));
+    }
+    past->changes[past->count++] = change;
+}
+
+static void add_completing(void *context, struct past_change *change)
+{
+    struct past *past = context;
+    add(past, change);
+    past->completed++;
+}
+
+/* gives; NULL: the value could not be stored, see errno. */
+static struct past_change *change_create(struct past *past, const struct journal_item *item)
+{
+    uint64_t value_at = past->value_bytes;
+    uint64_t time_ms = item->time_ms < past->at_ms ? item->time_ms : past->at_ms;
+    if (!keep_value(past, item->value)) {
+        return NULL;
+    }
+    struct past_change *change = mem_alloc(sizeof(*change) + item->key.size);
+    *change = (struct past_change){.shard = item->shard,
+                                   .key_size = (uint32_t)item->key.size,
+                                   .value_size = (uint32_t)item->value.size,
+                                   .gone = item->kind != JOURNAL_PUT,
+                                   .number = item->number,
+                                   .end_ms = item->ttl_ms != 0 ? time_ms + item->ttl_ms : 0,
+                                   .value_at = value_at};
+    memcpy(change->key, item->key.data, item->key.size);
+    return change;
+}
+
+static void forget(struct past *past)
+{
+    for (size_t i = 0; i < past->count; i++) {
+        free(past->changes[i]);
+    }
+    past->count = 0;
+    past->sorted = 0;
+    past->value_bytes = 0;
+    past->completed = 0;
+}
+
+void past_deinit(struct past *past)
+{
+    forget(past);
+    free(past->changes);
+    if (past->values > 0) {
+        (void)close(past->values);
+    }
+    *past = (struct past){.values = -1};
+}
+
+/* ---- which backup, and what came after it ---------------------------------------------------- */
+
+enum found {
+    FOUND,
+    FOUND_NEWER, /* the backup has changes from after the moment: an older one is wanted */
+    FOUND_GAP,   /* `why` says where */
+    FOUND_LATE,  /* a change that was added turned out to be newer than the closing point */
+};
+
+/* A shard's time does not go back, though the next leader's clock may be behind the last one's. */
+static uint64_t time_of(uint64_t *times, const struct journal_item *item)
+{
+    uint64_t *last = &times[item->shard];
+    *last = item->time_ms > *last ? item->time_ms : *last;
+    return *last;
+}
+
+/* One pass through the journal. It ends at the closing point: the first consistent point whose time is not before the
+ * requested time. A journal without points is read up to such a JOURNAL_WHOLE item. */
+struct reading {
+    struct past *past;
+    const struct manifest *manifest;
+    struct txn_cut cut;
+    uint32_t behind; /* shards whose changes are still those that the backup has */
+    bool closed;     /* the closing point was read */
+    /* Each [shard_count]: */
+    uint64_t *times;
+    uint64_t *added; /* the newest change that was added because of its time */
+    uint64_t *point; /* the last consistent point */
+    uint64_t *limit; /* no later change is added; outlives the pass */
+};
+
+static enum txn_cut_lock lock_at(const struct journal_item *item, uint64_t at_ms)
+{
+    if (item->locked_ms == CHANGE_LOCKED_UNKNOWN) {
+        return TXN_CUT_LOCK_UNKNOWN;
+    }
+    bool locked = item->locked_ms != 0 && item->time_ms <= at_ms + item->locked_ms;
+    return locked ? TXN_CUT_LOCKED : TXN_CUT_UNLOCKED;
+}
+
+static enum found take_change(struct reading *reading, struct journal_item *item, char *why,
+                              size_t why_size)
+{
+    struct past *past = reading->past;
+    uint64_t known = reading->manifest->shards[item->shard].change;
+    enum txn_cut_lock lock = lock_at(item, past->at_ms);
+    item->time_ms = time_of(reading->times, item);
+    if (item->number <= known) {
+        reading->behind -= item->number == known;
+        if (!reading->manifest->consistent) {
+            txn_cut_include(&reading->cut, item);
+        }
+        return item->time_ms <= past->at_ms ? FOUND : FOUND_NEWER;
+    }
+    bool included = item->time_ms <= past->at_ms && item->number <= reading->limit[item->shard];
+    if (!included && item->txn == CHANGE_TXN_NONE) {
+        return FOUND;
+    }
+    struct past_change *change = change_create(past, item);
+    if (change == NULL) {
+        (void)snprintf(why, why_size, "cannot keep what was changed in TMPDIR: %s",
+                       strerror(errno));
+        return FOUND_GAP;
+    }
+    if (included) {
+        add(past, change);
+        txn_cut_include(&reading->cut, item);
+        reading->added[item->shard] = item->number;
+    } else {
+        txn_cut_defer(&reading->cut, change, item->txn, lock);
+    }
+    return FOUND;
+}
+
+static enum found take_point(struct reading *reading, const struct journal_head *now,
+                             const struct journal_item *item)
+{
+    bool covers_backup = true;
+    bool covers_added = true;
+    for (uint32_t i = 0; i < now->shard_count; i++) {
+        uint64_t after = now->places[i].after;
+        reading->point[i] = after > item->ahead[i] ? after - item->ahead[i] : 0;
+        covers_backup = covers_backup && reading->manifest->shards[i].change <= reading->point[i];
+        covers_added = covers_added && reading->added[i] <= reading->point[i];
+    }
+    if (item->time_ms < reading->past->at_ms) {
+        txn_cut_pass_point(&reading->cut, reading->point);
+        return FOUND;
+    }
+    if (!covers_backup) {
+        return FOUND_NEWER;
+    }
+    if (!covers_added && !MUTANT(restore_includes_unread_txn)) {
+        memcpy(reading->limit, reading->point, now->shard_count * sizeof(*reading->limit));
+        return FOUND_LATE;
+    }
+    reading->closed = true;
+    return FOUND;
+}
+
+static enum found take_item(struct reading *reading, const struct journal_head *now,
+                            struct journal_item *item, char *why, size_t why_size)
+{
+    if (item->kind == JOURNAL_POINT) {
+        return take_point(reading, now, item);
+    }
+    if (item->kind == JOURNAL_WHOLE && item->time_ms < reading->past->at_ms) {
+        /* No point may follow for a long time, and the IDs would fill the memory. */
+        txn_cut_include_unknown(&reading->cut, now->places);
+    }
+    return journal_is_change(item->kind) ? take_change(reading, item, why, why_size) : FOUND;
+}
+
+static uint32_t count_behind(const struct journal_head *now, const struct manifest *manifest)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < now->shard_count; i++) {
+        count += now->places[i].after < manifest->shards[i].change;
+    }
+    return count;
+}
+
+static enum found walk_changes(struct reading *reading, struct journal_walk *walk, char *why,
+                               size_t why_size)
+{
+    struct past *past = reading->past;
+    struct journal_item item;
+    enum found found = FOUND;
+    reading->behind = count_behind(&walk->now, reading->manifest);
+    if (!reading->manifest->consistent) {
+        txn_cut_include_unknown(&reading->cut, walk->now.places);
+    }
+    bool backup_suffices = walk->now.whole_ms >= past->at_ms && reading->behind == 0;
+    while (found == FOUND && (walk->now.whole_ms < past->at_ms || reading->behind > 0) &&
+           journal_walk_next(walk, &item)) {
+        found = take_item(reading, &walk->now, &item, why, why_size);
+    }
+    if (found == FOUND) {
+        const uint64_t *point = reading->closed ? reading->point : NULL;
+        bool whole = txn_cut_complete(&reading->cut, point, add_completing, past) && point != NULL;
+        past->undated = reading->cut.undated_count;
+        past->may_split = backup_suffices ? !reading->manifest->consistent : !whole;
+    }
+    return found;
+}
+
+static enum found read_once(struct reading *reading, const struct journal *journal,
+                            const struct journal_span *span, char *why, size_t why_size)
+{
+    uint32_t shard_count = reading->manifest->shard_count;
+    size_t start = journal_find_start(journal, span->begin, span->end, reading->manifest);
+    struct journal_walk walk;
+    enum found found = FOUND;
+    forget(reading->past);
+    txn_cut_init(&reading->cut, shard_count);
+    reading->times = mem_calloc(shard_count, sizeof(*reading->times));
+    reading->added = mem_calloc(shard_count, sizeof(*reading->added));
+    reading->point = mem_calloc(shard_count, sizeof(*reading->point));
+    if (journal_walk_open(&walk, journal, start, span->end)) {
+        found = walk_changes(reading, &walk, why, why_size);
+    }
+    if (found == FOUND && walk.now.whole_ms < reading->past->at_ms) {
+        char until[PAST_TIME_BYTES];
+        (void)snprintf(why, why_size, "the journal has all changes only up to %s%s%s",
+                       past_time_text(walk.now.whole_ms, until), walk.why[0] != '\0' ? ": " : "",
+                       walk.why);
+        found = FOUND_GAP;
+    }
+    journal_walk_close(&walk);
+    free(reading->point);
+    free(reading->added);
+    free(reading->times);
+    txn_cut_deinit(&reading->cut);
+    return found;
+}
+
+/* A leader with a slow clock can give a time before the requested one to a change after the closing point. The rest of
+ * that change's transaction may be missing, so a second pass leaves such changes out. */
+static enum found read_changes(struct past *past, const struct journal *journal,
+                               const struct journal_span *span, char *why, size_t why_size)
+{
+    const struct manifest *manifest = &past->backup->manifest;
+    uint64_t *limit = mem_calloc(manifest->shard_count, sizeof(*limit));
+    struct reading reading = {.past = past, .manifest = manifest, .limit = limit};
+    for (uint32_t i = 0; i < manifest->shard_count; i++) {
+        limit[i] = UINT64_MAX;
+    }
+    enum found found = read_once(&reading, journal, span, why, why_size);
+    if (found == FOUND_LATE) {
+        found = read_once(&reading, journal, span, why, why_size);
+    }
+    if (found == FOUND_LATE) {
+        (void)snprintf(why, why_size, "the journal changed while it was read; try again");
+        found = FOUND_GAP;
+    }
+    free(limit);
+    return found;
+}
+
+/* The newest one from before the moment that the chain goes on from, older than `than`, if that is not NULL. */
+static const struct catalog_entry *find_backup(const struct catalog *catalog,
+                                               const struct journal_span *span, uint64_t at_ms,
+                                               const struct catalog_entry *than)
+{
+    size_t i = than != NULL ? (size_t)(than - catalog->entries) : catalog->count;
+    while (i-- > 0) {
+        const struct catalog_entry *entry = &catalog->entries[i];
+        if (entry->error == 0 && entry->manifest.ended_ms <= at_ms &&
+            journal_continues(&span->head, &entry->manifest)) {
+            return entry;
+        }
+    }
+    return NULL;
+}
+
+static void tell_spans(const struct journal_spans *spans, uint64_t at_ms, char *why,
+                       size_t why_size)
+{
+    char from[PAST_TIME_BYTES];
+    char to[PAST_TIME_BYTES];
+    size_t size = (size_t)snprintf(
+        why, why_size, "there is nothing to tell the rows of %s: ", past_time_text(at_ms, from));
+    size_t told = 0;
+    for (size_t i = spans->count; i-- > 0 && size < why_size;) {
+        const struct journal_span *span = &spans->items[i];
+        if (span->first == NULL) {
+            continue;
+        }
+        size += (size_t)snprintf(why + size, why_size - size, "%s from %s to %s",
+                                 told++ == 0 ? "the journal goes" : ", and",
+                                 past_time_text(span->first->manifest.ended_ms, from),
+                                 past_time_text(span->to_ms, to));
+    }
+    if (told == 0 && size < why_size) {
+        (void)snprintf(why + size, why_size - size,
+                       "there is no journal that goes on from a backup. shardctl backup --follow "
+                       "writes one");
+    }
+}
+
+static bool find(struct past *past, const struct journal *journal, const struct catalog *catalog,
+                 char *why, size_t why_size)
+{
+    struct journal_spans spans;
+    enum found found = FOUND_NEWER;
+    const struct catalog_entry *newer = NULL;
+    journal_spans_find(journal, catalog, &spans);
+    for (size_t i = spans.count; i-- > 0 && found == FOUND_NEWER;) {
+        const struct journal_span *span = &spans.items[i];
+        past->backup =
+            span->to_ms >= past->at_ms ? find_backup(catalog, span, past->at_ms, NULL) : NULL;
+        while (past->backup != NULL && found == FOUND_NEWER) {
+            found = read_changes(past, journal, span, why, why_size);
+            newer = found == FOUND_NEWER ? past->backup : newer;
+            past->backup = found != FOUND_NEWER
+                               ? past->backup
+                               : find_backup(catalog, span, past->at_ms, past->backup);
+        }
+    }
+    if (found == FOUND_NEWER && newer != NULL) {
+        (void)snprintf(why, why_size,
+                       "backup %s ended before that by the clock of who took it, and after it by "
+                       "those of the servers: a later moment will do",
+                       newer->name);
+    } else if (found == FOUND_NEWER) {
+        tell_spans(&spans, past->at_ms, why, why_size);
+    }
+    journal_spans_deinit(&spans);
+    return found == FOUND;
+}
+
+bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms, char *why,
+               size_t why_size)
+{
+    struct journal journal;
+    *past = (struct past){.at_ms = at_ms, .values = -1};
+    bool good = journal_list(catalog->place, &journal);
+    if (!good) {
+        (void)snprintf(why, why_size, "cannot read the journal: %s", catalog->place->why);
+    }
+    good = good && find(past, &journal, catalog, why, why_size);
+    settle(past);
+    journal_deinit(&journal);
+    return good;
+}
+
+void past_report(const struct past *past)
+{
+    if (past->may_split) {
+        fprintf(stderr,
+                "warning: a transaction that was committing at that time may be restored in part. "
+                "This part of the journal, or its backup, was written without cluster snapshots, "
+                "which need shardctl and servers of version 0.3\n");
+    } else if (past->completed > 0) {
+        fprintf(stderr,
+                "%" PRIu64 " later changes are included to complete transactions that were "
+                "committing at that time\n",
+                past->completed);
+    }
+    if (past->undated > 0) {
+        fprintf(stderr,
+                "note: %" PRIu64 " of the included transactions may have committed after that "
+                "time. A restart of their group lost the time at which they were prepared, and "
+                "they are included in case they were already acknowledged\n",
+                past->undated);
+    }
+}
+
+/* ---- rows ------------------------------------------------------------------------------------ */
+
+/* The first change that is not of an earlier shard. */
+static size_t find_shard(const struct past *past, uint32_t shard)
+{
+    size_t low = 0;
+    size_t high = past->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (past->changes[middle]->shard < shard) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+static enum shard_step fail_before(struct past_rows *rows)
+{
+    memcpy(rows->why, rows->before.why, sizeof(rows->why));
+    return SHARD_FILE_BROKEN;
+}
+
+bool past_rows_open(struct past_rows *rows, const struct past *past, const struct catalog *catalog,
+                    const struct catalog_entry *entry, uint32_t shard)
+{
+    const struct manifest *manifest = &entry->manifest;
+    *rows = (struct past_rows){.past = past, .used = true, .step = SHARD_FILE_ROW};
+    if (past != NULL) {
+        rows->next = find_shard(past, shard);
+        rows->end = find_shard(past, shard + 1);
+        rows->held_ms = manifest->shards[shard].time_ms != 0 ? manifest->shards[shard].time_ms
+                                                             : manifest->begun_ms;
+    }
+    if (!shard_rows_open(&rows->before, catalog, entry, shard)) {
+        (void)fail_before(rows);
+        return false;
+    }
+    return true;
+}
+
+/* The change's row. False: there is none at that moment. */
+static bool take_changed(struct past_rows *rows, const struct past_change *change,
+                         struct shard_row *row)
+{
+    uint64_t at_ms = rows->past->at_ms;
+    if (change->gone || (change->end_ms != 0 && change->end_ms <= at_ms)) {
+        return false;
+    }
+    buf_clear(&rows->value);
+    uint8_t *value = buf_reserve(&rows->value, change->value_size);
+    while (rows->value.size < change->value_size) {
+        ssize_t got = pread(rows->past->values, value + rows->value.size,
+                            change->value_size - rows->value.size,
+                            (off_t)(change->value_at + rows->value.size));
+        if (got <= 0 && errno != EINTR) {
+            (void)snprintf(rows->why, sizeof(rows->why), "cannot read what was kept in TMPDIR: %s",
+                           got == 0 ? "it was cut" : strerror(errno));
+            return false;
+        }
+        rows->value.size += got > 0 ? (size_t)got : 0;
+    }
+    *row = (struct shard_row){.key = key_of(change),
+                              .version = change->number,
+                              .ttl_ms = change->end_ms != 0 ? change->end_ms - at_ms : 0,
+                              .value = buf_view(&rows->value)};
+    return true;
+}
+
+/* The backup's row, with what it had to live at the moment. False: nothing any more. */
+static bool take_before(struct past_rows *rows, struct shard_row *row)
+{
+    *row = rows->row;
+    if (rows->past != NULL && row->ttl_ms != 0) {
+        uint64_t end_ms = rows->held_ms + row->ttl_ms;
+        uint64_t at_ms = rows->past->at_ms;
+        row->ttl_ms = end_ms > at_ms ? end_ms - at_ms : 0;
+        return end_ms > at_ms;
+    }
+    return true;
+}
+
+enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
+{
+    for (;;) {
+        if (rows->used && rows->step == SHARD_FILE_ROW) {
+            rows->step = shard_rows_next(&rows->before, &rows->row);
+            rows->used = false;
+        }
+        if (rows->step == SHARD_FILE_BROKEN) {
+            return fail_before(rows);
+        }
+        const struct past_change *change =
+            rows->next < rows->end ? rows->past->changes[rows->next] : NULL;
+        bool before = rows->step == SHARD_FILE_ROW;
+        if (change == NULL && !before) {
+            return SHARD_FILE_END;
+        }
+        int order = change == NULL ? -1
+                    : !before      ? 1
+                                   : bytes_compare(rows->row.key, key_of(change));
+        rows->used = order <= 0;
+        rows->next += order >= 0;
+        if (order >= 0 ? take_changed(rows, change, row) : take_before(rows, row)) {
+            return SHARD_FILE_ROW;
+        }
+        if (rows->why[0] != '\0') {
+            return SHARD_FILE_BROKEN;
+        }
+    }
+}
+
+void past_rows_close(struct past_rows *rows)
+{
+    shard_rows_close(&rows->before);
+    buf_deinit(&rows->value);
+}

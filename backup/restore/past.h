@@ -1,0 +1,57 @@
+/* The rows of a cluster as they were at a moment: those of a backup from before, and what the journal says was changed
+ * from there until then.
+ *
+ * A change is restored if its time in the journal is not after the requested time, or if it completes a transaction
+ * that has such a change (txn_cut.h). One thread. */
+#ifndef CLIENT_CTL_BACKUP_PAST_H
+#define CLIENT_CTL_BACKUP_PAST_H
+
+#include "backup/files/journal.h"
+#include "backup/files/shard_rows.h"
+#include "backup/restore/txn_cut.h"
+
+struct past {
+    uint64_t at_ms;
+    const struct catalog_entry *backup; /* that its rows begin with */
+    bool may_split;     /* the journal lacks what is needed to keep transactions whole */
+    uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
+    /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
+    uint64_t undated;
+    size_t count;
+    size_t capacity;
+    size_t sorted;                /* so many were left when each key was last looked for twice */
+    struct past_change **changes; /* the newest of each key, by shard and key */
+    int values;                   /* -1: none */
+    uint64_t value_bytes;
+};
+
+/* Finds the backup, and reads the journal. False: why, which names the span of moments that there is. In any case
+ * past_deinit. */
+bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms, char *why,
+               size_t why_size);
+/* Says on standard error how transactions were handled. */
+void past_report(const struct past *past);
+void past_deinit(struct past *past); /* also of a zeroed one */
+
+/* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */
+struct past_rows {
+    const struct past *past;
+    struct shard_rows before;
+    struct shard_row row; /* the backup's next, */
+    enum shard_step step; /* if this says that there is one */
+    bool used;            /* it is behind */
+    uint64_t held_ms;     /* when the backup's rows were so */
+    size_t next, end;     /* of the changes */
+    struct buf value;
+    char why[sizeof(((struct shard_rows *)0)->why)];
+};
+bool past_rows_open(struct past_rows *rows, const struct past *past, const struct catalog *catalog,
+                    const struct catalog_entry *entry, uint32_t shard);
+enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row);
+void past_rows_close(struct past_rows *rows); /* also of a zeroed or closed one */
+
+/* "2026-12-19 14:05:00.250 UTC" */
+enum { PAST_TIME_BYTES = 40 };
+const char *past_time_text(uint64_t ms, char out[PAST_TIME_BYTES]);
+
+#endif

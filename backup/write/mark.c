@@ -1,0 +1,105 @@
+/* See mark.h. */
+#include "backup/write/mark.h"
+
+#include "base/assert.h"
+#include "client/cluster_snapshot.h"
+#include "backup/backup.h"
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define WATCH_TIMEOUT_MS    30000
+#define SNAPSHOT_TIMEOUT_NS (15 * NS_PER_S)
+#define SKEW_REPORTED_MS    1000
+
+static uint64_t wall_ms(const struct mark_source *source)
+{
+    return clock_wall_ns(source->clock) / NS_PER_MS;
+}
+
+/* A leader read its clock, `server_ms`, between `began_ms` and now. */
+static void check_skew(struct mark_source *source, uint64_t began_ms, uint64_t server_ms)
+{
+    uint64_t now_ms = wall_ms(source);
+    uint64_t skew_ms = server_ms < began_ms ? began_ms - server_ms
+                       : server_ms > now_ms ? server_ms - now_ms
+                                            : 0;
+    if (skew_ms > SKEW_REPORTED_MS && !source->reported_skew) {
+        fprintf(stderr,
+                "warning: a server's clock is %" PRIu64 " ms %s this machine's clock, which "
+                "restore --until goes by; synchronize the clocks\n",
+                skew_ms, server_ms < began_ms ? "behind" : "ahead of");
+        source->reported_skew = true;
+    } else if (skew_ms == 0) {
+        source->reported_skew = false;
+    }
+}
+
+static bool take_positions(struct mark_source *source, struct mark *out, char *why, size_t why_size)
+{
+    struct skv_watch *watch;
+    out->kind = MARK_POSITIONS;
+    out->time_ms = wall_ms(source);
+    if (skv_watch_open(source->client, NULL, WATCH_TIMEOUT_MS, &watch, why, why_size) != SKV_OK) {
+        return false;
+    }
+    struct watch_place *places = mem_calloc(source->shard_count, sizeof(*places));
+    watch_places(watch, places);
+    for (uint32_t i = 0; i < source->shard_count; i++) {
+        out->versions[i] = places[i].after;
+    }
+    free(places);
+    out->prepared = watch_begun_with_prepared(watch);
+    uint64_t server_ms = watch_begun_ms(watch);
+    if (server_ms != 0) {
+        check_skew(source, out->time_ms, server_ms);
+    }
+    skv_watch_close(watch);
+    return true;
+}
+
+/* Replaces the positions in *out, unless the cluster refuses snapshots. */
+static bool take_snapshot(struct mark_source *source, struct mark *out, char *why, size_t why_size)
+{
+    const struct cluster_snapshot_options options = {.timeout_ns = SNAPSHOT_TIMEOUT_NS};
+    struct cluster_snapshot snapshot;
+    int error = cluster_snapshot_take(source->client, &options, &snapshot, why, why_size);
+    if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
+        if (!source->reported_refusal) {
+            fprintf(stderr,
+                    "warning: cannot take a cluster snapshot: %s. Until that is fixed, restore "
+                    "--until may split transactions\n",
+                    why);
+        }
+        source->reported_refusal = true;
+        out->kind = MARK_NO_SNAPSHOT;
+        return true;
+    }
+    if (error != 0) {
+        return false;
+    }
+    ASSERT_CMP(snapshot.shard_count, ==, source->shard_count);
+    source->reported_refusal = false;
+    out->kind = MARK_SNAPSHOT;
+    out->time_ms = snapshot.began_ms;
+    for (uint32_t i = 0; i < source->shard_count; i++) {
+        out->versions[i] = snapshot.shards[i].version;
+    }
+    cluster_snapshot_free(&snapshot);
+    return true;
+}
+
+bool mark_take(struct mark_source *source, bool wants_snapshot, struct mark *out)
+{
+    char why[BACKUP_WHY_BYTES] = "";
+    /* Positions come first even if a snapshot is wanted. While a group is down, a snapshot would fail, and would pause
+     * transactions in the other groups for nothing. */
+    bool taken =
+        take_positions(source, out, why, sizeof(why)) &&
+        (!(wants_snapshot || out->prepared) || take_snapshot(source, out, why, sizeof(why)));
+    if (!taken && !source->reported_failure) {
+        fprintf(stderr, "note: %s; later times cannot be restored until all groups answer\n", why);
+    }
+    source->reported_failure = !taken;
+    return taken;
+}
