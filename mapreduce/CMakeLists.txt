@@ -1,23 +1,17 @@
 # Jobs and the files between map and reduce, for the worker and for shardctl.
-skv_room(NAME mapreduce EXCEPT "^(apps/|ctl/|find|input|moments|program|run[.]|share|slot|task|worker)" USES client base
+skv_room(NAME mapreduce EXCEPT "^(apps/|find|input|program|run[.]|share|slot|task|worker)" USES backup client base
     LIBRARIES PkgConfig::XXHASH)
 target_link_libraries(mapreduce PUBLIC PkgConfig::JANSSON)  # job.h has its types
 
 skv_binary(NAME shardkv-worker
-    SOURCES find.c input.c moments.c program.c program_careful.c program_process.c run.c share.c slot.c task.c task_commit.c task_files.c
+    SOURCES find.c input.c program.c program_careful.c program_process.c run.c share.c slot.c task.c task_commit.c task_files.c
             task_map.c task_reduce.c task_runs.c worker.c
     USES mapreduce backup formats client rpc proto base LIBRARIES PkgConfig::JANSSON ${CMAKE_DL_LIBS})
 
 # Applications lie in a folder that shardctl finds from its own, in the build as when installed.
 set(applications_dir ${CMAKE_INSTALL_LIBDIR}/shardkv)
 file(RELATIVE_PATH applications_from_bin /prefix/${CMAKE_INSTALL_BINDIR} /prefix/${applications_dir})
-
-# `shardctl job`: shardctl knows nothing of this room, whose files add the command to it.
-add_library(mapreduce-ctl OBJECT ctl/job.c ctl/job_input.c ctl/job_ranges.c ctl/job_submit.c ctl/job_watch.c moments.c)
-target_link_libraries(mapreduce-ctl PRIVATE mapreduce backup formats client rpc proto base PkgConfig::JANSSON)
-target_compile_definitions(mapreduce-ctl PRIVATE SHARDKV_APPLICATIONS="${applications_from_bin}")
-target_sources(shardctl-bin PRIVATE $<TARGET_OBJECTS:mapreduce-ctl>)
-target_link_libraries(shardctl-bin PRIVATE $<LINK_ONLY:mapreduce>)
+set(applications_from_bin ${applications_from_bin} PARENT_SCOPE)
 
 # Applications are built as a user's own, with the header alone.
 set(include_dir ${PROJECT_BINARY_DIR}/include-mapreduce)

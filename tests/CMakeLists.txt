@@ -3,7 +3,7 @@
 set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "build directory whose bin/ the cluster tests start")
 set(SHARDKV_TSAN_DIR "" CACHE PATH "build directory of the thread sanitizer; empty: its tests are left out")
 
-link_libraries(backup formats)
+link_libraries(shardctl)
 
 # One file a room, so that each room's tests are listed beside each other.
 file(GLOB room_tests CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cmake)

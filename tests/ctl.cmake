@@ -19,19 +19,19 @@ skv_test(NAME test_ctl_health SOURCES unit/test_ctl_health.c unit/ctl_run.c USES
     LIBRARIES PkgConfig::JANSSON LABELS unit client ARGS $<TARGET_FILE:shardctl-bin> TIMEOUT 120)
 add_dependencies(test_ctl_health shardctl-bin)
 # What all commands share, without main().
-set(ctl_common ${CMAKE_SOURCE_DIR}/client/ctl/ctl.c ${CMAKE_SOURCE_DIR}/client/ctl/judge.c ${CMAKE_SOURCE_DIR}/client/ctl/view.c ${CMAKE_SOURCE_DIR}/client/ctl/words.c)
+set(ctl_common ${CMAKE_SOURCE_DIR}/shardctl/ctl.c ${CMAKE_SOURCE_DIR}/shardctl/status/judge.c ${CMAKE_SOURCE_DIR}/shardctl/view.c ${CMAKE_SOURCE_DIR}/shardctl/words.c)
 foreach(test judge words)
     skv_test(NAME test_ctl_${test} SOURCES unit/test_ctl_${test}.c ${ctl_common} USES client rpc proto base
         LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 endforeach()
-set(ctl_moves ${CMAKE_SOURCE_DIR}/client/ctl/moves.c ${CMAKE_SOURCE_DIR}/client/ctl/moves_history.c ${CMAKE_SOURCE_DIR}/client/ctl/moves_time.c)
+set(ctl_moves ${CMAKE_SOURCE_DIR}/shardctl/cluster/moves.c ${CMAKE_SOURCE_DIR}/shardctl/cluster/moves_history.c ${CMAKE_SOURCE_DIR}/shardctl/cluster/moves_time.c)
 skv_test(NAME test_ctl_moves SOURCES unit/test_ctl_moves.c ${ctl_moves} ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
-skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/client/ctl/top_screen.c ${CMAKE_SOURCE_DIR}/client/ctl/top_layout.c ${ctl_moves}
+skv_test(NAME test_ctl_top SOURCES unit/test_ctl_top.c ${CMAKE_SOURCE_DIR}/shardctl/status/top_screen.c ${CMAKE_SOURCE_DIR}/shardctl/status/top_layout.c ${ctl_moves}
     ${CMAKE_SOURCE_DIR}/formats/encoding.c ${ctl_common}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON LABELS unit client TIMEOUT 30)
 skv_test(NAME test_balance_plan SOURCES unit/test_balance_plan.c USES policy LABELS unit client TIMEOUT 30)
-skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/client/ctl/output.c USES client base LABELS unit client TIMEOUT 30)
+skv_test(NAME test_ctl_output SOURCES unit/test_ctl_output.c ${CMAKE_SOURCE_DIR}/shardctl/output.c USES client base LABELS unit client TIMEOUT 30)
 set(ctl_backup_files ${CMAKE_SOURCE_DIR}/backup/files/catalog.c ${CMAKE_SOURCE_DIR}/backup/files/folder_check.c ${CMAKE_SOURCE_DIR}/backup/files/journal.c ${CMAKE_SOURCE_DIR}/backup/files/journal_file.c
     ${CMAKE_SOURCE_DIR}/backup/files/manifest.c ${CMAKE_SOURCE_DIR}/backup/restore/past.c ${CMAKE_SOURCE_DIR}/backup/storage/place.c
     ${CMAKE_SOURCE_DIR}/backup/storage/place_bucket.c ${CMAKE_SOURCE_DIR}/backup/storage/place_folder.c ${CMAKE_SOURCE_DIR}/backup/write/rate.c ${CMAKE_SOURCE_DIR}/backup/storage/s3_access.c ${CMAKE_SOURCE_DIR}/backup/storage/s3_client.c

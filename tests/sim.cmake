@@ -5,7 +5,7 @@ add_executable(sim_suite
     sim/sim_main.c sim/sometimes.c sim/sometimes_watch.c sim/sim_report.c sim/sim_events.c sim/sim_world.c sim/sim_threads.c sim/sim_net.c sim/sim_rpc.c sim/sim_rpc_stream.c
     sim/sim_node.c sim/sim_node_api.c sim/cluster.c sim/cluster_server.c sim/cluster_admin.c sim/oracle.c sim/applied.c sim/clerk.c sim/bank.c sim/linear.c sim/kv_test.c
     sim/suite_kvraft.c sim/suite_kvraft_faults.c sim/suite_rsm.c sim/shard_test.c sim/suite_shardkv.c
-    sim/suite_shardkv_changes.c sim/suite_moves.c sim/suite_jobs.c sim/job_test.c sim/suite_hand_over.c sim/suite_controllers.c ${CMAKE_SOURCE_DIR}/client/ctl/config_plan.c
+    sim/suite_shardkv_changes.c sim/suite_moves.c sim/suite_jobs.c sim/job_test.c sim/suite_hand_over.c sim/suite_controllers.c ${CMAKE_SOURCE_DIR}/shardctl/config/config_plan.c
     sim/suite_replicas.c sim/suite_members.c sim/suite_rare.c sim/suite_expiry.c sim/suite_fill.c sim/suite_scrub.c sim/suite_watch.c sim/suite_swarm.c sim/storm_faults.c sim/storm_members.c sim/suite_across.c
     sim/suite_clock.c sim/suite_watch_history.c
     lib/fake_store.c)

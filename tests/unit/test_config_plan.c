@@ -1,8 +1,8 @@
 /* Configs worked out from what groups say, and saved configs as a file. */
 #include "config_test.h"
 
-#include "client/ctl/config_file.h"
-#include "client/ctl/config_plan.h"
+#include "shardctl/config/config_file.h"
+#include "shardctl/config/config_plan.h"
 #include "lib/keywords.h"
 #include <string.h>
 

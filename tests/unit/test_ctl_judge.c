@@ -5,7 +5,7 @@
 
 #include <cmocka.h>
 
-#include "client/ctl/judge.h"
+#include "shardctl/status/judge.h"
 #include "lib/keywords.h"
 #include <string.h>
 

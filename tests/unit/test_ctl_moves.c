@@ -1,7 +1,7 @@
 /* What `shardctl moves` and --dry-run make of fixed answers: client/ctl/moves.h and moves_time.h. */
 #include "unit/base_test.h"
 
-#include "client/ctl/moves_time.h"
+#include "shardctl/cluster/moves_time.h"
 
 #include <string.h>
 

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "client/ctl/output.h"
+#include "shardctl/output.h"
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdlib.h>

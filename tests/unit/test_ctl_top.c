@@ -1,7 +1,7 @@
 /* What `shardctl top` shows, from fixed answers of the servers: client/ctl/top_screen.h. */
 #include "unit/base_test.h"
 
-#include "client/ctl/top_screen.h"
+#include "shardctl/status/top_screen.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -5,8 +5,8 @@
 
 #include <cmocka.h>
 
-#include "client/ctl/ctl.h"
-#include "client/ctl/words.h"
+#include "shardctl/ctl.h"
+#include "shardctl/words.h"
 #include <stdlib.h>
 #include <string.h>
 

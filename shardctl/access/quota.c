@@ -1,0 +1,212 @@
+/* quota: how much users and prefixes may take. Thread: main. */
+#include "shardctl/access/roles.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+struct quota_flags {
+    const char *user;
+    const char *prefix;
+    const char *operations;
+    const char *bytes;
+};
+
+/* "5000/s", "5000" or "none". */
+static bool parse_operations(const char *text, uint64_t *out)
+{
+    char number[32];
+    size_t size = strlen(text);
+    if (strcmp(text, "none") == 0) {
+        *out = QUOTA_NONE;
+        return true;
+    }
+    size -= size > 2 && strcmp(text + size - 2, "/s") == 0 ? 2 : 0;
+    if (size >= sizeof(number)) {
+        return false;
+    }
+    memcpy(number, text, size);
+    number[size] = '\0';
+    return parse_uint(number, out) == 0 && *out > 0 && *out <= QUOTA_OPERATIONS_MAX;
+}
+
+static bool parse_bytes(const char *text, uint64_t *out)
+{
+    if (strcmp(text, "none") == 0) {
+        *out = QUOTA_NONE;
+        return true;
+    }
+    return parse_size_bytes(text, out) == 0 && *out > 0 && *out <= QUOTA_BYTES_MAX;
+}
+
+static int read_change(const struct ctl *ctl, const char *verb, const struct quota_flags *flags,
+                       struct roles_change *change)
+{
+    bool sets = strcmp(verb, "set") == 0;
+    change->kind = sets ? ROLES_QUOTA_SET : ROLES_QUOTA_REMOVE;
+    if ((flags->user == NULL) == (flags->prefix == NULL)) {
+        return ctl_usage(ctl, "quota %s wants --user=NAME or --prefix=PREFIX", verb);
+    }
+    if (sets != (flags->operations != NULL || flags->bytes != NULL)) {
+        return ctl_usage(ctl, sets ? "quota set wants --ops=5000/s, --bytes=10GiB or both"
+                                   : "--ops and --bytes go with quota set");
+    }
+    if (flags->user != NULL &&
+        (flags->user[0] == '\0' || strlen(flags->user) >= sizeof(change->user))) {
+        return ctl_usage(ctl, "a user's name has 1 to %zu characters", sizeof(change->user) - 1);
+    }
+    (void)snprintf(change->user, sizeof(change->user), "%s",
+                   flags->user != NULL ? flags->user : "");
+    change->prefix = bytes_of_string(flags->prefix != NULL ? flags->prefix : "");
+    if (flags->operations != NULL && !parse_operations(flags->operations, &change->operations)) {
+        return ctl_usage(ctl, "--ops=%s: want a rate up to %llu, as 5000/s, or none",
+                         flags->operations, QUOTA_OPERATIONS_MAX);
+    }
+    if (flags->bytes != NULL && !parse_bytes(flags->bytes, &change->bytes)) {
+        return ctl_usage(ctl, "--bytes=%s: want a size, as 10GiB, or none", flags->bytes);
+    }
+    return CTL_DONE;
+}
+
+/* ---- list ---- */
+
+static json_t *quota_json(const struct quota *quota, const struct quota_use *use)
+{
+    json_t *json = json_object();
+    json_t *prefix = ctl_json_text(quota_prefix(quota));
+    bool by_user = quota->user[0] != '\0';
+    (void)json_object_set_new(json, "user", by_user ? json_string(quota->user) : json_null());
+    (void)json_object_set_new(json, "prefix", by_user || prefix == NULL ? json_null() : prefix);
+    if (by_user) {
+        json_decref(prefix);
+    }
+    (void)json_object_set_new(json, "ops",
+                              quota->operations > 0 ? json_integer((json_int_t)quota->operations)
+                                                    : json_null());
+    (void)json_object_set_new(json, "ops_used",
+                              use != NULL ? json_integer((json_int_t)use->done) : json_null());
+    (void)json_object_set_new(json, "ops_refused",
+                              use != NULL ? json_integer((json_int_t)(use->asked - use->done))
+                                          : json_null());
+    (void)json_object_set_new(
+        json, "bytes", quota->bytes > 0 ? json_integer((json_int_t)quota->bytes) : json_null());
+    bool counted = use != NULL && use->is_counted;
+    (void)json_object_set_new(json, "bytes_used",
+                              counted ? json_integer((json_int_t)use->bytes) : json_null());
+    (void)json_object_set_new(json, "counted_ms_ago",
+                              counted ? json_integer((json_int_t)use->counted_ms) : json_null());
+    return json;
+}
+
+static void print_quota(const struct quota *quota, const struct quota_use *use)
+{
+    char name[QUOTA_NAME_TEXT_BYTES];
+    quota_name(quota, name);
+    printf("%s\n", name);
+    if (quota->operations > 0) {
+        printf("    %llu operations a second", (unsigned long long)quota->operations);
+        if (use != NULL) {
+            printf("; %llu now, %llu more were told to slow down", (unsigned long long)use->done,
+                   (unsigned long long)(use->asked - use->done));
+        }
+        printf("\n");
+    }
+    if (quota->bytes > 0) {
+        char bound[32];
+        char used[32];
+        printf("    %s", ctl_size_text(quota->bytes, bound));
+        if (use != NULL && use->is_counted) {
+            printf("; %s are used, counted %llu s ago", ctl_size_text(use->bytes, used),
+                   (unsigned long long)(use->counted_ms / 1000));
+        } else {
+            printf("; what is used is being counted");
+        }
+        printf("\n");
+    }
+}
+
+static int list(struct ctl *ctl)
+{
+    struct roles roles;
+    struct quota_uses uses = {0};
+    uint32_t silent = 0;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, &uses, &silent);
+    json_t *all = json_array();
+    for (uint32_t i = 0; i < roles.quotas.count; i++) {
+        const struct quota *quota = &roles.quotas.all[i];
+        const struct quota_use *use = quota_uses_find(&uses, quota->user, quota_prefix(quota));
+        if (ctl->json) {
+            (void)json_array_append_new(all, quota_json(quota, use));
+        } else {
+            print_quota(quota, use);
+        }
+    }
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(json_pack("{s:o, s:i}", "quotas", all, "silent_groups",
+                                 roles.quotas.count > 0 ? (int)silent : 0));
+    } else {
+        json_decref(all);
+    }
+    if (code == CTL_DONE && !ctl->json && roles.quotas.count > 0 && silent > 0) {
+        printf("without %u group%s: not heard yet, without a leader, or of an earlier version\n",
+               silent, silent == 1 ? "" : "s");
+    }
+    quota_uses_deinit(&uses);
+    roles_deinit(&roles);
+    return code;
+}
+
+static int run(struct ctl *ctl, const char *verb, const struct quota_flags *flags)
+{
+    struct roles_change change = {0};
+    bool lists = strcmp(verb, "list") == 0 || strcmp(verb, "ls") == 0;
+    if (!lists && strcmp(verb, "set") != 0 && strcmp(verb, "remove") != 0 &&
+        strcmp(verb, "rm") != 0) {
+        return ctl_usage(ctl, "'%s': want set, list or remove", verb);
+    }
+    int code = lists ? CTL_DONE : read_change(ctl, verb, flags, &change);
+    code = code == CTL_DONE ? ctl_connect(ctl) : code;
+    if (code != CTL_DONE || lists) {
+        return code == CTL_DONE ? list(ctl) : code;
+    }
+    code = ctl_change_roles(ctl, &change);
+    return code == CTL_DONE ? ctl_say_done(ctl) : code;
+}
+
+int ctl_quota(struct ctl *ctl, int argc, char **argv)
+{
+    struct quota_flags given = {0};
+    const struct flag rows[] = {
+        {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME", "whose quota it is; or"},
+        {"prefix", FLAG_STRING, &given.prefix, 0, 0, false, NULL, "PREFIX",
+         "that of all keys which begin with it; '' is all keys."},
+        {"ops", FLAG_STRING, &given.operations, 0, 0, false, NULL, "RATE",
+         "set: operations a second, as 5000/s; none: no bound."},
+        {"bytes", FLAG_STRING, &given.bytes, 0, 0, false, NULL, "SIZE",
+         "set: of keys and values that are stored, as 10GiB; none: no bound."},
+    };
+    const struct ctl_spec spec = {
+        .name = "quota",
+        .summary = "bound what users and prefixes may take",
+        .usage = "set|list|remove",
+        .details = "quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"
+                   "quota set --user=shop --ops=200/s      a bound that is not named stays\n"
+                   "quota list                             with what is used\n"
+                   "quota remove --user=shop\n"
+                   "Over the rate programs wait; over the bytes puts are refused, and deletes and "
+                   "gets go on.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_min = 1,
+        .positional_max = 1,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        code = run(ctl, words[0], &given);
+    }
+    free(words);
+    return code;
+}

@@ -1,0 +1,521 @@
+/* auth, user and role: who may do what. Thread: main. The words are those of etcdctl. */
+#include "shardctl/access/roles.h"
+#include "auth/token.h"
+#include "shardctl/access/roles_lost.h"
+#include "shardctl/view.h"
+
+#include "proto/methods.h"
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#define ROLES_STATUS_NS (2 * NS_PER_S)          /* for one server's answer */
+#define ROLES_LOOK      (200 * (long)NS_PER_MS) /* between two questions whether all follow */
+
+/* ---- calls ---- */
+
+int ctl_change_roles(struct ctl *ctl, const struct roles_change *change)
+{
+    struct msg_change_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
+                                               .change = *change};
+    struct buf bytes = {0};
+    struct buf reply = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    controller_client_next_ids(ctl->controller, &request.header.client_id,
+                               &request.header.sequence);
+    request.header.acked_below = request.header.sequence;
+    msg_change_roles_request_encode(&request, &bytes);
+    int error = ctl_call(ctl, METHOD_CONTROLLER_CHANGE_ROLES, &bytes, &reply, text, sizeof(text));
+    buf_deinit(&bytes);
+    buf_deinit(&reply);
+    return error != 0 ? ctl_fail_error(ctl, error, false, text) : CTL_DONE;
+}
+
+int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent)
+{
+    struct msg_query_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
+                                              .with_quotas = true};
+    struct msg_query_roles_response response = {0};
+    struct buf bytes = {0};
+    struct buf reply = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    msg_query_roles_request_encode(&request, &bytes);
+    int error = ctl_call(ctl, METHOD_CONTROLLER_QUERY_ROLES, &bytes, &reply, text, sizeof(text));
+    if (error == 0) {
+        error = msg_query_roles_response_decode(buf_view(&reply), &response);
+    }
+    if (error == 0) {
+        error = roles_decode(response.roles, out);
+    }
+    if (error == 0 && uses != NULL) {
+        error = quota_uses_decode(response.quota_uses, uses);
+        *silent = response.silent_groups;
+    }
+    buf_deinit(&bytes);
+    buf_deinit(&reply);
+    return error != 0 ? ctl_fail_error(ctl, error, true, text) : CTL_DONE;
+}
+
+static int say_done(const struct ctl *ctl, const char *token)
+{
+    if (ctl->json) {
+        json_t *json = json_pack("{s:s}", "outcome", "done");
+        if (token != NULL) {
+            (void)json_object_set_new(json, "token", json_string(token));
+        }
+        ctl_print_json(json);
+    } else {
+        printf("%s\n", token != NULL ? token : "OK");
+    }
+    return CTL_DONE;
+}
+
+int ctl_say_done(const struct ctl *ctl)
+{
+    return say_done(ctl, NULL);
+}
+
+/* ---- auth ---- */
+
+struct followers {
+    size_t all;
+    size_t behind; /* judge by older rules, or are silent */
+    size_t ahead;  /* by newer ones */
+    char first[ADDRESS_BYTES_MAX];
+};
+
+/* Which servers judge by the rules of `version`. */
+static int count_followers(struct ctl *ctl, uint64_t version, struct followers *out)
+{
+    struct view view;
+    int code = view_take(ctl, ROLES_STATUS_NS, VIEW_PLAIN, &view);
+    *out = (struct followers){0};
+    for (size_t i = 0; code == CTL_DONE && i < view.count; i++) {
+        const struct view_replica *replica = &view.replicas[i];
+        const struct config_group *group = config_find_group(view.config, replica->group_id);
+        if (replica->error != 0 && group != NULL && view_may_be_gone(view.config, group)) {
+            continue;
+        }
+        out->all++;
+        if (replica->error != 0 || replica->status->roles_version < version) {
+            if (out->behind == 0) {
+                (void)snprintf(out->first, sizeof(out->first), "%s", replica->address);
+            }
+            out->behind++;
+        } else if (replica->status->roles_version > version) {
+            out->ahead++;
+        }
+    }
+    view_deinit(&view);
+    return code;
+}
+
+static int show_status(struct ctl *ctl, const struct roles *roles)
+{
+    struct followers followers;
+    int code = count_followers(ctl, roles->version, &followers);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:b, s:I, s:i, s:i, s:i, s:i, s:i}", "enabled", roles->enabled,
+                                 "version", (json_int_t)roles->version, "users",
+                                 (int)roles->user_count, "roles", (int)roles->role_count, "servers",
+                                 (int)followers.all, "servers_behind", (int)followers.behind,
+                                 "servers_ahead", (int)followers.ahead));
+        return CTL_DONE;
+    }
+    printf("rights are switched %s; %u users, %u roles\n", roles->enabled ? "on" : "off",
+           roles->user_count, roles->role_count);
+    if (followers.behind > 0) {
+        printf("%zu of %zu servers do not judge by this yet, or are silent: %s%s\n",
+               followers.behind, followers.all, followers.first,
+               followers.behind > 1 ? ", ..." : "");
+    } else if (followers.ahead > 0) {
+        printf("%zu of %zu servers judge by newer rules; if the controllers have lost those: "
+               "shardctl auth restore\n",
+               followers.ahead, followers.all);
+    } else {
+        printf("all %zu servers judge by this\n", followers.all);
+    }
+    return CTL_DONE;
+}
+
+/* Done is when every server does it. */
+static int wait_for_all(struct ctl *ctl, const struct roles *roles)
+{
+    uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    struct followers followers;
+    int code;
+    while ((code = count_followers(ctl, roles->version, &followers)) == CTL_DONE &&
+           followers.behind > 0) {
+        if (clock_now_ns(ctl->clock) >= deadline_ns) {
+            return ctl_fail(ctl, CTL_NOT_SETTLED,
+                            "done, but %zu of %zu servers do not judge by it yet, or are silent: "
+                            "%s%s; see shardctl auth status",
+                            followers.behind, followers.all, followers.first,
+                            followers.behind > 1 ? ", ..." : "");
+        }
+        (void)nanosleep(&(struct timespec){.tv_nsec = ROLES_LOOK}, NULL);
+    }
+    return code == CTL_DONE ? say_done(ctl, NULL) : code;
+}
+
+static int check_heard(const struct ctl *ctl, const struct view *view)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->replicas[i].group_id != 0 && view->replicas[i].error == 0) {
+            return CTL_DONE;
+        }
+    }
+    return ctl_fail(ctl, CTL_NOT_DONE, "%s",
+                    view->config->group_count == 0
+                        ? "the controllers know no group: shardctl config restore or rebuild "
+                          "brings back groups, users and roles"
+                        : "no replica of a group answers you: see shardctl status");
+}
+
+static int run_restore(struct ctl *ctl)
+{
+    int code = ctl_connect(ctl);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    struct view view;
+    struct roles lost;
+    roles_init(&lost);
+    code = view_take(ctl, ROLES_STATUS_NS, VIEW_PLAIN, &view);
+    code = code == CTL_DONE ? check_heard(ctl, &view) : code;
+    code = code == CTL_DONE ? roles_lost_find(ctl, &view, &lost) : code;
+    code = code == CTL_DONE ? roles_lost_restore(ctl, &lost) : code;
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(
+            json_pack("{s:s, s:o}", "outcome", "done", "rights", roles_lost_json(&lost)));
+    } else if (code == CTL_DONE) {
+        roles_lost_show(&lost);
+        printf("%s\n",
+               lost.version != 0 ? "OK" : "the controllers lack nothing that a replica has told");
+    }
+    roles_deinit(&lost);
+    view_deinit(&view);
+    return code;
+}
+
+static int run_auth(struct ctl *ctl, char **words, int count)
+{
+    struct roles roles;
+    struct roles_change change = {.kind = ROLES_ENABLE};
+    bool status = strcmp(words[0], "status") == 0;
+    (void)count;
+    if (strcmp(words[0], "restore") == 0) {
+        return run_restore(ctl);
+    }
+    if (strcmp(words[0], "disable") == 0) {
+        change.kind = ROLES_DISABLE;
+    } else if (!status && strcmp(words[0], "enable") != 0) {
+        return ctl_usage(ctl, "'%s': want enable, disable, status or restore", words[0]);
+    }
+    int code = ctl_connect(ctl);
+    if (code == CTL_DONE && !status) {
+        code = ctl_change_roles(ctl, &change);
+    }
+    roles_init(&roles);
+    code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
+    if (code == CTL_DONE) {
+        code = status ? show_status(ctl, &roles) : wait_for_all(ctl, &roles);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+/* ---- users ---- */
+
+static json_t *user_json(const struct roles_user *user)
+{
+    json_t *names = json_array();
+    for (uint32_t i = 0; i < user->role_count; i++) {
+        (void)json_array_append_new(names, json_string(user->roles[i]));
+    }
+    return json_pack("{s:s, s:o, s:b}", "user", user->name, "roles", names, "token",
+                     user->has_token);
+}
+
+static int list_users(struct ctl *ctl)
+{
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    json_t *all = json_array();
+    for (uint32_t i = 0; i < roles.user_count; i++) {
+        const struct roles_user *user = &roles.users[i];
+        (void)json_array_append_new(all, user_json(user));
+        if (!ctl->json) {
+            printf("%-20s", user->name);
+            for (uint32_t k = 0; k < user->role_count; k++) {
+                printf(" %s", user->roles[k]);
+            }
+            printf("%s\n", user->has_token ? " (has a token)" : "");
+        }
+    }
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(all);
+    } else {
+        json_decref(all);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+struct user_flags {
+    const char *role;
+    bool token;
+};
+
+static const struct {
+    const char *word;
+    enum roles_change_kind kind;
+    int words; /* behind the verb */
+} user_verbs[] = {
+    {"add", ROLES_USER_ADD, 1},
+    {"delete", ROLES_USER_DELETE, 1},
+    {"rm", ROLES_USER_DELETE, 1},
+    {"grant-role", ROLES_USER_GRANT, 2},
+    {"revoke-role", ROLES_USER_REVOKE, 2},
+    {"token", ROLES_USER_TOKEN, 1},
+};
+
+static int change_user(struct ctl *ctl, struct roles_change *change, const struct user_flags *flags)
+{
+    char token[TOKEN_TEXT_BYTES_MAX];
+    uint8_t stored[ROLES_TOKEN_BYTES];
+    bool with_token = change->kind == ROLES_USER_TOKEN || flags->token;
+    if (with_token) {
+        token_make(change->user, token, stored);
+        change->token = bytes_of(stored, sizeof(stored));
+    }
+    int code = ctl_change_roles(ctl, change);
+    if (code == CTL_DONE && flags->role != NULL) {
+        struct roles_change grant = {.kind = ROLES_USER_GRANT};
+        (void)snprintf(grant.user, sizeof(grant.user), "%s", change->user);
+        (void)snprintf(grant.role, sizeof(grant.role), "%s", flags->role);
+        code = ctl_change_roles(ctl, &grant);
+    }
+    code = code == CTL_DONE ? say_done(ctl, with_token ? token : NULL) : code;
+    explicit_bzero(token, sizeof(token));
+    return code;
+}
+
+static int name_into(const struct ctl *ctl, const char *word, char out[ROLES_NAME_BYTES_MAX])
+{
+    if (strlen(word) >= ROLES_NAME_BYTES_MAX) {
+        return ctl_usage(ctl, "'%.40s...' is too long: a name has at most %d characters", word,
+                         ROLES_NAME_BYTES_MAX - 1);
+    }
+    (void)snprintf(out, ROLES_NAME_BYTES_MAX, "%s", word);
+    return CTL_DONE;
+}
+
+static int run_user(struct ctl *ctl, char **words, int count, const struct user_flags *flags)
+{
+    bool list = strcmp(words[0], "list") == 0 || strcmp(words[0], "ls") == 0;
+    struct roles_change change = {0};
+    int wanted = 0;
+    for (size_t i = 0; i < sizeof(user_verbs) / sizeof(user_verbs[0]); i++) {
+        if (strcmp(words[0], user_verbs[i].word) == 0) {
+            change.kind = user_verbs[i].kind;
+            wanted = user_verbs[i].words;
+        }
+    }
+    if (!list && wanted == 0) {
+        return ctl_usage(ctl, "'%s': want add, delete, list, grant-role, revoke-role or token",
+                         words[0]);
+    }
+    if (count - 1 != wanted) {
+        return ctl_usage(ctl, "want: shardctl user %s%s", words[0],
+                         wanted == 0   ? ""
+                         : wanted == 1 ? " USER"
+                                       : " USER ROLE");
+    }
+    if (change.kind != ROLES_USER_ADD && (flags->role != NULL || flags->token)) {
+        return ctl_usage(ctl, "--role and --token go with user add");
+    }
+    int code = wanted > 0 ? name_into(ctl, words[1], change.user) : CTL_DONE;
+    code = code == CTL_DONE && wanted > 1 ? name_into(ctl, words[2], change.role) : code;
+    code = code == CTL_DONE ? ctl_connect(ctl) : code;
+    if (code != CTL_DONE) {
+        return code;
+    }
+    return list ? list_users(ctl) : change_user(ctl, &change, flags);
+}
+
+/* ---- roles ---- */
+
+static int list_roles(struct ctl *ctl)
+{
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    json_t *all = json_array();
+    for (uint32_t i = 0; i < roles.role_count; i++) {
+        const struct roles_role *role = &roles.roles[i];
+        json_t *permissions = json_array();
+        if (!ctl->json) {
+            printf("%s\n", role->name);
+        }
+        for (uint32_t k = 0; k < role->permission_count; k++) {
+            const struct roles_permission *at = &role->permissions[k];
+            struct bytes prefix = bytes_of(at->prefix, at->prefix_size);
+            json_t *text = ctl_json_text(prefix);
+            (void)json_array_append_new(
+                permissions, json_pack("{s:b, s:b, s:o}", "read", (at->rights & RIGHT_READ) != 0,
+                                       "write", (at->rights & RIGHT_WRITE) != 0, "prefix",
+                                       text != NULL ? text : json_null()));
+            if (!ctl->json) {
+                printf("    %-15s %s%.*s%s\n", roles_rights_text(at->rights),
+                       prefix.size > 0 ? "'" : "all keys", (int)prefix.size,
+                       (const char *)at->prefix, prefix.size > 0 ? "'..." : "");
+            }
+        }
+        (void)json_array_append_new(
+            all, json_pack("{s:s, s:o}", "role", role->name, "permissions", permissions));
+    }
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(all);
+    } else {
+        json_decref(all);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+static uint32_t rights_named(const char *word)
+{
+    return strcmp(word, "read") == 0        ? RIGHT_READ
+           : strcmp(word, "write") == 0     ? RIGHT_WRITE
+           : strcmp(word, "readwrite") == 0 ? RIGHT_READ | RIGHT_WRITE
+                                            : 0;
+}
+
+static int run_role(struct ctl *ctl, char **words, int count)
+{
+    const char *verb = words[0];
+    struct roles_change change = {0};
+    bool list = strcmp(verb, "list") == 0 || strcmp(verb, "ls") == 0;
+    bool permission = false;
+    if (strcmp(verb, "add") == 0) {
+        change.kind = ROLES_ROLE_ADD;
+    } else if (strcmp(verb, "delete") == 0 || strcmp(verb, "rm") == 0) {
+        change.kind = ROLES_ROLE_DELETE;
+    } else if (strcmp(verb, "grant-permission") == 0 || strcmp(verb, "revoke-permission") == 0) {
+        permission = true;
+        change.kind = verb[0] == 'g' ? ROLES_ROLE_GRANT : ROLES_ROLE_REVOKE;
+    } else if (!list) {
+        return ctl_usage(ctl, "'%s': want add, delete, list, grant-permission or revoke-permission",
+                         verb);
+    }
+    if (permission ? count < 3 || count > 4 : count != (list ? 1 : 2)) {
+        return ctl_usage(ctl, "want: shardctl role %s%s", verb,
+                         permission ? " ROLE read|write|readwrite [PREFIX]"
+                         : list     ? ""
+                                    : " ROLE");
+    }
+    int code = list ? CTL_DONE : name_into(ctl, words[1], change.role);
+    if (code == CTL_DONE && permission) {
+        change.rights = rights_named(words[2]);
+        change.prefix = count == 4 ? bytes_of_string(words[3]) : BYTES_EMPTY;
+        if (change.rights == 0) {
+            code = ctl_usage(ctl, "'%s': want read, write or readwrite", words[2]);
+        }
+    }
+    code = code == CTL_DONE ? ctl_connect(ctl) : code;
+    if (code != CTL_DONE || list) {
+        return code == CTL_DONE ? list_roles(ctl) : code;
+    }
+    code = ctl_change_roles(ctl, &change);
+    return code == CTL_DONE ? say_done(ctl, NULL) : code;
+}
+
+/* ---- commands ---- */
+
+int ctl_auth(struct ctl *ctl, int argc, char **argv)
+{
+    const struct ctl_spec spec = {
+        .name = "auth",
+        .summary = "switch users' rights on and off",
+        .usage = "enable|disable|status|restore",
+        .details =
+            "Off, as a cluster begins, everybody with a certificate may do everything.\n"
+            "enable is refused unless you come as a user with the role admin:\n"
+            "  shardctl user add NAME --role=admin     NAME is your certificate's common name\n"
+            "  shardctl auth enable\n"
+            "Servers need no user: they are known by their certificates.\n"
+            "restore gives controllers that have lost users, roles or quotas those of the groups.",
+        .positional_min = 1,
+        .positional_max = 1,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        code = run_auth(ctl, words, count);
+    }
+    free(words);
+    return code;
+}
+
+int ctl_user(struct ctl *ctl, int argc, char **argv)
+{
+    struct user_flags given = {0};
+    const struct flag rows[] = {
+        {"role", FLAG_STRING, &given.role, 0, 0, false, NULL, "ROLE", "add: gives it this role."},
+        {"token", FLAG_BOOL, &given.token, 0, 0, false, NULL, NULL,
+         "add: makes a token for it, too, and prints it."},
+    };
+    const struct ctl_spec spec = {
+        .name = "user",
+        .summary = "add and remove users, their roles and tokens",
+        .usage = "add|delete|list|grant-role|revoke-role|token [USER [ROLE]]",
+        .details =
+            "A user is who comes with a certificate of that name (common name or alternative "
+            "name), or\nwith its token. The roles admin and node are always there.\n"
+            "user add alice --role=admin\n"
+            "user grant-role alice orders\n"
+            "user token alice                a new token, printed once; the former one ends\n"
+            "user delete alice",
+        .flags = rows,
+        .flag_count = 2,
+        .positional_min = 1,
+        .positional_max = 3,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        code = run_user(ctl, words, count, &given);
+    }
+    free(words);
+    return code;
+}
+
+int ctl_role(struct ctl *ctl, int argc, char **argv)
+{
+    const struct ctl_spec spec = {
+        .name = "role",
+        .summary = "say what a role may do with which keys",
+        .usage = "add|delete|list|grant-permission|revoke-permission [ROLE "
+                 "[read|write|readwrite [PREFIX]]]",
+        .details = "role add orders\n"
+                   "role grant-permission orders readwrite orders/    keys that begin with it\n"
+                   "role grant-permission orders read                 all keys",
+        .positional_min = 1,
+        .positional_max = 4,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        code = run_role(ctl, words, count);
+    }
+    free(words);
+    return code;
+}

@@ -1,0 +1,592 @@
+/* shardctl backup --follow: writes every change down, beside the backups (journal_file.h).
+ *
+ *   main      sees that there is a backup that the journal goes on from, and takes one if not
+ *   recorder  takes all changes from a watch of all keys, and writes them; alone touches `watch`, `writer` and `now`
+ *   marker    takes a mark every second (mark.h). When the recorder has reached it, the journal is complete up to the
+ *             mark's time, and the recorder writes a consistent point (journal_file.h)
+ *
+ * A mark is a cluster snapshot only if a transaction is prepared, or was recorded since the last snapshot. Otherwise the
+ * recorder's own position is consistent, so a cluster without transactions gets no log entries.
+ *
+ * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
+ * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
+ * process: a backup that is under way is then one that was interrupted. */
+#include "shardctl/backup/commands.h"
+
+#include "base/rng.h"
+#include "backup/write/mark.h"
+#include "backup/restore/past.h"
+#include <inttypes.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#define FILE_BYTES_MAX  (64ull * 1024 * 1024)
+#define FILE_NS_MAX     (3600 * NS_PER_S)
+#define WATCH_BYTES_MAX (64ull * 1024 * 1024)
+#define SYNC_EVERY_NS   NS_PER_S
+#define RETRY_S         30
+#define OPEN_TIMEOUT_MS 30000
+#define CLOCK_BACK_MS   5000 /* a larger step back begins a new chain */
+/* Of files that can only be made durable as a whole: */
+#define PIECE_BYTES_MAX (8ull * 1024 * 1024)
+#define PIECE_EVERY_NS  (10 * NS_PER_S)
+#define PIECE_QUIET_NS  (60 * NS_PER_S)
+
+struct follower {
+    struct ctl *ctl;
+    const struct place_address *address;
+    const struct backup_options *options;
+    struct skv_client *client;
+    struct place *lock;  /* the journal's folder, so that nobody else writes there */
+    struct place *place; /* the recorder's */
+
+    struct skv_watch *watch;
+    struct journal_writer writer;
+    struct journal_head now; /* where the next file would begin */
+    uint64_t number;         /* of the next file */
+    uint64_t opened_ns, synced_ns;
+    uint64_t changes; /* since the file was opened */
+    bool broken;      /* changes are missing: `now` begins another chain */
+    bool silent;      /* some group has not answered, and it was said */
+    /* [now.shard_count]: the newest change that may belong to a transaction, unless a snapshot has it; 0: none */
+    uint64_t *txn_changes;
+
+    pthread_mutex_t mutex; /* guards the rest */
+    pthread_cond_t changed;
+    struct journal_head chain; /* as its first file has it; the backup has to be no older */
+    bool wants_backup;
+    struct mark mark;
+    bool has_mark; /* false: the marker is to bring the next, and owns `mark` */
+    bool wants_snapshot;
+    bool mark_rejected;  /* the next one is wanted at once */
+    uint32_t last_marks; /* of those that the recorder waits for before it ends; 0: it goes on */
+};
+
+static volatile sig_atomic_t interrupted; /* a signal handler has nowhere else to write */
+
+static void interrupt(int signal_number)
+{
+    (void)signal_number;
+    interrupted = 1;
+}
+
+/* On the recorder's thread; whatever main is doing. */
+static void end(struct follower *follower, int code)
+{
+    if (!journal_writer_close(&follower->writer) && code == CTL_DONE) {
+        code = ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot write the journal in %s: %s",
+                        follower->address->path, follower->writer.why);
+    }
+    (void)fflush(stdout);
+    _exit(code);
+}
+
+static void end_old_server(struct follower *follower)
+{
+    end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE,
+                           "a server of an earlier version does not tell when changes were made: "
+                           "finish the upgrade"));
+}
+
+/* ---- files ----------------------------------------------------------------------------------- */
+
+/* A chain that begins here wants a backup from after this. */
+static void begin_chain(struct follower *follower)
+{
+    follower->now.chain = rng_seed_from_system() | 1;
+    follower->broken = false;
+    pthread_mutex_lock(&follower->mutex);
+    journal_head_deinit(&follower->chain);
+    journal_head_copy(&follower->now, &follower->chain);
+    follower->wants_backup = true;
+    pthread_cond_broadcast(&follower->changed);
+    pthread_mutex_unlock(&follower->mutex);
+}
+
+static void open_file(struct follower *follower)
+{
+    char name[BACKUP_PATH_BYTES_MAX];
+    if (follower->broken) {
+        begin_chain(follower);
+    }
+    journal_file_name(follower->number++, follower->now.chain, name);
+    journal_writer_open(&follower->writer, follower->place, name, &follower->now);
+    follower->opened_ns = clock_now_ns(follower->ctl->clock);
+    follower->changes = 0;
+}
+
+static void close_file(struct follower *follower)
+{
+    if (!journal_writer_close(&follower->writer)) {
+        end(follower, CTL_DONE); /* which says why it is not */
+    }
+}
+
+/* Makes durable what is there, if it is time. */
+static void sync_file(struct follower *follower)
+{
+    struct journal_writer *writer = &follower->writer;
+    uint64_t now_ns = clock_now_ns(follower->ctl->clock);
+    uint64_t open_ns = now_ns - follower->opened_ns;
+    bool full;
+    if (writer->sink != NULL && !journal_writer_can_sync(writer)) {
+        full = open_ns >= (follower->changes > 0 ? PIECE_EVERY_NS : PIECE_QUIET_NS) ||
+               writer->offset >= PIECE_BYTES_MAX;
+    } else {
+        if (now_ns - follower->synced_ns >= SYNC_EVERY_NS && writer->sink != NULL) {
+            if (!journal_writer_sync(writer)) {
+                close_file(follower);
+            }
+            follower->synced_ns = now_ns;
+        }
+        full = open_ns >= FILE_NS_MAX || writer->offset >= FILE_BYTES_MAX;
+    }
+    if (full || writer->sink == NULL || writer->failed) {
+        close_file(follower);
+        open_file(follower);
+    }
+}
+
+/* ---- changes --------------------------------------------------------------------------------- */
+
+/* What comes next for the shard is known to be gone. */
+static void lose(struct follower *follower, uint32_t shard, uint64_t number)
+{
+    char until[PAST_TIME_BYTES];
+    follower->now.places[shard].after = number;
+    follower->txn_changes[shard] = number;
+    if (!follower->broken) {
+        fprintf(stderr,
+                "note: changes are missing from %s on, as the servers did not keep them for so "
+                "long; a new backup follows\n",
+                past_time_text(follower->now.whole_ms, until));
+        close_file(follower);
+        follower->broken = true;
+    }
+}
+
+static uint64_t wall_ms(const struct follower *follower)
+{
+    return clock_wall_ns(follower->ctl->clock) / NS_PER_MS;
+}
+
+/* A change was made after the last mark and before now. That limits the error of a leader's clock. */
+static uint64_t bound_time(const struct follower *follower, uint64_t leader_ms)
+{
+    uint64_t now_ms = wall_ms(follower);
+    uint64_t time_ms = leader_ms > follower->now.whole_ms ? leader_ms : follower->now.whole_ms;
+    return time_ms < now_ms ? time_ms : now_ms;
+}
+
+static void take_change(struct follower *follower, const struct skv_change *change)
+{
+    uint32_t shard = watch_given_shard(follower->watch);
+    struct watch_place *place = &follower->now.places[shard];
+    if (change->kind == SKV_CHANGE_LOST || change->version != place->after + 1) {
+        lose(follower, shard, change->version);
+        return;
+    }
+    if (change->time_ms == 0) {
+        end_old_server(follower);
+    }
+    if (follower->writer.sink == NULL) {
+        open_file(follower);
+    }
+    uint64_t txn = watch_given_txn(follower->watch);
+    txn = txn <= CHANGE_TXN_MAX ? txn : CHANGE_TXN_UNKNOWN;
+    if (txn != CHANGE_TXN_NONE) {
+        follower->txn_changes[shard] = change->version;
+    }
+    journal_writer_put(
+        &follower->writer,
+        &(struct journal_item){.kind = (enum journal_kind)change->kind,
+                               .shard = shard,
+                               .number = change->version,
+                               .txn = txn,
+                               .locked_ms = watch_given_locked_ms(follower->watch),
+                               .time_ms = bound_time(follower, change->time_ms),
+                               .ttl_ms = change->ttl_ms,
+                               .key = bytes_of(change->key, change->key_size),
+                               .value = bytes_of(change->value, change->value_size)});
+    place->after = change->version;
+    follower->changes++;
+}
+
+static void put_groups(struct follower *follower)
+{
+    uint32_t count = follower->now.shard_count;
+    struct watch_place *places = mem_calloc(count, sizeof(*places));
+    watch_places(follower->watch, places);
+    for (uint32_t i = 0; i < count; i++) {
+        if (places[i].group != follower->now.places[i].group) {
+            follower->now.places[i].group = places[i].group;
+            journal_writer_put(&follower->writer,
+                               &(struct journal_item){
+                                   .kind = JOURNAL_GROUP, .shard = i, .number = places[i].group});
+        }
+    }
+    free(places);
+}
+
+/* Whether the recorder's position may split a transaction. */
+static bool has_open_txns(const struct follower *follower)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < follower->now.shard_count && !found; i++) {
+        found = follower->txn_changes[i] != 0;
+    }
+    return found;
+}
+
+/* Times in a chain must ascend: a restore stops at the first point that is late enough. */
+static void check_clock(struct follower *follower, uint64_t mark_ms)
+{
+    if (mark_ms + CLOCK_BACK_MS < follower->now.whole_ms) {
+        fprintf(stderr,
+                "note: this machine's clock is %" PRIu64 " s behind the end of the journal; a new "
+                "journal begins\n",
+                (follower->now.whole_ms - mark_ms) / 1000);
+        close_file(follower);
+        follower->now.whole_ms = mark_ms;
+        follower->broken = true;
+    }
+}
+
+/* The recorder has reached the mark. Returns false if the mark is of no use, and a snapshot is needed. */
+static bool write_mark(struct follower *follower, const struct mark *mark)
+{
+    struct journal_item item = {.kind = JOURNAL_POINT, .time_ms = mark->time_ms};
+    uint64_t *ahead = NULL;
+    if (mark->kind == MARK_SNAPSHOT) {
+        ahead = mem_calloc(follower->now.shard_count, sizeof(*ahead));
+        for (uint32_t i = 0; i < follower->now.shard_count; i++) {
+            ahead[i] = follower->now.places[i].after - mark->versions[i];
+            if (follower->txn_changes[i] <= mark->versions[i]) {
+                follower->txn_changes[i] = 0;
+            }
+        }
+        item.ahead = ahead;
+    } else if (has_open_txns(follower) || mark->prepared) {
+        if (mark->kind == MARK_POSITIONS) {
+            return false;
+        }
+        item.kind = JOURNAL_WHOLE;
+    }
+    check_clock(follower, mark->time_ms);
+    if (follower->writer.sink == NULL) {
+        open_file(follower);
+    }
+    put_groups(follower);
+    journal_writer_put(&follower->writer, &item);
+    if (mark->time_ms > follower->now.whole_ms) {
+        follower->now.whole_ms = mark->time_ms;
+    }
+    free(ahead);
+    return true;
+}
+
+/* Once everything is written that the marker has seen. */
+static void put_mark(struct follower *follower)
+{
+    pthread_mutex_lock(&follower->mutex);
+    bool there = follower->has_mark;
+    pthread_mutex_unlock(&follower->mutex);
+    for (uint32_t i = 0; i < follower->now.shard_count && there; i++) {
+        there = follower->now.places[i].after >= follower->mark.versions[i];
+    }
+    bool written = there && write_mark(follower, &follower->mark);
+    follower->silent = follower->silent && !there; /* all groups have answered */
+    pthread_mutex_lock(&follower->mutex);
+    follower->wants_snapshot = has_open_txns(follower);
+    if (there) {
+        follower->has_mark = false;
+        follower->mark_rejected = !written;
+        follower->last_marks -= written && follower->last_marks > 1;
+        pthread_cond_broadcast(&follower->changed);
+    }
+    pthread_mutex_unlock(&follower->mutex);
+}
+
+/* Somebody wants it to end: then what was acknowledged before is in the journal. The first mark may have been asked for
+ * earlier. */
+static bool may_end(struct follower *follower, uint64_t *since_ns)
+{
+    enum { MARKS = 2, WAIT_S = 5 };
+    if (interrupted == 0) {
+        return false;
+    }
+    uint64_t now_ns = clock_now_ns(follower->ctl->clock);
+    pthread_mutex_lock(&follower->mutex);
+    if (follower->last_marks == 0) {
+        follower->last_marks = MARKS + 1;
+        *since_ns = now_ns;
+        pthread_cond_broadcast(&follower->changed);
+    }
+    bool there = follower->last_marks == 1;
+    pthread_mutex_unlock(&follower->mutex);
+    return there || now_ns - *since_ns > WAIT_S * NS_PER_S;
+}
+
+static void *record(void *context)
+{
+    enum { LOOK_MS = 100 };
+    struct follower *follower = context;
+    uint64_t looked_ns = 0;
+    uint64_t ending_ns = 0;
+    open_file(follower);
+    while (!may_end(follower, &ending_ns)) {
+        const struct skv_change *change = skv_watch_next(follower->watch, LOOK_MS);
+        bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
+        if (change->outcome == SKV_DONE) {
+            take_change(follower, change);
+        } else if (!told && !follower->silent) {
+            fprintf(stderr, "note: %s; going on when it is back\n", skv_code_text(change->code));
+            follower->silent = true;
+        }
+        uint64_t now_ns = clock_now_ns(follower->ctl->clock);
+        if (now_ns - looked_ns >= LOOK_MS * NS_PER_MS / 10) { /* not for each change */
+            put_mark(follower);
+            sync_file(follower);
+            looked_ns = now_ns;
+        }
+    }
+    end(follower, CTL_DONE);
+    return NULL;
+}
+
+/* ---- where the groups are -------------------------------------------------------------------- */
+
+static void *take_marks(void *context)
+{
+    struct follower *follower = context;
+    struct mark_source source = {.client = follower->client,
+                                 .clock = follower->ctl->clock,
+                                 .shard_count = follower->now.shard_count};
+    pthread_mutex_lock(&follower->mutex);
+    for (;;) { /* as long as the process */
+        bool wants_snapshot = follower->wants_snapshot;
+        pthread_mutex_unlock(&follower->mutex);
+        bool taken = mark_take(&source, wants_snapshot, &follower->mark);
+        pthread_mutex_lock(&follower->mutex);
+        follower->has_mark = taken;
+        follower->mark_rejected = false;
+        while (follower->has_mark) {
+            pthread_cond_wait(&follower->changed, &follower->mutex);
+        }
+        struct timespec until;
+        (void)clock_gettime(CLOCK_MONOTONIC, &until);
+        until.tv_sec++;
+        while (follower->last_marks == 0 && !follower->mark_rejected &&
+               pthread_cond_timedwait(&follower->changed, &follower->mutex, &until) == 0) {
+        }
+    }
+    return NULL;
+}
+
+/* ---- the beginning --------------------------------------------------------------------------- */
+
+/* The place, which is made if there is none, and what is in it; without keeping other backups out. */
+static int open_place(struct follower *follower)
+{
+    struct ctl *ctl = follower->ctl;
+    struct catalog catalog = {0};
+    char why[BACKUP_WHY_BYTES];
+    struct buf path = {0};
+    struct place *place = place_open(follower->address, true, why, sizeof(why));
+    struct place_names names = {0};
+    bool there = place != NULL && (place->ops->list(place, "", &names) || place->ops->claim(place));
+    place_names_deinit(&names);
+    int code = place == NULL ? ctl_usage(ctl, "%s", why)
+               : !there      ? ctl_usage(ctl, "%s", place->why)
+                             : CTL_DONE;
+    place_close(place);
+    follower->place = code == CTL_DONE ? backup_open_place(ctl, follower->address, &code) : NULL;
+    if (code == CTL_DONE) {
+        code = catalog_read(follower->place, &catalog)
+                   ? backup_check_place(ctl, &catalog)
+                   : ctl_usage(ctl, "cannot read %s: %s", follower->address->path,
+                               follower->place->why);
+    }
+    catalog_deinit(&catalog);
+    if (code == CTL_DONE) {
+        buf_printf(&path, "%s/" JOURNAL_FOLDER, follower->address->path);
+        buf_append(&path, "", 1);
+        const struct place_address folder = {(const char *)path.data, follower->address->endpoint};
+        follower->lock = place_open(&folder, true, why, sizeof(why));
+        code = follower->lock == NULL ? ctl_usage(ctl, "%s", why)
+               : !follower->lock->ops->claim(follower->lock)
+                   ? ctl_usage(ctl, "%s", follower->lock->why)
+                   : CTL_DONE;
+    }
+    buf_deinit(&path);
+    return code;
+}
+
+/* Where the journal that is there ends, into `now`; and its chain's beginning into `chain`. False: there is none to go
+ * on from. */
+static bool find_end(struct follower *follower, const struct config *config)
+{
+    struct journal journal;
+    struct journal_item item;
+    bool found = false;
+    size_t last = 0;
+    if (!journal_list(follower->place, &journal)) {
+        end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read the journal in %s: %s",
+                               follower->address->path, follower->place->why));
+    }
+    for (size_t i = 0; i < journal.count; i++) {
+        last = journal_number(journal.names[i]) > journal_number(journal.names[last]) ? i : last;
+    }
+    follower->number = journal.count > 0 ? journal_number(journal.names[last]) + 1 : 1;
+    size_t begin = last; /* of its chain */
+    while (begin > 0 && journal_chain_end(&journal, begin - 1) > last) {
+        begin--;
+    }
+    for (size_t i = last + 1; journal.count > 0 && i-- > begin && !found;) {
+        struct journal_walk walk;
+        found = journal_walk_open(&walk, &journal, i, last + 1);
+        while (found && journal_walk_next(&walk, &item)) {
+        }
+        if (found) {
+            journal_head_copy(&walk.now, &follower->now);
+        }
+        journal_walk_close(&walk);
+    }
+    if (found) {
+        struct journal_walk walk;
+        (void)!journal_walk_open(&walk, &journal, begin, last + 1);
+        journal_head_copy(&walk.now, &follower->chain);
+        journal_walk_close(&walk);
+    }
+    journal_deinit(&journal);
+    return found && follower->now.shard_count == config->shard_count &&
+           follower->now.foundation == config->foundation;
+}
+
+static int open_watch(struct follower *follower, const struct config *config)
+{
+    struct buf token = {0};
+    char why[SKV_ERROR_TEXT_BYTES];
+    char until[PAST_TIME_BYTES];
+    struct skv_watch_options options = {.size = sizeof(options), .bytes_max = WATCH_BYTES_MAX};
+    bool goes_on = find_end(follower, config);
+    uint64_t began_ms = wall_ms(follower);
+    if (goes_on) {
+        watch_token_of(follower->now.places, follower->now.shard_count, &token);
+        options.token = token.data;
+        options.token_size = token.size;
+    }
+    int error = skv_watch_open(follower->client, &options, OPEN_TIMEOUT_MS, &follower->watch, why,
+                               sizeof(why));
+    buf_deinit(&token);
+    if (error != SKV_OK) {
+        return ctl_fail(follower->ctl, ctl_exit_of_result(SKV_NOT_DONE, error), "%s", why);
+    }
+    if (!goes_on) {
+        journal_head_deinit(&follower->now);
+        follower->now = (struct journal_head){.foundation = config->foundation,
+                                              .whole_ms = began_ms,
+                                              .shard_count = config->shard_count};
+        follower->now.places = mem_calloc(config->shard_count, sizeof(*follower->now.places));
+        watch_places(follower->watch, follower->now.places);
+        follower->broken = true;
+        if (watch_begun_ms(follower->watch) == 0) {
+            end_old_server(follower);
+        }
+    }
+    follower->wants_backup = true; /* main looks whether there is one */
+    follower->mark.versions = mem_calloc(config->shard_count, sizeof(*follower->mark.versions));
+    follower->txn_changes = mem_calloc(config->shard_count, sizeof(*follower->txn_changes));
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        follower->txn_changes[i] = follower->now.places[i].after;
+    }
+    follower->wants_snapshot = has_open_txns(follower);
+    fprintf(stderr, "every change %s%s is written down in %s/" JOURNAL_FOLDER "\n",
+            goes_on ? "since " : "from now on",
+            goes_on ? past_time_text(follower->now.whole_ms, until) : "", follower->address->path);
+    return CTL_DONE;
+}
+
+/* ---- backups --------------------------------------------------------------------------------- */
+
+static bool has_backup(struct follower *follower, const struct journal_head *chain)
+{
+    struct catalog catalog = {0};
+    char why[BACKUP_WHY_BYTES];
+    struct place *place = place_open(follower->address, false, why, sizeof(why));
+    bool found = false;
+    if (place != NULL && catalog_read(place, &catalog)) {
+        for (size_t i = 0; i < catalog.count && !found; i++) {
+            found = catalog.entries[i].error == 0 &&
+                    journal_continues(chain, &catalog.entries[i].manifest);
+        }
+    }
+    catalog_deinit(&catalog);
+    place_close(place);
+    return found;
+}
+
+/* Never returns. */
+static void keep_backups(struct follower *follower)
+{
+    const struct timespec pause = {.tv_sec = RETRY_S};
+    for (;;) {
+        struct journal_head chain;
+        pthread_mutex_lock(&follower->mutex);
+        while (!follower->wants_backup) {
+            pthread_cond_wait(&follower->changed, &follower->mutex);
+        }
+        follower->wants_backup = false;
+        journal_head_copy(&follower->chain, &chain);
+        pthread_mutex_unlock(&follower->mutex);
+        while (!has_backup(follower, &chain) &&
+               backup_take(follower->ctl, follower->address, follower->options) != CTL_DONE) {
+            (void)nanosleep(&pause, NULL); /* somebody else may be taking one */
+        }
+        (void)fflush(stdout);
+        journal_head_deinit(&chain);
+    }
+}
+
+int backup_follow(struct ctl *ctl, const struct place_address *address,
+                  const struct backup_options *options)
+{
+    struct follower follower = {.ctl = ctl, .address = address, .options = options};
+    struct config *config = NULL;
+    struct sigaction action = {.sa_handler = interrupt};
+    pthread_t recorder;
+    pthread_t marker;
+    int code = ctl_connect(ctl);
+    code = code == CTL_DONE ? ctl_query(ctl, UINT64_MAX, &config) : code;
+    code = code == CTL_DONE ? ctl_open(ctl, 0, &follower.client) : code;
+    code = code == CTL_DONE ? open_place(&follower) : code;
+    code = code == CTL_DONE ? open_watch(&follower, config) : code;
+    config_free(config);
+    if (code == CTL_DONE) {
+        (void)pthread_mutex_init(&follower.mutex, NULL);
+        pthread_condattr_t attributes;
+        (void)pthread_condattr_init(&attributes);
+        (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+        (void)pthread_cond_init(&follower.changed, &attributes);
+        (void)pthread_condattr_destroy(&attributes);
+        (void)sigaction(SIGINT, &action, NULL);
+        (void)sigaction(SIGTERM, &action, NULL);
+        if (follower.broken) {
+            begin_chain(&follower);
+        }
+        if (pthread_create(&recorder, NULL, record, &follower) == 0 &&
+            pthread_create(&marker, NULL, take_marks, &follower) == 0) {
+            keep_backups(&follower);
+        }
+        code = ctl_fail(ctl, CTL_NOT_DONE, "cannot start a thread");
+    }
+    skv_watch_close(follower.watch);
+    skv_close(follower.client);
+    place_close(follower.place);
+    place_close(follower.lock);
+    return code;
+}

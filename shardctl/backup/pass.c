@@ -1,0 +1,430 @@
+/* See pass.h. */
+#include "shardctl/backup/pass.h"
+
+#include "backup/restore/class_rows.h"
+#include "backup/restore/filler.h"
+#include "backup/restore/spread.h"
+#include "shardctl/progress.h"
+#include "proto/fill_rows.h"
+#include "proto/row_sum.h"
+#include <errno.h>
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+enum {
+    BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
+    SCAN_AHEAD_BYTES = 512 * 1024 * 1024, /* at most; so 64 shards come in pieces of a megabyte */
+    ROWS_A_LOOK = 256,                    /* then it is another shard's turn, */
+    BYTES_A_LOOK = 1024 * 1024,           /* or sooner */
+};
+
+struct runner {
+    const struct pass *pass;
+    struct progress progress;
+    struct rate rate;
+    struct spread spread;
+    bool group_is_free;    /* perhaps: it is worth looking for a class */
+    struct filler *filler; /* NULL: all rows go one by one */
+    uint64_t rows, sum;    /* for `counts`, at the end */
+
+    pthread_mutex_t mutex; /* guards the rest */
+    pthread_cond_t ended;
+    uint64_t under_way;
+    uint64_t bytes_under_way; /* of their keys and values, in the backup */
+    struct pass_counts counts;
+    int failed; /* exit code of the first command that failed; 0: none */
+    char why[256];
+};
+
+struct pass_row { /* a command under way */
+    struct runner *runner;
+    uint64_t sum; /* of key and value: what a get must give */
+    size_t bytes;
+    bool expires;
+    struct bytes key; /* behind this */
+};
+
+static void show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX])
+{
+    size_t at = 0;
+    for (size_t i = 0; i < key.size && at + 8 < PASS_KEY_SHOWN_MAX; i++) {
+        bool plain = key.data[i] > ' ' && key.data[i] < 0x7f && key.data[i] != '\\';
+        at += (size_t)snprintf(out + at, PASS_KEY_SHOWN_MAX - at, plain ? "%c" : "\\x%02x",
+                               key.data[i]);
+        if (at + 8 >= PASS_KEY_SHOWN_MAX && i + 1 < key.size) {
+            (void)snprintf(out + at, PASS_KEY_SHOWN_MAX - at, "...");
+        }
+    }
+}
+
+/* ---- what became of a row; mutex held ---- */
+
+static void count_failure(struct runner *runner, const struct pass_row *row, int exit_code,
+                          const char *why)
+{
+    if (runner->failed == 0) {
+        char key[PASS_KEY_SHOWN_MAX] = "";
+        show_key(row->key, key);
+        runner->failed = exit_code;
+        (void)snprintf(runner->why, sizeof(runner->why), "key %s: %s", key, why);
+    }
+}
+
+static void count_compared(struct runner *runner, const struct pass_row *row,
+                           const struct skv_result *result)
+{
+    struct pass_counts *counts = &runner->counts;
+    if (result->code == SKV_NOT_FOUND && row->expires && runner->pass->expired_is_done) {
+        counts->done++;
+    } else if (result->code == SKV_NOT_FOUND) {
+        if (counts->absent++ == 0) {
+            show_key(row->key, counts->absent_key);
+        }
+    } else if (row_sum(row->key, 0, bytes_of(result->value, result->value_size)) == row->sum) {
+        counts->done++;
+    } else if (counts->other++ == 0) {
+        show_key(row->key, counts->other_key);
+    }
+}
+
+static void row_done(void *context, const struct skv_result *result)
+{
+    struct pass_row *row = context;
+    struct runner *runner = row->runner;
+    pthread_mutex_lock(&runner->mutex);
+    if (result->outcome == SKV_DONE && runner->pass->kind == PASS_COMPARE) {
+        count_compared(runner, row, result);
+    } else if (result->outcome == SKV_DONE) {
+        runner->counts.done++;
+    } else if (result->code == SKV_VERSION_MISMATCH) {
+        runner->counts.there++;
+    } else {
+        count_failure(runner, row, ctl_exit_of_result(result->outcome, result->code),
+                      skv_code_text(result->code));
+    }
+    runner->under_way--;
+    runner->bytes_under_way -= row->bytes;
+    pthread_cond_signal(&runner->ended);
+    pthread_mutex_unlock(&runner->mutex);
+    free(row);
+}
+
+/* ---- starting rows ---- */
+
+static void show(struct runner *runner)
+{
+    const struct pass *pass = runner->pass;
+    pthread_mutex_lock(&runner->mutex);
+    const struct pass_counts *counts = &runner->counts;
+    uint64_t ended = counts->done + counts->there + counts->absent + counts->other;
+    pthread_mutex_unlock(&runner->mutex);
+    if (runner->filler != NULL) {
+        ended += filler_counts(runner->filler).put + filler_counts(runner->filler).there;
+    }
+    /* With a prefix, or at a moment, nobody knows how many there will be. */
+    bool known = pass->prefix.size == 0 && pass->past == NULL;
+    uint64_t total = known ? pass->backup->manifest.total.rows : 0;
+    progress_show(&runner->progress, ended, ended, total, clock_now_ns(pass->ctl->clock));
+}
+
+/* Until something ends, at most for a moment; mutex held. */
+static void wait_a_moment(struct runner *runner)
+{
+    uint64_t until_ns = clock_now_ns(runner->pass->ctl->clock) + 100 * NS_PER_MS;
+    const struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
+                                   .tv_nsec = (long)(until_ns % NS_PER_S)};
+    (void)pthread_cond_timedwait(&runner->ended, &runner->mutex, &until);
+}
+
+static uint32_t timeout_ms_of(const struct pass *pass)
+{
+    uint64_t timeout_ms = pass->ctl->timeout_ns / NS_PER_MS;
+    return timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
+}
+
+static struct skv_command command_for(const struct pass *pass, const struct shard_row *row)
+{
+    struct skv_command command = {
+        .op = pass->kind == PASS_COMPARE ? SKV_GET
+              : pass->kind == PASS_ADD   ? SKV_CAS
+                                         : SKV_PUT,
+        .key = row->key.data,
+        .key_size = row->key.size,
+        .timeout_ms = timeout_ms_of(pass),
+    };
+    if (pass->kind != PASS_COMPARE &&
+        row->ttl_ms != 0) { /* no command does that only where a key is absent */
+        command.op = SKV_PUT_TTL;
+        command.expected = row->ttl_ms;
+    }
+    if (pass->kind != PASS_COMPARE) {
+        command.value = row->value.data;
+        command.value_size = row->value.size;
+    }
+    return command;
+}
+
+static void start_row(struct runner *runner, const struct shard_row *row)
+{
+    const struct skv_command command = command_for(runner->pass, row);
+    struct pass_row *context = mem_alloc(sizeof(*context) + row->key.size);
+    *context = (struct pass_row){
+        .runner = runner, .bytes = row->key.size + row->value.size, .expires = row->ttl_ms != 0};
+    memcpy(context + 1, row->key.data, row->key.size);
+    context->key = bytes_of(context + 1, row->key.size);
+    context->sum = runner->pass->kind == PASS_COMPARE ? row_sum(row->key, 0, row->value) : 0;
+    pthread_mutex_lock(&runner->mutex);
+    while (runner->under_way > 0 &&
+           runner->bytes_under_way + context->bytes > BYTES_UNDER_WAY_MAX) {
+        wait_a_moment(runner);
+    }
+    runner->under_way++;
+    runner->bytes_under_way += context->bytes;
+    int error;
+    for (;;) {
+        pthread_mutex_unlock(&runner->mutex);
+        error = skv_start(runner->pass->client, &command, row_done, context);
+        if (error != SKV_BUSY) {
+            break;
+        }
+        show(runner);
+        pthread_mutex_lock(&runner->mutex);
+        wait_a_moment(runner);
+    }
+    if (error != SKV_OK) { /* `row_done` never runs */
+        row_done(context, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = error});
+    }
+}
+
+static bool has_failed(struct runner *runner)
+{
+    pthread_mutex_lock(&runner->mutex);
+    bool failed = runner->failed != 0;
+    pthread_mutex_unlock(&runner->mutex);
+    return failed;
+}
+
+/* Ends: every command has its deadline. */
+static void wait_for_rows(void *context)
+{
+    struct runner *runner = context;
+    pthread_mutex_lock(&runner->mutex);
+    while (runner->under_way > 0) {
+        wait_a_moment(runner);
+    }
+    pthread_mutex_unlock(&runner->mutex);
+}
+
+/* filler_options.put. After a failure each further row would wait for its deadline. */
+static void put_row(void *context, const struct shard_row *row)
+{
+    if (!has_failed(context)) {
+        start_row(context, row);
+    }
+}
+
+/* ---- classes of shards ---- */
+
+struct lane { /* one that is read */
+    bool open;
+    uint32_t class;
+    struct class_rows rows;
+};
+
+static void take_row(struct runner *runner, const struct shard_row *row)
+{
+    runner->rows++;
+    runner->sum += row_sum(row->key, 0, row->value);
+    if (runner->filler != NULL) {
+        filler_add(runner->filler, row);
+    } else {
+        start_row(runner, row);
+    }
+    rate_wait(&runner->rate, row->key.size + row->value.size, runner->pass->ctl->clock);
+}
+
+static void end_lane(struct runner *runner, struct lane *lane)
+{
+    uint32_t filled = runner->filler != NULL ? runner->pass->config->shard_count : 0;
+    for (uint32_t shard = lane->class; shard < filled; shard += runner->spread.plan.classes) {
+        filler_end_shard(runner->filler, shard);
+    }
+    class_rows_close(&lane->rows);
+    spread_done(&runner->spread, lane->class);
+    lane->open = false;
+    runner->group_is_free = true;
+}
+
+/* Some of its rows. False: a file is broken, and lane->rows.why says where. */
+static bool step_lane(struct runner *runner, struct lane *lane)
+{
+    struct shard_row row;
+    enum shard_step step = SHARD_FILE_ROW;
+    for (size_t rows = 0, bytes = 0; rows < ROWS_A_LOOK && bytes < BYTES_A_LOOK; rows++) {
+        if ((step = class_rows_next(&lane->rows, &row)) != SHARD_FILE_ROW) {
+            break;
+        }
+        bytes += row.key.size + row.value.size;
+        if (bytes_has_prefix(row.key, runner->pass->prefix)) {
+            take_row(runner, &row);
+        }
+    }
+    if (step == SHARD_FILE_END) {
+        end_lane(runner, lane);
+    }
+    return step != SHARD_FILE_BROKEN;
+}
+
+/* Gives the one whose file is broken; NULL: there is none. */
+static const struct lane *open_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
+{
+    const struct pass *pass = runner->pass;
+    const struct class_source source = {pass->past, pass->catalog, pass->backup,
+                                        runner->spread.plan.classes};
+    for (size_t i = 0; i < SPREAD_MAX && runner->group_is_free; i++) {
+        struct lane *lane = &lanes[i];
+        if (!lane->open) {
+            lane->open = runner->group_is_free = spread_take(&runner->spread, &lane->class);
+            if (lane->open && !class_rows_open(&lane->rows, &source, lane->class)) {
+                return lane;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* Until all rows are under way, or a command has failed. Gives the one whose file is broken; NULL: there is none. */
+static const struct lane *run_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
+{
+    const struct lane *broken = NULL;
+    while (!has_failed(runner) && (broken = open_lanes(runner, lanes)) == NULL &&
+           runner->spread.busy_count > 0) {
+        for (size_t i = 0; i < SPREAD_MAX; i++) {
+            if (lanes[i].open && !step_lane(runner, &lanes[i])) {
+                return &lanes[i];
+            }
+        }
+        show(runner);
+    }
+    return broken;
+}
+
+/* ---- the whole ---- */
+
+static void runner_init(struct runner *runner, const struct pass *pass)
+{
+    const struct backup_sums *total = &pass->backup->manifest.total;
+    *runner =
+        (struct runner){.pass = pass,
+                        .rate = pass->rate,
+                        .group_is_free = true,
+                        .progress = progress_start(pass->what, clock_now_ns(pass->ctl->clock))};
+    pthread_condattr_t attributes;
+    (void)pthread_mutex_init(&runner->mutex, NULL);
+    (void)pthread_condattr_init(&attributes);
+    (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    (void)pthread_cond_init(&runner->ended, &attributes);
+    (void)pthread_condattr_destroy(&attributes);
+    const struct spread_plan plan = spread_plan(&(struct spread_task){
+        .backup_shards = pass->backup->manifest.shard_count,
+        .cluster_shards = pass->config->shard_count,
+        .chain = pass->chain,
+        .bytes =
+            pass->kind == PASS_COMPARE ? 0 : total->bytes + total->rows * FILL_ROW_OVERHEAD_BYTES,
+        .bytes_a_second = pass->rate.bytes_a_second});
+    spread_init(&runner->spread, &plan, pass->config->owners);
+    if (plan.piece_bytes > 0) {
+        runner->filler =
+            filler_create(&(struct filler_options){.client = pass->client,
+                                                   .config = pass->config,
+                                                   .prefix = pass->prefix,
+                                                   .piece_bytes = plan.piece_bytes,
+                                                   .timeout_ns = pass->ctl->timeout_ns,
+                                                   .overwrite = pass->kind == PASS_OVERWRITE,
+                                                   .was_empty = pass->was_empty,
+                                                   .put = put_row,
+                                                   .wait = wait_for_rows,
+                                                   .context = runner});
+    }
+}
+
+/* Waits for what is under way. `failed` and `why` stay. */
+static void runner_end(struct runner *runner, struct pass_counts *out)
+{
+    struct filler_counts filled = {0};
+    if (runner->filler != NULL) {
+        filler_settle(runner->filler);
+        filled = filler_counts(runner->filler);
+    }
+    wait_for_rows(runner);
+    *out = runner->counts;
+    out->rows = runner->rows;
+    out->sum = runner->sum;
+    out->done += filled.put;
+    out->there += filled.there;
+    out->confirmed = out->rows > 0 && filled.put + filled.there == out->rows &&
+                     filler_is_confirmed(runner->filler);
+    progress_end(&runner->progress);
+    filler_destroy(runner->filler);
+    spread_deinit(&runner->spread);
+    (void)pthread_cond_destroy(&runner->ended);
+    (void)pthread_mutex_destroy(&runner->mutex);
+}
+
+int pass_run(const struct pass *pass, struct pass_counts *out)
+{
+    struct ctl *ctl = pass->ctl;
+    struct runner runner;
+    struct lane lanes[SPREAD_MAX] = {0};
+    runner_init(&runner, pass);
+    const struct lane *broken = run_lanes(&runner, lanes);
+    runner_end(&runner, out);
+    int code = broken != NULL ? ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path,
+                                         broken->rows.why)
+               : runner.failed != 0 ? ctl_fail(ctl, runner.failed, "%s", runner.why)
+                                    : CTL_DONE;
+    for (size_t i = 0; i < SPREAD_MAX; i++) {
+        class_rows_close(&lanes[i].rows);
+    }
+    return code;
+}
+
+/* ---- the cluster's rows ---- */
+
+int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
+{
+    struct ctl *ctl = pass->ctl;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = pass->prefix.data,
+                                             .prefix_size = pass->prefix.size,
+                                             .limit = of->rows + 1,
+                                             .bytes_max = SCAN_AHEAD_BYTES};
+    struct skv_scan *scan;
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (skv_scan_open(pass->client, &options, &scan, why, sizeof(why)) != SKV_OK) {
+        return ctl_usage(ctl, "--prefix: %s", why);
+    }
+    struct progress progress = progress_start(pass->what, clock_now_ns(ctl->clock));
+    struct rate rate = pass->rate;
+    uint64_t rows = 0;
+    uint64_t sum = 0;
+    const struct skv_row *row;
+    while ((row = skv_scan_next(scan, timeout_ms_of(pass)))->code == SKV_OK) {
+        sum += row_sum(bytes_of(row->key, row->key_size), 0, bytes_of(row->value, row->value_size));
+        rate_wait(&rate, row->key_size + row->value_size, ctl->clock);
+        if (++rows % ROWS_A_LOOK == 0) {
+            progress_show(&progress, rows, rows, of->rows, clock_now_ns(ctl->clock));
+        }
+    }
+    progress_end(&progress);
+    *same = rows == of->rows && sum == of->sum;
+    int code = row->code == SKV_NOT_FOUND
+                   ? CTL_DONE
+                   : ctl_fail(ctl, ctl_exit_of_result(row->outcome, row->code),
+                              "cannot read the cluster's keys: %s", skv_code_text(row->code));
+    skv_scan_close(scan);
+    return code;
+}

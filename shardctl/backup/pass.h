@@ -1,0 +1,54 @@
+/* Goes once through the rows of a backup, and has the cluster do something with each: many at a time, in no order, as a
+ * backup has no key twice. Thread: one calls; the library's threads count. */
+#ifndef CLIENT_CTL_BACKUP_PASS_H
+#define CLIENT_CTL_BACKUP_PASS_H
+
+#include "backup/restore/past.h"
+#include "backup/write/rate.h"
+#include "shardctl/ctl.h"
+
+enum pass_kind {
+    PASS_COMPARE = 1, /* look whether the cluster has the row */
+    PASS_ADD, /* put it where its key is absent; one that expires in any case, with the time it had left */
+    PASS_OVERWRITE, /* put it, whatever is there */
+};
+
+enum { PASS_KEY_SHOWN_MAX = 80 };
+
+struct pass_counts {
+    uint64_t rows;          /* of the backup, with the prefix */
+    uint64_t sum;           /* of these: row_sum of each, with version 0 */
+    uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
+    uint64_t absent, other; /* COMPARE */
+    uint64_t there;         /* ADD: the key exists, so nothing was done */
+    /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
+    bool confirmed;
+    char other_key[PASS_KEY_SHOWN_MAX]; /* one of those with another value, for people */
+    char absent_key[PASS_KEY_SHOWN_MAX];
+};
+
+struct pass {
+    struct ctl *ctl;
+    struct skv_client *client;
+    const struct catalog *catalog;
+    const struct catalog_entry *backup;
+    const struct past *past;     /* its rows as they were at that moment; NULL: as it has them */
+    struct bytes prefix;         /* only keys that begin with it */
+    const struct config *config; /* the cluster's */
+    uint32_t chain;              /* files of one shard of the backup, at most */
+    struct rate rate;
+    bool was_empty;       /* the cluster had no key with the prefix */
+    bool expired_is_done; /* COMPARE: a key with a time to live may be gone again */
+    const char *what;     /* for the progress: "rows compared" */
+    enum pass_kind kind;
+};
+
+/* CTL_DONE when each row was done or counted as one of the others, or an exit code, said already: then the backup
+ * cannot be read, or the cluster did not answer. */
+int pass_run(const struct pass *pass, struct pass_counts *out);
+
+/* Goes through the cluster's rows with the prefix instead, which costs a part of what a get for each does. *same: they
+ * are those that `of` counted, and no others. `kind` is not looked at. */
+int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same);
+
+#endif

@@ -1,0 +1,76 @@
+/* See restore_floor.h. */
+#include "shardctl/backup/restore_floor.h"
+
+#include "shardctl/cluster/shard_floor.h"
+#include "proto/version_floor.h"
+
+#define US_PER_MS (NS_PER_MS / NS_PER_US)
+
+static uint64_t max_of(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* Newer backups than the restored one count too: they show later versions and a later time. */
+static uint64_t choose_floor(const struct pass *pass)
+{
+    uint64_t known = 0;
+    uint64_t clock_us = clock_wall_ns(pass->ctl->clock) / NS_PER_US;
+    clock_us = version_clock_is_plausible(clock_us) ? clock_us : 0;
+    for (size_t i = 0; i < pass->catalog->count; i++) {
+        const struct catalog_entry *entry = &pass->catalog->entries[i];
+        if (entry->error != 0) {
+            continue;
+        }
+        for (uint32_t shard = 0; shard < entry->manifest.shard_count; shard++) {
+            known = max_of(known, entry->manifest.shards[shard].change);
+        }
+        if (entry->manifest.ended_ms <= VERSION_FLOOR_MAX / US_PER_MS) {
+            clock_us = max_of(clock_us, entry->manifest.ended_ms * US_PER_MS);
+        }
+    }
+    for (size_t i = 0; pass->past != NULL && i < pass->past->count; i++) {
+        known = max_of(known, pass->past->changes[i]->number);
+    }
+    return version_floor(known, clock_us);
+}
+
+static void warn(int refusal)
+{
+    fprintf(stderr,
+            "warning: restored keys may get lower versions than they had, and old watch tokens may "
+            "skip changes; to prevent that, %s and restore again with --overwrite\n",
+            refusal == ERR_DENIED ? "log in as a user who may read and write all keys"
+                                  : "upgrade all servers, run 'shardctl upgrade finish'");
+}
+
+int restore_raise_floor(const struct pass *pass)
+{
+    const struct manifest *manifest = &pass->backup->manifest;
+    const struct config *config = pass->config;
+    bool same_cluster = manifest->foundation != 0 && manifest->foundation == config->foundation &&
+                        manifest->shard_count == config->shard_count;
+    uint64_t floor = choose_floor(pass);
+    const struct floor_target target = {pass->ctl, pass->client, config->shard_count};
+    int refusal = 0;
+    for (uint32_t shard = 0; shard < config->shard_count && refusal != ERR_DENIED; shard++) {
+        char text[RPC_ERROR_TEXT_BYTES_MAX];
+        uint64_t wanted = same_cluster ? manifest->shards[shard].change : floor;
+        /* A shard without an owner gets its floor when it is assigned. */
+        int error = wanted != 0 && config->owners[shard] != 0
+                        ? shard_floor_raise(&target, shard, wanted, text)
+                        : 0;
+        if (shard_floor_is_refusal(error)) {
+            refusal = error;
+        } else if (error != 0) {
+            return ctl_fail(pass->ctl, CTL_UNREACHABLE,
+                            "cannot raise the versions of shard %u: %s. No rows were written; run "
+                            "the same command again",
+                            (unsigned)shard, text[0] != '\0' ? text : err_text(error));
+        }
+    }
+    if (refusal != 0 && !same_cluster) {
+        warn(refusal);
+    }
+    return CTL_DONE;
+}

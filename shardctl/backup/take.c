@@ -1,0 +1,654 @@
+/* shardctl backup: the rows of all shards into a place (backup.h), or what changed since the backup before.
+ *
+ * All shards are read from one cluster snapshot (pin.h). If a view of it is lost, the backup starts over with a new
+ * snapshot; it keeps the file of a shard that has the same version and checksum there. Servers that cannot take a
+ * cluster snapshot get one view for each shard instead (turns.h). An interrupted backup is never resumed.
+ *
+ * Two shards are read at a time (moment.h): while one's piece is written, the servers read the other's. When its last
+ * row is in its file, the group's replicas count what they have at that moment, each on its own disk, while the next
+ * shards are read already; only a shard whose rows are those gets into the manifest, and the manifest is written when
+ * all shards are. A shard whose changes cannot be told, or do not add up to what the replicas
+ * count, is read again whole. Thread: main. */
+#include "shardctl/ctl.h"
+
+#include "base/assert.h"
+#include "base/rng.h"
+#include "shardctl/backup/commands.h"
+#include "backup/write/moment.h"
+#include "backup/write/pin.h"
+#include "backup/write/rate.h"
+#include "backup/write/shard_copy.h"
+#include "shardctl/backup/summary.h"
+#include "backup/write/turns.h"
+#include "shardctl/progress.h"
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    LANES = 2,
+    WAITING_MAX = 8,    /* shards whose rows are counted; a group holds KV_HOLDS_MAX moments */
+    TRIES_MAX = 5,      /* of a shard whose moment got lost, or whose rows were others */
+    SNAPSHOT_LOST = -1, /* in place of an exit code; taker->lost_why has the reason */
+};
+
+struct waiting {
+    const struct turn *turn;
+    uint32_t tries;
+    struct moment *moment;
+    bool reused; /* its file was written from an earlier snapshot */
+};
+
+struct file_state {
+    bool confirmed; /* its file has the rows that the replicas counted */
+    bool expires;   /* a row has a TTL, so the file fits no other snapshot */
+};
+
+struct lane {                /* a shard that is read */
+    const struct turn *turn; /* NULL: none */
+    uint32_t tries;
+    struct moment *moment;
+    struct shard_copy copy;
+};
+
+struct taker {
+    struct ctl *ctl;
+    const char *path;
+    struct skv_client *client;
+    struct config *config;
+    struct pin pin; /* not held: each shard has its own view */
+    char lost_why[RPC_ERROR_TEXT_BYTES_MAX];
+    struct file_state *states; /* for each shard */
+    struct turns turns;
+    uint32_t turn; /* the next one */
+    struct place *place;
+    struct catalog catalog;             /* of what was there before */
+    const struct catalog_entry *parent; /* NULL: all rows are saved */
+    char folder[BACKUP_NAME_BYTES_MAX]; /* in the place */
+    struct manifest manifest;
+    /* for each shard: NULL, or why it was saved whole although there is a parent */
+    char **whole_why;
+    struct waiting waiting[WAITING_MAX]; /* whose turn it is comes first */
+    uint32_t waiting_count;
+    struct rate rate;
+    struct progress progress;
+    uint32_t saved_count; /* shards whose files are known to be right */
+    uint64_t rows;        /* read, for the progress */
+};
+
+/* ---- one shard ---- */
+
+static int fail_write(struct taker *taker, uint32_t shard, const char *why)
+{
+    char name[BACKUP_NAME_BYTES_MAX];
+    char path[BACKUP_PATH_BYTES_MAX];
+    shard_file_name(shard, name);
+    place_name(taker->folder, name, path);
+    progress_end(&taker->progress);
+    return ctl_fail(taker->ctl, CTL_NOT_DONE, "cannot write %s/%s: %s", taker->path, path, why);
+}
+
+/* Nobody answered who could have the shard's rows. */
+static bool is_silence(int error)
+{
+    return error == ERR_UNAVAILABLE || error == ERR_NOT_LEADER || error == ERR_NO_QUORUM ||
+           error == ERR_TIMEOUT || error == ERR_CANCELED || error == ERR_SHUTDOWN;
+}
+
+static int fail_shard(struct taker *taker, uint32_t shard, int error, const char *why)
+{
+    struct ctl *ctl = taker->ctl;
+    progress_end(&taker->progress);
+    if (error == ERR_UNSUPPORTED && strstr(why, "no such method") != NULL) {
+        why = "its servers are older than this program and cannot hold a moment: start them with "
+              "its version";
+    }
+    return ctl_fail(ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
+                    "shard %" PRIu32 ": %s. %" PRIu32 " of %" PRIu32 " shards had been saved; %s "
+                    "has no %sbackup, and the same command begins anew",
+                    shard, why[0] != '\0' ? why : err_text(error), taker->saved_count,
+                    taker->manifest.shard_count, taker->path,
+                    catalog_newest(&taker->catalog) != NULL ? "new " : "");
+}
+
+/* A view that cannot be read: the end of the snapshot, or of the backup. */
+static int fail_view(struct taker *taker, const struct moment *moment, int error)
+{
+    if (!moment->pinned || !moment_is_lost(moment, error)) {
+        return fail_shard(taker, moment->shard, error, moment->why);
+    }
+    (void)snprintf(taker->lost_why, sizeof(taker->lost_why), "shard %" PRIu32 ": %.200s",
+                   moment->shard, moment->why[0] != '\0' ? moment->why : err_text(error));
+    return SNAPSHOT_LOST;
+}
+
+/* False: copy->why. */
+static bool put_rows(struct taker *taker, struct shard_copy *copy,
+                     const struct msg_scan_response *rows)
+{
+    uint64_t before = copy->sums.bytes;
+    bool good = true;
+    for (uint32_t i = 0; i < rows->row_count && good; i++) {
+        const struct msg_scan_row *row = &rows->rows[i];
+        taker->states[copy->writer.id.shard].expires |= row->ttl_ms != 0;
+        good = shard_copy_put(copy,
+                              &(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
+    }
+    taker->rows += rows->row_count;
+    /* Of values that are left out, too: the servers read them all the same. */
+    uint64_t bytes = copy->sums.bytes - before;
+    rate_give_way(&taker->rate, bytes, rows->strained, clock_now_ns(taker->ctl->clock));
+    rate_wait(&taker->rate, bytes, taker->ctl->clock);
+    return good && (!rows->end || shard_copy_end(copy));
+}
+
+/* The shard is saved whole, although others are not. */
+static void give_up_changes(struct taker *taker, uint32_t shard, const char *why)
+{
+    free(taker->whole_why[shard]);
+    taker->whole_why[shard] = mem_strdup(why);
+}
+
+/* What its changes stand on; NULL: all rows are wanted. */
+static const struct catalog_entry *parent_of(const struct taker *taker, uint32_t shard)
+{
+    return taker->whole_why[shard] == NULL ? taker->parent : NULL;
+}
+
+/* When the moment was held, which may have been together with that of an earlier shard. */
+static uint64_t time_of(const struct taker *taker, const struct moment *moment)
+{
+    uint64_t time_ms = moment->held_ms;
+    for (uint32_t i = 0; i < taker->manifest.shard_count && time_ms == 0; i++) {
+        const struct manifest_shard *shard = &taker->manifest.shards[i];
+        bool same = shard->group == moment->group->id && shard->moment == moment->index;
+        time_ms = same ? shard->time_ms : 0;
+    }
+    return time_ms;
+}
+
+static void drop_moment(struct moment *moment)
+{
+    moment_close(moment);
+    free(moment);
+}
+
+/* Whether the shard alone can be read again from a new view. Never within a cluster snapshot. */
+static bool can_replace_view(const struct taker *taker, int error)
+{
+    return error == ERR_NOT_FOUND && !taker->pin.held;
+}
+
+/* `again`: without a cluster snapshot, a new one of this shard alone. */
+static int open_moment(struct taker *taker, const struct turn *turn, bool again,
+                       struct moment *moment)
+{
+    if (taker->pin.held) {
+        return moment_open_pinned(moment, taker->client, &taker->pin.snapshot, turn->shard,
+                                  taker->ctl->timeout_ns);
+    }
+    const struct turn alone = {.shard = turn->shard, .group = turn->group};
+    return turns_open_moment(&taker->turns, again ? &alone : turn, taker->client,
+                             taker->ctl->timeout_ns, moment);
+}
+
+/* ---- lanes; the answers are exit codes ---- */
+
+/* The file of the lane's moment, without rows. One that can hold no changes is begun anew, for all rows. */
+static int open_file(struct taker *taker, struct lane *lane)
+{
+    uint32_t shard = lane->moment->shard;
+    while (!shard_copy_open(&lane->copy, &taker->catalog, parent_of(taker, shard), taker->folder,
+                            (struct shard_file_id){taker->manifest.id, shard, false})) {
+        give_up_changes(taker, shard, lane->copy.why);
+        if (!shard_copy_close(&lane->copy, false)) {
+            return fail_write(taker, shard, lane->copy.writer.why);
+        }
+    }
+    moment_rewind(lane->moment, lane->copy.known_version);
+    return CTL_DONE;
+}
+
+static int close_file(struct taker *taker, struct lane *lane, bool complete)
+{
+    const struct moment *moment = lane->moment;
+    const struct shard_copy *copy = &lane->copy;
+    bool written = shard_copy_close(&lane->copy, complete);
+    taker->manifest.shards[moment->shard] =
+        (struct manifest_shard){.file_bytes = copy->writer.offset,
+                                .sums = copy->sums,
+                                .stored = copy->writer.sums,
+                                .changes = copy->writer.id.changes,
+                                .group = moment->group->id,
+                                .moment = moment->index,
+                                .time_ms = time_of(taker, moment)};
+    return written ? CTL_DONE : fail_write(taker, moment->shard, copy->writer.why);
+}
+
+static int begin_lane(struct taker *taker, struct lane *lane, const struct turn *turn,
+                      uint32_t tries)
+{
+    int error;
+    *lane =
+        (struct lane){.turn = turn, .tries = tries, .moment = mem_calloc(1, sizeof(struct moment))};
+    taker->states[turn->shard] = (struct file_state){0};
+    while (
+        can_replace_view(taker, error = open_moment(taker, turn, lane->tries > 0, lane->moment)) &&
+        lane->tries + 1 < TRIES_MAX) {
+        lane->tries++;
+        moment_close(lane->moment);
+    }
+    return error == 0 ? open_file(taker, lane) : fail_view(taker, lane->moment, error);
+}
+
+static void drop_lane(struct lane *lane)
+{
+    if (lane->turn != NULL) {
+        (void)shard_copy_close(&lane->copy, false);
+        drop_moment(lane->moment);
+        lane->turn = NULL;
+    }
+}
+
+/* The file is whole, and the group is asked to count. */
+static int end_lane(struct taker *taker, struct lane *lane)
+{
+    ASSERT_CMP(taker->waiting_count, <, WAITING_MAX);
+    taker->waiting[taker->waiting_count++] =
+        (struct waiting){lane->turn, lane->tries, lane->moment, false};
+    lane->turn = NULL;
+    return CTL_DONE;
+}
+
+/* Of this shard and those that wait: a replica counts them all at once. */
+static uint64_t bytes_to_count(const struct taker *taker, uint32_t shard)
+{
+    uint64_t bytes = taker->manifest.shards[shard].sums.bytes;
+    for (uint32_t i = 0; i < taker->waiting_count; i++) {
+        bytes += taker->manifest.shards[taker->waiting[i].turn->shard].sums.bytes;
+    }
+    return bytes;
+}
+
+/* One piece of the shard's rows into its file. After the last one the lane is free. */
+static int step_lane(struct taker *taker, struct lane *lane)
+{
+    struct moment *moment = lane->moment;
+    moment->piece_bytes = rate_piece_bytes(&taker->rate);
+    moment->hurry = taker->rate.bytes_a_second == 0;
+    int error = moment_read(moment);
+    bool going = error != 0 || put_rows(taker, &lane->copy, &moment->rows);
+    bool whole = error == 0 && moment->rows.end;
+    progress_show(&taker->progress, taker->rows, taker->turn, taker->turns.count,
+                  clock_now_ns(taker->ctl->clock));
+    if (!going) {
+        give_up_changes(taker, moment->shard, lane->copy.why);
+        int code = close_file(taker, lane, false);
+        return code == CTL_DONE ? open_file(taker, lane) : code;
+    }
+    if (error == 0 && !whole && !lane->copy.writer.failed) {
+        return CTL_DONE;
+    }
+    int code = close_file(taker, lane, whole);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    error = error != 0 ? error : moment_ask_sums(moment, bytes_to_count(taker, moment->shard));
+    if (error == 0) {
+        return end_lane(taker, lane);
+    }
+    if (can_replace_view(taker, error) && lane->tries + 1 < TRIES_MAX) {
+        const struct lane lost = *lane;
+        drop_lane(lane);
+        return begin_lane(taker, lane, lost.turn, lost.tries + 1);
+    }
+    return fail_view(taker, moment, error);
+}
+
+/* All of one shard again, while others wait. */
+static int copy_shard(struct taker *taker, const struct turn *turn, uint32_t tries)
+{
+    struct lane lane;
+    int code = begin_lane(taker, &lane, turn, tries);
+    while (code == CTL_DONE && lane.turn != NULL) {
+        code = step_lane(taker, &lane);
+    }
+    drop_lane(&lane);
+    return code;
+}
+
+/* A shard that nobody ever had has no rows, and nobody who could be asked. */
+static int write_empty(struct taker *taker, uint32_t shard)
+{
+    struct shard_writer writer;
+    shard_writer_open(&writer, taker->place, taker->folder,
+                      (struct shard_file_id){taker->manifest.id, shard, false});
+    bool written = shard_writer_close(&writer, true);
+    taker->manifest.shards[shard].file_bytes = writer.offset;
+    taker->saved_count++;
+    return written ? CTL_DONE : fail_write(taker, shard, writer.why);
+}
+
+static bool can_reuse_file(const struct taker *taker, uint32_t shard)
+{
+    return taker->pin.held && taker->states[shard].confirmed && !taker->states[shard].expires &&
+           taker->manifest.shards[shard].change == taker->pin.snapshot.shards[shard].version;
+}
+
+/* Keeps the shard's file from a lost snapshot, if the replicas count the same rows in this one. */
+static int reuse_file(struct taker *taker, const struct turn *turn)
+{
+    struct manifest_shard *shard = &taker->manifest.shards[turn->shard];
+    struct moment *moment = mem_calloc(1, sizeof(*moment));
+    int error = open_moment(taker, turn, false, moment);
+    moment->hurry = taker->rate.bytes_a_second == 0;
+    error = error != 0 ? error : moment_ask_sums(moment, bytes_to_count(taker, turn->shard));
+    if (error != 0) {
+        int code = fail_view(taker, moment, error);
+        drop_moment(moment);
+        return code;
+    }
+    shard->group = moment->group->id;
+    shard->moment = moment->index;
+    shard->time_ms = moment->held_ms;
+    taker->rows += shard->sums.rows;
+    taker->waiting[taker->waiting_count++] = (struct waiting){turn, 0, moment, true};
+    return CTL_DONE;
+}
+
+/* ---- what the replicas count ---- */
+
+static void put_last_first(struct taker *taker)
+{
+    if (taker->waiting_count > 1) {
+        struct waiting last = taker->waiting[taker->waiting_count - 1];
+        memmove(taker->waiting + 1, taker->waiting,
+                (taker->waiting_count - 1) * sizeof(struct waiting));
+        taker->waiting[0] = last;
+    }
+}
+
+/* Of the shard that has waited for longest: whether its file has the rows that the group has. */
+static int settle_oldest(struct taker *taker)
+{
+    struct waiting oldest = taker->waiting[0];
+    struct manifest_shard *shard = &taker->manifest.shards[oldest.turn->shard];
+    struct backup_sums counted = {0};
+    taker->waiting_count--;
+    memmove(taker->waiting, taker->waiting + 1, taker->waiting_count * sizeof(struct waiting));
+    int error = moment_take_sums(oldest.moment, &counted);
+    bool equal = error == 0 && backup_sums_equal(&counted, &shard->sums);
+    int code = CTL_DONE;
+    shard->change = oldest.moment->change;
+    taker->states[oldest.turn->shard].confirmed = equal;
+    if (equal) {
+        taker->saved_count++;
+        taker->manifest.total.rows += shard->sums.rows;
+        taker->manifest.total.bytes += shard->sums.bytes;
+    } else if ((error == 0 || can_replace_view(taker, error)) && oldest.tries + 1 < TRIES_MAX) {
+        if (error == 0 && shard->changes && !oldest.reused) {
+            give_up_changes(taker, oldest.turn->shard,
+                            "with its changes, the backup before did not have the rows that its "
+                            "group counts");
+        }
+        code = copy_shard(taker, oldest.turn, oldest.tries + 1);
+        put_last_first(taker); /* if it is wrong again, the others need not be read for nothing */
+    } else if (error != 0) {
+        code = fail_view(taker, oldest.moment, error);
+    } else {
+        char why[160];
+        (void)snprintf(why, sizeof(why),
+                       "%" PRIu64 " rows were read, and group %" PRIu64 " has other %" PRIu64
+                       ": shardctl scrub finds the replica whose disk is wrong",
+                       shard->sums.rows, shard->group, counted.rows);
+        code = fail_shard(taker, oldest.turn->shard, ERR_CORRUPT, why);
+    }
+    drop_moment(oldest.moment);
+    return code;
+}
+
+/* Gives the lane the next shard that has rows. */
+static int begin_next(struct taker *taker, struct lane *lane)
+{
+    const struct config *config = taker->config;
+    int code = CTL_DONE;
+    while (code == CTL_DONE && lane->turn == NULL && taker->turn < taker->turns.count &&
+           taker->waiting_count < WAITING_MAX) {
+        const struct turn *turn = &taker->turns.items[taker->turn++];
+        bool never_had = config->owners[turn->shard] == 0 && config->sources[turn->shard] == 0;
+        code = never_had                            ? write_empty(taker, turn->shard)
+               : can_reuse_file(taker, turn->shard) ? reuse_file(taker, turn)
+                                                    : begin_lane(taker, lane, turn, 0);
+    }
+    return code;
+}
+
+static int take_shards(struct taker *taker)
+{
+    struct lane lanes[LANES] = {0};
+    int code = CTL_DONE;
+    bool busy;
+    do {
+        busy = taker->turn < taker->turns.count;
+        for (uint32_t i = 0; i < LANES && code == CTL_DONE; i++) {
+            code = begin_next(taker, &lanes[i]);
+            if (code == CTL_DONE && lanes[i].turn != NULL) {
+                busy = true;
+                code = step_lane(taker, &lanes[i]);
+            }
+            while (code == CTL_DONE && taker->waiting_count == WAITING_MAX) {
+                code = settle_oldest(taker); /* which may read it again, and have it wait again */
+            }
+        }
+    } while (code == CTL_DONE && busy);
+    while (code == CTL_DONE && taker->waiting_count > 0) {
+        code = settle_oldest(taker);
+    }
+    for (uint32_t i = 0; i < LANES; i++) { /* after a failure */
+        drop_lane(&lanes[i]);
+    }
+    for (uint32_t i = 0; i < taker->waiting_count; i++) {
+        drop_moment(taker->waiting[i].moment);
+    }
+    taker->waiting_count = 0;
+    return code;
+}
+
+/* ---- all of it ---- */
+
+/* Pins a snapshot, or falls back to a view for each shard. */
+static int pin_snapshot(struct taker *taker)
+{
+    int error =
+        pin_take(&taker->pin, taker->client, taker->config, BYTES_EMPTY, taker->ctl->timeout_ns);
+    const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
+    taker->manifest.consistent = error == 0;
+    if (error == ERR_UNSUPPORTED) {
+        fprintf(stderr,
+                "warning: no cluster snapshot is available (%s); each shard is saved separately, "
+                "so transactions across shards may be split\n",
+                why);
+    } else if (error != 0) {
+        return ctl_fail(taker->ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
+                        "cannot take a snapshot of the cluster: %s. %s has no %sbackup", why,
+                        taker->path, catalog_newest(&taker->catalog) != NULL ? "new " : "");
+    }
+    return CTL_DONE;
+}
+
+/* Writes the files of all shards, and starts over when the snapshot is lost. */
+static int take_snapshots(struct taker *taker)
+{
+    for (int taken = 0; taken < PIN_SNAPSHOTS_MAX; taken++) {
+        taker->turn = taker->saved_count = 0;
+        taker->rows = 0;
+        taker->manifest.total = (struct backup_sums){0};
+        int code = pin_snapshot(taker);
+        if (code == CTL_DONE && taken > 0) {
+            fprintf(stderr, "note: the snapshot was lost (%s); starting over\n", taker->lost_why);
+        }
+        code = code == CTL_DONE ? take_shards(taker) : code;
+        progress_end(&taker->progress);
+        pin_release(&taker->pin);
+        if (code != SNAPSHOT_LOST) {
+            return code;
+        }
+    }
+    return ctl_fail(taker->ctl, CTL_NOT_DONE,
+                    "the snapshot was lost %d times (%s). %s has no %sbackup; run the command "
+                    "again when no servers are being restarted",
+                    PIN_SNAPSHOTS_MAX, taker->lost_why, taker->path,
+                    catalog_newest(&taker->catalog) != NULL ? "new " : "");
+}
+
+/* What the new backup can stand on. */
+static void find_parent(struct taker *taker, bool whole)
+{
+    const struct catalog_entry *newest = catalog_newest(&taker->catalog);
+    uint32_t shard_count = taker->manifest.shard_count;
+    taker->whole_why = mem_calloc(shard_count, sizeof(*taker->whole_why));
+    if (!whole && newest != NULL && newest->manifest.shard_count == shard_count) {
+        taker->parent = newest;
+        taker->manifest.parent = newest->manifest.id;
+    } else if (!whole && newest != NULL) {
+        for (uint32_t i = 0; i < shard_count; i++) {
+            give_up_changes(taker, i, "the backup before is of a cluster with other shards");
+        }
+    }
+    /* A clock that was set back must not make it older than those before. */
+    if (newest != NULL && newest->manifest.ended_ms >= taker->manifest.begun_ms) {
+        taker->manifest.begun_ms = newest->manifest.ended_ms + 1;
+    }
+}
+
+/* Where nobody can be kept out, what the changes stand on may have been pruned meanwhile. */
+static bool has_lost_parent(struct taker *taker)
+{
+    struct manifest parent = {0};
+    char why[BACKUP_WHY_BYTES];
+    if (taker->manifest.parent == 0 || !taker->place->shared) {
+        return false;
+    }
+    bool lost =
+        manifest_read(taker->place, taker->parent->folder, &parent, why, sizeof(why)) != 0 ||
+        parent.id != taker->manifest.parent;
+    manifest_deinit(&parent);
+    return lost;
+}
+
+static int seal(struct taker *taker)
+{
+    struct manifest *manifest = &taker->manifest;
+    bool changes = false;
+    for (uint32_t i = 0; i < manifest->shard_count; i++) {
+        changes = changes || manifest->shards[i].changes;
+    }
+    manifest->parent = changes ? manifest->parent : 0;
+    if (has_lost_parent(taker)) {
+        return ctl_fail(
+            taker->ctl, CTL_NOT_DONE,
+            "backup %s, whose changes were to be saved, was removed meanwhile: the same "
+            "command begins anew",
+            taker->parent->name);
+    }
+    manifest->ended_ms = clock_wall_ns(taker->ctl->clock) / NS_PER_MS;
+    manifest->ended_ms =
+        manifest->ended_ms > manifest->begun_ms ? manifest->ended_ms : manifest->begun_ms;
+    return manifest_write(manifest, taker->place, taker->folder)
+               ? CTL_DONE
+               : ctl_fail(taker->ctl, CTL_NOT_DONE, "cannot write %s/%s%s%s: %s", taker->path,
+                          taker->folder, taker->folder[0] != '\0' ? "/" : "", BACKUP_MANIFEST_NAME,
+                          taker->place->why);
+}
+
+static int take_all(struct taker *taker, bool whole)
+{
+    struct ctl *ctl = taker->ctl;
+    struct manifest *manifest = &taker->manifest;
+    uint64_t start_ns = clock_now_ns(ctl->clock);
+    *manifest = (struct manifest){.id = rng_seed_from_system() | 1, /* 0 stands for none */
+                                  .cluster = ctl->cluster != NULL ? mem_strdup(ctl->cluster) : NULL,
+                                  .begun_ms = clock_wall_ns(ctl->clock) / NS_PER_MS,
+                                  .foundation = taker->config->foundation,
+                                  .shard_count = taker->config->shard_count};
+    manifest->shards = mem_calloc(manifest->shard_count, sizeof(*manifest->shards));
+    taker->states = mem_calloc(manifest->shard_count, sizeof(*taker->states));
+    find_parent(taker, whole);
+    if (taker->catalog.count > 0 ||
+        taker->place->shared) { /* the first one lies in the place itself */
+        backup_name(manifest->begun_ms, manifest->id, taker->folder);
+    }
+    if (taker->folder[0] != '\0' && !taker->place->ops->make_folder(taker->place, taker->folder)) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot make the folder %s/%s: %s", taker->path,
+                        taker->folder, taker->place->why);
+    }
+    taker->progress = progress_start("rows", start_ns);
+    int code = take_snapshots(taker);
+    code = code == CTL_DONE ? seal(taker) : code;
+    if (code != CTL_DONE) { /* it is of no use, and may have filled the disk */
+        (void)backup_remove(taker->place, taker->folder);
+        return code;
+    }
+    double seconds = (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S;
+    backup_summary_print(
+        &(struct backup_summary){taker->path, manifest, taker->parent, taker->whole_why, seconds},
+        ctl->json);
+    return CTL_DONE;
+}
+
+/* Rows that no group serves would be waited for, and a cluster without groups is no empty one. */
+static int check_owners(struct ctl *ctl, const struct config *config)
+{
+    bool served = false;
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        if (config->owners[i] == 0 && config->sources[i] != 0) {
+            return ctl_fail(ctl, CTL_UNREACHABLE,
+                            "no group owns shard %" PRIu32 ": shardctl join one", i);
+        }
+        served = served || config->owners[i] != 0;
+    }
+    return served ? CTL_DONE : ctl_fail(ctl, CTL_NOT_FOUND, "there is no group: shardctl join one");
+}
+
+static void free_taker(struct taker *taker)
+{
+    for (uint32_t i = 0; taker->whole_why != NULL && i < taker->manifest.shard_count; i++) {
+        free(taker->whole_why[i]);
+    }
+    free(taker->whole_why);
+    free(taker->states);
+    manifest_deinit(&taker->manifest);
+    turns_deinit(&taker->turns);
+    catalog_deinit(&taker->catalog);
+    place_close(taker->place);
+    skv_close(taker->client);
+    config_free(taker->config);
+}
+
+int backup_take(struct ctl *ctl, const struct place_address *address,
+                const struct backup_options *options)
+{
+    struct taker taker = {.ctl = ctl, .path = address->path, .rate = options->rate};
+    char why[BACKUP_WHY_BYTES];
+    int code = ctl_connect(ctl);
+    if (code == CTL_DONE) {
+        code = ctl_query(ctl, UINT64_MAX, &taker.config);
+    }
+    if (code == CTL_DONE) {
+        code = check_owners(ctl, taker.config);
+    }
+    if (code == CTL_DONE) {
+        code = ctl_open(ctl, 0, &taker.client);
+    }
+    if (code == CTL_DONE) { /* last: what is wrong with the cluster leaves the place alone */
+        taker.place = place_open(address, true, why, sizeof(why));
+        code = taker.place != NULL ? backup_prepare(ctl, taker.place, &taker.catalog)
+                                   : ctl_usage(ctl, "%s", why);
+    }
+    if (code == CTL_DONE) {
+        turns_init(&taker.turns, taker.config);
+        code = take_all(&taker, options->whole);
+    }
+    free_taker(&taker);
+    return code;
+}

@@ -1,0 +1,260 @@
+/* shardctl backup verify: reads all backups of a place as restores would, and tells all that is wrong. Thread: main. */
+#include "shardctl/backup/commands.h"
+
+#include "backup/files/folder_check.h"
+#include "backup/files/journal.h"
+#include "shardctl/progress.h"
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+static const char no_manifest[] =
+    "the file is missing: the backup did not get to its end, or has lost it";
+
+struct verifier {
+    struct ctl *ctl;
+    const char *path;
+    struct catalog catalog;
+    json_t *faults;
+    struct progress progress;
+    uint64_t read_bytes, total_bytes;
+    struct buf spans; /* of the journal, */
+    json_t *journal;  /* and the same */
+    uint64_t rows;    /* of the newest backup, in shards that are right */
+};
+
+static void tell_fault(void *context, const char *file, const char *what)
+{
+    struct verifier *verifier = context;
+    progress_end(&verifier->progress);
+    fprintf(stderr, "%s/%s: %s\n", verifier->path, file, what);
+    json_t *fault = json_object(); /* a foreign file's name may be no text, and is left out then */
+    (void)json_object_set_new(fault, "file", ctl_json_text(bytes_of_string(file)));
+    (void)json_object_set_new(fault, "what", json_string(what));
+    (void)json_array_append_new(verifier->faults, fault);
+}
+
+static void count_read(void *context, uint64_t bytes)
+{
+    struct verifier *verifier = context;
+    verifier->read_bytes += bytes;
+    progress_show(&verifier->progress, verifier->read_bytes / (1024 * 1024), verifier->read_bytes,
+                  verifier->total_bytes, clock_now_ns(verifier->ctl->clock));
+}
+
+/* ---- what is read ---- */
+
+/* Whether one lies in the place itself. */
+static bool has_first(const struct catalog *catalog)
+{
+    bool found = false;
+    for (size_t i = 0; i < catalog->count; i++) {
+        found = found || catalog->entries[i].folder[0] == '\0';
+    }
+    return found;
+}
+
+/* Which shards of which backups are right: a row of bytes for each backup. */
+static void check_backup(struct verifier *verifier, const struct catalog_entry *entry, bool *right)
+{
+    struct place *place = verifier->catalog.place;
+    const struct backup_watcher watcher = {
+        .fault = tell_fault, .read = count_read, .context = verifier};
+    char path[BACKUP_PATH_BYTES_MAX];
+    if (entry->error != 0) {
+        place_name(entry->folder, BACKUP_MANIFEST_NAME, path);
+        tell_fault(verifier, path, entry->error == ERR_NOT_FOUND ? no_manifest : entry->why);
+        return;
+    }
+    for (uint32_t i = 0; i < entry->manifest.shard_count; i++) {
+        right[i] = backup_check_shard(place, entry->folder, &entry->manifest, i, &watcher);
+    }
+    (void)backup_check_foreign(place, entry->folder, &entry->manifest, &watcher);
+}
+
+/* Rows of the newest backup that all files are there for. */
+static uint64_t count_right(struct verifier *verifier, const struct catalog_entry *newest,
+                            bool *const *right)
+{
+    const struct catalog *catalog = &verifier->catalog;
+    const struct catalog_entry *chain[BACKUP_CHAIN_MAX];
+    char why[BACKUP_WHY_BYTES];
+    uint64_t rows = 0;
+    for (uint32_t i = 0; i < newest->manifest.shard_count; i++) {
+        size_t count = catalog_chain(catalog, newest, i, chain, why, sizeof(why));
+        bool good = count > 0;
+        for (size_t j = 0; j < count; j++) {
+            good = good && right[chain[j] - catalog->entries][i];
+        }
+        rows += good ? newest->manifest.shards[i].sums.rows : 0;
+    }
+    return rows;
+}
+
+/* That each has what it stands on. */
+static void check_chains(struct verifier *verifier)
+{
+    const struct catalog *catalog = &verifier->catalog;
+    const struct catalog_entry *chain[BACKUP_CHAIN_MAX];
+    char why[BACKUP_WHY_BYTES];
+    char path[BACKUP_PATH_BYTES_MAX];
+    for (size_t i = 0; i < catalog->count; i++) {
+        const struct catalog_entry *entry = &catalog->entries[i];
+        bool good = true;
+        for (uint32_t j = 0; good && j < entry->manifest.shard_count; j++) {
+            good = catalog_chain(catalog, entry, j, chain, why, sizeof(why)) > 0;
+        }
+        if (!good) {
+            place_name(entry->folder, BACKUP_MANIFEST_NAME, path);
+            tell_fault(verifier, path, why);
+        }
+    }
+}
+
+/* All files of a chain. What a file lost at its end is no fault when there is none behind it: somebody is writing it,
+ * or was killed, and the changes up to there are whole. */
+static void check_chain(struct verifier *verifier, const struct journal *journal, size_t begin,
+                        size_t end)
+{
+    for (size_t start = begin; start < end;) {
+        struct journal_walk walk;
+        struct journal_item item;
+        bool open = journal_walk_open(&walk, journal, start, end);
+        while (open && journal_walk_next(&walk, &item)) {
+        }
+        char *what = strchr(walk.why, ':');
+        if (walk.at < end && what != NULL) {
+            *what = '\0';
+            tell_fault(verifier, walk.why, what + 2);
+        } else if (what != NULL) {
+            progress_end(&verifier->progress);
+            fprintf(stderr, "note: %s/%s. The changes before that are whole\n", verifier->path,
+                    walk.why);
+        }
+        start = walk.at > start ? walk.at : start + 1;
+        journal_walk_close(&walk);
+    }
+}
+
+static void check_journal(struct verifier *verifier)
+{
+    struct journal journal;
+    if (!journal_list(verifier->catalog.place, &journal)) {
+        tell_fault(verifier, JOURNAL_FOLDER, verifier->catalog.place->why);
+    }
+    for (size_t i = 0; i < journal.count; i = journal_chain_end(&journal, i)) {
+        check_chain(verifier, &journal, i, journal_chain_end(&journal, i));
+    }
+    journal_deinit(&journal);
+    if (!backup_journal_spans(&verifier->catalog, &verifier->spans, &verifier->journal)) {
+        tell_fault(verifier, JOURNAL_FOLDER, verifier->catalog.place->why);
+    }
+}
+
+static void check_all(struct verifier *verifier, const struct catalog_entry *newest)
+{
+    const struct catalog *catalog = &verifier->catalog;
+    bool **right = mem_calloc(catalog->count + 1, sizeof(*right));
+    for (size_t i = 0; i < catalog->count; i++) {
+        verifier->total_bytes += manifest_file_bytes(&catalog->entries[i].manifest);
+    }
+    verifier->progress = progress_start("MiB read", clock_now_ns(verifier->ctl->clock));
+    for (size_t i = 0; i < catalog->count; i++) {
+        right[i] =
+            mem_calloc((size_t)catalog->entries[i].manifest.shard_count + 1, sizeof(**right));
+        check_backup(verifier, &catalog->entries[i], right[i]);
+    }
+    check_chains(verifier);
+    check_journal(verifier);
+    if (!has_first(catalog)) { /* whose check includes the place itself */
+        (void)backup_check_foreign(
+            catalog->place, "", NULL,
+            &(struct backup_watcher){.fault = tell_fault, .context = verifier});
+    }
+    verifier->rows = count_right(verifier, newest, right);
+    for (size_t i = 0; i < catalog->count; i++) {
+        free(right[i]);
+    }
+    free(right);
+    progress_end(&verifier->progress);
+}
+
+/* ---- what came of it ---- */
+
+static void tell_whole(const struct verifier *verifier, const struct manifest *manifest)
+{
+    char size[32];
+    char moment[32];
+    time_t seconds = (time_t)(manifest->ended_ms / 1000);
+    struct tm utc;
+    (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M UTC", gmtime_r(&seconds, &utc));
+    printf("%s is whole: %" PRIu64 " rows of %" PRIu32 " shards, %s, saved %s%s%s", verifier->path,
+           manifest->total.rows, manifest->shard_count, ctl_size_text(manifest->total.bytes, size),
+           moment, manifest->cluster != NULL ? " from cluster " : "",
+           manifest->cluster != NULL ? manifest->cluster : "");
+    if (verifier->catalog.count > 1) {
+        printf("; and %zu earlier backups", verifier->catalog.count - 1);
+    }
+    if (verifier->spans.size > 1) {
+        printf("; and each change%s", (const char *)verifier->spans.data);
+    }
+    printf("\n");
+    if (!manifest->consistent) {
+        printf("its shards are of separate snapshots, so it may contain part of a transaction\n");
+    }
+}
+
+static int report(struct verifier *verifier, const struct manifest *manifest)
+{
+    size_t faults = json_array_size(verifier->faults);
+    if (verifier->ctl->json) {
+        ctl_print_json(json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:O, s:I, s:O, s:b}", "outcome",
+                                 faults == 0 ? "done" : "not_done", "folder", verifier->path,
+                                 "shards", (json_int_t)manifest->shard_count, "rows",
+                                 (json_int_t)manifest->total.rows, "rows_right",
+                                 (json_int_t)verifier->rows, "ended_unix_ms",
+                                 (json_int_t)manifest->ended_ms, "faults", verifier->faults,
+                                 "backups", (json_int_t)verifier->catalog.count, "journal",
+                                 verifier->journal, "consistent", manifest->consistent));
+    } else if (faults == 0) {
+        tell_whole(verifier, manifest);
+    }
+    if (faults > 0) {
+        (void)fflush(stdout);
+        fprintf(stderr,
+                "error: backup verify: %zu faults; %" PRIu64 " of %" PRIu64
+                " rows%s are in files that are right\n",
+                faults, verifier->rows, manifest->total.rows,
+                verifier->catalog.count > 1 ? " of the newest backup" : "");
+    }
+    return faults == 0 ? CTL_DONE : CTL_NOT_DONE;
+}
+
+int backup_verify(struct ctl *ctl, const struct place_address *address)
+{
+    struct verifier verifier = {.ctl = ctl, .path = address->path};
+    char why[BACKUP_WHY_BYTES];
+    int code;
+    struct place *place = backup_open_place(ctl, address, &code);
+    if (place != NULL && !catalog_read(place, &verifier.catalog)) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", address->path, place->why);
+    }
+    if (code == CTL_DONE) {
+        const struct catalog_entry *newest = catalog_newest(&verifier.catalog);
+        if (newest == NULL) {
+            (void)catalog_find(&verifier.catalog, "", why, sizeof(why));
+            code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", address->path, why);
+        } else {
+            verifier.faults = json_array();
+            check_all(&verifier, newest);
+            code = report(&verifier, &newest->manifest);
+            json_decref(verifier.faults);
+            json_decref(verifier.journal);
+            buf_deinit(&verifier.spans);
+        }
+    }
+    catalog_deinit(&verifier.catalog);
+    place_close(place);
+    return code;
+}

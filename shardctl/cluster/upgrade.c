@@ -1,0 +1,248 @@
+/* upgrade: which groups have finished one, and the word that ends the way back. A group's level says
+ * what its log and files may hold; it rises to what all its members read, on that word, or by itself if
+ * all of them run with --no-keep-way-back. Thread: main. */
+#include "shardctl/view.h"
+
+#include "proto/methods.h"
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#define LEVEL_PAUSE_NS (100 * NS_PER_MS)
+
+enum stand {
+    STAND_DONE,
+    STAND_RISES, /* by itself, in a moment */
+    STAND_KEPT,
+    STAND_OLDER,  /* a member runs an older version */
+    STAND_SILENT, /* a member does not answer, or nobody leads */
+};
+static const char *const stand_names[] = {"done", "rises", "kept", "older", "silent"};
+
+struct group_stand {
+    uint64_t id; /* 0: the controllers */
+    enum stand stand;
+    uint32_t level;
+    uint32_t reads;      /* what all members that answer can read */
+    uint64_t replica_id; /* that it hangs on; 0: none */
+    char version[VERSION_BYTES_MAX];
+};
+
+/* What the newest program in the cluster reads: all are to come to that. */
+static uint32_t newest_level(const struct view *view)
+{
+    uint32_t newest = 1; /* servers that tell no level are older than this command */
+    for (size_t i = 0; i < view->count; i++) {
+        const struct msg_status_response *status = view->replicas[i].status;
+        if (view->replicas[i].error == 0 && status->reads_level > newest) {
+            newest = status->reads_level;
+        }
+    }
+    return newest;
+}
+
+static struct group_stand look_at(const struct view *view, uint64_t group_id)
+{
+    struct group_stand group = {.id = group_id, .stand = STAND_SILENT, .reads = newest_level(view)};
+    const struct view_replica *leader = view_leader(view, group_id);
+    if (leader == NULL) {
+        return group;
+    }
+    group.level = leader->status->level;
+    group.stand = group.level < group.reads ? STAND_RISES : STAND_DONE;
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        if (replica->group_id != group_id) {
+            continue;
+        }
+        enum stand stand = replica->error != 0                                 ? STAND_SILENT
+                           : replica->status->reads_level < newest_level(view) ? STAND_OLDER
+                           : replica->status->keeps_level && group.stand != STAND_DONE ? STAND_KEPT
+                                                                                       : STAND_DONE;
+        if (replica->error == 0 && replica->status->reads_level < group.reads) {
+            group.reads = replica->status->reads_level;
+        }
+        if (stand > group.stand) {
+            group.stand = stand;
+            group.replica_id = replica->id;
+            (void)snprintf(group.version, sizeof(group.version), "%s",
+                           replica->error == 0 ? replica->status->version : "");
+        }
+    }
+    return group;
+}
+
+static const char *describe(const struct group_stand *group, char out[200])
+{
+    unsigned long long replica = group->replica_id;
+    switch (group->stand) {
+    case STAND_DONE:
+        return "done";
+    case STAND_RISES:
+        return "is done in a moment";
+    case STAND_KEPT:
+        return "runs the new version, and the one before can still be brought back";
+    case STAND_OLDER:
+        (void)snprintf(out, 200, "replica %llu runs an older version (%s)", replica,
+                       group->version);
+        return out;
+    case STAND_SILENT:
+        (void)snprintf(out, 200,
+                       replica == 0 ? "nobody leads: what its replicas run is not known"
+                                    : "replica %llu does not answer: what it runs is not known",
+                       replica);
+        return out;
+    }
+    return "";
+}
+
+/* The controllers, and all groups that have not left. gives *out. */
+static int take_stands(struct ctl *ctl, struct group_stand **out, size_t *count)
+{
+    struct view view;
+    uint64_t each_ns = ctl->timeout_ns < 2 * NS_PER_S ? ctl->timeout_ns : 2 * NS_PER_S;
+    int code = view_take(ctl, each_ns, VIEW_PLAIN, &view);
+    *count = 0;
+    if (code == CTL_DONE) {
+        *out = mem_calloc(view.config->group_count + 1, sizeof(**out));
+        (*out)[(*count)++] = look_at(&view, 0);
+        for (uint32_t i = 0; i < view.config->group_count; i++) {
+            if (!view.config->groups[i].departed) {
+                (*out)[(*count)++] = look_at(&view, view.config->groups[i].id);
+            }
+        }
+    }
+    view_deinit(&view);
+    return code;
+}
+
+static const char *group_name(const struct group_stand *group, char out[32])
+{
+    if (group->id == 0) {
+        return "controllers";
+    }
+    (void)snprintf(out, 32, "group %llu", (unsigned long long)group->id);
+    return out;
+}
+
+static void tell(const struct ctl *ctl, const struct group_stand *groups, size_t count)
+{
+    json_t *list = json_array();
+    bool is_kept = false;
+    for (size_t i = 0; i < count; i++) {
+        char text[200], name[32];
+        const char *words = describe(&groups[i], text);
+        is_kept = is_kept || groups[i].stand == STAND_KEPT;
+        (void)json_array_append_new(
+            list, json_pack("{s:I, s:s, s:I, s:I, s:I, s:s}", "id", (json_int_t)groups[i].id,
+                            "state", stand_names[groups[i].stand], "level",
+                            (json_int_t)groups[i].level, "reads_level", (json_int_t)groups[i].reads,
+                            "replica", (json_int_t)groups[i].replica_id, "text", words));
+        if (!ctl->json) {
+            printf("%-12s %s\n", group_name(&groups[i], name), words);
+        }
+    }
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:s, s:O}", "outcome", "done", "groups", list));
+    } else if (is_kept) {
+        printf(
+            "\nshardctl upgrade finish ends the way back, and begins what the new version can do "
+            "more.\n");
+    }
+    json_decref(list);
+}
+
+static int finish_group(struct ctl *ctl, const struct group_stand *group)
+{
+    const struct msg_finish_upgrade_request finish = {.cluster_id = ctl->cluster_id};
+    struct buf request = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
+    int error = 0;
+    msg_finish_upgrade_request_encode(&finish, &request);
+    int code = ctl_call_group(ctl, group->id, NULL, METHOD_ADMIN_FINISH_UPGRADE, &request, &error,
+                              text, sizeof(text));
+    return code == CTL_DONE && error != 0 ? ctl_fail_error(ctl, error, false, text) : code;
+}
+
+/* Tells each leader until its group's level has risen: one may lose its office in between. */
+static int finish(struct ctl *ctl)
+{
+    const struct timespec pause = {.tv_nsec = (long)LEVEL_PAUSE_NS};
+    uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    while (true) {
+        struct group_stand *groups = NULL;
+        size_t count = 0;
+        size_t left = 0;
+        char text[200], name[32];
+        int code = take_stands(ctl, &groups, &count);
+        for (size_t i = 0; i < count && code == CTL_DONE; i++) { /* all of them before any */
+            if (groups[i].stand >= STAND_OLDER) {
+                code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", group_name(&groups[i], name),
+                                describe(&groups[i], text));
+            }
+        }
+        for (size_t i = 0; i < count && code == CTL_DONE; i++) {
+            left += groups[i].stand != STAND_DONE;
+            /* The controllers first: until then they ignore a group that says that it can take jobs. */
+            bool has_turn = i == 0 || groups[0].stand == STAND_DONE;
+            code = has_turn && groups[i].stand == STAND_KEPT ? finish_group(ctl, &groups[i])
+                                                             : CTL_DONE;
+        }
+        if (code == CTL_DONE && left == 0) {
+            tell(ctl, groups, count);
+        }
+        free(groups);
+        if (code != CTL_DONE || left == 0) {
+            return code;
+        }
+        if (clock_now_ns(ctl->clock) >= deadline_ns) {
+            return ctl_fail(ctl, CTL_UNKNOWN, "%zu groups have not risen yet; see upgrade status",
+                            left);
+        }
+        (void)nanosleep(&pause, NULL);
+    }
+}
+
+static int show(struct ctl *ctl)
+{
+    struct group_stand *groups = NULL;
+    size_t count = 0;
+    int code = take_stands(ctl, &groups, &count);
+    if (code == CTL_DONE) {
+        tell(ctl, groups, count);
+    }
+    free(groups);
+    return code;
+}
+
+int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
+{
+    const struct ctl_spec spec = {
+        .name = "upgrade",
+        .summary = "see how far an upgrade is, and finish one",
+        .usage = "status|finish",
+        .details = "Groups of an older version write nothing that it cannot read until `shardctl "
+                   "upgrade finish`.\n"
+                   "So long it can be brought back, one replica after the other, and what is new "
+                   "is refused.\n"
+                   "finish is refused while any replica is silent or runs an older version.",
+        .positional_min = 1,
+        .positional_max = 1,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        bool finishes = strcmp(words[0], "finish") == 0;
+        if (!finishes && strcmp(words[0], "status") != 0) {
+            code = ctl_usage(ctl, "'%s' is neither status nor finish", words[0]);
+        } else {
+            code = ctl_connect(ctl);
+        }
+        if (code == CTL_DONE) {
+            code = finishes ? finish(ctl) : show(ctl);
+        }
+    }
+    free(words);
+    return code;
+}

@@ -1,0 +1,611 @@
+/* See config_plan.h. A fact is 'under config N this shard was that group's'. Some are told, some only
+ * follow: who gives a shard away under N had it before. The owner under a config is that of the last
+ * fact up to it, or of the first one behind. */
+#include "shardctl/config/config_plan.h"
+
+#include "base/assert.h"
+#include "base/mutant.h"
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+struct fact {
+    uint32_t shard;
+    bool told;
+    uint64_t number;
+    uint64_t owner;
+};
+
+struct planner {
+    const struct plan_input *input;
+    struct config_plan *plan;
+    uint32_t shard_count;
+    uint64_t first;     /* the lowest number that a group has */
+    uint64_t newest;    /* the highest that there will be */
+    struct fact *facts; /* by shard, then number; of one number those told last */
+    size_t fact_count;
+    size_t fact_capacity;
+    size_t *starts; /* [shard_count + 1]: of each shard's facts */
+};
+
+__attribute__((format(printf, 3, 4))) static void
+complain(struct planner *planner, enum plan_problem_kind kind, const char *format, ...)
+{
+    struct config_plan *plan = planner->plan;
+    plan->problems_found++;
+    size_t place = 0;
+    while (place < plan->problem_count && plan->problems[place].kind <= kind) {
+        place++;
+    }
+    if (place == PLAN_PROBLEMS_MAX) {
+        return;
+    }
+    if (plan->problem_count < PLAN_PROBLEMS_MAX) {
+        plan->problem_count++;
+    }
+    memmove(&plan->problems[place + 1], &plan->problems[place],
+            (plan->problem_count - place - 1) * sizeof(*plan->problems));
+    plan->problems[place].kind = kind;
+    va_list arguments;
+    va_start(arguments, format);
+    (void)vsnprintf(plan->problems[place].text, sizeof(plan->problems[place].text), format,
+                    arguments);
+    va_end(arguments);
+}
+
+bool config_plan_has(const struct config_plan *plan, enum plan_problem_kind kind)
+{
+    return plan->problem_count > 0 && plan->problems[0].kind <= kind;
+}
+
+/* ---- groups ---------------------------------------------------------------------------------- */
+
+static const struct plan_group *find_answer(const struct planner *planner, uint64_t id)
+{
+    for (size_t i = 0; i < planner->input->group_count; i++) {
+        if (planner->input->groups[i].group.id == id) {
+            return &planner->input->groups[i];
+        }
+    }
+    return NULL;
+}
+
+static const struct config *last_saved(const struct planner *planner)
+{
+    size_t count = planner->input->saved_count;
+    return count == 0 ? NULL : planner->input->saved[count - 1];
+}
+
+static bool is_gone(const struct planner *planner, uint64_t id)
+{
+    for (size_t i = 0; i < planner->input->gone_count; i++) {
+        if (planner->input->gone[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* As it answered, or as it was listed last; NULL: nothing is known of it. */
+static const struct config_group *find_group(const struct planner *planner, uint64_t id)
+{
+    const struct plan_group *answer = find_answer(planner, id);
+    const struct config *saved = is_gone(planner, id) ? NULL : last_saved(planner);
+    return answer != NULL ? &answer->group : saved != NULL ? config_find_group(saved, id) : NULL;
+}
+
+/* Pulled from nobody: its source did not have it, or is gone. */
+static bool is_given_up(const struct planner *planner, const struct msg_shard_status *shard)
+{
+    return shard->state == SHARD_PULLING &&
+           (shard->peer_group == 0 || is_gone(planner, shard->peer_group));
+}
+
+/* NULL: the group has nothing of the shard, and nothing to expect. */
+static const struct msg_shard_status *find_status(const struct planner *planner,
+                                                  const struct plan_group *group, uint32_t shard)
+{
+    for (uint32_t i = 0; group != NULL && i < group->shard_count; i++) {
+        const struct msg_shard_status *status = &group->shards[i];
+        if (status->shard == shard && status->state != SHARD_ABSENT &&
+            !is_given_up(planner, status)) {
+            return status;
+        }
+    }
+    return NULL;
+}
+
+static void check_group(struct planner *planner, size_t at)
+{
+    const struct plan_group *group = &planner->input->groups[at];
+    const struct config *saved = last_saved(planner);
+    const struct config_group *listed =
+        saved != NULL ? config_find_group(saved, group->group.id) : NULL;
+    for (size_t i = 0; i < at; i++) {
+        if (planner->input->groups[i].group.id == group->group.id) {
+            complain(planner, PLAN_CONTRADICTION, "two groups answer as group %" PRIu64,
+                     group->group.id);
+        }
+    }
+    if (listed != NULL && listed->foundation != 0 && group->group.foundation != 0 &&
+        listed->foundation != group->group.foundation) {
+        complain(planner, PLAN_CONTRADICTION,
+                 "the saved configs list group %" PRIu64 " as founded as %016" PRIx64
+                 ", and the one that answers is %016" PRIx64 ": another group",
+                 group->group.id, listed->foundation, group->group.foundation);
+    }
+    if (group->cluster_shards != 0 && planner->shard_count != 0 &&
+        group->cluster_shards != planner->shard_count) {
+        complain(planner, PLAN_CONTRADICTION,
+                 "group %" PRIu64 " is of a cluster of %" PRIu32 " shards, others of %" PRIu32,
+                 group->group.id, group->cluster_shards, planner->shard_count);
+    }
+    planner->shard_count = planner->shard_count == 0 ? group->cluster_shards : planner->shard_count;
+    if (group->config_number != 0) {
+        planner->first =
+            group->config_number < planner->first ? group->config_number : planner->first;
+        planner->newest =
+            group->config_number > planner->newest ? group->config_number : planner->newest;
+    }
+}
+
+/* ---- facts ----------------------------------------------------------------------------------- */
+
+static void add_fact(struct planner *planner, uint32_t shard, uint64_t number, uint64_t owner,
+                     bool told)
+{
+    if (!told && find_group(planner, owner) == NULL) {
+        return;
+    }
+    if (planner->fact_count == planner->fact_capacity) {
+        planner->fact_capacity = planner->fact_capacity == 0 ? 64 : planner->fact_capacity * 2;
+        planner->facts =
+            mem_realloc(planner->facts, planner->fact_capacity * sizeof(*planner->facts));
+    }
+    planner->facts[planner->fact_count++] =
+        (struct fact){.shard = shard, .number = number, .owner = owner, .told = told};
+}
+
+/* Whoever was to take it did not answer, and nothing says where to look for it. So it is offered back,
+ * under a config of its own: the source takes it unless the other may have it (its log knows). */
+static void add_return(struct planner *planner, const struct plan_group *group,
+                       const struct msg_shard_status *shard)
+{
+    complain(planner, PLAN_NOTE,
+             "shard %" PRIu32 " waits at group %" PRIu64 " for group %" PRIu64
+             ", which did not answer: it is given back to group %" PRIu64,
+             shard->shard, group->group.id, shard->peer_group, group->group.id);
+    add_fact(planner, shard->shard, UINT64_MAX, group->group.id, true);
+}
+
+static void add_given_away(struct planner *planner, const struct plan_group *group,
+                           const struct msg_shard_status *shard)
+{
+    uint64_t number = shard->config_number;
+    add_fact(planner, shard->shard, number - 1, group->group.id, false);
+    if (shard->peer_group == 0 || find_group(planner, shard->peer_group) != NULL) {
+        add_fact(planner, shard->shard, number, shard->peer_group, true);
+    } else if (shard->state != SHARD_DROPPING) {
+        add_return(planner, group, shard);
+    }
+}
+
+static void add_facts(struct planner *planner, const struct plan_group *group)
+{
+    uint64_t id = group->group.id;
+    for (uint32_t i = 0; i < group->shard_count; i++) {
+        const struct msg_shard_status *shard = &group->shards[i];
+        uint64_t number = shard->config_number;
+        if (shard->shard >= planner->shard_count || number == 0 || is_given_up(planner, shard)) {
+            continue;
+        }
+        switch ((enum shard_state)shard->state) {
+        case SHARD_SERVING:
+            if (shard->peer_group != 0) { /* on its way, and served until it is there */
+                add_given_away(planner, group, shard);
+                break;
+            }
+            add_fact(planner, shard->shard, number, id, true);
+            if (group->config_number >=
+                number) { /* else it was to leave, and has just been given back */
+                add_fact(planner, shard->shard, group->config_number, id, true);
+            }
+            break;
+        case SHARD_PULLING:
+            add_fact(planner, shard->shard, number - 1, shard->peer_group, false);
+            add_fact(planner, shard->shard, number, id, true);
+            break;
+        case SHARD_FROZEN:
+        case SHARD_DROPPING:
+            add_given_away(planner, group, shard);
+            break;
+        case SHARD_ABSENT:
+            break;
+        }
+    }
+}
+
+static int by_shard_and_number(const void *a, const void *b)
+{
+    const struct fact *x = a;
+    const struct fact *y = b;
+    if (x->shard != y->shard) {
+        return x->shard < y->shard ? -1 : 1;
+    }
+    if (x->number != y->number) {
+        return x->number < y->number ? -1 : 1;
+    }
+    return x->told == y->told ? 0 : x->told ? 1 : -1;
+}
+
+static void sort_facts(struct planner *planner)
+{
+    if (planner->fact_count > 0) {
+        qsort(planner->facts, planner->fact_count, sizeof(*planner->facts), by_shard_and_number);
+    }
+    planner->starts = mem_calloc((size_t)planner->shard_count + 1, sizeof(*planner->starts));
+    size_t at = 0;
+    for (uint32_t shard = 0; shard <= planner->shard_count; shard++) {
+        while (at < planner->fact_count && planner->facts[at].shard < shard) {
+            at++;
+        }
+        planner->starts[shard] = at;
+    }
+    /* What is given back has the first number that nobody knows yet. */
+    uint64_t next = planner->newest + 1;
+    for (size_t i = 0; i < planner->fact_count; i++) {
+        if (planner->facts[i].number == UINT64_MAX) {
+            planner->facts[i].number = next;
+            planner->newest = next;
+        }
+    }
+}
+
+static const struct config *saved_under(const struct planner *planner, uint64_t number)
+{
+    const struct config *found = NULL;
+    for (size_t i = 0; i < planner->input->saved_count; i++) {
+        if (planner->input->saved[i]->number <= number) {
+            found = planner->input->saved[i];
+        }
+    }
+    return found;
+}
+
+/* Who owns the shard under a config; `holder`: who had it last, when nobody does. What was saved
+ * counts up to its newest config, which `number` is not before. */
+static uint64_t owner_under(const struct planner *planner, uint32_t shard, uint64_t number,
+                            bool holder)
+{
+    const struct config *saved = last_saved(planner);
+    uint64_t owner = 0;
+    bool any = saved != NULL;
+    if (saved != NULL) {
+        owner = saved->owners[shard];
+        owner = owner == 0 && holder ? saved->sources[shard] : owner;
+    }
+    for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
+        const struct fact *fact = &planner->facts[i];
+        if (saved != NULL && fact->number <= saved->number) {
+            continue;
+        }
+        if (fact->number > number && any) {
+            break;
+        }
+        owner = fact->owner == 0 && holder ? owner : fact->owner;
+        any = true;
+    }
+    return owner;
+}
+
+/* ---- what is wrong --------------------------------------------------------------------------- */
+
+static void check_claims(struct planner *planner, uint32_t shard)
+{
+    const struct plan_group *serves = NULL;
+    for (size_t i = 0; i < planner->input->group_count; i++) {
+        const struct plan_group *group = &planner->input->groups[i];
+        const struct msg_shard_status *status = find_status(planner, group, shard);
+        if (status == NULL || status->state != SHARD_SERVING) {
+            continue;
+        }
+        if (serves != NULL) {
+            complain(planner, PLAN_CLAIMED_TWICE,
+                     "shard %" PRIu32 " is served by group %" PRIu64 " and by group %" PRIu64,
+                     shard, serves->group.id, group->group.id);
+        }
+        serves = group;
+    }
+}
+
+/* Facts against each other, and against what was saved. */
+static void check_facts(struct planner *planner, uint32_t shard)
+{
+    const struct config *newest = last_saved(planner);
+    for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
+        const struct fact *fact = &planner->facts[i];
+        const struct fact *before = i > planner->starts[shard] ? fact - 1 : NULL;
+        const struct config *saved = newest != NULL && fact->number <= newest->number
+                                         ? saved_under(planner, fact->number)
+                                         : NULL;
+        if (!fact->told) {
+            continue;
+        }
+        if (before != NULL && before->told && before->number == fact->number &&
+            before->owner != fact->owner) {
+            complain(planner, PLAN_CLAIMED_TWICE,
+                     "under config %" PRIu64 " shard %" PRIu32 " was group %" PRIu64
+                     "'s and group %" PRIu64 "'s: ask again, or these are groups of two clusters",
+                     fact->number, shard, before->owner, fact->owner);
+        } else if (saved != NULL && saved->owners[shard] != fact->owner) {
+            complain(planner, PLAN_CONTRADICTION,
+                     "the saved config %" PRIu64 " gives shard %" PRIu32 " to group %" PRIu64
+                     "; the groups know group %" PRIu64 " as its owner: rebuild from the groups",
+                     fact->number, shard, saved->owners[shard], fact->owner);
+        }
+    }
+}
+
+/* Whether a group that answered has the shard's rows, all of them. */
+static bool lies_somewhere(const struct planner *planner, uint32_t shard)
+{
+    for (size_t i = 0; i < planner->input->group_count; i++) {
+        const struct msg_shard_status *status =
+            find_status(planner, &planner->input->groups[i], shard);
+        if (status != NULL && (status->state == SHARD_SERVING || status->state == SHARD_FROZEN)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The group that did not answer, and with which the shard is in this state at another; 0: there is none. */
+static uint64_t find_silent_peer(const struct planner *planner, uint32_t shard,
+                                 enum shard_state state)
+{
+    for (size_t i = 0; i < planner->input->group_count; i++) {
+        const struct msg_shard_status *status =
+            find_status(planner, &planner->input->groups[i], shard);
+        if (status != NULL && status->state == state && status->peer_group != 0 &&
+            find_answer(planner, status->peer_group) == NULL) {
+            return status->peer_group;
+        }
+    }
+    return 0;
+}
+
+static bool is_any_silent(const struct planner *planner)
+{
+    const struct config *saved = last_saved(planner);
+    for (uint32_t i = 0; saved != NULL && i < saved->group_count; i++) {
+        if (find_answer(planner, saved->groups[i].id) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Nobody who answered has it. */
+static void miss(struct planner *planner, uint32_t shard)
+{
+    uint64_t taker = find_silent_peer(planner, shard, SHARD_DROPPING);
+    planner->plan->shards_missing++;
+    if (taker != 0) {
+        complain(planner, PLAN_MISSING,
+                 "shard %" PRIu32 ": group %" PRIu64 " has it, which did not answer", shard, taker);
+    } else {
+        complain(planner, PLAN_MISSING, "shard %" PRIu32 ": no group that answered has it", shard);
+    }
+    for (size_t i = planner->starts[shard]; i < planner->starts[shard + 1]; i++) {
+        planner->facts[i].owner =
+            0; /* whoever is given it later begins with nothing, and not before */
+    }
+}
+
+/* Whether who owns the shard in the end has it, or can get it. */
+static void check_owner(struct planner *planner, uint32_t shard)
+{
+    uint64_t owner = owner_under(planner, shard, planner->newest, false);
+    uint64_t holder = owner_under(planner, shard, planner->newest, true);
+    const struct plan_group *group = find_answer(planner, owner);
+    if (owner == 0 && holder != 0) {
+        return; /* the last group has left, and the data waits where it is */
+    }
+    if (owner != 0 && group == NULL) {
+        return; /* listed as it was saved, and told once for all its shards */
+    }
+    uint64_t source = find_silent_peer(planner, shard, SHARD_PULLING);
+    if (!lies_somewhere(planner, shard) && source == 0 && !is_any_silent(planner)) {
+        miss(planner, shard);
+        return;
+    }
+    const struct msg_shard_status *status = find_status(planner, group, shard);
+    planner->plan->shards_moving += status == NULL || status->state != SHARD_SERVING;
+    if (source != 0) {
+        complain(planner, PLAN_NOTE,
+                 "shard %" PRIu32 " waits at group %" PRIu64 " for its data from group %" PRIu64
+                 ", which did not answer (--without=%" PRIu64 " when it is gone for good)",
+                 shard, owner, source, source);
+    }
+}
+
+static void check_silent_groups(struct planner *planner)
+{
+    const struct config *saved = last_saved(planner);
+    for (uint32_t i = 0; saved != NULL && i < saved->group_count; i++) {
+        const struct config_group *group = &saved->groups[i];
+        if (!group->departed && find_answer(planner, group->id) == NULL) {
+            complain(planner, PLAN_SILENT,
+                     "group %" PRIu64 " did not answer: if it has taken a config after %" PRIu64
+                     ", it will not follow the next ones",
+                     group->id, saved->number);
+        }
+    }
+}
+
+/* ---- configs --------------------------------------------------------------------------------- */
+
+static bool owns_any(const struct config *config, uint64_t id)
+{
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        if (config->owners[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_source(const struct config *config, uint64_t id)
+{
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        if (config->sources[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_active_in(const struct config *config, uint64_t id)
+{
+    const struct config_group *group = config != NULL ? config_find_group(config, id) : NULL;
+    return group != NULL && !group->departed;
+}
+
+static void consider_group(const struct planner *planner, struct config *config,
+                           const struct config_group *group)
+{
+    bool active = owns_any(config, group->id) || is_active_in(last_saved(planner), group->id) ||
+                  (is_active_in(planner->input->present, group->id) &&
+                   find_answer(planner, group->id) != NULL);
+    if (config_find_group(config, group->id) != NULL ||
+        (!active && !is_source(config, group->id))) {
+        return;
+    }
+    uint32_t place = config->group_count;
+    while (place > 0 && config->groups[place - 1].id > group->id) {
+        config->groups[place] = config->groups[place - 1];
+        place--;
+    }
+    config->groups[place] = *group;
+    config->groups[place].departed = !active;
+    config->groups[place].members_index = 0; /* whoever leads it says which they are */
+    config->group_count++;
+}
+
+/* All that own or give something, and those that were listed with nothing. */
+static void list_groups(const struct planner *planner, struct config *config)
+{
+    const struct config *saved = last_saved(planner);
+    size_t most = planner->input->group_count + (saved != NULL ? saved->group_count : 0);
+    free(config->groups);
+    config->groups = mem_calloc(most + 1, sizeof(*config->groups));
+    for (size_t i = 0; i < planner->input->group_count; i++) {
+        consider_group(planner, config, &planner->input->groups[i].group);
+    }
+    for (uint32_t i = 0; saved != NULL && i < saved->group_count; i++) {
+        consider_group(planner, config, &saved->groups[i]);
+    }
+}
+
+/* The config `number`, after `before` (NULL: the first one). */
+static struct config *make_config(const struct planner *planner, const struct config *before,
+                                  uint64_t number)
+{
+    struct config *config = config_create(number, planner->shard_count);
+    for (uint32_t shard = 0; shard < config->shard_count; shard++) {
+        config->owners[shard] = owner_under(planner, shard, number, false);
+        if (before == NULL) {
+            config->sources[shard] = owner_under(planner, shard, number, true);
+        } else {
+            config->sources[shard] =
+                before->owners[shard] != 0 ? before->owners[shard] : before->sources[shard];
+        }
+    }
+    list_groups(planner, config);
+    return config;
+}
+
+static void give(struct config_plan *plan, struct config *config)
+{
+    config->foundation = 0;
+    plan->configs = mem_realloc(plan->configs, (plan->config_count + 1) * sizeof(struct config *));
+    plan->configs[plan->config_count++] = config;
+}
+
+/* The lowest number after `number` under which an owner changes; else the newest. */
+static uint64_t next_change(const struct planner *planner, uint64_t number)
+{
+    uint64_t next = planner->newest;
+    for (size_t i = 0; i < planner->fact_count; i++) {
+        if (planner->facts[i].number > number && planner->facts[i].number < next) {
+            next = planner->facts[i].number;
+        }
+    }
+    return next;
+}
+
+static void make_configs(struct planner *planner)
+{
+    struct config_plan *plan = planner->plan;
+    for (size_t i = 0; i < planner->input->saved_count; i++) {
+        if (planner->input->saved[i]->number > 0) {
+            give(plan, config_clone(planner->input->saved[i]));
+        }
+    }
+    if (plan->config_count == 0) {
+        give(plan, make_config(planner, NULL, planner->first));
+    }
+    const struct config *last = plan->configs[plan->config_count - 1];
+    while (last->number < planner->newest) {
+        give(plan, make_config(planner, last, next_change(planner, last->number)));
+        last = plan->configs[plan->config_count - 1];
+    }
+}
+
+void config_plan_make(const struct plan_input *input, struct config_plan *out)
+{
+    struct planner planner = {.input = input, .plan = out, .first = UINT64_MAX};
+    *out = (struct config_plan){0};
+    const struct config *saved = last_saved(&planner);
+    if (saved != NULL) {
+        planner.shard_count = saved->shard_count;
+        planner.newest = saved->number;
+    }
+    for (size_t i = 0; i < input->group_count; i++) {
+        check_group(&planner, i);
+    }
+    if (planner.shard_count == 0 || planner.newest == 0) {
+        complain(&planner, PLAN_CONTRADICTION, "no group that answered was ever given a config");
+        return;
+    }
+    for (size_t i = 0; i < input->group_count; i++) {
+        add_facts(&planner, &input->groups[i]);
+    }
+    sort_facts(&planner);
+    if (input->present != NULL && planner.newest <= input->present->number) {
+        planner.newest = input->present->number + 1; /* somebody may have seen that one */
+    }
+    for (uint32_t shard = 0; shard < planner.shard_count; shard++) {
+        check_claims(&planner, shard);
+        check_facts(&planner, shard);
+        check_owner(&planner, shard);
+    }
+    check_silent_groups(&planner);
+    out->needed_from = planner.first;
+    if (!config_plan_has(out, PLAN_CLAIMED_TWICE) || MUTANT(config_rebuilt_with_two_owners)) {
+        make_configs(&planner);
+    }
+    free(planner.facts);
+    free(planner.starts);
+}
+
+void config_plan_deinit(struct config_plan *plan)
+{
+    for (size_t i = 0; i < plan->config_count; i++) {
+        config_free(plan->configs[i]);
+    }
+    free(plan->configs);
+    *plan = (struct config_plan){0};
+}

@@ -1,0 +1,162 @@
+/* export: all rows as JSON lines, shard by shard in key order. Thread: main.
+ *
+ * The rows are those of one cluster snapshot (export_snapshot.h). Where the cluster cannot provide
+ * one, each shard is read separately (export_shard.h), and a warning says so. */
+#include "shardctl/import_export/export_snapshot.h"
+#include "shardctl/output.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+static int export_all(struct exporter *exporter)
+{
+    struct ctl *ctl = exporter->ctl;
+    int code = ctl_connect(ctl);
+    if (code == CTL_DONE) {
+        code = ctl_query(ctl, UINT64_MAX, &exporter->config);
+    }
+    if (code == CTL_DONE) {
+        code = ctl_open(ctl, 0, &exporter->client);
+    }
+    if (code == CTL_DONE) {
+        turns_init(&exporter->turns, exporter->config);
+        exporter->without_moment = mem_calloc(exporter->config->shard_count, sizeof(bool));
+    }
+    exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
+    if (code == CTL_DONE && !exporter->per_shard) {
+        code = export_snapshot(exporter);
+    }
+    bool separately = exporter->per_shard || exporter->no_snapshot_why[0] != '\0';
+    for (uint32_t i = 0; separately && code == CTL_DONE && i < exporter->config->shard_count; i++) {
+        code = export_shard(exporter, i);
+    }
+    progress_end(&exporter->progress);
+    free(exporter->without_moment);
+    turns_deinit(&exporter->turns);
+    skv_close(exporter->client);
+    config_free(exporter->config);
+    return code;
+}
+
+static int export_to(struct exporter *exporter, const char *path)
+{
+    struct ctl *ctl = exporter->ctl;
+    struct output output;
+    char why[512];
+    if (!output_open(&output, path, why, sizeof(why))) {
+        return ctl_usage(ctl, "%s", why);
+    }
+    exporter->out = output.file;
+    exporter->can_take_back = output.path != NULL;
+    int code = export_all(exporter);
+    if (code == CTL_DONE && fflush(output.file) != 0) {
+        int error = errno;
+        ctl_end_if_unread(output.file, error);
+        code = ctl_fail(ctl, CTL_NOT_DONE, "cannot write: %s", strerror(error));
+    }
+    if (!output_close(&output, code == CTL_DONE, why, sizeof(why))) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
+    }
+    return code;
+}
+
+/* Replicas count whole shards, so all of it would have to be fetched for a few keys. */
+static bool choose_confirm(struct exporter *exporter, const char *word)
+{
+    if (strcmp(word, "always") == 0) {
+        exporter->confirm = EXPORT_CONFIRM_ALWAYS;
+    } else if (strcmp(word, "never") == 0) {
+        exporter->confirm = EXPORT_CONFIRM_NEVER;
+    } else if (strcmp(word, "auto") == 0) {
+        bool part = exporter->prefix.size > 0 || exporter->keys_only;
+        exporter->confirm = part ? EXPORT_CONFIRM_NEVER : EXPORT_CONFIRM_AUTO;
+    } else {
+        return false;
+    }
+    return true;
+}
+
+/* Last, and only to who has taken all rows: `| head` ends without a word. */
+static void tell_unconfirmed(const struct exporter *exporter)
+{
+    if (exporter->confirm == EXPORT_CONFIRM_NEVER) {
+        fprintf(
+            stderr,
+            "note: unconfirmed by a second replica; --confirm=always reads all rows for that\n");
+    } else if (exporter->unconfirmed_count > 0) {
+        fprintf(stderr, "note: %u of the shards unconfirmed by a second replica; %s\n",
+                exporter->unconfirmed_count, exporter->unconfirmed_why);
+    }
+}
+
+int ctl_export(struct ctl *ctl, int argc, char **argv)
+{
+    const char *output = NULL;
+    const char *prefix = "";
+    bool keys_only = false;
+    bool per_shard = false;
+    bool consistent = false;
+    const char *format = "jsonl";
+    const char *confirm = "auto";
+    const struct flag rows[] = {
+        {"output", FLAG_STRING, &output, 0, 0, false, NULL, "FILE",
+         "Instead of standard output, which is -. A file gets all rows or stays as it was."},
+        {"prefix", FLAG_STRING, &prefix, 0, 0, false, NULL, "TEXT",
+         "Only keys that begin with it."},
+        {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Print no values."},
+        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl", "jsonl is the only one."},
+        {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
+         "Compare the rows with what a second replica counts. auto: where that can be, and not "
+         "with --prefix or --keys-only; always: or fail."},
+        {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
+         "Fail if the cluster cannot provide a snapshot. Without it, each shard is then read "
+         "separately, with a warning."},
+        {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
+         "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
+    };
+    const struct ctl_spec spec = {
+        .name = "export",
+        .summary = "print all rows as JSON lines",
+        .usage = "",
+        .details = "Lines as load takes them. All rows are of one consistent snapshot of the "
+                   "cluster, even "
+                   "while shards move:\neach transaction is included completely or not at all.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    ctl->timeout_ns = 30 * NS_PER_S; /* for each piece */
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        struct exporter exporter = {.ctl = ctl,
+                                    .prefix = bytes_of_string(prefix),
+                                    .keys_only = keys_only,
+                                    .per_shard = per_shard,
+                                    .consistent = consistent};
+        if (strcmp(format, "jsonl") != 0) {
+            code = ctl_usage(ctl, "--format=%s: only jsonl is known", format);
+        } else if (consistent && per_shard) {
+            code = ctl_usage(ctl, "--consistent and --per-shard exclude each other");
+        } else if (!choose_confirm(&exporter, confirm)) {
+            code = ctl_usage(ctl, "--confirm=%s: auto, always or never", confirm);
+        } else {
+            code = export_to(&exporter, output != NULL ? output : "-");
+        }
+        if (code == CTL_DONE && exporter.no_snapshot_why[0] != '\0') {
+            fprintf(stderr,
+                    "warning: no cluster snapshot was available (%s); each shard was read "
+                    "separately, so transactions across shards may be split\n",
+                    exporter.no_snapshot_why);
+        }
+        if (code == CTL_DONE && strcmp(confirm, "auto") == 0) {
+            tell_unconfirmed(&exporter);
+        }
+        if (code == CTL_DONE && (output != NULL || exporter.progress.terminal)) {
+            fprintf(stderr, "%llu rows\n", (unsigned long long)exporter.rows);
+        }
+    }
+    free(words);
+    return code;
+}

@@ -1,0 +1,339 @@
+/* See export_shard.h. Functions that return an int return an exit code. */
+#include "shardctl/import_export/export_shard.h"
+
+#include "formats/jsonl.h"
+
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+enum {
+    ROWS_A_LOOK = 256,     /* between two looks at the progress */
+    TRIES_MAX = 5,         /* moments of one shard */
+    DOUBTS_MAX = 2,        /* of them, whose rows no second replica would confirm */
+    LAST_CHANCE_MS = 3000, /* for a scan, when --timeout was spent on waiting for a moment */
+};
+
+struct printed { /* of one shard */
+    struct exporter *exporter;
+    uint32_t shard;
+    off_t offset; /* of its first row, where that can be taken back */
+    struct buf last_key;
+    struct backup_sums sums; /* by timeless_sums */
+    uint64_t old_version;    /* a row up to it was there before the first one was printed */
+};
+
+enum verdict {
+    VERDICT_CONFIRMED,
+    VERDICT_CHANGED,   /* this moment's rows are right, but not those printed from an earlier one */
+    VERDICT_WRONG,     /* what was printed is not what the replicas have */
+    VERDICT_DOUBTED,   /* no two replicas have counted the same */
+    VERDICT_LOST,      /* the moment, or whoever held it */
+    VERDICT_NO_MOMENT, /* the group holds none */
+};
+
+struct pass { /* through one moment */
+    struct backup_sums all;
+    struct backup_sums before; /* what had been printed when it began */
+    struct backup_sums again;  /* its own rows in that range of keys, */
+    uint64_t old_rows;         /* and how many of them are up to old_version */
+    enum verdict verdict;
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+};
+
+/* ---- printing ---- */
+
+/* The time that a row has left is another one at each moment. */
+static struct backup_sums timeless_sums(struct shard_row row)
+{
+    row.ttl_ms = 0;
+    return shard_row_sums(&row);
+}
+
+static bool is_printed(const struct printed *printed, struct bytes key)
+{
+    return printed->sums.rows > 0 && bytes_compare(key, buf_view(&printed->last_key)) <= 0;
+}
+
+static int fail_write(struct exporter *exporter)
+{
+    int error = errno;
+    progress_end(&exporter->progress);
+    ctl_end_if_unread(exporter->out, error);
+    return ctl_fail(exporter->ctl, CTL_NOT_DONE, "cannot write: %s", strerror(error));
+}
+
+static int print_row(struct printed *printed, const struct shard_row *row)
+{
+    struct exporter *exporter = printed->exporter;
+    if (jsonl_print_ttl(exporter->out, row->key, exporter->keys_only ? NULL : &row->value,
+                        row->ttl_ms) != 0) {
+        return fail_write(exporter);
+    }
+    const struct backup_sums sums = timeless_sums(*row);
+    backup_sums_add(&printed->sums, &sums);
+    buf_clear(&printed->last_key);
+    buf_append_bytes(&printed->last_key, row->key);
+    if (++exporter->rows % ROWS_A_LOOK == 0) {
+        progress_show(&exporter->progress, exporter->rows, printed->shard,
+                      exporter->config->shard_count, clock_now_ns(exporter->ctl->clock));
+    }
+    return CTL_DONE;
+}
+
+static int take_back(struct printed *printed)
+{
+    struct exporter *exporter = printed->exporter;
+    if (fseeko(exporter->out, printed->offset, SEEK_SET) != 0 ||
+        ftruncate(fileno(exporter->out), printed->offset) != 0) {
+        return fail_write(exporter);
+    }
+    exporter->rows -= printed->sums.rows;
+    printed->sums = (struct backup_sums){0};
+    printed->old_version = 0;
+    buf_clear(&printed->last_key);
+    return CTL_DONE;
+}
+
+/* ---- from a scan, which believes one disk ---- */
+
+static int fail_scan(struct exporter *exporter, uint32_t shard, struct skv_scan *scan)
+{
+    struct ctl *ctl = exporter->ctl;
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    int error = client__scan_error(scan, text, sizeof(text));
+    progress_end(&exporter->progress);
+    if (error == ERR_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
+        return CTL_UNREACHABLE;
+    }
+    error = error != 0 ? error : ERR_TIMEOUT;
+    return ctl_fail(ctl, err_outcome(error) == OUTCOME_NOT_DONE ? CTL_NOT_DONE : CTL_UNREACHABLE,
+                    "shard %u: %s", shard, text[0] != '\0' ? text : err_text(error));
+}
+
+/* `late`: the group has been waited for already. */
+static int scan_rest(struct printed *printed, bool late)
+{
+    struct exporter *exporter = printed->exporter;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = exporter->prefix.data,
+                                             .prefix_size = exporter->prefix.size,
+                                             .keys_only = exporter->keys_only};
+    struct skv_scan *scan;
+    const struct skv_row *row;
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (client__scan_shard(exporter->client, printed->shard, &options, &scan, why, sizeof(why)) !=
+        SKV_OK) {
+        return ctl_usage(exporter->ctl, "%s", why);
+    }
+    int code = CTL_DONE;
+    uint64_t timeout_ms = exporter->ctl->timeout_ns / NS_PER_MS;
+    uint32_t row_ms = timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
+    uint32_t wait_ms = late && row_ms > LAST_CHANCE_MS ? LAST_CHANCE_MS : row_ms;
+    while (code == CTL_DONE && (row = skv_scan_next(scan, wait_ms))->code != SKV_NOT_FOUND) {
+        if (row->code != SKV_OK) {
+            code = fail_scan(exporter, printed->shard, scan);
+        } else if (!is_printed(printed, bytes_of(row->key, row->key_size))) {
+            code = print_row(printed,
+                             &(struct shard_row){.key = bytes_of(row->key, row->key_size),
+                                                 .ttl_ms = row->ttl_ms,
+                                                 .value = bytes_of(row->value, row->value_size)});
+        }
+        wait_ms = row_ms;
+    }
+    skv_scan_close(scan);
+    return code;
+}
+
+/* ---- from a moment ---- */
+
+static int take_row(struct printed *printed, struct pass *pass, const struct shard_row *row)
+{
+    struct bytes prefix = printed->exporter->prefix;
+    struct backup_sums sums = shard_row_sums(row);
+    backup_sums_add(&pass->all, &sums);
+    if (row->key.size < prefix.size || !bytes_equal(bytes_of(row->key.data, prefix.size), prefix)) {
+        return CTL_DONE;
+    }
+    if (is_printed(printed, row->key)) {
+        sums = timeless_sums(*row);
+        backup_sums_add(&pass->again, &sums);
+        pass->old_rows += row->version <= printed->old_version;
+        return CTL_DONE;
+    }
+    if (pass->before.rows == 0 && row->version > printed->old_version) {
+        printed->old_version = row->version;
+    }
+    return print_row(printed, row);
+}
+
+static void conclude(struct pass *pass, enum verdict verdict, const char *why)
+{
+    pass->verdict = verdict;
+    (void)snprintf(pass->why, sizeof(pass->why), "%s", why);
+}
+
+static const char *why_of(const struct moment *moment, int error)
+{
+    return error == ERR_UNSUPPORTED
+               ? "servers of an older version, or kept at its level, do not count rows"
+           : moment->why[0] != '\0' ? moment->why
+                                    : err_text(error);
+}
+
+/* Behind the moment's last row. */
+static void judge(struct pass *pass, struct moment *moment)
+{
+    struct backup_sums counted = {0};
+    int error = moment_ask_sums(moment, pass->all.bytes);
+    error = error != 0 ? error : moment_take_sums(moment, &counted);
+    if (error != 0) {
+        conclude(pass, error == ERR_NOT_FOUND ? VERDICT_LOST : VERDICT_DOUBTED,
+                 why_of(moment, error));
+    } else if (!backup_sums_equal(&counted, &pass->all) || pass->old_rows > pass->before.rows) {
+        conclude(pass, VERDICT_WRONG,
+                 "the rows that were read are not those that its replicas count");
+    } else if (!backup_sums_equal(&pass->again, &pass->before)) {
+        conclude(pass, VERDICT_CHANGED,
+                 "it had to be read anew, and rows that were printed by then are others now; "
+                 "--output=FILE takes such rows back");
+    } else {
+        conclude(pass, VERDICT_CONFIRMED, "");
+    }
+}
+
+static int read_moment(struct printed *printed, struct pass *pass, struct moment *moment)
+{
+    int code = CTL_DONE;
+    do {
+        int error = moment_read(moment);
+        if (error != 0) {
+            conclude(pass, VERDICT_LOST, why_of(moment, error));
+            return CTL_DONE;
+        }
+        for (uint32_t i = 0; code == CTL_DONE && i < moment->rows.row_count; i++) {
+            const struct msg_scan_row *row = &moment->rows.rows[i];
+            code = take_row(printed, pass,
+                            &(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
+        }
+    } while (code == CTL_DONE && !moment->rows.end);
+    if (code == CTL_DONE) {
+        judge(pass, moment);
+    }
+    return code;
+}
+
+static int run_pass(struct printed *printed, bool again, struct pass *pass)
+{
+    struct exporter *exporter = printed->exporter;
+    struct turn *turn = turns_find(&exporter->turns, printed->shard);
+    struct moment moment;
+    int code = CTL_DONE;
+    if (again) {
+        turns_renew(&exporter->turns, turn);
+    }
+    *pass = (struct pass){.before = printed->sums};
+    int error = turns_open_moment(&exporter->turns, turn, exporter->client,
+                                  exporter->ctl->timeout_ns, &moment);
+    if (error != 0) {
+        conclude(pass, VERDICT_NO_MOMENT, why_of(&moment, error));
+    } else {
+        code = read_moment(printed, pass, &moment);
+    }
+    moment_close(&moment);
+    return code;
+}
+
+/* *pass: the last one, or one that spoke against the rows, if nothing has spoken for them since. */
+static int run_passes(struct printed *printed, struct pass *pass)
+{
+    bool can_take_back = printed->exporter->can_take_back;
+    struct pass doubt = {0};
+    uint32_t doubts = 0;
+    for (uint32_t tries = 0; tries < TRIES_MAX && doubts < DOUBTS_MAX; tries++) {
+        int code = tries > 0 && can_take_back ? take_back(printed) : CTL_DONE;
+        code = code != CTL_DONE ? code : run_pass(printed, tries > 0, pass);
+        if (code != CTL_DONE || pass->verdict == VERDICT_CONFIRMED ||
+            pass->verdict == VERDICT_CHANGED ||
+            (pass->verdict == VERDICT_WRONG && !can_take_back)) {
+            return code;
+        }
+        if (pass->verdict == VERDICT_NO_MOMENT) {
+            break;
+        }
+        if (pass->verdict != VERDICT_LOST) {
+            doubt = *pass;
+            doubts++;
+        }
+    }
+    if (doubts > 0) {
+        *pass = doubt;
+    }
+    return CTL_DONE;
+}
+
+/* ---- one or the other ---- */
+
+static int note_unconfirmed(struct exporter *exporter, uint32_t shard, const char *why)
+{
+    if (exporter->confirm == EXPORT_CONFIRM_ALWAYS) {
+        progress_end(&exporter->progress);
+        return ctl_fail(exporter->ctl, CTL_NOT_DONE, "shard %u is unconfirmed: %s", shard, why);
+    }
+    if (exporter->unconfirmed_count++ == 0) {
+        (void)snprintf(exporter->unconfirmed_why, sizeof(exporter->unconfirmed_why),
+                       "shard %u: %.200s", shard, why);
+    }
+    return CTL_DONE;
+}
+
+/* Each of its shards would wait for the same refusal. */
+static void give_up_group(struct exporter *exporter, uint64_t group)
+{
+    for (uint32_t i = 0; i < exporter->config->shard_count; i++) {
+        exporter->without_moment[i] |= exporter->config->owners[i] == group;
+    }
+}
+
+static int print_confirmed(struct printed *printed)
+{
+    struct exporter *exporter = printed->exporter;
+    struct ctl *ctl = exporter->ctl;
+    struct pass pass = {0};
+    uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    int code = run_passes(printed, &pass);
+    if (code != CTL_DONE || pass.verdict == VERDICT_CONFIRMED) {
+        return code;
+    }
+    if (pass.verdict == VERDICT_WRONG || pass.verdict == VERDICT_DOUBTED) {
+        progress_end(&exporter->progress);
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "shard %u: %s. Rows may be missing: see shardctl health and scrub, and "
+                        "export again; --confirm=never believes one disk",
+                        printed->shard, pass.why);
+    }
+    bool refused = pass.verdict == VERDICT_NO_MOMENT;
+    if (refused) {
+        give_up_group(exporter, exporter->config->owners[printed->shard]);
+    }
+    code = note_unconfirmed(exporter, printed->shard, pass.why);
+    if (code != CTL_DONE || pass.verdict == VERDICT_CHANGED) {
+        return code;
+    }
+    return scan_rest(printed, refused && clock_now_ns(ctl->clock) >= deadline_ns);
+}
+
+int export_shard(struct exporter *exporter, uint32_t shard)
+{
+    if (exporter->config->owners[shard] == 0 && exporter->config->sources[shard] == 0) {
+        return CTL_DONE; /* nobody ever had it, so it is empty */
+    }
+    struct printed printed = {.exporter = exporter,
+                              .shard = shard,
+                              .offset = exporter->can_take_back ? ftello(exporter->out) : 0};
+    exporter->unconfirmed_count += exporter->without_moment[shard];
+    bool scanned = exporter->confirm == EXPORT_CONFIRM_NEVER || exporter->without_moment[shard];
+    int code = scanned ? scan_rest(&printed, false) : print_confirmed(&printed);
+    buf_deinit(&printed.last_key);
+    return code;
+}

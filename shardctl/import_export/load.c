@@ -1,0 +1,447 @@
+/* load: puts the rows of a file, many at a time; rows/ reads them.
+ *
+ * Threads: main reads, parses and starts commands; the library's thread counts what became of them,
+ * under `mutex`. Main stops reading at the first failure (or signal), waits for what is under way,
+ * and says from which line to resume: every line before it is done. Doing a line twice is harmless,
+ * since a put says the whole value. Commands under way have no order, so a key that comes again
+ * waits for the line before. */
+#include "base/assert.h"
+#include "shardctl/ctl.h"
+#include "shardctl/progress.h"
+#include "formats/import/rows.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <search.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum { FAILURES_SHOWN_MAX = 10 };
+
+struct loader {
+    struct ctl *ctl;
+    bool dry_run; /* rows are printed instead, and there is no client */
+    struct skv_client *client;
+    struct rows rows_in;
+    uint64_t size_bytes; /* of a regular file; 0: unknown */
+    bool keep_going;
+    uint32_t timeout_ms;
+
+    pthread_mutex_t mutex; /* guards the rest */
+    pthread_cond_t ended;
+    void *rows; /* under way, by key: a tree of tsearch */
+    uint64_t started, done, not_done, unknown;
+    uint64_t unreachable;       /* of not_done: because no server took it */
+    uint64_t first_failed_line; /* UINT64_MAX: none */
+    char first_why[256];
+    bool first_is_said;
+};
+
+struct load_row {
+    struct loader *loader;
+    uint64_t line;
+    struct bytes key; /* behind this */
+};
+
+static int compare_rows(const void *a, const void *b)
+{
+    return bytes_compare(((const struct load_row *)a)->key, ((const struct load_row *)b)->key);
+}
+
+static volatile sig_atomic_t interrupted; /* a signal handler has nowhere else to write */
+
+static void interrupt(int signal_number)
+{
+    (void)signal_number;
+    interrupted = 1;
+}
+
+/* `exit_code`: what the row alone would have ended the program with. */
+static void note_failure(struct loader *loader, uint64_t line, int exit_code, const char *why)
+{
+    if (exit_code == CTL_UNKNOWN) {
+        loader->unknown++;
+    } else {
+        loader->not_done++;
+        loader->unreachable += exit_code == CTL_UNREACHABLE ? 1 : 0;
+    }
+    if (line < loader->first_failed_line) {
+        loader->first_failed_line = line;
+        loader->first_is_said = false;
+        (void)snprintf(loader->first_why, sizeof(loader->first_why), "%s", why);
+    }
+}
+
+static void row_done(void *context, const struct skv_result *result)
+{
+    struct load_row *row = context;
+    struct loader *loader = row->loader;
+    pthread_mutex_lock(&loader->mutex);
+    (void)tdelete(row, &loader->rows, compare_rows);
+    if (result->outcome == SKV_DONE) {
+        loader->done++;
+    } else {
+        note_failure(loader, row->line, ctl_exit_of_result(result->outcome, result->code),
+                     skv_code_text(result->code));
+    }
+    pthread_cond_signal(&loader->ended);
+    pthread_mutex_unlock(&loader->mutex);
+    free(row);
+}
+
+/* Mutex held. */
+static uint64_t under_way(const struct loader *loader)
+{
+    return loader->started - loader->done - loader->not_done - loader->unknown;
+}
+
+/* Waits, at most for a moment, until something ended. */
+static void wait_a_moment(struct loader *loader)
+{
+    struct timespec until;
+    (void)clock_gettime(CLOCK_REALTIME, &until);
+    until.tv_nsec += 100 * 1000 * 1000;
+    if (until.tv_nsec >= 1000 * 1000 * 1000) {
+        until.tv_nsec -= 1000 * 1000 * 1000;
+        until.tv_sec++;
+    }
+    pthread_mutex_lock(&loader->mutex);
+    if (under_way(loader) > 0) {
+        (void)pthread_cond_timedwait(&loader->ended, &loader->mutex, &until);
+    }
+    pthread_mutex_unlock(&loader->mutex);
+}
+
+static void show(struct loader *loader, struct progress *progress)
+{
+    pthread_mutex_lock(&loader->mutex);
+    uint64_t done = loader->done;
+    pthread_mutex_unlock(&loader->mutex);
+    uint64_t at = loader->size_bytes > 0 ? loader->rows_in.source.read_bytes : 0;
+    progress_show(progress, done, at, loader->size_bytes, clock_now_ns(loader->ctl->clock));
+}
+
+/* Starts one put, waiting for room as long as it takes: what is under way ends by its deadline. */
+static void start_row(struct loader *loader, const struct jsonl_row *row, uint64_t line,
+                      struct progress *progress)
+{
+    struct skv_command command = {
+        .op = row->ttl_ms == 0 ? SKV_PUT : SKV_PUT_TTL,
+        .key = row->key.data,
+        .key_size = row->key.size,
+        .value = row->value.data,
+        .value_size = row->value.size,
+        .expected = row->ttl_ms,
+        .timeout_ms = loader->timeout_ms,
+    };
+    struct load_row *context = mem_alloc(sizeof(*context) + row->key.size);
+    *context = (struct load_row){.loader = loader, .line = line};
+    memcpy(context + 1, row->key.data, row->key.size);
+    context->key = bytes_of(context + 1, row->key.size);
+    pthread_mutex_lock(&loader->mutex);
+    while (tfind(context, &loader->rows, compare_rows) != NULL) {
+        pthread_mutex_unlock(&loader->mutex);
+        wait_a_moment(loader);
+        pthread_mutex_lock(&loader->mutex);
+    }
+    ASSERT(tsearch(context, &loader->rows, compare_rows) != NULL);
+    loader->started++;
+    pthread_mutex_unlock(&loader->mutex);
+    int error;
+    while ((error = skv_start(loader->client, &command, row_done, context)) == SKV_BUSY) {
+        wait_a_moment(loader);
+        show(loader, progress);
+    }
+    if (error != SKV_OK) {
+        pthread_mutex_lock(&loader->mutex);
+        (void)tdelete(context, &loader->rows, compare_rows);
+        note_failure(loader, line, CTL_NOT_DONE, skv_code_text(error));
+        pthread_mutex_unlock(&loader->mutex);
+        free(context);
+    }
+}
+
+/* What goes on is told of each of the first bad rows; what stops tells of its one at the end. */
+static void bad_row(struct loader *loader, struct progress *progress, uint64_t line,
+                    const char *why)
+{
+    pthread_mutex_lock(&loader->mutex);
+    loader->started++;
+    note_failure(loader, line, CTL_NOT_DONE, why);
+    uint64_t failures = loader->not_done + loader->unknown;
+    bool says = loader->keep_going && failures <= FAILURES_SHOWN_MAX;
+    loader->first_is_said = loader->first_is_said || (says && loader->first_failed_line == line);
+    pthread_mutex_unlock(&loader->mutex);
+    if (says) {
+        progress_end(progress);
+        fprintf(stderr, "line %llu: %s\n", (unsigned long long)line, why);
+    }
+}
+
+/* For --dry-run: as load would take it again. */
+static void print_row(struct loader *loader, const struct jsonl_row *row, uint64_t line)
+{
+    struct bytes value = buf_view(&row->value);
+    loader->started++;
+    if (jsonl_print_ttl(stdout, buf_view(&row->key), &value, row->ttl_ms) == 0) {
+        loader->done++;
+    } else {
+        ctl_end_if_unread(stdout, errno);
+        note_failure(loader, line, CTL_NOT_DONE, "cannot write the output");
+    }
+}
+
+static void tell_notes(struct loader *loader, struct progress *progress)
+{
+    char note[ROWS_NOTE_BYTES_MAX];
+    if (rows_take_note(&loader->rows_in, note)) {
+        progress_end(progress);
+        fprintf(stderr, "note: %s\n", note);
+    }
+}
+
+/* All rows; the number of the line after the last one looked at. */
+static uint64_t load_rows(struct loader *loader, struct progress *progress)
+{
+    struct jsonl_row row = {0};
+    uint64_t line = 1;
+    uint64_t count = 0;
+    char why[256];
+    enum rows_step step;
+    bool failed = false;
+    while ((step = rows_next(&loader->rows_in, &row, &line, why, sizeof(why))) != ROWS_END) {
+        tell_notes(loader, progress);
+        if (loader->rows_in.source.error != 0) {
+            break; /* no row's fault */
+        }
+        if (step != ROWS_ROW) {
+            bad_row(loader, progress, line, why);
+        } else if (loader->dry_run) {
+            print_row(loader, &row, line);
+        } else {
+            start_row(loader, &row, line, progress);
+        }
+        if (++count % 64 == 0) {
+            show(loader, progress);
+        }
+        pthread_mutex_lock(&loader->mutex);
+        failed = loader->first_failed_line != UINT64_MAX;
+        pthread_mutex_unlock(&loader->mutex);
+        if (step == ROWS_BROKEN || (failed && !loader->keep_going)) {
+            break;
+        }
+    }
+    tell_notes(loader, progress);
+    jsonl_row_deinit(&row);
+    return line;
+}
+
+/* Nothing was wrong and nothing was put: people should hear why. */
+static void tell_nothing(const struct loader *loader, uint64_t next_line)
+{
+    const struct rows *rows = &loader->rows_in;
+    if (rows->source.read_bytes == 0) {
+        fprintf(stderr, "note: the input is empty: there was no row to put\n");
+    } else if (rows->from_line > 1 && next_line <= rows->from_line) {
+        fprintf(stderr, "note: --from-line=%llu is behind the end: the input has %llu lines\n",
+                (unsigned long long)rows->from_line, (unsigned long long)next_line - 1);
+    } else {
+        fprintf(stderr, "note: there is no row in the input\n");
+    }
+}
+
+static int report(struct loader *loader, uint64_t next_line, int read_errno, double seconds)
+{
+    struct ctl *ctl = loader->ctl;
+    bool failed = loader->first_failed_line != UINT64_MAX;
+    uint64_t resume = failed ? loader->first_failed_line : next_line;
+    bool complete = !failed && !interrupted && read_errno == 0;
+    double rate = seconds > 0 ? (double)loader->done / seconds : 0;
+    char why[320] = "interrupted";
+    if (failed && loader->first_is_said && !ctl->json) {
+        (void)snprintf(why, sizeof(why), "%llu rows were not put, the first is in line %llu",
+                       (unsigned long long)(loader->not_done + loader->unknown),
+                       (unsigned long long)resume);
+    } else if (failed) {
+        (void)snprintf(why, sizeof(why), "line %llu: %s", (unsigned long long)resume,
+                       loader->first_why);
+    } else if (read_errno != 0) {
+        (void)snprintf(why, sizeof(why), "cannot read the input: %s", strerror(read_errno));
+    }
+    if (loader->dry_run) {
+        (void)fflush(stdout);
+        fprintf(stderr, "%llu rows read, none put (--dry-run)\n", (unsigned long long)loader->done);
+    } else if (ctl->json) {
+        json_t *json =
+            json_pack("{s:s, s:I, s:I, s:I, s:f}", "outcome",
+                      complete              ? "done"
+                      : loader->unknown > 0 ? "unknown"
+                                            : "not_done",
+                      "done", (json_int_t)loader->done, "not_done", (json_int_t)loader->not_done,
+                      "unknown", (json_int_t)loader->unknown, "seconds", seconds);
+        if (!complete) {
+            (void)json_object_set_new(json, "message", json_string(why));
+            (void)json_object_set_new(json, "resume_line", json_integer((json_int_t)resume));
+        }
+        (void)json_object_set_new(json, "format",
+                                  json_string(rows_format_name(loader->rows_in.format)));
+        ctl_print_json(json);
+    } else {
+        printf("%llu rows put in %.1f s (%.0f/s), %llu not done, %llu unknown\n",
+               (unsigned long long)loader->done, seconds, rate,
+               (unsigned long long)loader->not_done, (unsigned long long)loader->unknown);
+    }
+    if (complete) {
+        if (loader->started == 0) {
+            tell_nothing(loader, next_line);
+        }
+        return CTL_DONE;
+    }
+    (void)fflush(stdout);
+    fprintf(stderr, "error: load: %s\n", why);
+    if (resume > 1 && !loader->dry_run) {
+        fprintf(stderr, "every line before %llu is done; go on with --from-line=%llu\n",
+                (unsigned long long)resume, (unsigned long long)resume);
+    }
+    bool reached = !failed || loader->unreachable < loader->not_done;
+    return loader->unknown > 0 ? CTL_UNKNOWN : reached ? CTL_NOT_DONE : CTL_UNREACHABLE;
+}
+
+static void wait_for_all(struct loader *loader, struct progress *progress)
+{
+    bool left = true;
+    while (left) { /* ends: every command has its deadline */
+        wait_a_moment(loader);
+        show(loader, progress);
+        pthread_mutex_lock(&loader->mutex);
+        left = under_way(loader) > 0;
+        pthread_mutex_unlock(&loader->mutex);
+    }
+}
+
+static int load_all(struct loader *loader)
+{
+    struct ctl *ctl = loader->ctl;
+    (void)pthread_mutex_init(&loader->mutex, NULL);
+    (void)pthread_cond_init(&loader->ended, NULL);
+    struct sigaction action = {.sa_handler = interrupt}; /* no restart: a read returns */
+    (void)sigaction(SIGINT, &action, NULL);
+    (void)sigaction(SIGTERM, &action, NULL);
+    uint64_t start_ns = clock_now_ns(ctl->clock);
+    struct progress progress = progress_start("rows", start_ns);
+    uint64_t next_line = load_rows(loader, &progress);
+    if (!loader->dry_run) {
+        wait_for_all(loader, &progress);
+        skv_close(loader->client);
+    }
+    progress_end(&progress);
+    double seconds = (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S;
+    int code = report(loader, next_line, loader->rows_in.source.error, seconds);
+    (void)pthread_cond_destroy(&loader->ended);
+    (void)pthread_mutex_destroy(&loader->mutex);
+    return code;
+}
+
+struct load_flags {
+    uint64_t from_line;
+    uint64_t outstanding;
+    bool keep_going;
+    bool dry_run;
+    enum rows_format format;
+};
+
+/* `path` NULL: no file was named, so that the rows must come through standard input. */
+static int load_file(struct ctl *ctl, const char *path, const struct load_flags *flags)
+{
+    struct loader loader = {
+        .ctl = ctl,
+        .dry_run = flags->dry_run,
+        .keep_going = flags->keep_going,
+        .first_failed_line = UINT64_MAX,
+    };
+    struct stat status;
+    bool standard_input = path == NULL || strcmp(path, "-") == 0;
+    int fd = standard_input ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
+        return ctl_usage(ctl, "cannot open %s: %s", path, strerror(errno));
+    }
+    if (fstat(fd, &status) == 0 && S_ISREG(status.st_mode)) {
+        loader.size_bytes = (uint64_t)status.st_size;
+    }
+    if (isatty(fd)) {
+        fprintf(stderr, "reading rows from the terminal; Ctrl-D ends them\n");
+    }
+    uint64_t ms = ctl->timeout_ns / NS_PER_MS;
+    loader.timeout_ms = ms > UINT32_MAX ? UINT32_MAX : (uint32_t)ms;
+    rows_open(&loader.rows_in, fd, flags->format, flags->from_line, &interrupted);
+    int code = CTL_DONE;
+    if (path == NULL && source_peek(&loader.rows_in.source) < 0) {
+        /* load $FILE, where FILE is not set, must not pass for done. */
+        code = ctl_usage(ctl, "no FILE was given, and standard input is empty");
+    } else if (!flags->dry_run) {
+        code = ctl_open(ctl, (uint32_t)flags->outstanding, &loader.client);
+    }
+    if (code == CTL_DONE) {
+        code = load_all(&loader);
+    }
+    rows_close(&loader.rows_in);
+    if (!standard_input) {
+        (void)close(fd); /* only read from */
+    }
+    return code;
+}
+
+int ctl_load(struct ctl *ctl, int argc, char **argv)
+{
+    struct load_flags flags = {.from_line = 1, .outstanding = 4096};
+    const char *format = rows_format_name(ROWS_AUTO);
+    const struct flag rows[] = {
+        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "NAME",
+         "Of the input: " ROWS_FORMATS ". Without it the input's beginning tells."},
+        {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
+         "Print the rows as JSON lines instead of putting them; needs no cluster."},
+        {"from-line", FLAG_UINT, &flags.from_line, 1, UINT64_MAX, false, NULL, "N",
+         "Skip the rows that begin before it: to resume."},
+        {"keep-going", FLAG_BOOL, &flags.keep_going, 0, 0, false, NULL, NULL,
+         "Go on after a failure instead of stopping at it."},
+        {"outstanding", FLAG_UINT, &flags.outstanding, 1, SESSION_OUTSTANDING_MAX, false, NULL, "N",
+         "Rows under way at a time."},
+    };
+    const struct ctl_spec spec = {
+        .name = "load",
+        .summary = "put many rows from a file",
+        .usage = "FILE|-",
+        .details =
+            "A file of any size in one of these forms, in UTF-8 or UTF-16:\n"
+            "  jsonl   {\"key\": \"a\", \"value\": \"b\"} in each line, as export prints them;\n"
+            "          \"key_base64\" and \"value_base64\" hold bytes that are not UTF-8\n"
+            "  json    the same objects in an array, or over several lines\n"
+            "  csv     a table whose header names the columns key and value; , or ; between them\n"
+            "  tsv     the same with tabs\n"
+            "  env     KEY=value in each line\n"
+            "  etcd    etcdctl get --prefix '' -w json | shardctl load -\n"
+            "  consul  consul kv export | shardctl load -\n"
+            "Exit code 0 only when every row was put. Doing a row twice is harmless.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_min = isatty(STDIN_FILENO) ? 1 : 0,
+        .positional_max = 1,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    ctl->timeout_ns = 60 * NS_PER_S; /* the default for this command: a row may wait for a leader */
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        if (rows_format_parse(format, &flags.format) != 0) {
+            code = ctl_usage(ctl, "--format=%s: want " ROWS_FORMATS, format);
+        } else {
+            code = load_file(ctl, count > 0 ? words[0] : NULL, &flags);
+        }
+    }
+    free(words);
+    return code;
+}

@@ -1,0 +1,42 @@
+/* shardctl job: what its files share. Thread: main. */
+#ifndef MAPREDUCE_CTL_JOB_H
+#define MAPREDUCE_CTL_JOB_H
+
+#include "shardctl/ctl.h"
+#include "mapreduce/job.h"
+
+struct job_flags {
+    const char *input, *output, *format, *work;
+    uint64_t parts, split_bytes, memory_bytes, attempts;
+    bool whole_files, skip_bad, second_runners, combine, wait;
+    uint64_t timeout_ns;
+};
+
+/* Submits the job and, if asked, waits for its end. */
+int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+            const char *program);
+/* The map tasks of the input: an array of {"input": ...}. gives *out; otherwise the exit code, said already.
+ * (job_input.c) */
+int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+                   json_t **out);
+/* The moments as of which these tasks read rows (mapreduce/moments.h). */
+void job_take_moments(struct skv_client *client, const char *id, const json_t *maps);
+
+struct job_shard {
+    uint32_t number;
+    struct bytes prefix; /* of the keys that are wanted */
+    uint64_t keys, keys_a_range;
+};
+/* Appends to `ends` where a range of the shard's rows ends and the next one begins: keys in hex, which are the last
+ * ones of their ranges, if they are there. Gives a code of shardkv.h. (job_ranges.c) */
+int job_cut_shard(struct skv_client *client, const struct job_shard *shard, json_t *ends);
+/* "key:PREFIX": the prefix; NULL: it is a path. */
+const char *job_prefix_of(const char *place);
+
+/* ---- job_watch.c ---- */
+int job_wait(struct ctl *ctl, struct skv_client *client, const char *id);
+int job_status(struct ctl *ctl, struct skv_client *client, const char *id); /* NULL: all */
+int job_logs(struct ctl *ctl, struct skv_client *client, const char *id);
+int job_fail_code(const struct ctl *ctl, int code, const char *what); /* says it */
+
+#endif

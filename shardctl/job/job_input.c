@@ -1,0 +1,249 @@
+/* The input of a job, cut into map tasks: pieces of files, or shards of the cluster. */
+#include "shardctl/job/job.h"
+
+#include "shardctl/view.h"
+#include "mapreduce/moments.h"
+
+#include <errno.h>
+#include <glob.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+
+static void add_piece(json_t *tasks, json_t *input)
+{
+    (void)json_array_append_new(tasks, json_pack("{s:o}", "input", input));
+}
+
+static int add_file(struct ctl *ctl, const struct job_flags *flags, const char *name, json_t *tasks)
+{
+    struct stat found;
+    char *path = realpath(name, NULL);
+    if (path == NULL || stat(path, &found) != 0 || !S_ISREG(found.st_mode)) {
+        int error = errno;
+        int code = ctl_usage(ctl, "cannot read %s: %s", name,
+                             path != NULL ? "it is no file; for those in a folder say 'FOLDER/*'"
+                                          : strerror(error));
+        free(path);
+        return code;
+    }
+    json_int_t size = (json_int_t)found.st_size, step = (json_int_t)flags->split_bytes;
+    bool whole = flags->whole_files, named = true;
+    for (json_int_t from = 0; named && (from < size || (whole && from == 0));
+         from = whole || step >= size - from ? size + 1 : from + step) {
+        json_int_t to = whole || step >= size - from ? size : from + step;
+        json_t *input = json_pack("{s:s, s:s, s:I, s:I, s:I}", "file", path, "name", name, "from",
+                                  from, "to", to, "size", size);
+        named = input != NULL;
+        if (named) {
+            add_piece(tasks, input);
+        }
+    }
+    free(path);
+    return named ? CTL_DONE : ctl_usage(ctl, "a file's name is not UTF-8: %s", name);
+}
+
+static int find_files(struct ctl *ctl, const struct job_flags *flags, json_t *tasks)
+{
+    glob_t found;
+    int error = glob(flags->input, GLOB_BRACE | GLOB_TILDE, NULL, &found);
+    if (error != 0) {
+        return ctl_usage(ctl, "--input=%s: %s", flags->input,
+                         error == GLOB_NOMATCH ? "no file has such a name"
+                                               : "cannot read a folder of it");
+    }
+    int code = CTL_DONE;
+    for (size_t i = 0; i < found.gl_pathc && code == CTL_DONE; i++) {
+        code = add_file(ctl, flags, found.gl_pathv[i], tasks);
+    }
+    globfree(&found);
+    return code;
+}
+
+/* ---- shards ---- */
+
+static const struct msg_shard_status *status_of(const struct view *view, uint32_t shard)
+{
+    const struct view_replica *leader = view_leader(view, view->config->owners[shard]);
+    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
+        if (leader->status->shards[i].shard == shard) {
+            return &leader->status->shards[i];
+        }
+    }
+    return NULL;
+}
+
+/* A cluster may have thousands of shards with few rows each, and a task costs as much as to read ten thousand rows. So
+ * shards of one group share a task while they are small together; but so many tasks there are at least, if there are as
+ * many shards, since workers may be many and a program slow. */
+enum { TASKS_MIN = 32 };
+
+/* The newest task of a group that reads whole shards. */
+struct shared_task {
+    uint64_t group;
+    json_t *input; /* borrowed */
+    uint64_t bytes;
+};
+
+struct shard_input {
+    struct skv_client *client;
+    const struct job_flags *flags;
+    const struct view *view;
+    const char *prefix;
+    json_t *tasks;
+    struct shared_task *shared; /* one for each group that was seen */
+    size_t shared_count;
+};
+
+/* Of one shard so far. `after` and `until` may be NULL. Borrowed. */
+static json_t *add_task(struct shard_input *in, uint32_t shard, uint64_t bytes, json_t *after,
+                        json_t *until)
+{
+    json_t *input =
+        json_pack("{s:[I], s:I, s:I, s:s, s:O*, s:O*}", "shards", (json_int_t)shard, "shard_count",
+                  (json_int_t)in->view->config->shard_count, "bytes", (json_int_t)bytes, "prefix",
+                  in->prefix, "after", after, "until", until);
+    add_piece(in->tasks, input);
+    return input;
+}
+
+static void add_small_shard(struct shard_input *in, uint32_t shard, uint64_t bytes)
+{
+    uint64_t group = in->view->config->owners[shard];
+    size_t i = 0, shards_max = in->view->config->shard_count / TASKS_MIN;
+    while (i < in->shared_count && in->shared[i].group != group) {
+        i++;
+    }
+    struct shared_task *task = &in->shared[i];
+    json_t *shards = i < in->shared_count ? json_object_get(task->input, "shards") : NULL;
+    if (shards == NULL || json_array_size(shards) >= shards_max ||
+        bytes > in->flags->split_bytes - task->bytes) {
+        *task = (struct shared_task){group, add_task(in, shard, bytes, NULL, NULL), bytes};
+        in->shared_count += i == in->shared_count;
+        return;
+    }
+    task->bytes += bytes;
+    (void)json_array_append_new(shards, json_integer((json_int_t)shard));
+    (void)json_object_set_new(task->input, "bytes", json_integer((json_int_t)task->bytes));
+}
+
+/* Cut into several tasks. */
+static int add_large_shard(struct shard_input *in, uint32_t shard,
+                           const struct msg_shard_status *status)
+{
+    uint64_t keys = in->flags->split_bytes / (status->bytes / status->keys + 1);
+    const struct job_shard large = {shard, bytes_of_string(in->prefix), status->keys,
+                                    keys > 0 ? keys : 1};
+    json_t *ends = json_array(), *end, *after = NULL;
+    size_t i;
+    int code = job_cut_shard(in->client, &large, ends);
+    uint64_t bytes = status->bytes / (json_array_size(ends) + 1);
+    json_array_foreach(ends, i, end)
+    {
+        (void)add_task(in, shard, bytes, after, end);
+        after = end;
+    }
+    (void)add_task(in, shard, bytes, after, NULL);
+    json_decref(ends);
+    return code;
+}
+
+static int add_shard(struct shard_input *in, uint32_t shard)
+{
+    const struct msg_shard_status *status = status_of(in->view, shard);
+    if (status == NULL) { /* nobody knows how large it is */
+        (void)add_task(in, shard, 0, NULL, NULL);
+    } else if (status->keys > 0 && status->bytes > in->flags->split_bytes) {
+        return add_large_shard(in, shard, status);
+    } else {
+        add_small_shard(in, shard, status->keys > 0 ? status->bytes : 0);
+    }
+    return SKV_OK;
+}
+
+static int find_shards(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+                       const char *prefix, json_t *tasks)
+{
+    struct view view = {0};
+    json_t *text = json_string(prefix);
+    if (text == NULL) {
+        return ctl_usage(ctl, "--input=key:%s: must be UTF-8", prefix);
+    }
+    json_decref(text);
+    int code = ctl_connect(ctl);
+    code = code == CTL_DONE ? view_take(ctl, ctl->timeout_ns, VIEW_SIZES, &view) : code;
+    if (code != CTL_DONE) {
+        return code;
+    }
+    struct shard_input input = {
+        .client = client,
+        .flags = flags,
+        .view = &view,
+        .prefix = prefix,
+        .tasks = tasks,
+        .shared = mem_calloc(view.config->shard_count + 1, sizeof(struct shared_task))};
+    for (uint32_t i = 0; code == CTL_DONE && i < view.config->shard_count; i++) {
+        if (view.config->owners[i] == 0 && view.config->sources[i] == 0) {
+            continue; /* nobody ever had it, so it is empty */
+        }
+        int error = add_shard(&input, i);
+        code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "looking at the input");
+    }
+    free(input.shared);
+    view_deinit(&view);
+    return code;
+}
+
+/* For the group that serves the shard, unless it is one of `groups`. */
+static void take_moment(struct skv_client *client, const struct moments_wanted *wanted,
+                        uint64_t *groups, size_t *count)
+{
+    struct asked_group *group;
+    if (client__group_use(client, wanted->shard, wanted->shard_count, &group) != 0) {
+        return;
+    }
+    uint64_t id = group->id;
+    client__group_release(client, group, wanted->shard, 0, NULL);
+    for (size_t i = 0; i < *count; i++) {
+        if (groups[i] == id) {
+            return;
+        }
+    }
+    struct moment moment;
+    if (moments_open(&moment, client, wanted) == 0) {
+        groups[(*count)++] = id;
+    }
+    moment_close(&moment);
+}
+
+/* One for each group. When that fails, tasks take them. */
+void job_take_moments(struct skv_client *client, const char *id, const json_t *maps)
+{
+    uint64_t *groups = NULL;
+    size_t i, k, count = 0;
+    json_t *map, *shard;
+    json_array_foreach(maps, i, map)
+    {
+        const json_t *input = json_object_get(map, "input"),
+                     *shards = json_object_get(input, "shards");
+        groups = mem_realloc(groups, (count + json_array_size(shards) + 1) * sizeof(*groups));
+        json_array_foreach(shards, k, shard)
+        {
+            const struct moments_wanted wanted = {
+                .job = id,
+                .shard = (uint32_t)json_integer_value(shard),
+                .shard_count = (uint32_t)json_integer_value(json_object_get(input, "shard_count"))};
+            take_moment(client, &wanted, groups, &count);
+        }
+    }
+    free(groups);
+}
+
+int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+                   json_t **out)
+{
+    const char *prefix = job_prefix_of(flags->input);
+    *out = json_array();
+    return prefix != NULL ? find_shards(ctl, client, flags, prefix, *out)
+                          : find_files(ctl, flags, *out);
+}

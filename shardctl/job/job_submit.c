@@ -1,0 +1,418 @@
+/* Submitting a job: the program is copied, the output's place is looked at, and all tasks become rows. */
+#include "shardctl/job/job.h"
+
+#include "base/rng.h"
+#include "mapreduce/files.h"
+#include "mapreduce/job_snapshot.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { PATH_BYTES = 4096 };
+
+/* ---- the program ---- */
+
+/* A word without a slash is one of those that are installed with shardctl. */
+static int find_program(struct ctl *ctl, const char *program, char path[PATH_BYTES])
+{
+    char own[PATH_BYTES] = "";
+    if (strchr(program, '/') != NULL) {
+        (void)snprintf(path, PATH_BYTES, "%s", program);
+    } else if (readlink("/proc/self/exe", own, sizeof(own) - 1) < 0 || strrchr(own, '/') == NULL) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot tell where shardctl is: %s", strerror(errno));
+    } else {
+        *strrchr(own, '/') = '\0';
+        (void)snprintf(path, PATH_BYTES, "%s/%s/%s.so", own, SHARDKV_APPLICATIONS, program);
+    }
+    if (access(path, R_OK) != 0) {
+        return strchr(program, '/') != NULL
+                   ? ctl_usage(ctl, "cannot read %s: %s", path, strerror(errno))
+                   : ctl_usage(ctl,
+                               "there is no application '%s' (%s); a program of your own needs a "
+                               "path: ./%s",
+                               program, path, program);
+    }
+    return CTL_DONE;
+}
+
+static bool is_object(const char *path)
+{
+    size_t size = strlen(path);
+    return size > 3 && strcmp(path + size - 3, ".so") == 0;
+}
+
+/* Workers run this copy, so that nobody changes the program between two tasks. */
+static int copy_program(struct ctl *ctl, const char *from, const char *work)
+{
+    char to[PATH_BYTES + 16], bytes[65536];
+    ssize_t size = 0;
+    (void)snprintf(to, sizeof(to), "%s/program", work);
+    int in = open(from, O_RDONLY | O_CLOEXEC);
+    int out = open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0777);
+    while (in >= 0 && out >= 0 && (size = read(in, bytes, sizeof(bytes))) > 0) {
+        if (write(out, bytes, (size_t)size) != size) {
+            size = -1;
+            break;
+        }
+    }
+    bool failed = in < 0 || out < 0 || size < 0 || fsync(out) != 0;
+    int error = errno;
+    (void)close(in);
+    (void)close(out);
+    return failed
+               ? ctl_fail(ctl, CTL_NOT_DONE, "cannot copy %s to %s: %s", from, to, strerror(error))
+               : CTL_DONE;
+}
+
+/* ---- the output ---- */
+
+const char *job_prefix_of(const char *place)
+{
+    return strncmp(place, "key:", 4) == 0 ? place + 4 : NULL;
+}
+
+static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *prefix)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    struct skv_scan_options options = {.size = sizeof(options),
+                                       .prefix = prefix,
+                                       .prefix_size = strlen(prefix),
+                                       .limit = 1,
+                                       .keys_only = 1};
+    struct skv_scan *scan;
+    if (prefix[0] == '\0' || strncmp(prefix, JOB_OWN_PREFIX, strlen(JOB_OWN_PREFIX)) == 0) {
+        return ctl_usage(ctl, "--output=key:%s: want a prefix of your own, as in key:by-customer/",
+                         prefix);
+    }
+    if (skv_scan_open(client, &options, &scan, why, sizeof(why)) != SKV_OK) {
+        return ctl_usage(ctl, "--output=key:%s: %s", prefix, why);
+    }
+    int code = skv_scan_next(scan, JOB_ANSWER_MS)->code;
+    skv_scan_close(scan);
+    return code == SKV_NOT_FOUND ? CTL_DONE
+           : code == SKV_OK
+               ? ctl_fail(
+                     ctl, CTL_NOT_DONE,
+                     "there are rows below key:%s already: choose another prefix, or delete them",
+                     prefix)
+               : job_fail_code(ctl, code, "looking at the output");
+}
+
+/* An empty folder can be replaced as one that is not there. */
+static bool is_free(const char *path)
+{
+    struct stat stat;
+    DIR *folder = opendir(path);
+    size_t entries = 0;
+    if (folder == NULL) {
+        return lstat(path, &stat) != 0 && errno == ENOENT;
+    }
+    while (readdir(folder) != NULL) {
+        entries++;
+    }
+    (void)closedir(folder);
+    return entries <= 2; /* . and .. */
+}
+
+/* Its parent's true path, and its own name. */
+static int find_folder(struct ctl *ctl, const char *output, char path[PATH_BYTES])
+{
+    char copy[PATH_BYTES], parent[PATH_BYTES];
+    (void)snprintf(copy, sizeof(copy), "%s", output);
+    size_t size = strlen(copy);
+    while (size > 1 && copy[size - 1] == '/') {
+        copy[--size] = '\0';
+    }
+    char *slash = strrchr(copy, '/');
+    const char *name = slash != NULL ? slash + 1 : copy;
+    if (name[0] == '\0' || strcmp(name, ".") == 0 || strcmp(name, "..") == 0) {
+        return ctl_usage(ctl, "--output=%s: want the name of a new folder", output);
+    }
+    if (slash != NULL) {
+        *slash = '\0';
+    }
+    if (realpath(slash == NULL ? "." : copy[0] == '\0' ? "/" : copy, parent) == NULL) {
+        return ctl_usage(ctl, "--output=%s: %s: %s", output, copy, strerror(errno));
+    }
+    (void)snprintf(path, PATH_BYTES, "%s/%s", strcmp(parent, "/") == 0 ? "" : parent, name);
+    return is_free(path) ? CTL_DONE
+                         : ctl_fail(ctl, CTL_NOT_DONE,
+                                    "%s exists already: choose another name, or delete it", path);
+}
+
+/* ---- others' output ---- */
+
+struct rivals {
+    struct skv_client *client;
+    const json_t *job;
+    char id[JOB_ID_BYTES]; /* of one that writes to the same place; "": none was found */
+    int code;
+};
+
+static bool is_same_place(const json_t *one, const json_t *other)
+{
+    const char *prefix = json_string_value(json_object_get(one, "output_prefix"));
+    const char *others = json_string_value(json_object_get(other, "output_prefix"));
+    if (prefix != NULL && others != NULL) {
+        size_t size = strlen(prefix) < strlen(others) ? strlen(prefix) : strlen(others);
+        return strncmp(prefix, others, size) == 0;
+    }
+    const json_t *folder = json_object_get(one, "output");
+    return folder != NULL && json_equal(folder, json_object_get(other, "output"));
+}
+
+static bool look_at_rival(void *context, const struct skv_row *row)
+{
+    struct rivals *rivals = context;
+    size_t prefix = strlen(JOB_TAG "live/");
+    char key[JOB_KEY_BYTES], id[JOB_ID_BYTES] = "";
+    json_t *job = NULL;
+    if (row->key_size <= prefix || row->key_size - prefix >= sizeof(id)) {
+        return true;
+    }
+    memcpy(id, (const char *)row->key + prefix, row->key_size - prefix);
+    int code = job_get(rivals->client, job_key(key, "job", id), &job, NULL);
+    rivals->code = code == SKV_NOT_FOUND ? SKV_OK : code;
+    if (code == SKV_OK && is_same_place(rivals->job, job) &&
+        strcmp(id, json_string_value(json_object_get(rivals->job, "id"))) != 0) {
+        (void)snprintf(rivals->id, sizeof(rivals->id), "%s", id);
+    }
+    json_decref(job);
+    return rivals->code == SKV_OK && rivals->id[0] == '\0';
+}
+
+/* Rows of two jobs below one prefix would be neither's output. The job is known to others by now, so of two that are
+ * submitted at one moment at least one finds the other; and if that one has just ended, its output is there. */
+static int check_rivals(struct ctl *ctl, struct skv_client *client, const json_t *job)
+{
+    struct rivals rivals = {.client = client, .job = job};
+    const char *prefix = json_string_value(json_object_get(job, "output_prefix"));
+    int code = job_scan(client, JOB_TAG "live/", look_at_rival, &rivals);
+    code = code == SKV_OK ? rivals.code : code;
+    if (code != SKV_OK) {
+        return job_fail_code(ctl, code, "looking at other jobs");
+    }
+    if (rivals.id[0] != '\0') {
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "job %s writes to the same place: wait for its end, or cancel it",
+                        rivals.id);
+    }
+    return prefix != NULL ? check_prefix(ctl, client, prefix) : CTL_DONE;
+}
+
+/* ---- where it will be ---- */
+
+/* Where the output will be, and the folder, if any, for all that comes before it. */
+static int find_output(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+                       const char *id, json_t *job)
+{
+    char path[PATH_BYTES], work[2 * PATH_BYTES] = "";
+    const char *prefix = job_prefix_of(flags->output);
+    int code = CTL_DONE;
+    if (prefix != NULL) {
+        code = check_prefix(ctl, client, prefix);
+        if (code == CTL_DONE && flags->work != NULL && realpath(flags->work, path) == NULL) {
+            code = ctl_usage(ctl, "--work=%s: %s", flags->work, strerror(errno));
+        } else if (flags->work != NULL) {
+            (void)snprintf(work, sizeof(work), "%s/.shardkv-job.%s", path, id);
+        }
+        (void)json_object_set_new(job, "output_prefix", json_string(prefix));
+    } else if (flags->work != NULL) {
+        code = ctl_usage(ctl, "--work is for --output=key:...; files are made beside the output");
+    } else {
+        code = find_folder(ctl, flags->output, path);
+        if (code == CTL_DONE) {
+            char *name = strrchr(path, '/');
+            (void)snprintf(work, sizeof(work), "%.*s/.%s.%s", (int)(name - path), path, name + 1,
+                           id);
+            (void)json_object_set_new(job, "output", json_string(path));
+        }
+    }
+    if (code == CTL_DONE && work[0] != '\0' &&
+        json_object_set_new(job, "work", json_string(work)) != 0) {
+        code = ctl_usage(ctl, "a folder's name is not UTF-8: %s", work);
+    }
+    return code;
+}
+
+/* ---- submitting ---- */
+
+/* Jobs are listed by their ids, so one that is begun later has a higher one, also within a second. */
+static void make_id(const struct ctl *ctl, char id[JOB_ID_BYTES])
+{
+    uint64_t now_ns = clock_wall_ns(ctl->clock);
+    time_t now = (time_t)(now_ns / NS_PER_S);
+    struct tm parts;
+    (void)gmtime_r(&now, &parts);
+    size_t size = strftime(id, JOB_ID_BYTES, "%Y%m%d-%H%M%S", &parts);
+    (void)snprintf(id + size, JOB_ID_BYTES - size, "-%03u%02x",
+                   (unsigned)(now_ns % NS_PER_S / NS_PER_MS),
+                   (unsigned)(rng_seed_from_system() & 0xff));
+}
+
+static json_t *describe(const struct ctl *ctl, const struct job_flags *flags, const char *program,
+                        const char *path, const char *id)
+{
+    char host[256] = "";
+    const char *slash = strrchr(program, '/');
+    (void)gethostname(host, sizeof(host) - 1);
+    return json_pack(
+        "{s:s, s:s*, s:s, s:I, s:b, s:s, s:I, s:I, s:I, s:I, s:b, s:b, s:b, s:b}", "id", id, "name",
+        slash != NULL ? slash + 1 : program, "host", host, "submitted_ms",
+        (json_int_t)(clock_wall_ns(ctl->clock) / NS_PER_MS), "object", is_object(path), "format",
+        flags->format, "parts", (json_int_t)flags->parts, "memory", (json_int_t)flags->memory_bytes,
+        "attempts", (json_int_t)flags->attempts, "timeout_ms",
+        (json_int_t)(flags->timeout_ns / NS_PER_MS), "combine", flags->combine, "whole_files",
+        flags->whole_files, "skip_bad", flags->skip_bad, "second_runners", flags->second_runners);
+}
+
+static json_t *empty_tasks(uint64_t count)
+{
+    json_t *tasks = json_array();
+    for (uint64_t i = 0; i < count; i++) {
+        (void)json_array_append_new(tasks, json_pack("{s:{}}", "input"));
+    }
+    return tasks;
+}
+
+static int upload_program(struct ctl *ctl, struct skv_client *client, const char *path,
+                          const char *id)
+{
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int code = fd < 0 ? SKV_IO : files_put(client, id, "program", fd);
+    int error = errno;
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    return code == SKV_OK ? CTL_DONE
+           : code == SKV_IO
+               ? ctl_fail(ctl, CTL_NOT_DONE, "cannot read %s: %s", path, strerror(error))
+               : job_fail_code(ctl, code, "storing the program");
+}
+
+/* Puts the program where workers find it. */
+static int give_program(struct ctl *ctl, struct skv_client *client, const char *path,
+                        const char *id, const char *work)
+{
+    if (work == NULL) {
+        return upload_program(ctl, client, path, id);
+    }
+    if (mkdir(work, 0777) != 0) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot make %s: %s", work, strerror(errno));
+    }
+    return copy_program(ctl, path, work);
+}
+
+static int take_snapshot(struct skv_client *client, const char *id, const json_t *maps)
+{
+    const json_t *input = json_object_get(json_array_get(maps, 0), "input");
+    const char *prefix = json_string_value(json_object_get(input, "prefix")); /* the same in all */
+    char fallback_why[SKV_ERROR_TEXT_BYTES] = "";
+    int code = job_snapshot_create(client, id, prefix != NULL ? prefix : "", fallback_why);
+    if (code == SKV_OK && fallback_why[0] != '\0') {
+        fprintf(stderr, "warning: " JOB_SNAPSHOT_WARNING "\n", fallback_why);
+        job_take_moments(client, id, maps);
+    }
+    return code;
+}
+
+/* All tasks, then the word that lets workers begin. */
+static int add_tasks(struct skv_client *client, const char *id, const json_t *job, json_t *maps)
+{
+    json_t *reduces = empty_tasks((uint64_t)json_integer_value(json_object_get(job, "parts")));
+    json_t *one = empty_tasks(1);
+    int code = job_add_tasks(client, id, JOB_MAP, maps);
+    code = code == SKV_OK ? job_add_tasks(client, id, JOB_REDUCE, reduces) : code;
+    if (code == SKV_OK) {
+        bool rows = json_object_get(job, "output_prefix") != NULL;
+        code = job_add_tasks(client, id, JOB_COMMIT, rows ? reduces : one);
+    }
+    json_decref(reduces);
+    json_decref(one);
+    return code == SKV_OK ? job_begin(client, id) : code;
+}
+
+/* The job's row comes first: whoever finds it can cancel the job, and all that belongs to it is deleted, also when this
+ * process ends halfway. */
+static int submit(struct ctl *ctl, struct skv_client *client, const char *path, const char *id,
+                  const json_t *job, json_t *maps)
+{
+    int code = job_create(client, id, job);
+    if (code != SKV_OK) {
+        return job_fail_code(ctl, code, "submitting the job");
+    }
+    code = check_rivals(ctl, client, job);
+    if (code == CTL_DONE) {
+        code = give_program(ctl, client, path, id, json_string_value(json_object_get(job, "work")));
+    }
+    if (code == CTL_DONE) {
+        bool reads_rows = json_is_true(json_object_get(job, "snapshot"));
+        int error = reads_rows ? take_snapshot(client, id, maps) : SKV_OK;
+        error = error == SKV_OK ? add_tasks(client, id, job, maps) : error;
+        code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "submitting the job");
+    }
+    if (code != CTL_DONE && job_end(client, id, "failed", "it could not be submitted") == SKV_OK &&
+        job_clean(client, id) == SKV_OK) {
+        (void)job_forget(client, id);
+    }
+    return code;
+}
+
+static int check_flags(struct ctl *ctl, const struct job_flags *flags, bool object)
+{
+    if (flags->input == NULL || flags->output == NULL) {
+        return ctl_usage(ctl, "job run needs --input and --output");
+    }
+    if (strcmp(flags->format, "tsv") != 0 && strcmp(flags->format, "json") != 0) {
+        return ctl_usage(ctl, "--format=%s: must be tsv or json", flags->format);
+    }
+    if (flags->combine && object) {
+        return ctl_usage(ctl, "--combine is for programs: a shared object has its combine function "
+                              "in MR_APPLICATION");
+    }
+    if (flags->whole_files && !object && strcmp(flags->format, "json") != 0) {
+        return ctl_usage(
+            ctl, "--whole-files needs --format=json with a program, as files have newlines");
+    }
+    return CTL_DONE;
+}
+
+int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
+            const char *program)
+{
+    char path[PATH_BYTES], id[JOB_ID_BYTES];
+    json_t *maps = NULL, *job = NULL;
+    int code = find_program(ctl, program, path);
+    code = code == CTL_DONE ? check_flags(ctl, flags, is_object(path)) : code;
+    code = code == CTL_DONE ? job_find_input(ctl, client, flags, &maps) : code;
+    if (code == CTL_DONE) {
+        make_id(ctl, id);
+        job = describe(ctl, flags, program, path, id);
+        code = job != NULL ? find_output(ctl, client, flags, id, job)
+                           : ctl_usage(ctl, "the program's name is not UTF-8");
+    }
+    if (code == CTL_DONE) {
+        (void)json_object_set_new(job, "maps", json_integer((json_int_t)json_array_size(maps)));
+        if (job_prefix_of(flags->input) != NULL) {
+            (void)json_object_set_new(job, "snapshot", json_true());
+        }
+        code = submit(ctl, client, path, id, job, maps);
+    }
+    json_decref(maps);
+    json_decref(job);
+    if (code == CTL_DONE && flags->wait) {
+        return job_wait(ctl, client, id);
+    }
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(json_pack("{s:s}", "id", id));
+    } else if (code == CTL_DONE) {
+        printf("%s\n", id);
+    }
+    return code;
+}

@@ -1,0 +1,321 @@
+/* ls, count, and a get of many rows: scans of the library. Thread: main. */
+#include "shardctl/keys/list.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum list_form { LIST_ROWS, LIST_KEYS, LIST_COUNT };
+
+struct list {
+    struct ctl *ctl;
+    enum list_form form;
+    enum encoding encoding;
+    uint64_t count;
+    struct buf text;
+};
+
+/* ---- one row ---- */
+
+json_t *list_row_json(enum encoding encoding, struct bytes key, const struct bytes *value,
+                      uint64_t version)
+{
+    json_t *row = json_object();
+    struct buf text = {0};
+    const char *names[2] = {"key", "value"};
+    const struct bytes *parts[2] = {&key, value};
+    for (int i = 0; i < 2 && parts[i] != NULL; i++) {
+        json_t *plain = encoding == ENCODING_PLAIN ? ctl_json_text(*parts[i]) : NULL;
+        char name[32];
+        (void)snprintf(name, sizeof(name), "%s%s", names[i], plain == NULL ? "_base64" : "");
+        if (plain == NULL) {
+            buf_clear(&text);
+            encoding_encode(ENCODING_BASE64, *parts[i], &text);
+            plain = ctl_json_text(buf_view(&text));
+        }
+        (void)json_object_set_new(row, name, plain);
+    }
+    (void)json_object_set_new(row, "version", json_integer((json_int_t)version));
+    buf_deinit(&text);
+    return row;
+}
+
+static void print_row(struct list *list, const struct skv_row *row)
+{
+    struct bytes key = bytes_of(row->key, row->key_size);
+    struct bytes value = bytes_of(row->value, row->value_size);
+    if (list->ctl->json) {
+        ctl_print_json(list_row_json(list->encoding, key, list->form == LIST_ROWS ? &value : NULL,
+                                     row->version));
+        return;
+    }
+    buf_clear(&list->text);
+    encoding_encode(list->encoding, key, &list->text);
+    buf_append(&list->text, "\n", 1);
+    if (list->form == LIST_ROWS) {
+        encoding_encode(list->encoding, value, &list->text);
+        buf_append(&list->text, "\n", 1);
+    }
+    (void)fwrite(list->text.data, 1, list->text.size, stdout);
+}
+
+/* ---- all of them ---- */
+
+static int tell_failure(const struct list *list, struct skv_client *client,
+                        const struct skv_row *row)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    struct ctl *ctl = list->ctl;
+    int code = ctl_exit_of_result(row->outcome, row->code);
+    if (row->code == SKV_UNSUPPORTED) {
+        return ctl_fail(ctl, code, "a server of this cluster is too old to read backward or consistently");
+    }
+    if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
+        return code;
+    }
+    return ctl_fail(ctl, code, "after %llu rows: %s", (unsigned long long)list->count,
+                    ctl_reason(client, row->code, why));
+}
+
+static int run(struct list *list, const struct skv_scan_options *options)
+{
+    struct ctl *ctl = list->ctl;
+    struct skv_client *client;
+    struct skv_scan *scan;
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = ctl_open(ctl, 0, &client);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    if (skv_scan_open(client, options, &scan, why, sizeof(why)) != SKV_OK) {
+        skv_close(client);
+        return ctl_usage(ctl, "%s", why);
+    }
+    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
+    uint32_t row_ms = timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
+    const struct skv_row *row;
+    while ((row = skv_scan_next(scan, row_ms))->code == SKV_OK) {
+        list->count++;
+        if (list->form != LIST_COUNT) {
+            print_row(list, row);
+        }
+        if (ferror(stdout)) {
+            ctl_end_if_unread(stdout, errno); /* main() says what else it may be */
+            break;
+        }
+    }
+    if (row->code != SKV_OK && row->code != SKV_NOT_FOUND) {
+        code = tell_failure(list, client, row);
+    }
+    skv_scan_close(scan);
+    skv_close(client);
+    buf_deinit(&list->text);
+    return code;
+}
+
+/* Whoever comes from redis-cli may mean a pattern. */
+static void note_pattern(const struct list *list, struct bytes prefix)
+{
+    if (list->count == 0 && prefix.size > 0 && prefix.data[prefix.size - 1] == '*') {
+        fprintf(stderr, "note: PREFIX is no pattern: its * stands for itself\n");
+    }
+}
+
+/* Whoever lists a whole store, and not for another program, often wants to have it. */
+static void note_values(const struct list *list, const struct list_flags *flags,
+                        struct bytes prefix)
+{
+    struct stat output;
+    bool piped = fstat(STDOUT_FILENO, &output) == 0 && S_ISFIFO(output.st_mode);
+    if (list->form == LIST_KEYS && prefix.size == 0 && flags->limit == 0 && !flags->keys_only &&
+        !list->ctl->json && list->count > 0 && !piped) {
+        fprintf(stderr, "note: these are the keys; shardctl export gives their values too\n");
+    }
+}
+
+static struct flag consistent_flag(struct list_flags *flags)
+{
+    return (struct flag){"consistent", FLAG_BOOL, &flags->consistent, 0, 0, false, NULL, NULL,
+                         "Read one snapshot of the cluster, in which no transaction is split."};
+}
+
+/* ---- get ---- */
+
+void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUNT])
+{
+    const struct flag all[LIST_FLAG_COUNT] = {
+        {"prefix", FLAG_BOOL, &flags->prefix, 0, 0, false, NULL, NULL,
+         "All rows whose keys begin with KEY: each key, and its value on the next line."},
+        {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL, "All rows from KEY on."},
+        {"keys-only", FLAG_BOOL, &flags->keys_only, 0, 0, false, NULL, NULL,
+         "Of these, no values."},
+        {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N", "Of these, the first N."},
+        {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
+         "Of these, the last key first."},
+        consistent_flag(flags),
+    };
+    memcpy(rows, all, sizeof(all));
+}
+
+bool list_is_wanted(const struct ctl *ctl, const struct list_flags *flags, int *code)
+{
+    *code = CTL_DONE;
+    if (flags->prefix && flags->from_key) {
+        *code = ctl_usage(ctl, "--prefix and --from-key exclude each other");
+    } else if (!flags->prefix && !flags->from_key &&
+               (flags->keys_only || flags->reverse || flags->limit != 0)) {
+        *code = ctl_usage(ctl, "--keys-only, --limit and --reverse go with --prefix or --from-key");
+    }
+    return flags->prefix || flags->from_key;
+}
+
+int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding encoding,
+             struct bytes key)
+{
+    struct list list = {
+        .ctl = ctl, .form = flags->keys_only ? LIST_KEYS : LIST_ROWS, .encoding = encoding};
+    struct skv_scan_options options = {.size = sizeof(options),
+                                       .limit = flags->limit,
+                                       .keys_only = flags->keys_only,
+                                       .backward = flags->reverse,
+                                       .consistent = flags->consistent};
+    *(flags->prefix ? &options.prefix : &options.from) = key.data;
+    *(flags->prefix ? &options.prefix_size : &options.from_size) = key.size;
+    return run(&list, &options);
+}
+
+int list_get_keys(struct ctl *ctl, enum encoding encoding, const struct skv_key *keys,
+                  uint32_t count)
+{
+    struct list list = {.ctl = ctl, .form = LIST_ROWS, .encoding = encoding};
+    struct skv_client *client;
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = ctl_open(ctl, 0, &client);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
+    struct skv_result *results = mem_calloc(count, sizeof(*results));
+    int failure = skv_snapshot(
+        client, keys, count, timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms, results);
+    uint32_t absent = 0;
+    for (uint32_t i = 0; i < count && failure == SKV_OK; i++) {
+        absent += results[i].code == SKV_NOT_FOUND;
+        if (results[i].code == SKV_OK) {
+            print_row(&list, &(struct skv_row){.key = keys[i].key,
+                                               .key_size = keys[i].size,
+                                               .value = results[i].value,
+                                               .value_size = results[i].value_size,
+                                               .version = results[i].version});
+        }
+        skv_result_free(&results[i]);
+    }
+    if (failure != SKV_OK) {
+        code = ctl_fail(ctl, ctl_exit_of_result(SKV_NOT_DONE, failure), "%s",
+                        ctl_reason(client, failure, why));
+    } else if (absent > 0) {
+        code = ctl_fail(ctl, CTL_NOT_FOUND, "%u of %u keys not found", absent, count);
+    }
+    free(results);
+    buf_deinit(&list.text);
+    skv_close(client);
+    return code;
+}
+
+/* ---- ls, count ---- */
+
+static int run_words(struct list *list, const struct ctl_spec *spec, int argc, char **argv,
+                     const struct list_flags *flags)
+{
+    struct ctl *ctl = list->ctl;
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    struct buf prefix = {0};
+    int count = 0;
+    int code = CTL_DONE;
+    if (!ctl_parse(ctl, spec, argc, argv, words, &count, &code)) {
+        free(words);
+        return code;
+    }
+    list->encoding = flags->hex ? ENCODING_HEX : flags->base64 ? ENCODING_BASE64 : ENCODING_PLAIN;
+    if (flags->hex && flags->base64) {
+        code = ctl_usage(ctl, "--hex and --base64 exclude each other");
+    } else if (encoding_decode(list->encoding, bytes_of_string(count > 0 ? words[0] : ""),
+                               &prefix) != 0) {
+        code = ctl_usage(ctl, "PREFIX is not %s", flags->hex ? "hexadecimal" : "base64");
+    } else {
+        const struct skv_scan_options options = {.size = sizeof(options),
+                                                 .prefix = prefix.data,
+                                                 .prefix_size = prefix.size,
+                                                 .limit = flags->limit,
+                                                 .keys_only = 1,
+                                                 .backward = flags->reverse,
+                                                 .consistent = flags->consistent};
+        code = run(list, &options);
+        note_pattern(list, buf_view(&prefix));
+        if (code == CTL_DONE) {
+            note_values(list, flags, buf_view(&prefix));
+        }
+    }
+    buf_deinit(&prefix);
+    free(words);
+    return code;
+}
+
+int ctl_ls(struct ctl *ctl, int argc, char **argv)
+{
+    struct list_flags flags = {0};
+    const struct flag rows[] = {
+        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "The first N keys."},
+        {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL, "The last key first."},
+        consistent_flag(&flags),
+        {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
+         "As always; without a note that export gives values too."},
+        {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
+        {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
+         "Keys and PREFIX are base64."},
+    };
+    const struct ctl_spec spec = {
+        .name = "ls",
+        .summary = "list keys in their order",
+        .usage = "[PREFIX]",
+        .details = "One a line, of all shards, or those that begin with PREFIX. With --json an "
+                   "object a line.\n--timeout holds for each wait.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_max = 1,
+    };
+    struct list list = {.ctl = ctl, .form = LIST_KEYS};
+    return run_words(&list, &spec, argc, argv, &flags);
+}
+
+int ctl_count(struct ctl *ctl, int argc, char **argv)
+{
+    struct list_flags flags = {0};
+    const struct flag rows[] = {
+        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Count no further than N."},
+        consistent_flag(&flags),
+        {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
+        {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
+         "Keys and PREFIX are base64."},
+    };
+    const struct ctl_spec spec = {
+        .name = "count",
+        .summary = "count keys",
+        .usage = "[PREFIX]",
+        .details = "All, or those that begin with PREFIX, one by one: shardctl status tells about "
+                   "how many there are at once.\n--timeout holds for each wait.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_max = 1,
+    };
+    struct list list = {.ctl = ctl, .form = LIST_COUNT};
+    int code = run_words(&list, &spec, argc, argv, &flags);
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(json_pack("{s:I}", "count", (json_int_t)list.count));
+    } else if (code == CTL_DONE) {
+        printf("%llu\n", (unsigned long long)list.count);
+    }
+    return code;
+}

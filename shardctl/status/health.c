@@ -1,0 +1,321 @@
+/* health: judges the replicas, looks again while something may pass by itself, and says what is
+ * left. Thread: main. */
+#include "shardctl/status/judge.h"
+#include "shardctl/status/scrub.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#define HEALTH_ASK_NS   (2 * NS_PER_S)    /* for one server's answer */
+#define SAY_WHY_NS      (200 * NS_PER_MS) /* to hear once more why no controller answers */
+#define HEALTH_PAUSE_NS (100 * NS_PER_MS)
+
+/* What each group had committed at the first look, by the word of whoever knew most: a replica that
+ * follows gets there, and a leader that does not leads another history. */
+struct goals {
+    struct {
+        uint64_t group_id;
+        uint64_t commit;
+    } * items;
+    size_t count;
+};
+
+static uint64_t most_committed(const struct view *view, uint64_t group_id)
+{
+    const struct view_replica *leader = view_leader(view, group_id);
+    uint64_t foundation = leader != NULL ? leader->status->foundation : 0;
+    uint64_t commit = 0;
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        if (replica->group_id != group_id || replica->error != 0 ||
+            replica->status->group_id != group_id) {
+            continue;
+        }
+        /* Of a group that is known to be another one, nothing follows for this one. */
+        bool is_other = foundation != 0 && replica->status->foundation != 0 &&
+                        replica->status->foundation != foundation;
+        if (!is_other && replica->status->commit > commit) {
+            commit = replica->status->commit;
+        }
+    }
+    return commit;
+}
+
+static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t group_id)
+{
+    for (size_t i = 0; i < goals->count; i++) {
+        if (goals->items[i].group_id == group_id) {
+            return goals->items[i].commit;
+        }
+    }
+    uint64_t commit = most_committed(view, group_id);
+    goals->items = mem_realloc(goals->items, (goals->count + 1) * sizeof(goals->items[0]));
+    goals->items[goals->count].group_id = group_id;
+    goals->items[goals->count++].commit = commit;
+    return commit;
+}
+
+static bool any_controller_answers(const struct view *view)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->replicas[i].error == 0 && view->replicas[i].status->group_id == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void look_at_group_of(struct ctl *ctl, const char *address, uint64_t each_ns,
+                             struct goals *goals, struct view *view, struct findings *findings)
+{
+    view_around(ctl, address, each_ns, view);
+    if (view->replicas[0].error == 0) {
+        uint64_t group_id = view->replicas[0].group_id;
+        judge_group(view, group_id, goal_of(goals, view, group_id), findings);
+    }
+}
+
+/* CTL_DONE, or said already. */
+static int look_at_all(struct ctl *ctl, uint64_t each_ns, struct goals *goals, struct view *view,
+                       struct findings *findings)
+{
+    ctl->quiet = true; /* where one controller answers, more can be said than that none leads */
+    int code = view_take(ctl, each_ns, VIEW_PLAIN, view);
+    ctl->quiet = false;
+    if (code != CTL_DONE) {
+        view_deinit(view);
+        view_controllers(ctl, each_ns, view);
+        if (!any_controller_answers(view)) {
+            ctl->timeout_ns = SAY_WHY_NS;
+            return ctl_query(ctl, UINT64_MAX, &view->config);
+        }
+    }
+    judge_group(view, 0, goal_of(goals, view, 0), findings);
+    judge_config(view, findings);
+    for (uint32_t i = 0; view->config != NULL && i < view->config->group_count; i++) {
+        const struct config_group *group = &view->config->groups[i];
+        if (!view_may_be_gone(view->config, group)) {
+            judge_group(view, group->id, goal_of(goals, view, group->id), findings);
+        }
+    }
+    return CTL_DONE;
+}
+
+/* Looks until nothing is wrong that may pass, at most for `lag_ns`. */
+static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, struct view *view,
+                     struct findings *findings)
+{
+    const struct timespec pause = {.tv_nsec = (long)HEALTH_PAUSE_NS};
+    uint64_t deadline_ns = clock_now_ns(ctl->clock) + lag_ns;
+    uint64_t each_ns = ctl->timeout_ns < HEALTH_ASK_NS ? ctl->timeout_ns : HEALTH_ASK_NS;
+    struct goals goals = {0};
+    int code;
+    for (;;) {
+        bool may_pass;
+        code = CTL_DONE;
+        *findings = (struct findings){0};
+        if (address != NULL) {
+            look_at_group_of(ctl, address, each_ns, &goals, view, findings);
+        } else {
+            code = look_at_all(ctl, each_ns, &goals, view, findings);
+        }
+        if (code != CTL_DONE || findings_problems(findings, address, &may_pass) == 0 || !may_pass ||
+            clock_now_ns(ctl->clock) >= deadline_ns) {
+            break;
+        }
+        findings_deinit(findings);
+        view_deinit(view);
+        (void)nanosleep(&pause, NULL);
+    }
+    free(goals.items);
+    return code;
+}
+
+/* ---- telling ---- */
+
+/* "group 1, replica 2 (host:port) ..." */
+static void finding_text(const struct finding *finding, char *out, size_t size)
+{
+    char group[48] = "the controllers' group";
+    char replica[ADDRESS_BYTES_MAX + 48] = "";
+    if (finding->group_id == FINDING_OF_ALL) {
+        (void)snprintf(out, size, "%s", finding->text);
+        return;
+    }
+    if (finding->group_id != 0) {
+        (void)snprintf(group, sizeof(group), "group %llu", (unsigned long long)finding->group_id);
+    }
+    if (finding->replica_id != 0) {
+        (void)snprintf(replica, sizeof(replica), ", replica %llu (%s)",
+                       (unsigned long long)finding->replica_id, finding->address);
+    } else if (finding->address[0] != '\0') {
+        (void)snprintf(replica, sizeof(replica), ", %s", finding->address);
+    }
+    (void)snprintf(out, size, "%s%s: %s", group, replica, finding->text);
+}
+
+static json_t *findings_json(const struct findings *findings, const char *address, bool notes)
+{
+    json_t *array = json_array();
+    for (size_t i = 0; i < findings->count; i++) {
+        const struct finding *finding = &findings->items[i];
+        if (finding->is_note == notes && finding_is_of(finding, address)) {
+            json_t *group = finding->group_id == FINDING_OF_ALL
+                                ? json_null()
+                                : json_integer((json_int_t)finding->group_id);
+            (void)json_array_append_new(array,
+                                        json_pack("{s:o, s:I, s:s, s:s}", "group", group, "replica",
+                                                  (json_int_t)finding->replica_id, "address",
+                                                  finding->address, "text", finding->text));
+        }
+    }
+    return array;
+}
+
+/* Problems and notes on standard error; the first problem into `first`. */
+static void tell_findings(const struct ctl *ctl, const struct findings *findings,
+                          const char *address, char *first, size_t first_size)
+{
+    for (size_t i = 0; i < findings->count; i++) {
+        const struct finding *finding = &findings->items[i];
+        char text[FINDING_BYTES_MAX + 256];
+        if (!finding_is_of(finding, address)) {
+            continue;
+        }
+        finding_text(finding, text, sizeof(text));
+        if (finding->is_note) {
+            fprintf(stderr, "note: %s\n", text);
+            continue;
+        }
+        fprintf(stderr, "error: %s: %s\n", ctl->command, text);
+        if (first[0] == '\0') {
+            (void)snprintf(first, first_size, "%s", text);
+        }
+    }
+}
+
+/* When each group's replicas last compared their rows, by the word of its leader: as the elements of `out`, or printed
+ * where that is NULL. */
+static void tell_scrubs(const struct view *view, json_t *out)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        char text[SCRUB_TEXT_BYTES_MAX];
+        if (replica->error != 0 || replica->group_id == 0 ||
+            view_leader(view, replica->group_id) != replica) {
+            continue;
+        }
+        if (out == NULL) {
+            printf("group %llu: %s\n", (unsigned long long)replica->group_id,
+                   scrub_text(&replica->status->scrub, text));
+        } else {
+            json_t *scrub = scrub_json(&replica->status->scrub);
+            (void)json_object_set_new(scrub, "group", json_integer((json_int_t)replica->group_id));
+            (void)json_array_append_new(out, scrub);
+        }
+    }
+}
+
+static int tell(struct ctl *ctl, const char *address, const struct view *view,
+                const struct findings *findings)
+{
+    bool may_pass;
+    bool well = findings_problems(findings, address, &may_pass) == 0;
+    char first[FINDING_BYTES_MAX + 256] = "";
+    (void)fflush(stdout);
+    tell_findings(ctl, findings, address, first, sizeof(first));
+    if (ctl->json) {
+        json_t *json = address != NULL ? view_replica_json(&view->replicas[0]) : json_object();
+        if (!well || address == NULL) {
+            (void)json_object_set_new(json, "outcome", json_string(well ? "done" : "not_done"));
+        }
+        if (!well) {
+            (void)json_object_set_new(json, "message", json_string(first));
+        }
+        (void)json_object_set_new(json, "healthy", json_boolean(well));
+        (void)json_object_set_new(json, "problems", findings_json(findings, address, false));
+        (void)json_object_set_new(json, "notes", findings_json(findings, address, true));
+        json_t *scrubs = json_array();
+        tell_scrubs(view, scrubs);
+        (void)json_object_set_new(json, "scrubs", scrubs);
+        ctl_print_json(json);
+    } else if (well && address != NULL) {
+        const struct msg_status_response *status = view->replicas[0].status;
+        printf("%s: %s, term %llu, applied %llu\n", address, status->role,
+               (unsigned long long)status->term, (unsigned long long)status->applied);
+    } else if (well) {
+        printf("healthy: %zu servers, %u groups\n", view->count, view->config->group_count);
+        tell_scrubs(view, NULL);
+    }
+    return well ? CTL_DONE : CTL_NOT_DONE;
+}
+
+/* The server itself gave no status: that is all there is to say. */
+static int tell_silent(struct ctl *ctl, const struct view_replica *replica)
+{
+    if (replica->error == ERR_WRONG_CLUSTER && ctl->cluster != NULL) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "the server at %s is not of cluster '%s'",
+                        replica->address, ctl->cluster);
+    }
+    return ctl_fail(ctl, replica->error == ERR_WRONG_CLUSTER ? CTL_NOT_DONE : CTL_UNREACHABLE,
+                    "%s: %s", replica->address,
+                    replica->text[0] != '\0' ? replica->text : err_text(replica->error));
+}
+
+static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
+{
+    struct view view = {0};
+    struct findings findings = {0};
+    if (address != NULL && (ctl->controllers == NULL || ctl->controllers[0] == '\0')) {
+        ctl->controllers = address; /* for the connection only */
+    }
+    ctl->asks_one_server = address != NULL;
+    int code = ctl_connect(ctl);
+    if (code == CTL_DONE) {
+        code = look_well(ctl, address, lag_ns, &view, &findings);
+    }
+    if (code == CTL_DONE && address != NULL && view.replicas[0].error != 0) {
+        code = tell_silent(ctl, &view.replicas[0]);
+    } else if (code == CTL_DONE) {
+        code = tell(ctl, address, &view, &findings);
+    }
+    findings_deinit(&findings);
+    view_deinit(&view);
+    return code;
+}
+
+int ctl_health(struct ctl *ctl, int argc, char **argv)
+{
+    uint64_t lag_ns = 2 * NS_PER_S;
+    const struct flag rows[] = {
+        {"lag", FLAG_DURATION, &lag_ns, 0, 3600 * NS_PER_S, false, NULL, "TIME",
+         "How far a replica may be behind its leader, and how long an election may last."},
+    };
+    const struct ctl_spec spec = {
+        .name = "health",
+        .summary = "judge all servers, or one",
+        .usage = "[ADDR]",
+        .details =
+            "Exit code 0 when each replica is a member of its group as the group's leader lists "
+            "it, follows the\nlog, has its data, room on its disk (a tenth, or 10 GiB) and the "
+            "rows that the others have; 1 when\nsomething is wrong, with a line for each that "
+            "names the replica and what to do.\nWith ADDR the same of one server, whose leader "
+            "and peers are asked, too; 6 when it does not answer.\nThat needs no controllers.",
+        .flags = rows,
+        .flag_count = 1,
+        .positional_max = 1,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        if (count > 0 && (parse_address(words[0]) != 0 || strlen(words[0]) >= ADDRESS_BYTES_MAX)) {
+            code = ctl_usage(ctl, "'%s' is not HOST:PORT%s", words[0], address_hint(words[0]));
+        } else {
+            code = judge(ctl, count > 0 ? words[0] : NULL, lag_ns);
+        }
+    }
+    free(words);
+    return code;
+}
