@@ -9,8 +9,8 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
-#include "client/controller_client.h"
-#include "client/router.h"
+#include "client/controller/controller_client.h"
+#include "client/router/router.h"
 #include "client/shardkv.h"
 #include "rpc/rpc.h"
 #include <pthread.h>

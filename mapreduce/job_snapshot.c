@@ -2,7 +2,7 @@
 #include "mapreduce/job_snapshot.h"
 
 #include "base/assert.h"
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/flags/flags.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "client/shardkv.h"
 #include "proto/messages/messages.h"
 #include "rpc/rpc.h"

@@ -2,7 +2,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "monitor/monitor.h"
 #include "raft/replica/storage/damage.h"
 #include "server/recover_command.h"

@@ -36,7 +36,7 @@
 #define CLIENT_CTL_BACKUP_JOURNAL_FILE_H
 
 #include "backup/storage/place.h"
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #define JOURNAL_FOLDER "journal"
 enum { JOURNAL_FORMAT = 1, JOURNAL_BLOCK_BYTES = 1024 * 1024 };

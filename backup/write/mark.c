@@ -2,7 +2,7 @@
 #include "backup/write/mark.h"
 
 #include "base/assert.h"
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 #include "backup/backup.h"
 #include <inttypes.h>
 #include <stdio.h>

@@ -3,7 +3,7 @@
 #ifndef CLIENT_CTL_BACKUP_MARK_H
 #define CLIENT_CTL_BACKUP_MARK_H
 
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 enum mark_kind {
     MARK_POSITIONS, /* where a new watch begins: needs no log entry, but may split a transaction */

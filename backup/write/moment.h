@@ -6,7 +6,7 @@
 #ifndef CLIENT_CTL_BACKUP_MOMENT_H
 #define CLIENT_CTL_BACKUP_MOMENT_H
 
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 #include "backup/files/shard_file.h"
 #include "proto/messages/messages.h"
 #include <semaphore.h>

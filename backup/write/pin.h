@@ -6,7 +6,7 @@
 #ifndef CLIENT_CTL_BACKUP_PIN_H
 #define CLIENT_CTL_BACKUP_PIN_H
 
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 #include "proto/config.h"
 
 /* How many snapshots a command takes before it gives up, if each one is lost. */

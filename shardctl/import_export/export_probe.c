@@ -2,7 +2,7 @@
 #include "shardctl/import_export/export_probe.h"
 
 #include "base/rng.h"
-#include "client/snapshot_protocol.h"
+#include "client/snapshot/snapshot_protocol.h"
 #include "proto/methods.h"
 
 #define PROBE_NS (1500 * NS_PER_MS)

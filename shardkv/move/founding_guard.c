@@ -4,7 +4,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 

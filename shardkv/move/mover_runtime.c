@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/threads/thread.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"

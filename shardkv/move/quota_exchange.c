@@ -3,7 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 

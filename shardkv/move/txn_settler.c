@@ -10,7 +10,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/mutant.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

@@ -1,6 +1,6 @@
 /* The course's shard controller suite, against three real processes. A clerk is one controller
  * client with its own id. */
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "cluster/harness.h"
 #include "lib/suite.h"
 #include "proto/messages/messages.h"

@@ -2,7 +2,7 @@
 #include "sim/cluster.h"
 
 #include "base/assert.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

@@ -11,7 +11,7 @@
 
 #include <cmocka.h>
 
-#include "client/router.h"
+#include "client/router/router.h"
 #include "proto/messages/messages.h"
 #include "proto/shard_hash.h"
 #include <stdio.h>

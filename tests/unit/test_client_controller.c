@@ -5,7 +5,7 @@
 
 #include <cmocka.h>
 
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "lib/keywords.h"
 #include "proto/methods.h"
 #include "unit/fake_cluster.h"

@@ -1,7 +1,7 @@
 /* Instance IDs in requests, in the router, and in watch tokens. */
 #include "unit/router_fixture.h"
 
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 #include "proto/instance_id.h"
 
 static void test_instance_id_appended_equals_the_declared_field(void **state)

@@ -9,7 +9,7 @@
 
 #include "base/clock.h"
 #include "base/rng.h"
-#include "client/scan_merge.h"
+#include "client/scan/scan_merge.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
 #include <string.h>

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "client/scan_range.h"
+#include "client/scan/scan_range.h"
 #include "proto/limits.h"
 #include "proto/shard_hash.h"
 #include <string.h>

@@ -12,7 +12,7 @@
  *
  * Invariant: maybe_executed is never cleared except by a controller's answer under the same
  * sequence that ends the call. */
-#include "client/controller_internal.h"
+#include "client/controller/controller_internal.h"
 
 #include "base/assert.h"
 #include "base/flags/flags.h"

@@ -1,5 +1,5 @@
 /* skv_watch_...: what the program calls. See watch_internal.h. */
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
 #include "proto/shard_hash.h"

@@ -9,7 +9,7 @@
 #ifndef CLIENT_SCAN_MERGE_H
 #define CLIENT_SCAN_MERGE_H
 
-#include "client/scan_range.h"
+#include "client/scan/scan_range.h"
 #include "proto/messages/messages.h"
 
 struct scan_merge;

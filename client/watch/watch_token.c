@@ -17,7 +17,7 @@
  * the same effect (proto/version_floor.h).
  *
  * Thread: room->mutex. */
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #include "base/codec.h"
 #include "base/crc32c.h"

@@ -1,7 +1,7 @@
 /* See cluster_snapshot.h. */
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 
-#include "client/snapshot_protocol.h"
+#include "client/snapshot/snapshot_protocol.h"
 
 #include <stdio.h>
 #include <stdlib.h>

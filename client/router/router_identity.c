@@ -1,5 +1,5 @@
 /* Which cluster and which group instances the router talks to. See router_internal.h. */
-#include "client/router_internal.h"
+#include "client/router/router_internal.h"
 
 #include "base/mutant.h"
 #include <string.h>

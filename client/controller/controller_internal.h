@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/rng.h"
-#include "client/controller_client.h"
+#include "client/controller/controller_client.h"
 #include "rpc/rpc.h"
 #include <pthread.h>
 

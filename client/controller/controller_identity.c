@@ -13,7 +13,7 @@
  * whether the new controllers manage the same cluster (router_identity.c).
  *
  * Thread: any. controller__ functions run with client->mutex held. */
-#include "client/controller_internal.h"
+#include "client/controller/controller_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

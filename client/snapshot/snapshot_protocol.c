@@ -5,7 +5,7 @@
  *     '--------'                    v
  *   a coordinator was missing,    the next attempt, which pauses conflicting writes
  *   or a committed transaction is still prepared */
-#include "client/snapshot_protocol.h"
+#include "client/snapshot/snapshot_protocol.h"
 
 #include "base/containers/array.h"
 #include "base/assert.h"

@@ -1,5 +1,5 @@
 /* See scan_pin.h. */
-#include "client/scan_pin.h"
+#include "client/scan/scan_pin.h"
 
 #include "base/assert.h"
 #include "base/threads/thread.h"

@@ -1,5 +1,5 @@
 /* Commands from submit to completion. See router_internal.h for the whole picture. */
-#include "client/router_internal.h"
+#include "client/router/router_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"

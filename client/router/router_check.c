@@ -1,5 +1,5 @@
 /* Every invariant of router_internal.h, checked from scratch; for tests and the simulator. */
-#include "client/router_internal.h"
+#include "client/router/router_internal.h"
 
 #include "base/assert.h"
 

@@ -3,7 +3,7 @@
 #ifndef CLIENT_SCAN_PIN_H
 #define CLIENT_SCAN_PIN_H
 
-#include "client/cluster_snapshot.h"
+#include "client/snapshot/cluster_snapshot.h"
 
 struct scan_pin;
 

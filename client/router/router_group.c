@@ -9,7 +9,7 @@
  * idle path has the least latency; otherwise when a slot is free and the block is full. What
  * arrives meanwhile waits in the queue, so the busier the path the larger the blocks, with no
  * timer. */
-#include "client/router_internal.h"
+#include "client/router/router_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"

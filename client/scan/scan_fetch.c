@@ -1,5 +1,5 @@
 /* What the merge asks, and what becomes of the answers. */
-#include "client/scan_merge_internal.h"
+#include "client/scan/scan_merge_internal.h"
 
 #include "base/assert.h"
 #include "base/clock.h"

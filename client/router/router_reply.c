@@ -3,7 +3,7 @@
  * The one rule behind all of it: an attempt that ended without an answer leaves maybe_executed
  * behind, and from then on only an answer to this very command (same client id, same sequence)
  * decides; 'not executed' said about a later attempt says nothing about an earlier one. */
-#include "client/router_internal.h"
+#include "client/router/router_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"

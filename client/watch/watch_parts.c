@@ -1,6 +1,6 @@
 /* The parts of a watch, and what becomes of them by what servers say. See watch_internal.h.
  * Thread: any, with room->mutex. */
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -1,5 +1,5 @@
 /* The heap of lanes by their next rows, and the queue of those that want a fetch. */
-#include "client/scan_merge_internal.h"
+#include "client/scan/scan_merge_internal.h"
 
 /* ---- order ---- */
 

@@ -22,7 +22,7 @@
 #define CLIENT_ROUTER_INTERNAL_H
 
 #include "base/rng.h"
-#include "client/router.h"
+#include "client/router/router.h"
 #include "client/timers.h"
 #include "proto/messages/messages.h"
 

@@ -1,5 +1,5 @@
 /* Life of a merge, and the rows it gives: see scan_merge_internal.h. */
-#include "client/scan_merge_internal.h"
+#include "client/scan/scan_merge_internal.h"
 
 #include "base/mutant.h"
 #include "proto/limits.h"

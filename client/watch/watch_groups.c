@@ -1,7 +1,7 @@
 /* Streams to the groups' leaders, one a group for all watches of the client. See watch_internal.h.
  *
  * A stream that ends puts its parts back to wait, whatever the reason: they ask again, and go on where they were. */
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"

@@ -23,7 +23,7 @@
 #ifndef CLIENT_SCAN_MERGE_INTERNAL_H
 #define CLIENT_SCAN_MERGE_INTERNAL_H
 
-#include "client/scan_merge.h"
+#include "client/scan/scan_merge.h"
 
 struct piece {
     struct piece *next;

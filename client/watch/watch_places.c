@@ -1,6 +1,6 @@
 /* Where a watch of all keys stands, shard by shard: for those who write every change down (client/ctl/backup/follow.c).
  * See watch_internal.h. Thread: any, without the mutex. */
-#include "client/watch_internal.h"
+#include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
 #include <stdlib.h>

@@ -4,7 +4,7 @@
  * values while no write is paused. The snapshot protocol then brings only the rows that changed.
  *
  * Thread: any of the application's; never a thread of the library. */
-#include "client/snapshot_protocol.h"
+#include "client/snapshot/snapshot_protocol.h"
 
 #include <stdlib.h>
 

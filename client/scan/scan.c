@@ -4,8 +4,8 @@
  * scan->mutex. A row that the user has is in memory that only the user's next call frees. Each question
  * under way has a reference, so that closing need not wait for it. */
 #include "client/client_internal.h"
-#include "client/scan_merge.h"
-#include "client/scan_pin.h"
+#include "client/scan/scan_merge.h"
+#include "client/scan/scan_pin.h"
 
 #include "base/assert.h"
 #include "proto/methods.h"

@@ -10,7 +10,7 @@
  * A controller that is cut off from its peers keeps a stream open and says nothing. So a silent
  * stream is checked: a linearizable query goes to the leader, and when it knows a newer config the
  * stream is cancelled and opened there. */
-#include "client/controller_internal.h"
+#include "client/controller/controller_internal.h"
 
 #include "base/assert.h"
 #include "base/log.h"
