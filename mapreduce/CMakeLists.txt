@@ -1,11 +1,10 @@
 # Jobs and the files between map and reduce, for the worker and for shardctl.
-skv_room(NAME mapreduce EXCEPT "^(apps/|find|input|program|run[.]|share|slot|task|worker)" USES backup client base
+skv_room(NAME mapreduce EXCEPT "^(apps|worker)/" USES backup client base
     LIBRARIES PkgConfig::XXHASH)
 target_link_libraries(mapreduce PUBLIC PkgConfig::JANSSON)  # job.h has its types
 
-skv_binary(NAME shardkv-worker
-    SOURCES find.c input.c program.c program_careful.c program_process.c run.c share.c slot.c task.c task_commit.c task_files.c
-            task_map.c task_reduce.c task_runs.c worker.c
+file(GLOB worker_sources CONFIGURE_DEPENDS worker/*.c)
+skv_binary(NAME shardkv-worker SOURCES ${worker_sources}
     USES mapreduce backup formats client rpc proto base LIBRARIES PkgConfig::JANSSON ${CMAKE_DL_LIBS})
 
 # Applications lie in a folder that shardctl finds from its own, in the build as when installed.

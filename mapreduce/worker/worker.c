@@ -3,8 +3,8 @@
 #include "base/flags/flags.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
-#include "mapreduce/share.h"
-#include "mapreduce/slot.h"
+#include "mapreduce/worker/share.h"
+#include "mapreduce/worker/slot.h"
 
 #include <errno.h>
 #include <signal.h>

@@ -1,5 +1,5 @@
 /* See task.h: what all phases share. */
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 #include "base/assert.h"
 #include "base/clock.h"

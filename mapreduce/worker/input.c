@@ -1,6 +1,6 @@
 /* See task.h: the rows of a map task's input. Lines belong to the piece of a file in which they begin. The rows of a
  * cluster are read shard by shard, from the job's snapshot (job_snapshot.h). */
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 #include "base/codec.h"
 #include "base/threads/thread.h"

@@ -1,8 +1,8 @@
 /* See program_careful.h. A piece of input and the output of the run under way are in files without a name, so both may
  * be of any size. */
-#include "mapreduce/program_careful.h"
+#include "mapreduce/worker/program_careful.h"
 
-#include "mapreduce/program.h"
+#include "mapreduce/worker/program.h"
 
 #include <errno.h>
 #include <stdlib.h>

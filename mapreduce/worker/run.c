@@ -1,5 +1,5 @@
 /* See slot.h: the task's process, from the order to what came of it. */
-#include "mapreduce/slot.h"
+#include "mapreduce/worker/slot.h"
 
 #include "base/clock.h"
 

@@ -1,5 +1,5 @@
 /* See share.h. */
-#include "mapreduce/share.h"
+#include "mapreduce/worker/share.h"
 
 #include "base/clock.h"
 #include "base/codec.h"

@@ -1,12 +1,12 @@
 /* See task.h: sorted runs, which stay with the worker that made them. A reduce task opens those of its own worker, and
  * copies its part of the others (mapreduce/share.h) into files without a name, which are gone with the process. */
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 #include "base/clock.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "mapreduce/runs.h"
-#include "mapreduce/share.h"
+#include "mapreduce/worker/share.h"
 #include "rpc/rpc.h"
 
 #include <errno.h>

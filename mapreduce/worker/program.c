@@ -1,8 +1,8 @@
 /* See program.h: rows as lines, and back. */
-#include "mapreduce/program.h"
+#include "mapreduce/worker/program.h"
 
 #include "formats/jsonl.h"
-#include "mapreduce/program_careful.h"
+#include "mapreduce/worker/program_careful.h"
 
 #include <string.h>
 

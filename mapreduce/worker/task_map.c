@@ -1,5 +1,5 @@
 /* See task.h: input rows through the user's map, and what it emits into sorted runs. */
-#include "mapreduce/program.h"
+#include "mapreduce/worker/program.h"
 
 #include "mapreduce/groups.h"
 #include "mapreduce/runs.h"

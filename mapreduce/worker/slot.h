@@ -14,7 +14,7 @@
 #include "client/shardkv.h"
 #include "mapreduce/folder.h"
 #include "mapreduce/job.h"
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <sys/types.h>

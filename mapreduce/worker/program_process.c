@@ -1,6 +1,6 @@
 /* See program.h: one run of a program, from start to end. The caller's thread writes what it reads, another one reads
  * what it writes, so neither waits for the other; a third one ends what hangs. */
-#include "mapreduce/program.h"
+#include "mapreduce/worker/program.h"
 
 #include "base/clock.h"
 #include "base/threads/thread.h"

@@ -4,7 +4,7 @@
  * comes second finds the folder with the job's id in .job, and is done, too.
  *
  * Rows: each part's are put, one task a part. They always come to the same, whoever puts them. */
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 #include "base/codec.h"
 

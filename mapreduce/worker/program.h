@@ -11,7 +11,7 @@
 #ifndef MAPREDUCE_PROGRAM_H
 #define MAPREDUCE_PROGRAM_H
 
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 struct program;
 typedef void (*program_feed_fn)(void *context, struct program *program);

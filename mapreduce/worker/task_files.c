@@ -1,6 +1,6 @@
 /* See task.h: files that other workers read, in the job's folder or in the cluster. What is on its way to the cluster
  * or from there is in a file without a name, which is gone with the process. */
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 #include "mapreduce/files.h"
 

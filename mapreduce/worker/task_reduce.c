@@ -1,5 +1,5 @@
 /* See task.h: merges one part of all runs, and writes what the user's reduce makes of each key. */
-#include "mapreduce/program.h"
+#include "mapreduce/worker/program.h"
 
 #include "base/codec.h"
 #include "formats/jsonl.h"

@@ -2,7 +2,7 @@
 #ifndef MAPREDUCE_PROGRAM_CAREFUL_H
 #define MAPREDUCE_PROGRAM_CAREFUL_H
 
-#include "mapreduce/task.h"
+#include "mapreduce/worker/task.h"
 
 struct careful;
 /* `take` gets the lines of runs that have ended well, on the caller's thread, while a function below runs. gives */

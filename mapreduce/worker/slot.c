@@ -1,5 +1,5 @@
 /* See slot.h: a slot's life, and what becomes of a task when its process has ended. */
-#include "mapreduce/slot.h"
+#include "mapreduce/worker/slot.h"
 
 #include "base/clock.h"
 #include "base/log.h"

@@ -1,5 +1,5 @@
 /* See slot.h: which task is next. */
-#include "mapreduce/slot.h"
+#include "mapreduce/worker/slot.h"
 
 #include "base/clock.h"
 #include "base/log.h"
