@@ -60,7 +60,7 @@ endfunction()
 
 function(skv_test)
     cmake_parse_arguments(T "UNLISTED" "NAME;TIMEOUT" "SOURCES;USES;LIBRARIES;LABELS;ARGS" ${ARGN})
-    add_executable(${T_NAME} ${T_SOURCES} ${PROJECT_SOURCE_DIR}/tests/lib/unit_select.c)
+    add_executable(${T_NAME} ${T_SOURCES} ${PROJECT_SOURCE_DIR}/tests/support/unit_select.c)
     set_target_properties(${T_NAME} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
     skv__uses(${T_NAME} PRIVATE ${T_USES})
     target_link_libraries(${T_NAME} PRIVATE ${T_LIBRARIES} PkgConfig::CMOCKA)

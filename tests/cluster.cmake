@@ -1,8 +1,8 @@
 # Tests of whole clusters of real processes. They start the programs of SHARDKV_RELEASE_DIR on loopback.
 function(skv_cluster_suite name)
     cmake_parse_arguments(S "" "TIMEOUT" "SOURCES;USES;TESTS" ${ARGN})
-    add_executable(${name}_suite ${S_SOURCES} cluster/harness.c cluster/harness_net.c
-        cluster/harness_status.c lib/ports.c lib/suite.c)
+    add_executable(${name}_suite ${S_SOURCES} support/cluster/harness.c support/cluster/harness_net.c
+        support/cluster/harness_status.c support/ports.c support/suite.c)
     set_target_properties(${name}_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
     target_include_directories(${name}_suite PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
     target_link_libraries(${name}_suite PRIVATE ${S_USES} PkgConfig::JANSSON Threads::Threads)
@@ -17,12 +17,12 @@ skv_cluster_suite(ctrler SOURCES cluster/ctrler_suite.c USES client rpc proto ba
     TESTS LeaveJoin HistoricalQueries Move ConcurrentLeaveJoin MinimalTransfer MinimalTransferAfterLeave MinimalAgain
           MultiLeaveJoin MultiConcurrentLeaveJoin MultiMinimalTransfer AgreeConfig)
 
-skv_cluster_suite(cluster SOURCES cluster/process_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 900
+skv_cluster_suite(cluster SOURCES cluster/process_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 900
     TESTS MillionKeysSurviveKillOfAll JoinsAndLeavesWithKills IdleReplicaIsSmall GroupOutlivesItsFounders PythonClient)
 # Threads that have to wait for a processor are woken more often.
 set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 
-skv_cluster_suite(controllers SOURCES cluster/controllers_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 240
+skv_cluster_suite(controllers SOURCES cluster/controllers_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
     TESTS RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
 
 skv_cluster_suite(across SOURCES cluster/across_suite.c USES client rpc proto base TIMEOUT 400
@@ -30,7 +30,7 @@ skv_cluster_suite(across SOURCES cluster/across_suite.c USES client rpc proto ba
 
 # deploy/rolling.sh, from the first release's programs to these where the history has it.
 # NobodyNotices, for measuring, is the first half of ForwardAndBack.
-skv_cluster_suite(rolling SOURCES cluster/rolling_suite.c cluster/append_load.c cluster/disk_probe.c
+skv_cluster_suite(rolling SOURCES cluster/rolling_suite.c support/cluster/append_load.c support/cluster/disk_probe.c
     USES client rpc proto base TIMEOUT 600
     TESTS ForwardAndBack StopsAtTheFirstTrouble)
 set_property(TEST rolling.ForwardAndBack APPEND PROPERTY
@@ -38,5 +38,5 @@ set_property(TEST rolling.ForwardAndBack APPEND PROPERTY
 set_property(TEST rolling.ForwardAndBack PROPERTY SKIP_RETURN_CODE 77)
 set_property(TEST rolling.ForwardAndBack PROPERTY FIXTURES_REQUIRED ReleasePrograms)
 
-skv_cluster_suite(addresses SOURCES cluster/addresses_suite.c cluster/append_load.c USES client rpc proto base
+skv_cluster_suite(addresses SOURCES cluster/addresses_suite.c support/cluster/append_load.c USES client rpc proto base
     TIMEOUT 300 TESTS ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)

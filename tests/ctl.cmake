@@ -8,7 +8,7 @@ skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/
     ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 240
     TESTS ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth ShardIsServedWhileItsNewGroupIsDead
           DryRunShowsWhatTheChangeDoes)
-skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 240
+skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
     TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
 skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
     ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
@@ -41,8 +41,8 @@ foreach(test files chain journal points s3 spread)
     skv_test(NAME test_backup_${test} SOURCES unit/test_backup_${test}.c ${ctl_backup_files} USES client proto base
         LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client TIMEOUT 60)
 endforeach()
-skv_test(NAME test_ctl_backup SOURCES unit/test_ctl_backup.c unit/ctl_run.c unit/fake_cluster.c ${ctl_backup_files}
+skv_test(NAME test_ctl_backup SOURCES unit/test_ctl_backup.c unit/ctl_run.c support/fake_cluster.c ${ctl_backup_files}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client ARGS $<TARGET_FILE:shardctl-bin> TIMEOUT 120)
 add_dependencies(test_ctl_backup shardctl-bin)
-skv_cluster_suite(top SOURCES cluster/top_suite.c cluster/append_load.c USES client rpc proto base TIMEOUT 180
+skv_cluster_suite(top SOURCES cluster/top_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 180
     TESTS CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)

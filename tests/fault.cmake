@@ -13,7 +13,7 @@ skv_cluster_suite(fault
             fault/fault_kill.c fault/fault_admins.c fault/fault_moves.c fault/ballast.c fault/fault_net.c fault/fault_members.c
             fault/fault_disk.c fault/fault_disk_loss.c fault/fault_disk_damage.c fault/fault_disk_sums.c fault/fault_disk_lag.c
             fault/fault_disk_clock.c fault/fault_disk_full.c fault/fault_machine.c
-            fault/cuts.c fault/fault_proxy.c fault/proxy.c fault/socket_owner.c cluster/append_load.c
+            fault/cuts.c fault/fault_proxy.c fault/proxy.c fault/socket_owner.c support/cluster/append_load.c
     USES client rpc proto base TIMEOUT 300 TESTS ${fault_tests})
 target_link_libraries(fault_suite PRIVATE test-lin test-shim) # the latter: fault-disk.cmake
 foreach(test ${fault_tests})

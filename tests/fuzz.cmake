@@ -39,7 +39,7 @@ function(skv_fuzz)
 endfunction()
 
 # How many mutations: a few seconds under gcc's address sanitizer.
-skv_fuzz(NAME messages SOURCES unit/message_cases.c USES proto MUTATIONS 100000)
+skv_fuzz(NAME messages SOURCES support/message_cases.c USES proto MUTATIONS 100000)
 skv_fuzz(NAME blocks USES proto MUTATIONS 200000)
 skv_fuzz(NAME core SOURCES fuzz/core_host.c USES raft/core MUTATIONS 4000)
 skv_fuzz(NAME wal USES raft/core raft/wal LIBRARIES test-fake-vfs MUTATIONS 4000)
@@ -47,7 +47,7 @@ skv_fuzz(NAME peer USES raft/core raft/node MUTATIONS 200000)
 skv_fuzz(NAME config USES shardctrler MUTATIONS 12000)
 skv_fuzz(NAME words SOURCES ${CMAKE_SOURCE_DIR}/formats/encoding.c ${CMAKE_SOURCE_DIR}/formats/jsonl.c
     USES client proto LIBRARIES test-lin PkgConfig::JANSSON MUTATIONS 200000)
-skv_fuzz(NAME kv SOURCES lib/fake_store.c USES shardkv proto LIBRARIES test-fake-vfs MUTATIONS 6000)
+skv_fuzz(NAME kv SOURCES support/fake_store.c USES shardkv proto LIBRARIES test-fake-vfs MUTATIONS 6000)
 skv_fuzz(NAME snapshot USES raft/node raft/core LIBRARIES test-fake-vfs MUTATIONS 20000)
 skv_fuzz(NAME replica USES raft/node raft/core proto LIBRARIES test-node-harness MUTATIONS 4000)
 # The services over a host of their own: the linker puts it in the place of the node, of rpc and of the worker's thread.
@@ -56,7 +56,7 @@ set(service_wraps rpc_call_caller rpc_stream_caller node_propose node_read node_
     rpc_stream_send rpc_stream_finish rpc_stream_cancel rpc_stream_resume rpc_stream_rest rpc_stream_ref rpc_stream_unref
     rpc_stream_set_user rpc_stream_user rpc_stream_peer)
 list(TRANSFORM service_wraps PREPEND "-Wl,--wrap=")
-skv_fuzz(NAME service SOURCES fuzz/service_host.c lib/fake_store.c
+skv_fuzz(NAME service SOURCES fuzz/service_host.c support/fake_store.c
     USES shardkv shardctrler raft/node raft/core proto rpc LIBRARIES test-fake-vfs ${service_wraps} MUTATIONS 6000)
 # The controllers' service over the same host: what it answers, and what it writes to the log.
 skv_test(NAME test_controller_plan SOURCES unit/test_controller_plan.c fuzz/service_host.c

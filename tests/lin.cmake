@@ -1,16 +1,16 @@
 # The linearizability checker (docs/TESTING.md, "Histories and the checker"): a library for tests (test-lin), the program
 # bin/lincheck, and their tests.
-add_library(test-lin STATIC lin/check.c lin/history.c lin/history_build.c lin/history_json.c lin/map.c lin/memo.c
-    lin/model.c lin/reading.c lin/report.c lin/report_svg.c lin/search.c lin/search_prepare.c lin/shrink.c)
+add_library(test-lin STATIC support/lin/check.c support/lin/history.c support/lin/history_build.c support/lin/history_json.c support/lin/map.c support/lin/memo.c
+    support/lin/model.c support/lin/reading.c support/lin/report.c support/lin/report_svg.c support/lin/search.c support/lin/search_prepare.c support/lin/shrink.c)
 target_include_directories(test-lin PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-lin PUBLIC base PRIVATE PkgConfig::JANSSON)
-add_library(test-lin-generate STATIC lin/generate.c lin/mutate.c)
+add_library(test-lin-generate STATIC support/lin/generate/generate.c support/lin/generate/mutate.c)
 target_link_libraries(test-lin-generate PUBLIC test-lin)
 
-add_executable(lincheck lin/main.c)
+add_executable(lincheck support/lin/main.c)
 set_target_properties(lincheck PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 target_link_libraries(lincheck PRIVATE test-lin)
-add_executable(lin_generate lin/generate_main.c)
+add_executable(lin_generate support/lin/generate/generate_main.c)
 set_target_properties(lin_generate PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 target_link_libraries(lin_generate PRIVATE test-lin-generate)
 
@@ -25,7 +25,7 @@ skv_test(NAME test_lin_report SOURCES unit/test_lin_report.c USES base LIBRARIES
     LABELS unit lin TIMEOUT 60)
 
 # The programs themselves, of the release build: what is promised of time and memory is promised of that one.
-add_executable(lin_suite lin/suite.c lib/suite.c)
+add_executable(lin_suite unit/lin/suite.c support/suite.c)
 set_target_properties(lin_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_include_directories(lin_suite PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(lin_suite PRIVATE base)

@@ -1,8 +1,8 @@
 # Disks that lie or come back empty, and clients of the first release, with real processes.
-add_executable(lose_row cluster/lose_row.c)
+add_executable(lose_row support/cluster/lose_row.c)
 set_target_properties(lose_row PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_link_libraries(lose_row PRIVATE RocksDB::rocksdb-shared)
-add_library(stall-sync SHARED cluster/stall_sync.c)
+add_library(stall-sync SHARED support/cluster/stall_sync.c)
 set_target_properties(stall-sync PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_compile_options(stall-sync PRIVATE -fno-sanitize=all -fvisibility=default)
 target_link_options(stall-sync PRIVATE -fno-sanitize=all)

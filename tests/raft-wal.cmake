@@ -1,5 +1,5 @@
 # Tests of raft/wal, and the fake disk that they and the simulator share (target test-fake-vfs).
-add_library(test-fake-vfs STATIC lib/fake_vfs.c lib/fake_vfs_admin.c lib/fake_vfs_node.c)
+add_library(test-fake-vfs STATIC support/fake_vfs.c support/fake_vfs_admin.c support/fake_vfs_node.c)
 target_include_directories(test-fake-vfs PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-fake-vfs PUBLIC base)
 

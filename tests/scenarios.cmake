@@ -61,7 +61,7 @@ function(scenario number form name text)
     set(own "")
     if(command)
         set(own ${test})
-        add_test(NAME ${test} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lib/run_each.sh ${command})
+        add_test(NAME ${test} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/run_each.sh ${command})
         set_tests_properties(${test} PROPERTIES LABELS "${labels}" TIMEOUT ${timeout} SKIP_RETURN_CODE 77 ENVIRONMENT
             "SHARDKV_BIN_DIR=${SHARDKV_RELEASE_DIR}/bin;SHARDKV_SOURCE_DIR=${CMAKE_SOURCE_DIR}")
     endif()

@@ -1,5 +1,5 @@
 # Tests of shardkv. The store in memory and the words for commands are shared with the simulator of whole clusters.
-add_library(test-kv-harness STATIC lib/fake_store.c unit/kv_fixture.c)
+add_library(test-kv-harness STATIC support/fake_store.c unit/kv_fixture.c)
 target_include_directories(test-kv-harness PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-kv-harness PUBLIC shardkv base test-fake-vfs PkgConfig::CMOCKA)
 

@@ -8,7 +8,7 @@ add_executable(sim_suite
     sim/suite_shardkv_changes.c sim/suite_moves.c sim/suite_jobs.c sim/job_test.c sim/suite_hand_over.c sim/suite_controllers.c ${CMAKE_SOURCE_DIR}/shardctl/config/config_plan.c
     sim/suite_replicas.c sim/suite_members.c sim/suite_rare.c sim/suite_expiry.c sim/suite_fill.c sim/suite_scrub.c sim/suite_watch.c sim/suite_swarm.c sim/storm_faults.c sim/storm_members.c sim/suite_across.c
     sim/suite_clock.c sim/suite_watch_history.c
-    lib/fake_store.c)
+    support/fake_store.c)
 set_target_properties(sim_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_include_directories(sim_suite PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(sim_suite PRIVATE shardkv shardctrler client raft-node raft-wal raft-core proto base

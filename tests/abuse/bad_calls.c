@@ -2,7 +2,7 @@
 #include "abuse/abuse.h"
 #include "abuse/http.h"
 #include "abuse/scene.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/methods.h"
 #include <stdio.h>
 #include <string.h>

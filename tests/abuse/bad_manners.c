@@ -6,7 +6,7 @@
 #include "abuse/scene.h"
 #include "base/clock.h"
 #include "client/shardkv.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"

@@ -4,7 +4,7 @@
 #include "abuse/abuse.h"
 #include "abuse/scene.h"
 #include "base/clock.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

@@ -2,8 +2,8 @@
  * PROTOCOL-HTTP2 document. */
 #include "abuse/http.h"
 
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>

@@ -2,7 +2,7 @@
 #include "abuse/pusher.h"
 
 #include "abuse/http.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

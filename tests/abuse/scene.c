@@ -3,7 +3,7 @@
 
 #include "base/clock.h"
 #include "client/shardkv.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"

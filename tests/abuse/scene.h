@@ -6,7 +6,7 @@
 #ifndef TESTS_ABUSE_SCENE_H
 #define TESTS_ABUSE_SCENE_H
 
-#include "cluster/harness.h"
+#include "support/cluster/harness.h"
 
 enum {
     /* What a victim may hold beyond what it held before, during and after the abuse. The first is

@@ -16,7 +16,7 @@ import threading
 import time
 
 ROOT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..")
-sys.path[:0] = [os.path.join(ROOT, "tests", "python"), os.path.join(ROOT, "client", "python")]
+sys.path[:0] = [os.path.join(ROOT, "tests", "support", "python"), os.path.join(ROOT, "client", "python")]
 harness = importlib.import_module("cluster")
 shardkv = importlib.import_module("shardkv")
 

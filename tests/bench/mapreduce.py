@@ -17,7 +17,7 @@ import sys
 import time
 
 SOURCE = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(SOURCE, "tests", "python"))
+sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
 from cluster import Cluster  # noqa: E402  (found a moment ago)
 

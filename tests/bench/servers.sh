@@ -83,7 +83,7 @@ servers_rest() {
     done
 }
 
-take_port() { port=$("$root/tests/lib/ports.py" 1); }
+take_port() { port=$("$root/tests/support/ports.py" 1); }
 
 # ---- etcd --------------------------------------------------------------------------------------------------------
 

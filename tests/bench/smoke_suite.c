@@ -1,7 +1,7 @@
 /* shardkv-bench against a small cluster of real processes: two seconds of work each way, and what
  * it says of them. */
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <stdio.h>
 #include <stdlib.h>

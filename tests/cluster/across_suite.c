@@ -3,8 +3,8 @@
  * end, all accounts together hold what they held at first. */
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <pthread.h>
 #include <signal.h>

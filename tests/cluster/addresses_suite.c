@@ -1,8 +1,8 @@
 /* Where replicas are: some move to another address with their data, while clients go on; and a
  * cluster that speaks IPv6 alone. */
-#include "cluster/append_load.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <stdarg.h>
 #include <stdio.h>

@@ -3,8 +3,8 @@
 # move and a leader that dies in between. Everything is destroyed, and a new cluster with another number of groups and
 # shards is given the rows back, row by row.
 #   backup_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=servers.sh
-. "$(dirname "$0")/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+. "$(dirname "$0")/../support/cluster/servers.sh"
 
 start_controller() { start "$1" "$bin/shardctrler" --id 1 --peers "1=$2" --shards "$3"; }
 start_replica() { # NAME GROUP ID ADDRESSES [FLAG...]

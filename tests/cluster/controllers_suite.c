@@ -1,8 +1,8 @@
 /* The night when the controllers are gone, on real processes and through shardctl, while clients that
  * were open before go on appending. */
-#include "cluster/append_load.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <stdio.h>
 #include <stdlib.h>

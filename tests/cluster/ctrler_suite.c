@@ -1,8 +1,8 @@
 /* The course's shard controller suite, against three real processes. A clerk is one controller
  * client with its own id. */
 #include "client/controller/controller_client.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

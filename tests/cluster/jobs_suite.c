@@ -2,9 +2,9 @@
  * stands, changes his mind, and waits for the rest. */
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "cluster/append_load.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/shard_hash.h"
 #include <glob.h>

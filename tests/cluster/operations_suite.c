@@ -2,8 +2,8 @@
  * be told the same, and leave the same behind. */
 #include "base/clock.h"
 #include "client/shardkv.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

@@ -2,9 +2,9 @@
  * joins and leaves under a writer with random kills, an idle cluster's memory and processor time. */
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "cluster/append_load.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include "proto/shard_hash.h"
 #include <pthread.h>
 #include <sched.h>

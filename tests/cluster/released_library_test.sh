@@ -2,8 +2,8 @@
 # Applications written for each release, and compiled with that release's shardkv.h, work with the current library and servers.
 #   released_library_test.sh BIN_DIR SOURCE_DIR
 released=$2/tests/released
-# shellcheck source-path=SCRIPTDIR source=servers.sh
-. "$(dirname "$0")/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+. "$(dirname "$0")/../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=library SHARDKV_CONTROLLERS
 library=$bin/../lib/libshardkv.so.0

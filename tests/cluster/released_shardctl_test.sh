@@ -3,8 +3,8 @@
 #   released_shardctl_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
 [ -x "${SHARDKV_OLD_BIN_DIR:-}/shardctl" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
-# shellcheck source-path=SCRIPTDIR source=servers.sh
-. "$(dirname "$0")/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+. "$(dirname "$0")/../support/cluster/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR/shardctl
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=old SHARDKV_CONTROLLERS

@@ -12,7 +12,7 @@ if [ "${2:-}" != inside ]; then
 fi
 ip link set lo up
 here=$(dirname "$0")
-. "$here/servers.sh"
+. "$here/../support/cluster/servers.sh"
 export SHARDKV_CLUSTER=released SHARDKV_CONTROLLERS=127.0.0.1:27001
 
 servers() { # BIN_DIR

@@ -4,10 +4,10 @@
  * The cluster runs the programs of $SHARDKV_BIN_DIR before and after, with other flags after;
  * $SHARDKV_OLD_BIN_DIR names those of an older version to begin with. */
 #include "client/shardkv.h"
-#include "cluster/append_load.h"
-#include "cluster/disk_probe.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/disk_probe.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>

@@ -3,8 +3,8 @@
 #include "base/rng.h"
 #include "formats/jsonl.h"
 #include "client/shardkv.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

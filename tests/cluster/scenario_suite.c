@@ -3,10 +3,10 @@
  * none, with a torn log, before its replay has caught up, or after a move it slept through. */
 #include "base/bytes.h"
 #include "client/shardkv.h"
-#include "cluster/harness.h"
-#include "cluster/harness_net.h"
+#include "support/cluster/harness.h"
+#include "support/cluster/harness_net.h"
 #include "fault/shim_use.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/config.h"
 #include "proto/messages/messages.h"
 

@@ -2,8 +2,8 @@
  * shards move, what administrators do and are told. */
 #include "base/clock.h"
 #include "formats/jsonl.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

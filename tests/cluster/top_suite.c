@@ -1,7 +1,7 @@
 /* `shardctl top` beside a cluster that works: what it counts, and that it goes on when servers go. */
-#include "cluster/append_load.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/append_load.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <poll.h>
 #include <pthread.h>

@@ -3,7 +3,7 @@
 #   upgrade_test.sh BIN_DIR
 # SHARDKV_OLD_BIN_DIR names the programs of the release. 77: they are not there.
 [ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ] || { echo "SKIP: SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"; exit 77; }
-. "$(dirname "$0")/servers.sh"
+. "$(dirname "$0")/../support/cluster/servers.sh"
 old=$SHARDKV_OLD_BIN_DIR
 group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)

@@ -6,8 +6,8 @@ old=$2
     echo "SKIP: the programs of 0.2.0 are not in $old"
     exit 77
 }
-# shellcheck source-path=SCRIPTDIR source=servers.sh
-. "$(dirname "$0")/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+. "$(dirname "$0")/../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=floor SHARDKV_CONTROLLERS
 

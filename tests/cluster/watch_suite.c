@@ -3,8 +3,8 @@
  * twice or comes out of order is seen at once. */
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "cluster/harness.h"
-#include "lib/suite.h"
+#include "support/cluster/harness.h"
+#include "support/suite.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

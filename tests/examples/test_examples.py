@@ -17,7 +17,7 @@ import unittest
 from collections import Counter
 
 BUILD, SOURCE, COMPILER = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2]), sys.argv[3]
-sys.path.insert(0, os.path.join(SOURCE, "tests", "python"))
+sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
 from cluster import Cluster, wait_until  # noqa: E402  (found a moment ago)
 

@@ -16,7 +16,7 @@
  * in the first part, another work that makes such calls is tried in its place. */
 #include "fault/crash_points.h"
 #include "base/assert.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 
 #include <signal.h>
 #include <stdio.h>

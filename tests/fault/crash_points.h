@@ -4,7 +4,7 @@
 #define TESTS_FAULT_CRASH_POINTS_H
 
 #include "base/rng.h"
-#include "cluster/harness.h"
+#include "support/cluster/harness.h"
 #include "fault/shim_use.h"
 
 #include <stdbool.h>

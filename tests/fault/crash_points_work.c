@@ -3,7 +3,7 @@
 #include "fault/crash_points.h"
 
 #include "client/shardkv.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 
 #include <signal.h>

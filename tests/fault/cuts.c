@@ -1,7 +1,7 @@
 /* See cuts.h. */
 #include "fault/cuts.h"
 
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include <stdio.h>
 
 enum { MEMBERS_MAX = 16 };

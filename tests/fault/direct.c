@@ -5,7 +5,7 @@
 
 #include "base/clock.h"
 #include "base/rng.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"

@@ -4,7 +4,7 @@
 #ifndef TESTS_FAULT_DIRECT_H
 #define TESTS_FAULT_DIRECT_H
 
-#include "lin/history.h"
+#include "support/lin/history.h"
 
 enum { DIRECT_ADDRESS_BYTES = 32 };
 

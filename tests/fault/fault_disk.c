@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "client/shardkv.h"
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include "fault/members.h"
 #include "proto/messages/messages.h"
 

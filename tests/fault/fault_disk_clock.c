@@ -10,7 +10,7 @@
 
 #include "base/assert.h"
 #include "client/shardkv.h"
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 

@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "client/shardkv.h"
-#include "cluster/append_load.h"
+#include "support/cluster/append_load.h"
 #include "proto/messages/messages.h"
 
 #include <signal.h>

@@ -1,5 +1,5 @@
 /* J1, J2: processes that are killed and stopped. */
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include "fault/fault_test.h"
 
 #include <signal.h>

@@ -2,7 +2,7 @@
  * back. */
 #include "fault/members.h"
 
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* J13: connections are reset in the middle of calls, go silent, and are slow: a retry is never a
  * second execution. */
-#include "cluster/append_load.h"
+#include "support/cluster/append_load.h"
 #include "fault/fault_test.h"
 #include "fault/proxy.h"
 

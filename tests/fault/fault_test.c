@@ -1,7 +1,7 @@
 /* See fault_test.h. */
 #include "fault/fault_test.h"
 
-#include "cluster/harness_net.h"
+#include "support/cluster/harness_net.h"
 #include <assert.h>
 #include <signal.h>
 #include <stdio.h>

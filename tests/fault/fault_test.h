@@ -23,9 +23,9 @@
 #define TESTS_FAULT_FAULT_TEST_H
 
 #include "base/rng.h"
-#include "cluster/harness.h"
+#include "support/cluster/harness.h"
 #include "fault/recorder.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 
 enum {
     FAULT_SHARDS = 16,

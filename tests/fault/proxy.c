@@ -14,7 +14,7 @@
 #include "base/clock.h"
 #include "base/rng.h"
 #include "fault/socket_owner.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>

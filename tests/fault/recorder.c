@@ -8,11 +8,11 @@
 #include "base/clock.h"
 #include "base/rng.h"
 #include "client/client_internal.h"
-#include "lib/operations.h"
-#include "lib/suite.h"
-#include "lin/answer.h"
-#include "lin/history_json.h"
-#include "lin/report.h"
+#include "support/operations.h"
+#include "support/suite.h"
+#include "support/lin/answer.h"
+#include "support/lin/history_json.h"
+#include "support/lin/report.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 #include "fault/shim_use.h"
 
 #include "base/clock.h"
-#include "lib/suite.h"
+#include "support/suite.h"
 
 #include <fcntl.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 #ifndef TESTS_FAULT_SHIM_USE_H
 #define TESTS_FAULT_SHIM_USE_H
 
-#include "cluster/harness.h"
+#include "support/cluster/harness.h"
 #include "fault/shim.h"
 
 struct shim {

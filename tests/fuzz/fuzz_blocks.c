@@ -6,7 +6,7 @@
  * the same bytes; so do results. */
 #include "fuzz/fuzz.h"
 
-#include "lib/operations.h"
+#include "support/operations.h"
 #include "proto/shard_hash.h"
 
 const size_t fuzz_input_bytes_max = 8192;

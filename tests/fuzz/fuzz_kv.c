@@ -12,9 +12,9 @@
 #include "fuzz/fuzz.h"
 
 #include "base/crc32c.h"
-#include "lib/fake_store.h"
-#include "lib/fake_vfs.h"
-#include "lib/operations.h"
+#include "support/fake_store.h"
+#include "support/fake_vfs.h"
+#include "support/operations.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_command.h"

@@ -4,7 +4,7 @@
 #include "fuzz/fuzz.h"
 
 #include "base/rng.h"
-#include "unit/message_cases.h"
+#include "support/message_cases.h"
 
 #include <stdlib.h>
 #include <string.h>

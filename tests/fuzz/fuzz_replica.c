@@ -8,7 +8,7 @@
 #include "fuzz/fuzz.h"
 
 #include "base/crc32c.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 #include "proto/messages/messages.h"
 #include "raft/replica/storage/log_entry.h"
 #include "raft/replica/message_codec.h"

@@ -10,8 +10,8 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
-#include "lib/fake_store.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_store.h"
+#include "support/fake_vfs.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_snapshot.h"

@@ -11,7 +11,7 @@
 #include "fuzz/fuzz.h"
 
 #include "base/crc32c.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 #include "raft/replica/storage/snapshot_store.h"
 
 #include <stdio.h>

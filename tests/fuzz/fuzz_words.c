@@ -5,7 +5,7 @@
 #include "base/flags/flags.h"
 #include "formats/encoding.h"
 #include "formats/jsonl.h"
-#include "lin/history_json.h"
+#include "support/lin/history_json.h"
 #include "proto/limits.h"
 
 #include <stdio.h>

@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Callable
 
 BUILD, APPLICATIONS, SOURCE = (os.path.abspath(path) for path in sys.argv[1:4])
-sys.path.insert(0, os.path.join(SOURCE, "tests", "python"))
+sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
 from checks import run_tests  # noqa: E402
 from cluster import Cluster  # noqa: E402  (found a moment ago)

@@ -3,8 +3,8 @@
 # files, with a socket of the test's own in the place of systemd's. Nothing is installed into this machine.
 #   test_packages.sh SOURCE_DIR C_COMPILER
 set -euo pipefail
-# shellcheck source-path=SCRIPTDIR source=../lib/keywords.sh
-. "$(dirname "$0")/../lib/keywords.sh"
+# shellcheck source-path=SCRIPTDIR source=../support/keywords.sh
+. "$(dirname "$0")/../support/keywords.sh"
 source=$1 compiler=$2
 for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config; do
     command -v "$tool" >/dev/null || {
@@ -121,7 +121,7 @@ expect 2 "--data=DIR is required" "$bin/shardkv" --config "$work/bad.conf" --che
 [ ! -e /var/lib/shardkv/1/lock ] || fail "--check has opened the data"
 
 step "a cluster of one replica"
-read -r controller_port group_port < <("$source/tests/lib/ports.py" 2)
+read -r controller_port group_port < <("$source/tests/support/ports.py" 2)
 common="cluster = packages
 id = 1"
 cat >"$work/shardctrler.conf" <<END

@@ -3,7 +3,7 @@
 #define TESTS_RPC_TORTURE_H
 
 #include "base/rng.h"
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,8 +2,8 @@
 #include "sim/clerk.h"
 
 #include "base/assert.h"
-#include "lib/operations.h"
-#include "lin/answer.h"
+#include "support/operations.h"
+#include "support/lin/answer.h"
 #include "proto/shard_hash.h"
 #include "sim/sometimes.h"
 

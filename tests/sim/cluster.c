@@ -2,7 +2,7 @@
 #include "sim/cluster.h"
 
 #include "base/assert.h"
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "raft/node/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/applied.h"

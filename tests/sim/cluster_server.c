@@ -3,7 +3,7 @@
 #include "sim/cluster.h"
 
 #include "base/assert.h"
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "proto/shard_hash.h"
 #include "rpc/rpc.h"
 #include "shardctrler/balancer.h"

@@ -1,8 +1,8 @@
 /* See linear.h. Bounded by steps and memory, never by time: a seed ends the same way everywhere. */
 #include "sim/linear.h"
 
-#include "lin/check.h"
-#include "lin/report.h"
+#include "support/lin/check.h"
+#include "support/lin/report.h"
 #include "sim/sim.h"
 
 #include <stdio.h>

@@ -5,7 +5,7 @@
 #ifndef TESTS_SIM_LINEAR_H
 #define TESTS_SIM_LINEAR_H
 
-#include "lin/history.h"
+#include "support/lin/history.h"
 
 struct linear_history;
 

@@ -21,7 +21,7 @@
 
 #include "base/clock.h"
 #include "base/rng.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 #include "raft/sim_clock.h" /* SIM_S */
 #include "sim/sim_events.h"
 

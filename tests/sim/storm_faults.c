@@ -1,7 +1,7 @@
 /* What breaks in a storm: see storm.h. Thread: one. */
 #include "sim/storm.h"
 
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "raft/node/node.h"
 #include "sim/sometimes.h"
 

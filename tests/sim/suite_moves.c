@@ -1,6 +1,6 @@
 /* Moves of shards when something goes wrong at exactly the wrong moment, in a whole cluster. The
  * numbers are those of SCENARIOS.md. */
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

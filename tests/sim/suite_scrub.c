@@ -1,6 +1,6 @@
 /* Replicas compare what their disks have, in a whole cluster: one lies, two lie, leaders change, a shard
  * leaves meanwhile. */
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "raft/node/node.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"

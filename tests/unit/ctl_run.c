@@ -6,7 +6,7 @@
 #include <cmocka.h>
 
 #include "base/clock.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "unit/ctl_run.h"
 #include <fcntl.h>
 #include <poll.h>

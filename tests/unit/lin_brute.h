@@ -4,7 +4,7 @@
 #ifndef TESTS_UNIT_LIN_BRUTE_H
 #define TESTS_UNIT_LIN_BRUTE_H
 
-#include "lin/history.h"
+#include "support/lin/history.h"
 
 enum { BRUTE_OPS_MAX = 12, BRUTE_VALUE_BYTES_MAX = 256 };
 

@@ -2,7 +2,7 @@
 #include "unit/node_fixture.h"
 
 #include "base/rng.h"
-#include "lib/ports.h"
+#include "support/ports.h"
 
 #include <stdio.h>
 #include <stdlib.h>

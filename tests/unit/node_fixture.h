@@ -14,7 +14,7 @@
 
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
-#include "node/kv_machine.h"
+#include "support/node/kv_machine.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
 #include <pthread.h>

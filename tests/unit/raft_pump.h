@@ -7,7 +7,7 @@
 #ifndef UNIT_RAFT_PUMP_H
 #define UNIT_RAFT_PUMP_H
 
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "raft/core/core.h"
 

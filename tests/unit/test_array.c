@@ -1,5 +1,5 @@
 /* The growable array: growth, zero fill, overflow, and a comparison with a fixed array. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/containers/array.h"
 #include "base/rng.h"

@@ -1,6 +1,6 @@
 /* Assertions: what passes is silent, what fails says where and with which values, and ends the
  * process. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/assert.h"
 

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/log_entry.h"
 

@@ -1,8 +1,8 @@
 /* Who is let in, by the guard that stands before every handler: tokens, names of certificates,
  * servers, and what a restart goes by. Each method of the tables with each right:
  * tests/cluster/auth_probe.c. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "auth/auth.h"
 #include "auth/token.h"

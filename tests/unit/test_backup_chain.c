@@ -8,7 +8,7 @@
 
 #include "base/rng.h"
 #include "backup/write/shard_copy.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -8,7 +8,7 @@
 #include "base/rng.h"
 #include "backup/files/folder_check.h"
 #include "backup/write/rate.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "proto/limits.h"
 #include <fcntl.h>
 #include <stdio.h>

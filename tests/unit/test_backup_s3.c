@@ -9,7 +9,7 @@
 #include "backup/storage/s3_access.h"
 #include "backup/storage/s3_client.h"
 #include "backup/storage/s3_xml.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

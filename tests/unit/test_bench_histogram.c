@@ -1,5 +1,5 @@
 /* The histogram's promise: never below what was recorded, above it by less than 1/128. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/bytes.h"
 #include "base/rng.h"

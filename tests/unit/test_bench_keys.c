@@ -1,6 +1,6 @@
 /* Choice of keys: the zipfian sampler against the distribution's own formula, and the shape of the
  * others. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "bench/keys.h"
 #include <math.h>

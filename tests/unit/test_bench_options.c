@@ -1,5 +1,5 @@
 /* The benchmark's command line, and the few messages of etcd it knows. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "base/error.h"

@@ -1,5 +1,5 @@
 /* The bound on operations a second, by a clock of the test's own. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/rng.h"
 #include "shardkv/service/quota/bucket.h"

@@ -1,5 +1,5 @@
 /* Views, buffers, blobs. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/bytes.h"
 

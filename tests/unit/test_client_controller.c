@@ -6,9 +6,9 @@
 #include <cmocka.h>
 
 #include "client/controller/controller_client.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "proto/methods.h"
-#include "unit/fake_cluster.h"
+#include "support/fake_cluster.h"
 #include <semaphore.h>
 #include <stdatomic.h>
 #include <stdio.h>

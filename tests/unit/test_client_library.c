@@ -7,7 +7,7 @@
 
 #include "client/shardkv.h"
 #include "proto/shard_hash.h"
-#include "unit/fake_cluster.h"
+#include "support/fake_cluster.h"
 #include <pthread.h>
 #include <semaphore.h>
 #include <stdatomic.h>

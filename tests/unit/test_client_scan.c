@@ -8,7 +8,7 @@
 
 #include "client/shardkv.h"
 #include "proto/shard_hash.h"
-#include "unit/fake_cluster.h"
+#include "support/fake_cluster.h"
 #include <stdio.h>
 #include <string.h>
 

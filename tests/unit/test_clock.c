@@ -1,5 +1,5 @@
 /* The machine's clocks. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 

@@ -1,5 +1,5 @@
 /* The codec: exact bytes, round trips at the edges, and every kind of malformed input. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/codec.h"
 

@@ -3,7 +3,7 @@
 #include "unit/proto_test.h"
 
 #include "base/rng.h"
-#include "lib/operations.h"
+#include "support/operations.h"
 #include "proto/shard_hash.h"
 
 #define SHARD_COUNT 64

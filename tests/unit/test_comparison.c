@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "shardkv/service/checksum/comparison.h"
 
 #include <string.h>

@@ -3,7 +3,7 @@
 
 #include "shardctl/config/config_file.h"
 #include "shardctl/config/config_plan.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include <string.h>
 
 enum { SHARDS = 4, GROUPS = 3 };

@@ -3,7 +3,7 @@
 #include "config_test.h"
 
 #include "fuzz/service_host.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardctrler/service.h"

@@ -1,5 +1,5 @@
 /* CRC-32C: published vectors, and both implementations against one that goes bit by bit. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/crc32c.h"
 #include "base/rng.h"

@@ -8,7 +8,7 @@
 
 #include "proto/shard_hash.h"
 #include "unit/ctl_run.h"
-#include "unit/fake_cluster.h"
+#include "support/fake_cluster.h"
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>

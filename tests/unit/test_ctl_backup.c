@@ -7,10 +7,10 @@
 #include <cmocka.h>
 
 #include "backup/files/catalog.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "proto/shard_hash.h"
 #include "unit/ctl_run.h"
-#include "unit/fake_cluster.h"
+#include "support/fake_cluster.h"
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>

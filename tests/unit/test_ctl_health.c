@@ -7,7 +7,7 @@
 #include <cmocka.h>
 
 #include "base/assert.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"

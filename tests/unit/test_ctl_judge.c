@@ -6,7 +6,7 @@
 #include <cmocka.h>
 
 #include "shardctl/status/judge.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include <string.h>
 
 enum { REPLICAS = 3, GROUP = 1, COMMITTED = 100 };

@@ -1,5 +1,5 @@
 /* What `shardctl moves` and --dry-run make of fixed answers: client/ctl/moves.h and moves_time.h. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "shardctl/cluster/moves_time.h"
 

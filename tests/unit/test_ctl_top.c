@@ -1,5 +1,5 @@
 /* What `shardctl top` shows, from fixed answers of the servers: client/ctl/top_screen.h. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "shardctl/status/top_screen.h"
 

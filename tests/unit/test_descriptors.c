@@ -1,5 +1,5 @@
 /* The .proto files as data: every symbol is found, and nothing that is only like one. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "proto/descriptors.h"
 #include "proto/messages/messages_standard.h"

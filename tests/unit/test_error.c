@@ -1,6 +1,6 @@
 /* The error table: numbers are pinned, because they travel. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "base/error.h"
 

@@ -1,5 +1,5 @@
 /* The metrics over HTTP, with askers of all manners. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/bytes.h"
 #include "monitor/exporter.h"

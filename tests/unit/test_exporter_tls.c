@@ -1,10 +1,10 @@
 /* The metrics over HTTPS: whose certificate is shown, and that a new one is used at once. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/bytes.h"
 #include "base/vfs/vfs.h"
 #include "monitor/exporter.h"
-#include "rpc/certificates.h"
+#include "support/rpc/certificates.h"
 
 #include <arpa/inet.h>
 #include <gnutls/gnutls.h>

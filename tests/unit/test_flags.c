@@ -1,6 +1,6 @@
 /* Flags: every kind, every way to give it, and what a person is told about a bad one. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "base/flags/flags.h"

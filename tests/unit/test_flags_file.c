@@ -1,6 +1,6 @@
 /* Config files: what a line may be, what is stronger, and what a person is told about a mistake. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "base/flags/flags.h"

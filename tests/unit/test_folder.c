@@ -1,6 +1,6 @@
 /* mapreduce/folder.h: what workers leave behind. */
 #include "mapreduce/folder.h"
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include <stdio.h>
 #include <sys/stat.h>

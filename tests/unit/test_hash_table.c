@@ -1,5 +1,5 @@
 /* The hash table: duplicates, misuse, and a comparison with a list, including iteration order. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/containers/hash_table.h"
 #include "base/rng.h"

@@ -1,6 +1,6 @@
 /* The health service over real calls, with a node whose state the test sets: the linker puts
  * node_status below in the place of the real one. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 
 #include "monitor/health.h"
 #include "proto/messages/messages_standard.h"

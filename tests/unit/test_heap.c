@@ -1,5 +1,5 @@
 /* The heap: order, reported indexes, misuse, and a comparison with a linear search. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/containers/heap.h"
 #include "base/rng.h"

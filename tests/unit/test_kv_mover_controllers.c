@@ -3,7 +3,7 @@
 #include "kv_fixture.h"
 
 #include "base/clock.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "proto/config.h"
 #include "shardkv/move/mover.h"
 #include <string.h>

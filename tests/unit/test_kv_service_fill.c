@@ -1,5 +1,5 @@
 /* Kv.Fill as a client meets it: what it takes, and that nothing wrong gets into the log. */
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "unit/kv_service_fixture.h"
 
 #include "auth/auth.h"

@@ -1,6 +1,6 @@
 /* Quotas as clients meet them, over real calls: single commands, blocks, transactions, and bytes
  * that are counted from the rows. */
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "unit/kv_service_fixture.h"
 
 #include "auth/auth.h"

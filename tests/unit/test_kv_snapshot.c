@@ -4,7 +4,7 @@
 #include "kv_fixture.h"
 
 #include "base/crc32c.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 
 #include <fcntl.h>
 #include <stdio.h>

@@ -1,8 +1,8 @@
 /* The checker on histories small enough to see the answer, its evidence, and its limits. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
-#include "lin/check.h"
-#include "lin/generate.h"
+#include "support/lin/check.h"
+#include "support/lin/generate/generate.h"
 
 #define OP(...) ((struct lin_op){.key = {(const uint8_t *)"k", 1}, __VA_ARGS__})
 #define TEXT(text)                                                                                 \

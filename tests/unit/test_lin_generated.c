@@ -1,9 +1,9 @@
 /* The checker against histories of clients over a store that is linearizable by construction, and
  * against the same ones broken in ways that can be proved (lin/mutate.c). */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
-#include "lin/generate.h"
-#include "lin/report.h"
+#include "support/lin/generate/generate.h"
+#include "support/lin/report.h"
 
 enum {
     SEEDS = 500, /* of each shape */

@@ -1,9 +1,9 @@
 /* Histories from JSON lines: what each line means, and what a person is told about a wrong one. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
-#include "lin/check.h"
-#include "lin/generate.h"
+#include "support/lin/check.h"
+#include "support/lin/generate/generate.h"
 
 #include <stdio.h>
 

@@ -1,11 +1,11 @@
 /* The checker against every order tried: small random histories, about half of them linearizable,
  * dense enough that every shortcut of the search is taken. Each seed is tried with and without the
  * shortcuts, and the evidence of a broken one must itself be broken. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/rng.h"
-#include "lin/check.h"
-#include "lin/report.h"
+#include "support/lin/check.h"
+#include "support/lin/report.h"
 #include "unit/lin_brute.h"
 
 #include <stdio.h>

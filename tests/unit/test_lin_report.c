@@ -1,9 +1,9 @@
 /* What a check says: text, JSON and picture. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
-#include "lin/generate.h"
-#include "lin/report.h"
+#include "support/lin/generate/generate.h"
+#include "support/lin/report.h"
 
 #include <jansson.h>
 

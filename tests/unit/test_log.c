@@ -1,5 +1,5 @@
 /* The log: shape of a line, what is escaped, what is cut, one write a line. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/log.h"
 

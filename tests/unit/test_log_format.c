@@ -1,5 +1,5 @@
 /* Events of the log for machines: fields, numbers, escapes, cuts; and where they go. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/log_format.h"
 

@@ -2,7 +2,7 @@
  * failure names the message and the seed's step. */
 #include "unit/proto_test.h"
 
-#include "unit/message_cases.h"
+#include "support/message_cases.h"
 
 #define ROUND_TRIPS_EACH 200
 #define MUTATIONS_EACH   10000

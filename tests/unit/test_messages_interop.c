@@ -4,7 +4,7 @@
  * Usage: test_messages_interop PROTOC PROTO-DIRECTORY */
 #include "unit/proto_test.h"
 
-#include "unit/message_cases.h"
+#include "support/message_cases.h"
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>

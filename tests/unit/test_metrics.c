@@ -1,5 +1,5 @@
 /* Metrics: what a scrape sees. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "base/metrics.h"

@@ -1,7 +1,7 @@
 /* The small formats of raft/node on disk and in the log: command entries, the identity file, the
  * header of a snapshot's stream. Round trips, every truncation, every flipped bit. */
-#include "lib/fake_vfs.h"
-#include "lib/keywords.h"
+#include "support/fake_vfs.h"
+#include "support/keywords.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/log_entry.h"

@@ -1,7 +1,7 @@
 /* Real nodes in one process, and who is one of them: members that are added, directories and
  * clusters that are another's, a member that comes back without its disk, the administrator's calls
  * over rpc. */
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "unit/node_fixture.h"
 
 #include "base/log.h"

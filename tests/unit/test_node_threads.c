@@ -1,7 +1,7 @@
 /* The turn of a node, with jobs of the test's own: whose thread runs them, and in which order. Its
  * ticks are 90 s apart, so nothing happens that is not asked for. */
 #include "base/log.h"
-#include "node/kv_machine.h"
+#include "support/node/kv_machine.h"
 #include "raft/node/node_internal.h"
 #include "raft/replica/replica_internal.h"
 

@@ -1,5 +1,5 @@
 /* Operations that are counted: alone, in blocks, refused, and what is no block. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "shardkv/service/metrics/op_metrics.h"
 

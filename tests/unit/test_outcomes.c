@@ -1,5 +1,5 @@
 /* Outcomes: what of each kind is told. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/error.h"
 #include "base/outcomes.h"

@@ -1,5 +1,5 @@
 /* The queue: bounds, order, deadlines, closing, and many threads at once. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "base/threads/queue.h"

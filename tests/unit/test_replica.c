@@ -1,7 +1,7 @@
 /* A group of real replicas over virtual time: electing, proposing, reading, crashing, changing
  * members. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,7 +2,7 @@
  * order of frames, polls and jobs can be had. What is here cannot be brought about with certainty
  * from outside. */
 #include "base/log.h"
-#include "node/kv_machine.h"
+#include "support/node/kv_machine.h"
 #include "proto/messages/messages.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/message_codec.h"

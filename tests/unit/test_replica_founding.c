@@ -1,7 +1,7 @@
 /* How replicas come to belong to a group, and come back to it with an empty disk: a group is founded once,
  * by all of its first members, and nobody who has forgotten something counts for it. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "server/recover_command.h"

@@ -1,7 +1,7 @@
 /* Small commands gather behind an entry on its way. The leader of three is cut off from the others,
  * so that an entry stays on its way for as long as the test wants: an election timeout at most. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -8,7 +8,7 @@
  *     test_replica_random <seed>        that one, with its story */
 #include "base/assert.h"
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <inttypes.h>
 #include <setjmp.h>

@@ -1,7 +1,7 @@
 /* A follower knows whether reads need it: its leader's heartbeats come more often then, and another
  * member's connection has closed. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* What a replica's directory may look like when it starts, and log time over restarts. */
 #include "base/log.h"
-#include "lib/keywords.h"
-#include "node/kv_ask.h"
+#include "support/keywords.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* Disks that fill: who leads, what may be stored, and that reads and elections never need room (replica_room.c); what
  * counts as little room (server_room.c). */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 #include "server/server_room.h"
 
 #include <setjmp.h>

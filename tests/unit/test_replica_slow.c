@@ -1,6 +1,6 @@
 /* Writes that take long have a line in the log that says why. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

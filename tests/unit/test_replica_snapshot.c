@@ -1,7 +1,7 @@
 /* Snapshots between replicas: a crash before every step the receiver's disk takes, corrupt streams,
  * leaders that change half way, disks that fill up. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

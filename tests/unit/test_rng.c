@@ -1,5 +1,5 @@
 /* The generator: pinned numbers (a seed must replay on every machine), bounds, and rough evenness. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/rng.h"
 

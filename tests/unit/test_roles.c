@@ -1,5 +1,5 @@
 /* Users, roles and rights: what is permitted, who cannot be locked out, and what is stored. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/codec.h"
 #include "base/rng.h"

@@ -9,7 +9,7 @@
 
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "shardkv/store/row_pieces.h"
 #include <stdio.h>
 #include <stdlib.h>

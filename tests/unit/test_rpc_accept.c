@@ -3,7 +3,7 @@
  * core asks, behind an edge of epoll. And servers go before other processes. */
 #include "interpose/server_accept.h"
 #include "server/server_limits.h"
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>

@@ -1,6 +1,6 @@
 /* Answers that a client does not read, given without asking for room (test_rpc_room.c asks): their
  * stream is busy, and far over the bound who holds the most is ended. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* Channels and where they lead: addresses, peers that are not there or never speak, strangers on
  * the port, and who may be believed about what was sent. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <arpa/inet.h>
 #include <netinet/in.h>
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* Peers that are not this room: a client straight on the gRPC core that sends what ours never
  * would, and a network that stops carrying anything. */
 #include "base/log.h"
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <arpa/inet.h>
 #include <errno.h>
 #include <grpc/compression.h>

@@ -2,8 +2,8 @@
  * links that are switched. Renewals are told by what a new connection ends with. */
 #include "base/log.h"
 #include "base/vfs/vfs.h"
-#include "rpc/certificates.h"
-#include "rpc/world.h"
+#include "support/rpc/certificates.h"
+#include "support/rpc/world.h"
 #include <dlfcn.h>
 #include <stdio.h>
 #include <stdlib.h>

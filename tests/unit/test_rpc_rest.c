@@ -1,5 +1,5 @@
 /* Streams at rest: what comes unasked waits for the next send, the end does not. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 /* Clients that read more slowly than they are answered: large answers wait until there is room for
  * them, and nobody is ended who reads in the end. Who never does is. */
 #include "base/log.h"
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* The server's life: addresses, methods, starting, going down with calls in flight. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <arpa/inet.h>
 #include <netinet/in.h>
 #include <sched.h>

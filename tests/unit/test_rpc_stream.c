@@ -1,7 +1,7 @@
 /* Streams: order, bursts, backpressure both ways, half-close, every way to end. */
 #include "base/codec.h"
-#include "lib/keywords.h"
-#include "rpc/world.h"
+#include "support/keywords.h"
+#include "support/rpc/world.h"
 #include <malloc.h>
 #include <stdatomic.h>
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* Timers: order, replacing, clearing, and destroying while one runs. */
 #include "base/rng.h"
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>

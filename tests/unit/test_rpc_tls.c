@@ -1,6 +1,6 @@
 /* Mutual TLS: who is let in, and who is not. */
-#include "rpc/certificates.h"
-#include "rpc/world.h"
+#include "support/rpc/certificates.h"
+#include "support/rpc/world.h"
 #include <stdlib.h>
 #include <string.h>
 

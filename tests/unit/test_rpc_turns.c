@@ -1,5 +1,5 @@
 /* Turns: what a queue's thread calls behind the callbacks, and what a callback may know of it. */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>

@@ -1,6 +1,6 @@
 /* Unary calls: results, deadlines, cancelling, refusals, sizes, and what callbacks may do.
  * (test_rpc_channel.c has the peers that cannot be reached.) */
-#include "rpc/world.h"
+#include "support/rpc/world.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 

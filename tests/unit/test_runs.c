@@ -2,7 +2,7 @@
 #include "base/rng.h"
 #include "mapreduce/groups.h"
 #include "mapreduce/runs.h"
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include <stdio.h>
 #include <stdlib.h>

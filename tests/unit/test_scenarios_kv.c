@@ -4,7 +4,7 @@
 #include "unit/kv_groups_fixture.h"
 
 #include "base/log.h"
-#include "lib/operations.h"
+#include "support/operations.h"
 #include "proto/limits.h"
 #include "shardkv/machine/migration/move_rows.h"
 

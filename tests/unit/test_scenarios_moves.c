@@ -3,7 +3,7 @@
 #include "unit/kv_groups_fixture.h"
 
 #include "base/log.h"
-#include "lib/operations.h"
+#include "support/operations.h"
 #include "shardkv/machine/migration/move_rows.h"
 
 /* ---- 38, 59, 60: who serves, when ---- */

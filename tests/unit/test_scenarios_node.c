@@ -1,7 +1,7 @@
 /* Numbered scenarios of one replica around the core (tests/scenarios.py has the numbers): who waits
  * for what. Virtual time and fake disks; in 57 the two peers are messages made by hand. */
 #include "base/log.h"
-#include "node/kv_ask.h"
+#include "support/node/kv_ask.h"
 #include "proto/messages/messages.h"
 #include "raft/replica/storage/log_entry.h"
 #include "raft/replica/message_codec.h"

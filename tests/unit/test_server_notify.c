@@ -1,6 +1,6 @@
 /* What systemd is told, over a socket of the test's own. The node is a few numbers here. */
-#include "lib/keywords.h"
-#include "unit/base_test.h"
+#include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "base/clock.h"
 #include "server/server_notify.h"

@@ -1,5 +1,5 @@
 /* What SIGHUP does with changed settings. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/log.h"
 #include "server/server_reload.h"

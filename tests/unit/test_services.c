@@ -1,5 +1,5 @@
 /* Services by kind of server, each once. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "monitor/services.h"
 

@@ -1,5 +1,5 @@
 /* The ring of what took long: shardkv/service/slow_calls.h. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "shardkv/service/metrics/slow_calls.h"
 

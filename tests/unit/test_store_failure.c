@@ -1,6 +1,6 @@
 /* The last words of a process whose store failed, and how it ends. Each in a child, whose standard
  * error is read. */
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "shardkv/store/store_failure.h"
 
 #include "base/log.h"

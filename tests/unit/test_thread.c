@@ -1,5 +1,5 @@
 /* base/thread: what a thread is born with. */
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/threads/thread.h"
 #include <signal.h>

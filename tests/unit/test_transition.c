@@ -1,7 +1,7 @@
 #include "config_test.h"
 
 #include "base/rng.h"
-#include "lib/keywords.h"
+#include "support/keywords.h"
 #include "shardctrler/transition.h"
 #include <string.h>
 

@@ -10,7 +10,7 @@
 
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "lib/fake_store.h"
+#include "support/fake_store.h"
 #include "shardkv/store/write_buffer.h"
 #include <pthread.h>
 #include <stdatomic.h>

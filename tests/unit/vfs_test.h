@@ -2,7 +2,7 @@
 #ifndef TESTS_UNIT_VFS_TEST_H
 #define TESTS_UNIT_VFS_TEST_H
 
-#include "unit/base_test.h"
+#include "support/base_test.h"
 
 #include "base/vfs/vfs.h"
 

@@ -11,7 +11,7 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "lib/fake_vfs.h"
+#include "support/fake_vfs.h"
 #include "raft/wal/wal.h"
 
 #define WAL_TEST_DIR       "/log"

@@ -1,0 +1,117 @@
+"""A small cluster of real processes on loopback: one controller, and one group of three replicas."""
+from __future__ import annotations
+
+import contextlib
+import glob
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+from ports import free_ports  # noqa: E402  (found a moment ago)
+
+CLUSTER = "python"
+
+
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    end = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < end, f"not within 20 s: {what}"
+        time.sleep(0.01)
+
+
+def is_stopped(process: int) -> bool:
+    for path in glob.glob(f"/proc/{process}/task/*/stat"):
+        with open(path, encoding="ascii") as stat:
+            if stat.read().rpartition(")")[2].split()[0] != "T":
+                return False
+    return True
+
+
+class Cluster:
+    def __init__(self, bin_dir: str, groups: bool = True, shards: int = 8) -> None:
+        self.groups = groups
+        self.shards = shards
+        self.bin_dir = bin_dir
+        self.work = tempfile.mkdtemp(prefix="shardkv-python-")
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        ports = free_ports(4)
+        self.controllers = f"127.0.0.1:{ports[0]}"
+        self.replicas = [f"127.0.0.1:{port}" for port in ports[1:]]
+        self.environment = os.environ | {"SHARDKV_CONTROLLERS": self.controllers, "SHARDKV_CLUSTER": CLUSTER}
+        self.peers = ",".join(f"{i}={address}" for i, address in enumerate(self.replicas, 1))
+
+    def __enter__(self) -> Cluster:
+        try:
+            self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
+            for i in (1, 2, 3) if self.groups else ():
+                self.start_replica(i)
+            end = time.monotonic() + 20
+            while True:
+                joined = self.ctl("join", "1=" + ",".join(self.replicas), "--wait") if self.groups else self.ctl("query")
+                if joined.returncode == 0:
+                    return self
+                assert time.monotonic() < end, joined.stderr
+                time.sleep(0.05)
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def __exit__(self, *error: object) -> None:
+        for process in self.processes.values():
+            process.kill()
+            process.wait()
+        shutil.rmtree(self.work)
+
+    def start(self, name: str, program: str, *arguments: str) -> None:
+        data = os.path.join(self.work, name)
+        with open(data + ".log", "ab") as log:
+            # They end with this process, however it ends.
+            command = ["setpriv", "--pdeathsig=KILL", os.path.join(self.bin_dir, program), "--data", data, *arguments]
+            self.processes[name] = subprocess.Popen(
+                command, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def start_replica(self, number: int) -> None:
+        self.start(f"r{number}", "shardkv", "--group", "1", "--id", str(number), "--peers", self.peers)
+
+    def kill(self, number: int) -> None:
+        process = self.processes.pop(f"r{number}")
+        process.kill()
+        process.wait()
+
+    @contextlib.contextmanager
+    def stopped_group(self) -> Iterator[None]:
+        """Its replicas take messages, and answer none."""
+        group = [process for name, process in self.processes.items() if name != "c"]
+        try:
+            for process in group:
+                process.send_signal(signal.SIGSTOP)
+            for process in group:
+                wait_until(lambda: is_stopped(process.pid), "every thread of a replica has stopped")
+            yield
+        finally:
+            for process in group:
+                process.send_signal(signal.SIGCONT)
+
+    def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [os.path.join(self.bin_dir, "shardctl"), *arguments],
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=30,
+            check=False,
+        )
+
+    def leader(self) -> int:
+        members: list[dict[str, Any]] = json.loads(self.ctl("member", "list", "1", "--json").stdout)
+        return next(int(member["id"]) for member in members if member["leader"])
