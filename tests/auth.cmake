@@ -1,7 +1,7 @@
 # Users, roles and rights.
-skv_test(NAME test_roles SOURCES unit/test_roles.c USES policy LABELS unit proto TIMEOUT 60)
+skv_test(NAME test_roles SOURCES unit/policy/test_roles.c USES policy LABELS unit proto TIMEOUT 60)
 if(SHARDKV_PROGRAMS)
-    skv_test(NAME test_auth SOURCES unit/test_auth.c USES auth proto rpc base LABELS unit auth TIMEOUT 60)
+    skv_test(NAME test_auth SOURCES unit/auth/test_auth.c USES auth proto rpc base LABELS unit auth TIMEOUT 60)
 endif()
 if(SHARDKV_PROGRAMS)
     foreach(unit brakes bucket quota)

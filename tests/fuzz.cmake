@@ -59,5 +59,5 @@ list(TRANSFORM service_wraps PREPEND "-Wl,--wrap=")
 skv_fuzz(NAME service SOURCES fuzz/service_host.c support/fake_store.c
     USES shardkv shardctrler raft/node raft/core proto rpc LIBRARIES test-fake-vfs ${service_wraps} MUTATIONS 6000)
 # The controllers' service over the same host: what it answers, and what it writes to the log.
-skv_test(NAME test_controller_plan SOURCES unit/test_controller_plan.c fuzz/service_host.c
+skv_test(NAME test_controller_plan SOURCES unit/shardctrler/test_controller_plan.c fuzz/service_host.c
     USES shardctrler shardkv raft/node raft/core proto rpc base LIBRARIES test-fake-vfs ${service_wraps} LABELS unit shardctrler)

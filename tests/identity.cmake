@@ -1,6 +1,6 @@
 # Cluster identity, and versions after events that discard history.
-skv_test(NAME test_identity SOURCES unit/test_identity.c USES client rpc proto base LABELS unit client TIMEOUT 60)
-skv_test(NAME test_client_groups SOURCES unit/test_client_groups.c USES client rpc proto base LABELS unit client TIMEOUT 60)
+skv_test(NAME test_identity SOURCES unit/client/test_identity.c USES client rpc proto base LABELS unit client TIMEOUT 60)
+skv_test(NAME test_client_groups SOURCES unit/client/test_client_groups.c USES client rpc proto base LABELS unit client TIMEOUT 60)
 add_test(NAME cluster.ForeignServers
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/foreign_servers_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 add_test(NAME cluster.VersionFloor

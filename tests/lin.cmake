@@ -14,14 +14,14 @@ add_executable(lin_generate support/lin/generate/generate_main.c)
 set_target_properties(lin_generate PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 target_link_libraries(lin_generate PRIVATE test-lin-generate)
 
-skv_test(NAME test_lin_random SOURCES unit/test_lin_random.c unit/lin_brute.c USES base LIBRARIES test-lin
+skv_test(NAME test_lin_random SOURCES unit/lin/test_lin_random.c unit/lin/lin_brute.c USES base LIBRARIES test-lin
     LABELS unit lin TIMEOUT 300)
-skv_test(NAME test_lin_generated SOURCES unit/test_lin_generated.c USES base LIBRARIES test-lin-generate
+skv_test(NAME test_lin_generated SOURCES unit/lin/test_lin_generated.c USES base LIBRARIES test-lin-generate
     LABELS unit lin TIMEOUT 300)
-skv_test(NAME test_lin_check SOURCES unit/test_lin_check.c USES base LIBRARIES test-lin LABELS unit lin TIMEOUT 60)
-skv_test(NAME test_lin_history SOURCES unit/test_lin_history.c USES base LIBRARIES test-lin-generate
+skv_test(NAME test_lin_check SOURCES unit/lin/test_lin_check.c USES base LIBRARIES test-lin LABELS unit lin TIMEOUT 60)
+skv_test(NAME test_lin_history SOURCES unit/lin/test_lin_history.c USES base LIBRARIES test-lin-generate
     LABELS unit lin TIMEOUT 60)
-skv_test(NAME test_lin_report SOURCES unit/test_lin_report.c USES base LIBRARIES test-lin-generate PkgConfig::JANSSON
+skv_test(NAME test_lin_report SOURCES unit/lin/test_lin_report.c USES base LIBRARIES test-lin-generate PkgConfig::JANSSON
     LABELS unit lin TIMEOUT 60)
 
 # The programs themselves, of the release build: what is promised of time and memory is promised of that one.

@@ -1,6 +1,6 @@
 # MapReduce: what is between map and reduce, applications as users build them, and jobs on real processes.
-skv_test(NAME test_runs SOURCES unit/test_runs.c USES mapreduce base LABELS unit mapreduce TIMEOUT 120)
-skv_test(NAME test_folder SOURCES unit/test_folder.c USES mapreduce base LABELS unit mapreduce)
+skv_test(NAME test_runs SOURCES unit/mapreduce/test_runs.c USES mapreduce base LABELS unit mapreduce TIMEOUT 120)
+skv_test(NAME test_folder SOURCES unit/mapreduce/test_folder.c USES mapreduce base LABELS unit mapreduce)
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient)
     skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)
 endforeach()

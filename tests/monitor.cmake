@@ -3,9 +3,9 @@ foreach(unit exporter exporter_tls services)
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c USES monitor proto base LABELS unit monitor TIMEOUT 60)
 endforeach()
 # Its node is the test's own.
-skv_test(NAME test_health SOURCES unit/test_health.c support/rpc/world.c support/sanitizers.c USES monitor raft/node proto rpc base
+skv_test(NAME test_health SOURCES unit/monitor/test_health.c support/rpc/world.c support/sanitizers.c USES monitor raft/node proto rpc base
     LIBRARIES -Wl,--wrap=node_status LABELS unit monitor TIMEOUT 120)
-skv_test(NAME test_descriptors SOURCES unit/test_descriptors.c USES proto base LABELS unit proto TIMEOUT 30)
+skv_test(NAME test_descriptors SOURCES unit/proto/test_descriptors.c USES proto base LABELS unit proto TIMEOUT 30)
 add_test(NAME cluster.Monitor
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/monitor/monitor_test.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
 set_tests_properties(cluster.Monitor PROPERTIES LABELS "cluster;monitor" TIMEOUT 240)

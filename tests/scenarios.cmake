@@ -16,11 +16,11 @@ set(SCENARIO_ROWS "")
 
 # Tests for the rows below, which run each of them.
 foreach(file kv moves)
-    skv_test(NAME test_scenarios_${file} UNLISTED SOURCES unit/test_scenarios_${file}.c unit/kv_groups_fixture.c
+    skv_test(NAME test_scenarios_${file} UNLISTED SOURCES unit/test_scenarios_${file}.c unit/shardkv/machine/kv_groups_fixture.c
         USES shardkv LIBRARIES test-kv-harness)
 endforeach()
-skv_test(NAME test_scenarios_store UNLISTED SOURCES unit/test_scenarios_store.c USES shardkv LIBRARIES test-kv-harness)
-skv_test(NAME test_scenarios_node UNLISTED SOURCES unit/test_scenarios_node.c USES raft/node proto base
+skv_test(NAME test_scenarios_store UNLISTED SOURCES unit/shardkv/store/test_scenarios_store.c USES shardkv LIBRARIES test-kv-harness)
+skv_test(NAME test_scenarios_node UNLISTED SOURCES unit/raft/replica/test_scenarios_node.c USES raft/node proto base
     LIBRARIES test-node-harness)
 function(scenario number form name text)
     set(test scenario.${number})

@@ -1,5 +1,5 @@
 # Tests of shardkv. The store in memory and the words for commands are shared with the simulator of whole clusters.
-add_library(test-kv-harness STATIC support/fake_store.c unit/kv_fixture.c)
+add_library(test-kv-harness STATIC support/fake_store.c support/kv_fixture.c)
 target_include_directories(test-kv-harness PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-kv-harness PUBLIC shardkv base test-fake-vfs PkgConfig::CMOCKA)
 
@@ -8,20 +8,20 @@ foreach(unit change_log comparison empty_span kv_expiry kv_fill kv_floor kv_hold
     skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c USES shardkv LIBRARIES test-kv-harness
         LABELS unit shardkv TIMEOUT 120)
 endforeach()
-skv_test(NAME test_kv_barrier SOURCES unit/test_kv_barrier.c USES shardkv LIBRARIES test-kv-harness
+skv_test(NAME test_kv_barrier SOURCES unit/shardkv/machine/test_kv_barrier.c USES shardkv LIBRARIES test-kv-harness
     LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_kv_moves SOURCES unit/test_kv_moves.c USES shardkv shardctrler LIBRARIES test-kv-harness
+skv_test(NAME test_kv_moves SOURCES unit/shardkv/move/test_kv_moves.c USES shardkv shardctrler LIBRARIES test-kv-harness
     LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_levels SOURCES unit/test_levels.c USES shardkv shardctrler LIBRARIES test-kv-harness
+skv_test(NAME test_levels SOURCES unit/shardkv/machine/test_levels.c USES shardkv shardctrler LIBRARIES test-kv-harness
     LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_store_damage SOURCES unit/test_store_damage.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
+skv_test(NAME test_store_damage SOURCES unit/shardkv/store/test_store_damage.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 300)
-skv_test(NAME test_store_views SOURCES unit/test_store_views.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
+skv_test(NAME test_store_views SOURCES unit/shardkv/store/test_store_views.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_store_failure SOURCES unit/test_store_failure.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
+skv_test(NAME test_store_failure SOURCES unit/shardkv/store/test_store_failure.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 60)
 foreach(unit kv_service kv_service_batch kv_service_fill kv_service_quota kv_service_slow kv_service_views kv_service_watch)
-    skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c unit/kv_service_fixture.c USES shardkv
+    skv_test(NAME test_${unit} SOURCES unit/test_${unit}.c unit/shardkv/service/kv_service_fixture.c USES shardkv
         LIBRARIES test-kv-harness LABELS unit shardkv TIMEOUT 120)
 endforeach()
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)

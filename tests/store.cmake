@@ -1,9 +1,9 @@
 # Tests of the real store against the RocksDB bugs that docs/STORAGE.md lists.
-skv_test(NAME test_store_sequence SOURCES unit/test_store_sequence.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
+skv_test(NAME test_store_sequence SOURCES unit/shardkv/store/test_store_sequence.c USES shardkv LIBRARIES RocksDB::rocksdb-shared
     LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_store_assumptions SOURCES unit/test_store_assumptions.c USES shardkv
+skv_test(NAME test_store_assumptions SOURCES unit/shardkv/store/test_store_assumptions.c USES shardkv
     LIBRARIES RocksDB::rocksdb-shared LABELS unit shardkv TIMEOUT 120)
-skv_test(NAME test_store_disk_errors SOURCES unit/test_store_disk_errors.c store/faults.c USES shardkv
+skv_test(NAME test_store_disk_errors SOURCES unit/shardkv/store/test_store_disk_errors.c store/faults.c USES shardkv
     LIBRARIES RocksDB::rocksdb-shared LABELS unit shardkv TIMEOUT 300)
 
 # The randomized stress test of the real store. It is no cmocka program: it takes seeds as arguments.

@@ -1,0 +1,469 @@
+/* Snapshot barriers and pins on one state machine (shardkv/machine/kv_barrier.h). */
+#include "support/kv_fixture.h"
+
+#include "proto/shard_hash.h"
+#include "shardkv/machine/read/kv_barrier.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { SHARDS = 2, CLIENT = 7, ID = 42, PAUSE_MS = 10 };
+
+/* `read` and `other` are keys of shard 0, `remote` is one of shard 1. */
+struct fixture {
+    struct kv_single single;
+    struct kv_machine *machine;
+    uint64_t sequence;
+    char read[8];
+    char other[8];
+    char remote[8];
+    struct msg_snapshot_request request;
+    struct msg_snapshot_response response;
+    struct buf values;
+    struct buf packed;
+};
+
+static void find_key(uint32_t shard, char first, char out[8])
+{
+    uint32_t i = 0;
+    do {
+        (void)snprintf(out, 8, "%c%u", first, i++);
+    } while (shard_of_key(KEY(out), SHARDS) != shard);
+}
+
+static int take_config(struct fixture *f, uint64_t number, uint64_t owner_of_0)
+{
+    uint64_t source = number == 1 ? 0 : 1;
+    return kv_single_config(&f->single, number, SHARDS, (const uint64_t[]){owner_of_0, 1},
+                            (const uint64_t[]){source, source});
+}
+
+static int set_up(void **state)
+{
+    struct fixture *f = mem_calloc(1, sizeof(*f));
+    kv_single_open(&f->single, 1);
+    assert_int_equal(take_config(f, 1, 1), 0);
+    f->machine = f->single.replica.machine;
+    find_key(0, 'r', f->read);
+    find_key(0, 'o', f->other);
+    find_key(1, 'x', f->remote);
+    f->request.id = ID;
+    msg_numbers_add(&f->request.shards, 0);
+    *state = f;
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    struct fixture *f = *state;
+    kv_single_close(&f->single);
+    msg_snapshot_request_deinit(&f->request);
+    msg_snapshot_response_deinit(&f->response);
+    buf_deinit(&f->values);
+    buf_deinit(&f->packed);
+    free(f);
+    return 0;
+}
+
+static void want_key(struct fixture *f, const char *key)
+{
+    msg_views_add(&f->request.keys, KEY(key));
+    msg_numbers_add(&f->request.known_versions, 0);
+}
+
+static void pass_time(struct fixture *f, uint64_t ms)
+{
+    f->single.log.time_ms += ms;
+    assert_int_equal(kv_single_run(&f->single, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
+}
+
+static int raise_barrier(struct fixture *f)
+{
+    uint32_t shard = 0;
+    return kv_barrier_raise(f->machine, &f->request, f->single.log.time_ms, &shard);
+}
+
+static void observe(struct fixture *f)
+{
+    assert_int_equal(raise_barrier(f), 0);
+    pass_time(f, 0);
+    msg_snapshot_response_deinit(&f->response);
+    assert_int_equal(kv_barrier_observe(f->machine, ID, f->single.log.last_index, &f->response), 0);
+    assert_false(f->response.conflict);
+    f->request.observation = f->response.observation;
+}
+
+static bool is_valid(struct fixture *f)
+{
+    msg_snapshot_response_deinit(&f->response);
+    buf_clear(&f->values);
+    assert_int_equal(kv_barrier_validate(f->machine, &f->request, &f->response, &f->values), 0);
+    return !f->response.conflict;
+}
+
+/* A part of transaction `id` in the shard of `step->key`; the other shard coordinates a PREPARE. */
+static struct op part_op(struct fixture *f, enum txn_verb verb, uint64_t id, struct txn_step step)
+{
+    struct buf steps = {0};
+    struct buf keys = {0};
+    uint32_t shard = shard_of_key(step.key, SHARDS);
+    struct bytes across = KEY(shard == 0 ? f->remote : f->other);
+    if (verb == TXN_PREPARE || verb == TXN_DECIDE) {
+        txn_put(&steps, &step, 1);
+    }
+    txn_part_add_key(&keys, step.key);
+    txn_part_add_key(&keys, across);
+    buf_clear(&f->packed);
+    txn_part_put(&f->packed, &(struct txn_part){.verb = verb,
+                                                .id = {{id, ~id}},
+                                                .owner_ms = TXN_OWNER_MS,
+                                                .home = across,
+                                                .keys = buf_view(&keys),
+                                                .key_count = 2,
+                                                .steps = buf_view(&steps)});
+    buf_deinit(&steps);
+    buf_deinit(&keys);
+    return (struct op){.kind = OP_TXN_PART,
+                       .sequence = ++f->sequence,
+                       .shard = shard,
+                       .key = step.key,
+                       .value = buf_view(&f->packed)};
+}
+
+static struct txn_step put_of(const char *key)
+{
+    return (struct txn_step){.kind = TXN_PUT, .key = KEY(key), .value = KEY("new")};
+}
+
+static void run_part(struct fixture *f, enum txn_verb verb, uint64_t id, struct txn_step step)
+{
+    struct op op = part_op(f, verb, id, step);
+    assert_int_equal(kv_single_op(&f->single, CLIENT, &op).error, 0);
+}
+
+static void put_with_ttl(struct fixture *f, uint64_t ttl_ms)
+{
+    const struct op op = {
+        .kind = OP_PUT_TTL, .key = KEY(f->read), .value = KEY("v"), .ttl_ms = ttl_ms};
+    assert_int_equal(kv_single_op(&f->single, 0, &op).error, 0);
+}
+
+/* ---- keys ---- */
+
+static void test_keys_unchanged_are_read(void **state)
+{
+    struct fixture *f = *state;
+    uint64_t version = kv_single_put(&f->single, 0, f->read, "old").version;
+    want_key(f, f->read);
+    observe(f);
+    (void)kv_single_put(&f->single, 0, f->other, "x");
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.versions.items[0], version);
+    assert_true(bytes_equal(f->response.values.items[0], KEY("old")));
+    assert_false(is_valid(f)); /* the barrier is gone */
+
+    f->request.known_versions.items[0] = version;
+    observe(f);
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.values.items[0].size, 0);
+}
+
+static void test_key_created_and_deleted_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    want_key(f, f->read);
+    observe(f);
+    (void)kv_single_put(&f->single, 0, f->read, "x");
+    (void)kv_single_op(&f->single, 0, &(struct op){.kind = OP_DELETE, .key = KEY(f->read)});
+    assert_false(is_valid(f));
+}
+
+static void test_key_prepared_before_is_listed_and_read_past(void **state)
+{
+    struct fixture *f = *state;
+    (void)kv_single_put(&f->single, 0, f->read, "old");
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    run_part(f, TXN_PREPARE, 6, put_of(f->other));
+    want_key(f, f->read);
+    observe(f);
+    assert_int_equal(f->response.prepared.count, SNAPSHOT_PREPARED_WIDTH);
+    assert_memory_equal(f->response.prepared.items, ((const uint64_t[]){5, ~5ull, 1}), 24);
+    run_part(f, TXN_FINISH, 6, put_of(f->other));
+    assert_true(is_valid(f));
+    assert_true(bytes_equal(f->response.values.items[0], KEY("old")));
+}
+
+static void test_key_prepared_after_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    want_key(f, f->read);
+    observe(f);
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    assert_false(is_valid(f));
+}
+
+static void test_key_that_expires_meanwhile_conflicts_once(void **state)
+{
+    struct fixture *f = *state;
+    put_with_ttl(f, 100);
+    want_key(f, f->read);
+    observe(f);
+    pass_time(f, 200);
+    assert_false(is_valid(f));
+    observe(f);
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.versions.items[0], 0);
+}
+
+static void test_expired_key_that_a_transaction_relies_on_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    const struct txn_step present = {.kind = TXN_IF_PRESENT, .key = KEY(f->read)};
+    put_with_ttl(f, 100);
+    run_part(f, TXN_PREPARE, 5, present);
+    pass_time(f, 200);
+    want_key(f, f->read);
+    observe(f);
+    assert_false(is_valid(f));
+    run_part(f, TXN_CANCEL, 5, present);
+    observe(f);
+    assert_true(is_valid(f));
+}
+
+static void test_large_values_come_in_pages_under_one_barrier(void **state)
+{
+    struct fixture *f = *state;
+    char *large = mem_calloc(1, VALUE_BYTES_MAX + 1);
+    memset(large, 'v', VALUE_BYTES_MAX);
+    (void)kv_single_put(&f->single, 0, f->read, large);
+    (void)kv_single_put(&f->single, 0, f->other, large);
+    free(large);
+    want_key(f, f->read);
+    want_key(f, f->other);
+    observe(f);
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.values.count, 1);
+    assert_int_equal(f->response.values.items[0].size, VALUE_BYTES_MAX);
+    assert_true(is_valid(f));
+    (void)kv_single_put(&f->single, 0, f->read, "x");
+    assert_false(is_valid(f));
+}
+
+/* ---- shards ---- */
+
+static void test_shards_plain_writes_do_not_conflict(void **state)
+{
+    struct fixture *f = *state;
+    msg_numbers_add(&f->request.coordinators, 1);
+    run_part(f, TXN_PREPARE, 5, put_of(f->other));
+    observe(f);
+    run_part(f, TXN_CANCEL, 5, put_of(f->other));
+    uint64_t version = kv_single_put(&f->single, 0, f->read, "x").version;
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.versions.items[0], version);
+}
+
+/* Its coordinator may decide it before that group observes; the client would see no half of it. */
+static void test_shards_prepare_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    observe(f);
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    assert_false(is_valid(f));
+}
+
+static void test_shards_decide_and_finish_conflict(void **state)
+{
+    struct fixture *f = *state;
+    msg_numbers_add(&f->request.coordinators, 1);
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    observe(f);
+    assert_int_equal(f->response.decided.count, 0);
+    run_part(f, TXN_DECIDE, 5, put_of(f->remote));
+    assert_false(is_valid(f));
+
+    observe(f);
+    assert_int_equal(f->response.prepared.count, SNAPSHOT_PREPARED_WIDTH);
+    assert_int_equal(f->response.decided.count, SNAPSHOT_DECIDED_WIDTH);
+    run_part(f, TXN_FINISH, 5, put_of(f->read));
+    assert_false(is_valid(f));
+}
+
+static void test_shard_that_leaves_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    observe(f);
+    assert_int_equal(take_config(f, 2, 2), 0);
+    assert_false(is_valid(f));
+    assert_int_equal(raise_barrier(f), ERR_WRONG_GROUP);
+}
+
+static void test_duplicate_observe_does_not_hide_a_conflict(void **state)
+{
+    struct fixture *f = *state;
+    want_key(f, f->read);
+    observe(f);
+    uint64_t seen = f->request.observation;
+    (void)kv_single_put(&f->single, 0, f->read, "x");
+    observe(f);
+    f->request.observation = seen;
+    assert_false(is_valid(f));
+}
+
+static void test_abandoned_barrier_is_removed(void **state)
+{
+    struct fixture *f = *state;
+    f->request.pause_ms = PAUSE_MS;
+    observe(f);
+    pass_time(f, KV_BARRIER_ABANDONED_MS + 1);
+    assert_int_equal(kv_barriers_pause_until(f->machine), 0);
+    assert_false(is_valid(f));
+}
+
+static void test_bad_scopes_are_refused(void **state)
+{
+    struct fixture *f = *state;
+    want_key(f, f->remote);
+    assert_int_equal(raise_barrier(f), ERR_INVALID);
+    f->request.keys.items[0] = KEY(f->read);
+    observe(f);
+    f->request.keys.items[0] = KEY(f->other);
+    assert_int_equal(kv_barrier_validate(f->machine, &f->request, &f->response, &f->values),
+                     ERR_INVALID);
+    msg_numbers_add(&f->request.shards, 0);
+    assert_int_equal(raise_barrier(f), ERR_INVALID);
+    f->request.shards.items[1] = SHARDS;
+    assert_int_equal(raise_barrier(f), ERR_SHARD_RANGE);
+    f->request.shards.count = 1;
+    for (f->request.id = 1; f->request.id <= KV_BARRIERS_MAX; f->request.id++) {
+        assert_int_equal(raise_barrier(f), 0);
+    }
+    assert_int_equal(raise_barrier(f), ERR_BUSY);
+}
+
+/* ---- pausing ---- */
+
+static bool is_paused(struct fixture *f, struct op op, uint64_t age_ms)
+{
+    return kv_barriers_pause(f->machine, &op,
+                             (struct kv_write_time){f->single.log.time_ms, age_ms});
+}
+
+static void test_pause_of_keys_is_narrow_and_bounded(void **state)
+{
+    struct fixture *f = *state;
+    const struct op put = {.kind = OP_PUT, .key = KEY(f->read)};
+    want_key(f, f->read);
+    observe(f);
+    assert_false(is_paused(f, put, 0));
+    f->request.pause_ms = PAUSE_MS;
+    observe(f);
+    assert_true(is_paused(f, put, 0));
+    assert_true(is_paused(f, part_op(f, TXN_PREPARE, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, part_op(f, TXN_FINISH, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, (struct op){.kind = OP_GET, .key = KEY(f->read)}, 0));
+    assert_false(is_paused(f, (struct op){.kind = OP_PUT, .key = KEY(f->other)}, 0));
+    assert_false(is_paused(f, put, PAUSE_MS + KV_BARRIER_OVERTAKE_MS));
+    pass_time(f, PAUSE_MS);
+    observe(f); /* does not extend it */
+    assert_false(is_paused(f, put, 0));
+}
+
+static void test_pause_of_shards_holds_back_transactions_only(void **state)
+{
+    struct fixture *f = *state;
+    msg_numbers_add(&f->request.coordinators, 0);
+    f->request.pause_ms = PAUSE_MS;
+    observe(f);
+    assert_true(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->remote)), 0));
+    assert_true(is_paused(f, part_op(f, TXN_PREPARE, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, part_op(f, TXN_FINISH, 5, put_of(f->read)), 0));
+    assert_false(is_paused(f, (struct op){.kind = OP_PUT, .key = KEY(f->read)}, 0));
+    assert_true(is_valid(f));
+    assert_false(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->read)), 0));
+}
+
+/* ---- pins ---- */
+
+static void run_pin(struct fixture *f, enum kv_command_kind kind, uint64_t id)
+{
+    const struct kv_command command = {.kind = kind, .number = SHARDS, .generation = id};
+    assert_int_equal(kv_single_run(&f->single, &command), 0);
+}
+
+static bool is_pinned(struct fixture *f, uint64_t moment)
+{
+    uint64_t version;
+    return kv_hold_version(f->machine, 1, moment, &version) == 0;
+}
+
+static void test_pin_lasts_while_its_owner_renews_it(void **state)
+{
+    struct fixture *f = *state;
+    run_pin(f, KV_COMMAND_PIN, ID);
+    uint64_t renewed = f->single.log.last_index;
+    run_pin(f, KV_COMMAND_PIN, ID + 1);
+    uint64_t abandoned = f->single.log.last_index;
+    kv_hold_forget(f->machine, 1, renewed);
+    pass_time(f, KV_HOLD_UNUSED_MS - 1000);
+    run_pin(f, KV_COMMAND_RENEW, ID);
+    pass_time(f, 2000);
+    assert_false(is_pinned(f, abandoned));
+    run_pin(f, KV_COMMAND_UNPIN, ID + 1);
+    assert_true(is_pinned(f, renewed));
+    run_pin(f, KV_COMMAND_UNPIN, ID);
+    assert_false(is_pinned(f, renewed));
+}
+
+static uint64_t pin_as(struct fixture *f, uint64_t user)
+{
+    const struct kv_command command = {.kind = KV_COMMAND_PIN,
+                                       .number = SHARDS,
+                                       .generation = ID + f->single.log.last_index,
+                                       .user = user};
+    assert_int_equal(kv_single_run(&f->single, &command), 0);
+    return f->single.log.last_index;
+}
+
+static void test_pins_of_one_user_do_not_evict_those_of_another(void **state)
+{
+    struct fixture *f = *state;
+    uint64_t backup = pin_as(f, 1);
+    uint64_t first_scan = pin_as(f, 2);
+    uint64_t last_scan = 0;
+    for (int i = 0; i < 2 * KV_HOLDS_MAX; i++) {
+        pass_time(f, 10);
+        last_scan = pin_as(f, 2);
+    }
+    assert_true(is_pinned(f, backup));
+    assert_true(is_pinned(f, last_scan));
+    assert_false(is_pinned(f, first_scan));
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+    const struct CMUnitTest tests[] = {
+        TEST(test_keys_unchanged_are_read),
+        TEST(test_key_created_and_deleted_conflicts),
+        TEST(test_key_prepared_before_is_listed_and_read_past),
+        TEST(test_key_prepared_after_conflicts),
+        TEST(test_key_that_expires_meanwhile_conflicts_once),
+        TEST(test_expired_key_that_a_transaction_relies_on_conflicts),
+        TEST(test_large_values_come_in_pages_under_one_barrier),
+        TEST(test_shards_plain_writes_do_not_conflict),
+        TEST(test_shards_prepare_conflicts),
+        TEST(test_shards_decide_and_finish_conflict),
+        TEST(test_shard_that_leaves_conflicts),
+        TEST(test_duplicate_observe_does_not_hide_a_conflict),
+        TEST(test_abandoned_barrier_is_removed),
+        TEST(test_bad_scopes_are_refused),
+        TEST(test_pause_of_keys_is_narrow_and_bounded),
+        TEST(test_pause_of_shards_holds_back_transactions_only),
+        TEST(test_pin_lasts_while_its_owner_renews_it),
+        TEST(test_pins_of_one_user_do_not_evict_those_of_another),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
