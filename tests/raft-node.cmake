@@ -9,7 +9,7 @@ skv_test(NAME test_attachment SOURCES unit/raft/replica/test_attachment.c USES r
 
 # Replicas over virtual time, fake disks and a fake network; the seed of the simulator of whole clusters.
 add_library(test-node-harness STATIC support/node/harness.c support/node/harness_check.c support/node/harness_net.c support/node/kv_ask.c
-    support/node/kv_machine.c raft/sim_clock.c)
+    support/node/kv_machine.c sim/raft/engine/sim_clock.c)
 target_include_directories(test-node-harness PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-node-harness PUBLIC raft-node base test-fake-vfs)
 

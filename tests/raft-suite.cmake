@@ -1,9 +1,9 @@
 # The core's simulator: the course's Raft suite under its own names, a random swarm, and planted faults it must find.
 add_library(raft_suite_objects OBJECT
-    raft/main.c raft/sim_checker.c raft/sim_clock.c raft/sim_cluster.c raft/sim_counters.c raft/sim_disk.c
-    raft/sim_net.c raft/sim_replica.c raft/sim_replica_check.c raft/sim_replica_io.c raft/sim_report.c raft/sim_sm.c
-    raft/suite_agree.c raft/suite_churn.c raft/suite_election.c raft/suite_persist.c raft/suite_snapshot.c
-    raft/swarm.c raft/swarm_draw.c)
+    sim/raft/main.c sim/raft/engine/sim_checker.c sim/raft/engine/sim_clock.c sim/raft/engine/sim_cluster.c sim/raft/engine/sim_counters.c sim/raft/engine/sim_disk.c
+    sim/raft/engine/sim_net.c sim/raft/engine/sim_replica.c sim/raft/engine/sim_replica_check.c sim/raft/engine/sim_replica_io.c sim/raft/engine/sim_report.c sim/raft/engine/sim_sm.c
+    sim/raft/suite_agree.c sim/raft/suite_churn.c sim/raft/suite_election.c sim/raft/suite_persist.c sim/raft/suite_snapshot.c
+    sim/raft/swarm.c sim/raft/swarm_draw.c)
 target_include_directories(raft_suite_objects PRIVATE ${CMAKE_SOURCE_DIR}/tests)
 target_link_libraries(raft_suite_objects PRIVATE base raft-core)
 add_executable(raft_suite $<TARGET_OBJECTS:raft_suite_objects>)

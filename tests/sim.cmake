@@ -2,12 +2,12 @@
 # product is replaced here, at link time: rpc/ entirely (the suite defines its functions, so its library is not drawn in), the threads
 # of raft/node and of the product, the clock and the system's randomness.
 add_executable(sim_suite
-    sim/sim_main.c sim/sometimes.c sim/sometimes_watch.c sim/sim_report.c sim/sim_events.c sim/sim_world.c sim/sim_threads.c sim/sim_net.c sim/sim_rpc.c sim/sim_rpc_stream.c
-    sim/sim_node.c sim/sim_node_api.c sim/cluster.c sim/cluster_server.c sim/cluster_admin.c sim/oracle.c sim/applied.c sim/clerk.c sim/bank.c sim/linear.c sim/kv_test.c
-    sim/suite_kvraft.c sim/suite_kvraft_faults.c sim/suite_rsm.c sim/shard_test.c sim/suite_shardkv.c
-    sim/suite_shardkv_changes.c sim/suite_moves.c sim/suite_jobs.c sim/job_test.c sim/suite_hand_over.c sim/suite_controllers.c ${CMAKE_SOURCE_DIR}/shardctl/config/config_plan.c
-    sim/suite_replicas.c sim/suite_members.c sim/suite_rare.c sim/suite_expiry.c sim/suite_fill.c sim/suite_scrub.c sim/suite_watch.c sim/suite_swarm.c sim/storm_faults.c sim/storm_members.c sim/suite_across.c
-    sim/suite_clock.c sim/suite_watch_history.c
+    sim/cluster/sim_main.c sim/cluster/sometimes.c sim/cluster/sometimes_watch.c sim/cluster/engine/sim_report.c sim/cluster/engine/sim_events.c sim/cluster/engine/sim_world.c sim/cluster/engine/sim_threads.c sim/cluster/engine/sim_net.c sim/cluster/engine/sim_rpc.c sim/cluster/engine/sim_rpc_stream.c
+    sim/cluster/engine/sim_node.c sim/cluster/engine/sim_node_api.c sim/cluster/cluster.c sim/cluster/cluster_server.c sim/cluster/cluster_admin.c sim/cluster/oracle.c sim/cluster/applied.c sim/cluster/clerk.c sim/cluster/bank.c sim/cluster/linear.c sim/cluster/suites/kv_test.c
+    sim/cluster/suites/suite_kvraft.c sim/cluster/suites/suite_kvraft_faults.c sim/cluster/suites/suite_rsm.c sim/cluster/suites/shard_test.c sim/cluster/suites/suite_shardkv.c
+    sim/cluster/suites/suite_shardkv_changes.c sim/cluster/suites/suite_moves.c sim/cluster/suites/suite_jobs.c sim/cluster/suites/job_test.c sim/cluster/suites/suite_hand_over.c sim/cluster/suites/suite_controllers.c ${CMAKE_SOURCE_DIR}/shardctl/config/config_plan.c
+    sim/cluster/suites/suite_replicas.c sim/cluster/suites/suite_members.c sim/cluster/suites/suite_rare.c sim/cluster/suites/suite_expiry.c sim/cluster/suites/suite_fill.c sim/cluster/suites/suite_scrub.c sim/cluster/suites/suite_watch.c sim/cluster/suites/suite_swarm.c sim/cluster/storm_faults.c sim/cluster/storm_members.c sim/cluster/suites/suite_across.c
+    sim/cluster/suites/suite_clock.c sim/cluster/suites/suite_watch_history.c
     support/fake_store.c)
 set_target_properties(sim_suite PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 target_include_directories(sim_suite PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
@@ -68,7 +68,7 @@ set_tests_properties(sim.Swarm PROPERTIES TIMEOUT 600)
 add_test(NAME sim.Swarm500 COMMAND ${SHARDKV_RELEASE_DIR}/tests/sim_suite --test sim.Swarm --seed 1 --seeds 500 --require-often)
 set_tests_properties(sim.Swarm500 PROPERTIES LABELS sim TIMEOUT 1200)
 add_test(NAME sim.Deterministic COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm "-DSEEDS=3;11"
-    -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/sim/deterministic.cmake)
+    -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/deterministic.cmake)
 set_tests_properties(sim.Deterministic PROPERTIES LABELS sim TIMEOUT 300)
 # That the soak works: a few seconds are too few for every rare thing to happen, so its exit code says nothing here.
 add_test(NAME sim.Soak COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/soak.sh --minutes 0.2 --no-build --build ${SHARDKV_RELEASE_DIR}

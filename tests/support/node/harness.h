@@ -18,7 +18,7 @@
 
 #include "support/fake_vfs.h"
 #include "raft/replica/replica.h"
-#include "raft/sim_clock.h"
+#include "sim/raft/engine/sim_clock.h"
 
 enum { HARNESS_SLOTS_MAX = 9 };
 
