@@ -9,11 +9,11 @@ set(fault_tests
     J9 J9.Planted J10 J10.Running J10.Sums J11 J12 J12.Lease J12.Planted J14 J14.Room J14.Memory J14.Files J14.Errors J14.Stall J14.Slow J14.Slower
     J14.Reads J14.Transfer) # fault_disk*.c
 skv_cluster_suite(fault
-    SOURCES fault/fault_suite.c fault/fault_test.c fault/recorder.c fault/direct.c
-            fault/fault_kill.c fault/fault_admins.c fault/fault_moves.c fault/ballast.c fault/fault_net.c fault/fault_members.c
+    SOURCES fault/fault_suite.c fault/fault_test.c fault/tools/recorder.c fault/tools/direct.c
+            fault/fault_kill.c fault/fault_admins.c fault/fault_moves.c fault/tools/ballast.c fault/fault_net.c fault/fault_members.c
             fault/fault_disk.c fault/fault_disk_loss.c fault/fault_disk_damage.c fault/fault_disk_sums.c fault/fault_disk_lag.c
             fault/fault_disk_clock.c fault/fault_disk_full.c fault/fault_machine.c
-            fault/cuts.c fault/fault_proxy.c fault/proxy.c fault/socket_owner.c support/cluster/append_load.c
+            fault/tools/cuts.c fault/fault_proxy.c fault/tools/proxy.c fault/tools/socket_owner.c support/cluster/append_load.c
     USES client rpc proto base TIMEOUT 300 TESTS ${fault_tests})
 target_link_libraries(fault_suite PRIVATE test-lin test-shim) # the latter: fault-disk.cmake
 foreach(test ${fault_tests})

@@ -5,7 +5,7 @@
 #include "client/shardkv.h"
 #include "support/cluster/harness.h"
 #include "support/cluster/harness_net.h"
-#include "fault/shim_use.h"
+#include "fault/tools/shim_use.h"
 #include "support/suite.h"
 #include "proto/config.h"
 #include "proto/messages/messages.h"

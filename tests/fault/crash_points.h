@@ -5,7 +5,7 @@
 
 #include "base/rng.h"
 #include "support/cluster/harness.h"
-#include "fault/shim_use.h"
+#include "fault/tools/shim_use.h"
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -4,7 +4,7 @@
 #define TESTS_FAULT_FAULT_DISK_H
 
 #include "fault/fault_test.h"
-#include "fault/shim_use.h"
+#include "fault/tools/shim_use.h"
 
 enum {
     DISK_SERVERS = 6,        /* controllers and one group */

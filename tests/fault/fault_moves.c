@@ -1,5 +1,5 @@
 /* J6, J7, J8: shards with data in them move while groups go down and processes are killed. */
-#include "fault/ballast.h"
+#include "fault/tools/ballast.h"
 #include "fault/fault_test.h"
 
 #include "client/shardkv.h"

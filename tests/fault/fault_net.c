@@ -1,7 +1,7 @@
 /* J3, J4: the network is cut, alone and together with kills, pauses, moves and membership changes.
  * (J5 is in fault_members.c.) */
 #include "support/cluster/harness_net.h"
-#include "fault/cuts.h"
+#include "fault/tools/cuts.h"
 #include "fault/members.h"
 
 #include <signal.h>

@@ -2,7 +2,7 @@
  * second execution. */
 #include "support/cluster/append_load.h"
 #include "fault/fault_test.h"
-#include "fault/proxy.h"
+#include "fault/tools/proxy.h"
 
 #include <stdio.h>
 

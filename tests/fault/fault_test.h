@@ -24,7 +24,7 @@
 
 #include "base/rng.h"
 #include "support/cluster/harness.h"
-#include "fault/recorder.h"
+#include "fault/tools/recorder.h"
 #include "support/suite.h"
 
 enum {

@@ -9,7 +9,7 @@
 #include "base/log.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
-#include "store/faults.h"
+#include "fault/store/faults.h"
 
 #include <fcntl.h>
 #include <signal.h>

@@ -1,7 +1,7 @@
 /* Calls that are wrong in one way each, and connections that are wrong in every way. */
-#include "abuse/abuse.h"
-#include "abuse/http.h"
-#include "abuse/scene.h"
+#include "fault/abuse/abuse.h"
+#include "fault/abuse/http.h"
+#include "fault/abuse/scene.h"
 #include "support/suite.h"
 #include "proto/methods.h"
 #include <stdio.h>

@@ -1,5 +1,5 @@
 /* See ballast.h. Goes in and out through shardctl load and export. */
-#include "fault/ballast.h"
+#include "fault/tools/ballast.h"
 
 #include <stdio.h>
 #include <stdlib.h>

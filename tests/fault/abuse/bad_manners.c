@@ -1,9 +1,9 @@
 /* Connections that open and say nothing more, bodies that never end, answers that nobody reads,
  * frames that cost the server more than the sender, and very many connections. */
-#include "abuse/abuse.h"
-#include "abuse/http.h"
-#include "abuse/pusher.h"
-#include "abuse/scene.h"
+#include "fault/abuse/abuse.h"
+#include "fault/abuse/http.h"
+#include "fault/abuse/pusher.h"
+#include "fault/abuse/scene.h"
 #include "base/clock.h"
 #include "client/shardkv.h"
 #include "support/suite.h"

@@ -1,5 +1,5 @@
 /* See faults.h. */
-#include "store/faults.h"
+#include "fault/store/faults.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -5,7 +5,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "shardkv/store/store_failure.h"
-#include "store/stress.h"
+#include "fault/store/stress.h"
 
 #include <inttypes.h>
 #include <signal.h>

@@ -4,7 +4,7 @@
 #ifndef TESTS_FAULT_RECORDER_H
 #define TESTS_FAULT_RECORDER_H
 
-#include "fault/direct.h"
+#include "fault/tools/direct.h"
 #include <stdint.h>
 
 struct recorder;

@@ -1,5 +1,5 @@
 /* See scene.h. One thread is the other client, another looks at the memory every 20 ms. */
-#include "abuse/scene.h"
+#include "fault/abuse/scene.h"
 
 #include "base/clock.h"
 #include "client/shardkv.h"

@@ -1,8 +1,8 @@
 /* Strangers that speak the house's own protocols perfectly, and lie: of another cluster, another
  * group, another replica, another incarnation. None of it may change a term, a leader, a config or
  * a shard; each unary call is told what was wrong. */
-#include "abuse/abuse.h"
-#include "abuse/scene.h"
+#include "fault/abuse/abuse.h"
+#include "fault/abuse/scene.h"
 #include "base/clock.h"
 #include "support/suite.h"
 #include "proto/messages/messages.h"

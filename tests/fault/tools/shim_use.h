@@ -3,7 +3,7 @@
 #define TESTS_FAULT_SHIM_USE_H
 
 #include "support/cluster/harness.h"
-#include "fault/shim.h"
+#include "fault/tools/shim.h"
 
 struct shim {
     struct shim_control *control;

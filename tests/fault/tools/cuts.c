@@ -1,5 +1,5 @@
 /* See cuts.h. */
-#include "fault/cuts.h"
+#include "fault/tools/cuts.h"
 
 #include "support/cluster/harness_net.h"
 #include <stdio.h>

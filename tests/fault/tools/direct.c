@@ -1,7 +1,7 @@
 /* See direct.h. A reader has one call under way, with a short deadline: while its server is stopped
  * it calls again and again, so that at the moment when the server goes on there is a call that
  * began after what others have done meanwhile. */
-#include "fault/direct.h"
+#include "fault/tools/direct.h"
 
 #include "base/clock.h"
 #include "base/rng.h"

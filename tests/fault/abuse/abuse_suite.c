@@ -1,6 +1,6 @@
 /* Bad bytes, bad manners and bad peers over the real port of real processes (docs/TESTING.md,
  * "Fuzzing"). What must hold in each test is asserted by the end of its scene (scene.h). */
-#include "abuse/abuse.h"
+#include "fault/abuse/abuse.h"
 #include "support/suite.h"
 
 static const struct suite_test tests[] = {

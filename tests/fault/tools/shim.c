@@ -2,7 +2,7 @@
  * that the product and RocksDB make (nm -D lists them; none uses others), looks where the file is,
  * and makes the system call itself. Any thread; no lock, no memory of its own besides the shared
  * block. Buffered writes of RocksDB's information log do not pass here, and need not. */
-#include "fault/shim.h"
+#include "fault/tools/shim.h"
 
 #include <dlfcn.h>
 #include <errno.h>

@@ -1,7 +1,7 @@
 /* See socket_owner.h. If it is ours, one of our descriptors has the connection's two ports the
  * other way round. (The kernel's lists of all sockets would tell as well, but are long on a machine
  * that does other things, and a proxy has no time.) */
-#include "fault/socket_owner.h"
+#include "fault/tools/socket_owner.h"
 
 #include <dirent.h>
 #include <netinet/in.h>

@@ -1,5 +1,5 @@
 /* See shim_use.h. FAULT_SHIM_LIBRARY is the library's file, told by the build. */
-#include "fault/shim_use.h"
+#include "fault/tools/shim_use.h"
 
 #include "base/clock.h"
 #include "support/suite.h"

@@ -1,7 +1,7 @@
 /* See recorder.h. Each client keeps a list of its own; they are put together when all have ended.
  * An unknown outcome stays open for ever; a command that was surely not executed is left out. A
  * refused compare-and-set saw a version. */
-#include "fault/recorder.h"
+#include "fault/tools/recorder.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"

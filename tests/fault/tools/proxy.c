@@ -7,13 +7,13 @@
  * memory is bounded and the sender feels it. A reset is a close with unsent data thrown away
  * (SO_LINGER 0), which the other end sees as ECONNRESET. Lock: `lock` guards fronts, faults and
  * counts; links and their flows are the thread's own. */
-#include "fault/proxy.h"
+#include "fault/tools/proxy.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/rng.h"
-#include "fault/socket_owner.h"
+#include "fault/tools/socket_owner.h"
 #include "support/suite.h"
 #include <errno.h>
 #include <netinet/in.h>

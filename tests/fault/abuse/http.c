@@ -1,6 +1,6 @@
 /* See http.h. RFC 9113 (frames) and RFC 7541 (headers); gRPC's framing is that of its
  * PROTOCOL-HTTP2 document. */
-#include "abuse/http.h"
+#include "fault/abuse/http.h"
 
 #include "support/cluster/harness.h"
 #include "support/suite.h"

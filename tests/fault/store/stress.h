@@ -8,7 +8,7 @@
 
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"
-#include "store/model.h"
+#include "fault/store/model.h"
 
 enum {
     STRESS_VIEWS = 4,

@@ -1,5 +1,5 @@
 /* See model.h. */
-#include "store/model.h"
+#include "fault/store/model.h"
 
 #include "base/assert.h"
 #include "base/codec.h"

@@ -1,7 +1,7 @@
 /* See pusher.h. A message's last byte is never sent, so no call is ever whole. */
-#include "abuse/pusher.h"
+#include "fault/abuse/pusher.h"
 
-#include "abuse/http.h"
+#include "fault/abuse/http.h"
 #include "support/suite.h"
 #include <errno.h>
 #include <stdlib.h>

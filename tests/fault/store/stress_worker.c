@@ -2,8 +2,8 @@
 #include "base/assert.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/store_failure.h"
-#include "store/faults.h"
-#include "store/stress.h"
+#include "fault/store/faults.h"
+#include "fault/store/stress.h"
 
 #include <stdio.h>
 #include <unistd.h>

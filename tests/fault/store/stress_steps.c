@@ -1,7 +1,7 @@
 /* The operations of store_stress. Each runs on the writer's thread. See stress.h. */
 #include "base/assert.h"
-#include "store/faults.h"
-#include "store/stress.h"
+#include "fault/store/faults.h"
+#include "fault/store/stress.h"
 
 #include <signal.h>
 #include <stdio.h>
