@@ -29,14 +29,14 @@ add_test(NAME cluster.NamesThatMove COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/
 set_tests_properties(cluster.NamesThatMove PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77)
 # What the first release stored, also while its programs take turns with these.
 set(release_programs ${CMAKE_BINARY_DIR}/release-programs)
-add_test(NAME cluster.ReleasePrograms COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/release_programs.sh ${CMAKE_SOURCE_DIR}
+add_test(NAME cluster.ReleasePrograms COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/release_programs.sh ${CMAKE_SOURCE_DIR}
     ${release_programs} ${CMAKE_C_COMPILER_LAUNCHER})
 set_tests_properties(cluster.ReleasePrograms PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77
     FIXTURES_SETUP ReleasePrograms)
-add_test(NAME cluster.Released COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_test.sh ${SHARDKV_RELEASE_DIR}/bin)
-add_test(NAME cluster.ReleasedAmidMoves COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_moves_test.sh
+add_test(NAME cluster.Released COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+add_test(NAME cluster.ReleasedAmidMoves COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_moves_test.sh
     ${SHARDKV_RELEASE_DIR}/bin)
-add_test(NAME cluster.UpgradeFinish COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/upgrade_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+add_test(NAME cluster.UpgradeFinish COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/upgrade_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(cluster.Released cluster.ReleasedAmidMoves cluster.UpgradeFinish
     PROPERTIES LABELS cluster TIMEOUT 300 SKIP_RETURN_CODE 77
     ENVIRONMENT SHARDKV_OLD_BIN_DIR=${release_programs}/bin FIXTURES_REQUIRED ReleasePrograms)

@@ -30,7 +30,7 @@ skv_cluster_suite(across SOURCES cluster/across_suite.c USES client rpc proto ba
 
 # deploy/rolling.sh, from the first release's programs to these where the history has it.
 # NobodyNotices, for measuring, is the first half of ForwardAndBack.
-skv_cluster_suite(rolling SOURCES cluster/rolling_suite.c support/cluster/append_load.c support/cluster/disk_probe.c
+skv_cluster_suite(rolling SOURCES compat/rolling_suite.c support/cluster/append_load.c support/cluster/disk_probe.c
     USES client rpc proto base TIMEOUT 600
     TESTS ForwardAndBack StopsAtTheFirstTrouble)
 set_property(TEST rolling.ForwardAndBack APPEND PROPERTY

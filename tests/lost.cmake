@@ -12,13 +12,13 @@ add_test(NAME cluster.Export
 add_test(NAME cluster.LostRows
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_rows_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
 add_test(NAME cluster.LostDisks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_disks_test.sh ${SHARDKV_RELEASE_DIR}/bin)
-add_test(NAME cluster.ReleasedLibraryUser COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_library_test.sh
+add_test(NAME cluster.ReleasedLibraryUser COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_library_test.sh
     ${SHARDKV_RELEASE_DIR}/bin ${PROJECT_SOURCE_DIR})
-add_test(NAME cluster.ReleasedApi COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_api_test.sh
+add_test(NAME cluster.ReleasedApi COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_api_test.sh
     ${SHARDKV_RELEASE_DIR}/bin ${PROJECT_SOURCE_DIR})
-add_test(NAME cluster.ReleasedData COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_data_test.sh
+add_test(NAME cluster.ReleasedData COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_data_test.sh
     ${SHARDKV_RELEASE_DIR}/bin ${PROJECT_SOURCE_DIR})
-add_test(NAME cluster.ReleasedShardctl COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/released_shardctl_test.sh
+add_test(NAME cluster.ReleasedShardctl COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_shardctl_test.sh
     ${SHARDKV_RELEASE_DIR}/bin)
 set_tests_properties(cluster.Export cluster.LostRows cluster.LostDisks cluster.ReleasedLibraryUser cluster.ReleasedShardctl
     cluster.ReleasedApi cluster.ReleasedData PROPERTIES LABELS cluster TIMEOUT 180 SKIP_RETURN_CODE 77)

@@ -12,7 +12,7 @@ runs=${1:-5}
 }
 . "$root/tests/bench/servers.sh"
 ninja -C "$build" rolling_suite >&2
-"$root/tests/cluster/release_programs.sh" "$root" "$build/release-programs" >&2 || die "the first release cannot be built"
+"$root/tests/compat/release_programs.sh" "$root" "$build/release-programs" >&2 || die "the first release cannot be built"
 for run in $(seq "$runs"); do
     SHARDKV_SOURCE_DIR=$root SHARDKV_BIN_DIR=$bin SHARDKV_OLD_BIN_DIR=$build/release-programs/bin \
         "$build/tests/rolling_suite" NobodyNotices >"$dir/out" 2>&1 || die "$(tail -n 5 "$dir/out")"

@@ -215,7 +215,7 @@ flip "$work/cut/journal/$(find "$work/cut/journal" -name '000000000001-*' -print
 expect 1 "block & checksum" "${verify[@]}" "$work/cut"
 
 # Backups of earlier versions stay readable for ever.
-tar xzf "$(dirname "$0")/../released/backups/1.tgz" -C "$work"
+tar xzf "$(dirname "$0")/../compat/released/backups/1.tgz" -C "$work"
 expect 0 "whole & 41 rows & 4 shards" "${verify[@]}" "$work/1"
 
 # ---- everything is lost

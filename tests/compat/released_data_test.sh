@@ -12,7 +12,7 @@ if [ "${3:-}" != inside ]; then
     exec "${isolated[@]}" "$0" "$1" "$2" inside
 fi
 ip link set lo up
-archive=$2/tests/released/0.2.0/cluster.tgz
+archive=$2/tests/compat/released/0.2.0/cluster.tgz
 # shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
 . "$(dirname "$0")/../support/cluster/servers.sh"
 export SHARDKV_CLUSTER=compat SHARDKV_CONTROLLERS=127.0.0.1:27601

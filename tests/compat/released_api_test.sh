@@ -5,7 +5,7 @@
 set -euo pipefail
 export LC_ALL=C
 bin=$1 source=$2
-released=$source/tests/released/0.2.0/api.txt
+released=$source/tests/compat/released/0.2.0/api.txt
 
 list_symbols() {
     nm -D --defined-only "$bin/../lib/libshardkv.so.0" | awk '$3 ~ /^skv_/ { sub(/@.*/, "", $3); print "symbol " $3 }'
