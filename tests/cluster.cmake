@@ -13,19 +13,19 @@ function(skv_cluster_suite name)
     endforeach()
 endfunction()
 
-skv_cluster_suite(ctrler SOURCES cluster/ctrler_suite.c USES client rpc proto base TIMEOUT 120
+skv_cluster_suite(ctrler SOURCES integration/cluster/ctrler_suite.c USES client rpc proto base TIMEOUT 120
     TESTS LeaveJoin HistoricalQueries Move ConcurrentLeaveJoin MinimalTransfer MinimalTransferAfterLeave MinimalAgain
           MultiLeaveJoin MultiConcurrentLeaveJoin MultiMinimalTransfer AgreeConfig)
 
-skv_cluster_suite(cluster SOURCES cluster/process_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 900
+skv_cluster_suite(cluster SOURCES integration/cluster/process_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 900
     TESTS MillionKeysSurviveKillOfAll JoinsAndLeavesWithKills IdleReplicaIsSmall GroupOutlivesItsFounders PythonClient)
 # Threads that have to wait for a processor are woken more often.
 set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 
-skv_cluster_suite(controllers SOURCES cluster/controllers_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
+skv_cluster_suite(controllers SOURCES integration/cluster/controllers_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
     TESTS RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
 
-skv_cluster_suite(across SOURCES cluster/across_suite.c USES client rpc proto base TIMEOUT 400
+skv_cluster_suite(across SOURCES integration/cluster/across_suite.c USES client rpc proto base TIMEOUT 400
     TESTS MoneyStaysTheSame)
 
 # deploy/rolling.sh, from the first release's programs to these where the history has it.
@@ -38,5 +38,5 @@ set_property(TEST rolling.ForwardAndBack APPEND PROPERTY
 set_property(TEST rolling.ForwardAndBack PROPERTY SKIP_RETURN_CODE 77)
 set_property(TEST rolling.ForwardAndBack PROPERTY FIXTURES_REQUIRED ReleasePrograms)
 
-skv_cluster_suite(addresses SOURCES cluster/addresses_suite.c support/cluster/append_load.c USES client rpc proto base
+skv_cluster_suite(addresses SOURCES integration/cluster/addresses_suite.c support/cluster/append_load.c USES client rpc proto base
     TIMEOUT 300 TESTS ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)

@@ -4,16 +4,16 @@ set(ctl_rows ${CMAKE_SOURCE_DIR}/formats/encoding.c ${CMAKE_SOURCE_DIR}/formats/
 skv_test(NAME test_ctl_rows SOURCES unit/formats/test_ctl_rows.c ${ctl_rows} USES client proto base LIBRARIES PkgConfig::JANSSON
     LABELS unit client TIMEOUT 120)
 # shardctl and Kv.Scan against real processes (skv_cluster_suite is in cluster.cmake).
-skv_cluster_suite(shardctl SOURCES cluster/shardctl_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
+skv_cluster_suite(shardctl SOURCES integration/shardctl/shardctl_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
     ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 240
     TESTS ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth ShardIsServedWhileItsNewGroupIsDead
           DryRunShowsWhatTheChangeDoes)
-skv_cluster_suite(jobs SOURCES cluster/jobs_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
+skv_cluster_suite(jobs SOURCES integration/cluster/jobs_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 240
     TESTS DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
-skv_cluster_suite(scan SOURCES cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
+skv_cluster_suite(scan SOURCES integration/cluster/scan_suite.c ${CMAKE_SOURCE_DIR}/formats/encoding.c
     ${CMAKE_SOURCE_DIR}/formats/jsonl.c USES client rpc proto base TIMEOUT 420 TESTS RowsWhileShardsMoveAndLeadersDie)
-skv_cluster_suite(watch SOURCES cluster/watch_suite.c USES client rpc proto base TIMEOUT 420 TESTS EachChangeOnce)
-skv_cluster_suite(operations SOURCES cluster/operations_suite.c USES client rpc proto base TIMEOUT 120
+skv_cluster_suite(watch SOURCES integration/cluster/watch_suite.c USES client rpc proto base TIMEOUT 420 TESTS EachChangeOnce)
+skv_cluster_suite(operations SOURCES integration/cluster/operations_suite.c USES client rpc proto base TIMEOUT 120
     TESTS EveryOperationThroughEveryDoor KeysExpireForEverybody)
 skv_test(NAME test_ctl_health SOURCES unit/shardctl/test_ctl_health.c unit/shardctl/ctl_run.c USES rpc proto base
     LIBRARIES PkgConfig::JANSSON LABELS unit client ARGS $<TARGET_FILE:shardctl-bin> TIMEOUT 120)
@@ -44,5 +44,5 @@ endforeach()
 skv_test(NAME test_ctl_backup SOURCES unit/shardctl/test_ctl_backup.c unit/shardctl/ctl_run.c support/fake_cluster.c ${ctl_backup_files}
     USES client rpc proto base LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO LABELS unit client ARGS $<TARGET_FILE:shardctl-bin> TIMEOUT 120)
 add_dependencies(test_ctl_backup shardctl-bin)
-skv_cluster_suite(top SOURCES cluster/top_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 180
+skv_cluster_suite(top SOURCES integration/shardctl/top_suite.c support/cluster/append_load.c USES client rpc proto base TIMEOUT 180
     TESTS CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)

@@ -7,11 +7,11 @@ set_target_properties(stall-sync PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BIN
 target_compile_options(stall-sync PRIVATE -fno-sanitize=all -fvisibility=default)
 target_link_options(stall-sync PRIVATE -fno-sanitize=all)
 add_test(NAME cluster.Export
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/export_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/integration/shardctl/export_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>
         $<TARGET_FILE:stall-sync>)
 add_test(NAME cluster.LostRows
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_rows_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
-add_test(NAME cluster.LostDisks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cluster/lost_disks_test.sh ${SHARDKV_RELEASE_DIR}/bin)
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/integration/cluster/lost_rows_test.sh ${SHARDKV_RELEASE_DIR}/bin $<TARGET_FILE:lose_row>)
+add_test(NAME cluster.LostDisks COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/integration/cluster/lost_disks_test.sh ${SHARDKV_RELEASE_DIR}/bin)
 add_test(NAME cluster.ReleasedLibraryUser COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_library_test.sh
     ${SHARDKV_RELEASE_DIR}/bin ${PROJECT_SOURCE_DIR})
 add_test(NAME cluster.ReleasedApi COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/compat/released_api_test.sh

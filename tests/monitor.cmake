@@ -7,7 +7,7 @@ skv_test(NAME test_health SOURCES unit/monitor/test_health.c support/rpc/world.c
     LIBRARIES -Wl,--wrap=node_status LABELS unit monitor TIMEOUT 120)
 skv_test(NAME test_descriptors SOURCES unit/proto/test_descriptors.c USES proto base LABELS unit proto TIMEOUT 30)
 add_test(NAME cluster.Monitor
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/monitor/monitor_test.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/integration/monitor/monitor_test.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
 set_tests_properties(cluster.Monitor PROPERTIES LABELS "cluster;monitor" TIMEOUT 240)
-add_test(NAME monitor.Rules COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/monitor/rules_test.py ${CMAKE_SOURCE_DIR})
+add_test(NAME monitor.Rules COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/integration/monitor/rules_test.py ${CMAKE_SOURCE_DIR})
 set_tests_properties(monitor.Rules PROPERTIES LABELS monitor TIMEOUT 120 SKIP_RETURN_CODE 77)

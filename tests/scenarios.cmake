@@ -70,7 +70,7 @@ function(scenario number form name text)
     set(SCENARIO_ROWS "${SCENARIO_ROWS}${number}\t${form}\t${own}\t${shown}\t${text}\n" PARENT_SCOPE)
 endfunction()
 
-skv_cluster_suite(scenario SOURCES cluster/scenario_suite.c fault/tools/shim_use.c USES client rpc proto base)
+skv_cluster_suite(scenario SOURCES integration/cluster/scenario_suite.c fault/tools/shim_use.c USES client rpc proto base)
 target_compile_definitions(scenario_suite PRIVATE FAULT_SHIM_LIBRARY="$<TARGET_FILE:fault-shim>")
 add_dependencies(scenario_suite fault-shim)
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Replicas come back with empty disks and the flags they always had: one after the other, then two of three, then all.
 #   lost_disks_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=disks SHARDKV_CONTROLLERS

@@ -2,8 +2,8 @@
 # What makes sure of a backup and of a restore, and what that costs: one more replica counts the rows, another one when
 # that is silent or dead; and a restore into an empty cluster notices a row that is not the backup's.
 #   backup_checks_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 export SHARDKV_CLUSTER=checks SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)

@@ -2,10 +2,10 @@
 # Servers of another cluster take over the addresses of a dead replica and a dead controller. Clients must treat them
 # as dead, whether the other cluster has another name or the same one.
 #   foreign_servers_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/watch_token.sh
-. "$(dirname "$0")/../support/cluster/watch_token.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/watch_token.sh
+. "$(dirname "$0")/../../support/cluster/watch_token.sh"
 controllers="$(at 0),$(at 1),$(at 2)"
 group="$(at 3),$(at 4),$(at 5)"
 unset SHARDKV_CLUSTER

@@ -2,8 +2,8 @@
 # A transaction commits at a coordinator shard that has only a condition, and its FINISH comes seconds later. A restore
 # to a time in between must have it, also if the participant was down at that time.
 #   point_in_time_unfinished_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 now() { date +%s%3N; }
 # shellcheck disable=SC2317  # called by until_true

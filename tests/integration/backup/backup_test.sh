@@ -3,8 +3,8 @@
 # move and a leader that dies in between. Everything is destroyed, and a new cluster with another number of groups and
 # shards is given the rows back, row by row.
 #   backup_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 start_controller() { start "$1" "$bin/shardctrler" --id 1 --peers "1=$2" --shards "$3"; }
 start_replica() { # NAME GROUP ID ADDRESSES [FLAG...]
@@ -215,7 +215,7 @@ flip "$work/cut/journal/$(find "$work/cut/journal" -name '000000000001-*' -print
 expect 1 "block & checksum" "${verify[@]}" "$work/cut"
 
 # Backups of earlier versions stay readable for ever.
-tar xzf "$(dirname "$0")/../compat/released/backups/1.tgz" -C "$work"
+tar xzf "$(dirname "$0")/../../compat/released/backups/1.tgz" -C "$work"
 expect 0 "whole & 41 rows & 4 shards" "${verify[@]}" "$work/1"
 
 # ---- everything is lost

@@ -4,12 +4,12 @@
 #   habits_test.sh BIN_DIR
 # Ends the processes it started by their ids, and removes its folder.
 set -uo pipefail
-# shellcheck source-path=SCRIPTDIR source=../support/keywords.sh
-. "$(dirname "$0")/../support/keywords.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
+. "$(dirname "$0")/../../support/keywords.sh"
 bin=$(cd "$1" && pwd)
 ctl=$bin/shardctl
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-habits-XXXXXX")
-read -r -a ports < <("$(dirname "$0")/../support/ports.py" 2)
+read -r -a ports < <("$(dirname "$0")/../../support/ports.py" 2)
 cd "$work" || exit 1
 failures=0
 processes=()

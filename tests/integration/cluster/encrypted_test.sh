@@ -11,8 +11,8 @@ if [ -z "${ENCRYPTED_TEST_INSIDE:-}" ]; then # mounts of its own, which end with
     unshare --mount true 2>/dev/null || skip "mounts need root"
     ENCRYPTED_TEST_INSIDE=yes exec unshare --mount "$0" "$@"
 fi
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=encrypted SHARDKV_CONTROLLERS
 disk=$work/disk

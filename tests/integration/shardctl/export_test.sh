@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # An export has all rows once, or fails: with a leader whose disk lacks a row, and with kills and moves while a pipe is full.
 #   export_test.sh BIN_DIR LOSE_ROW STALL_SYNC_LIBRARY
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
 # shellcheck disable=SC2317  # functions are called by until_true and amid
-. "$(dirname "$0")/../support/cluster/servers.sh"
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 lose_row=$2
 stall_sync=$3
 group="$(at 1),$(at 2),$(at 3)"

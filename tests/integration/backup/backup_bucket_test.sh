@@ -4,9 +4,9 @@
 #   backup_bucket_test.sh BIN_DIR mock|minio
 # `mock` is the server beside this file. `minio` is a real one, found on PATH or as $SHARDKV_MINIO; without it the test is
 # skipped (exit code 77).
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../support/cluster/servers.sh"
+. "$here/../../support/cluster/servers.sh"
 server=$2
 minio=${SHARDKV_MINIO:-$(command -v minio)}
 if [ "$server" = minio ] && [ ! -x "$minio" ]; then

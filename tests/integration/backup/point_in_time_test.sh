@@ -2,8 +2,8 @@
 # Bank transfers across shards run under `backup --follow`, through migrations, a leader kill, a restart of the follower
 # and a prune. Times at which a transfer was half applied are then restored, and each must have the same total.
 #   point_in_time_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 bank=(python3 "$(dirname "$0")/point_in_time.py")
 start_replica() { # NAME GROUP ID ADDRESSES

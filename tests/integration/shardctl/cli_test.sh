@@ -2,8 +2,8 @@
 # The command line end to end: a cluster of real processes on loopback, driven as a person and a script would. What is
 # printed, what the exit codes are, and that one line says what is wrong.
 #   cli_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 # refuse CODE TEXT command...: the same, and standard error is one line that begins with "error: ".
 refuse() {

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # After each event that discards history, new versions are above all earlier ones and old watch tokens get `lost`.
 #   version_floor_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/watch_token.sh
-. "$(dirname "$0")/../support/cluster/watch_token.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/watch_token.sh
+. "$(dirname "$0")/../../support/cluster/watch_token.sh"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=floor SHARDKV_CONTROLLERS
 key='{t}lock'

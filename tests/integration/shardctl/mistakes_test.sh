@@ -4,8 +4,8 @@
 #
 #   mistakes_test.sh BIN_DIR
 set -euo pipefail
-# shellcheck source-path=SCRIPTDIR source=../support/keywords.sh
-. "$(dirname "$0")/../support/keywords.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
+. "$(dirname "$0")/../../support/keywords.sh"
 bin=$(cd "$1" && pwd)
 dir=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-mistakes-XXXXXX")
 cleanup() {
@@ -68,7 +68,7 @@ fi
 chmod 755 "$dir/closed" "$dir/readonly"
 
 # A load that nobody takes: there are controllers, but no group. Then the same without controllers.
-port=$("$(dirname "$0")/../support/ports.py" 1)
+port=$("$(dirname "$0")/../../support/ports.py" 1)
 "$bin/shardctrler" --cluster=c --id=1 --peers=1=127.0.0.1:$port --listen=127.0.0.1:$port --data="$dir/controller" \
     --shards=4 2>"$dir/controller.log" &
 controller=$!

@@ -30,7 +30,7 @@ def main():
         print(json.dumps(rules), file=dashboard, flush=True)  # JSON is YAML, too
         for words in (["check", "rules", f"{SOURCE}/deploy/watch/alerts.yml"], ["check", "rules", dashboard.name],
                       ["check", "config", f"{SOURCE}/deploy/watch/prometheus.yml"],
-                      ["test", "rules", f"{SOURCE}/tests/monitor/alerts_test.yml"]):
+                      ["test", "rules", f"{SOURCE}/tests/integration/monitor/alerts_test.yml"]):
             subprocess.run([promtool, *words], check=True, timeout=60)
 
 

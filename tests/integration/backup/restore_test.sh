@@ -2,8 +2,8 @@
 # A restore that is large enough to go as whole tables: into the same and other numbers of shards, with replicas that are
 # away or die, begun again, and where tables are refused. Each time the cluster has the rows, one by one.
 #   restore_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 export SHARDKV_CLUSTER=tables SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)

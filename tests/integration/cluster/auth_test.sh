@@ -2,10 +2,10 @@
 # Users, roles and rights in a cluster of real processes with TLS: switched on while it runs, changed live, and each of the commands
 # and each method of the tables, refused without its right and allowed with it.
 #   auth_test.sh BIN_DIR AUTH_PROBE
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 probe=$(realpath "$2")
-package=$(realpath "$(dirname "$0")/../../client/python")
+package=$(realpath "$(dirname "$0")/../../../client/python")
 
 # ---- certificates: servers' name their address, users' only the user
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Every replica loses the same rows, with all RocksDB checksums intact. The key sample must expose that.
 #   lost_rows_test.sh BIN_DIR LOSE_ROW
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
 
 lose_row=$2
 export SHARDKV_CLUSTER=lost-rows SHARDKV_CONTROLLERS
