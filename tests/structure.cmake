@@ -9,5 +9,5 @@ set_tests_properties(structure.symbols structure.includes structure.methods stru
 add_test(NAME structure.lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/structure/test_lint.py)
 set_tests_properties(structure.lint PROPERTIES LABELS structure TIMEOUT 300 SKIP_RETURN_CODE 77)
 add_test(NAME structure.example_configs
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packages/test_example_configs.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/debian/test_example_configs.py ${SHARDKV_RELEASE_DIR}/bin ${CMAKE_SOURCE_DIR})
 set_tests_properties(structure.example_configs PROPERTIES LABELS structure TIMEOUT 60)

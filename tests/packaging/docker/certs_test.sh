@@ -2,9 +2,9 @@
 # deploy/certs.sh: what it makes and refuses, and a cluster that goes on while all its certificates are renewed. Servers
 # look at their files every ten seconds, so the cluster comes first and the rest is tried meanwhile.
 #   certs_test.sh BIN_DIR
-# shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
-. "$(dirname "$0")/../support/cluster/servers.sh"
-certs=$(realpath "$(dirname "$0")/../../deploy/certs.sh")
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
+certs=$(realpath "$(dirname "$0")/../../../deploy/certs.sh")
 cd "$work" || exit 1
 
 # ---- a cluster with users, renewed under a writer

@@ -2,8 +2,8 @@
 # What deploy/rolling.sh, gen-compose.py and gen-kubernetes.py say and refuse, without servers: a shardctl of our own tells a status.
 #   scripts_test.sh SOURCE_DIR
 set -uo pipefail
-# shellcheck source-path=SCRIPTDIR source=../support/keywords.sh
-. "$(dirname "$0")/../support/keywords.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
+. "$(dirname "$0")/../../support/keywords.sh"
 deploy=$1/deploy
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardkv-scripts-XXXXXX")
 trap 'rm -rf "$work"' EXIT

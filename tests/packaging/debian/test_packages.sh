@@ -3,8 +3,8 @@
 # files, with a socket of the test's own in the place of systemd's. Nothing is installed into this machine.
 #   test_packages.sh SOURCE_DIR C_COMPILER
 set -euo pipefail
-# shellcheck source-path=SCRIPTDIR source=../support/keywords.sh
-. "$(dirname "$0")/../support/keywords.sh"
+# shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
+. "$(dirname "$0")/../../support/keywords.sh"
 source=$1 compiler=$2
 for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config; do
     command -v "$tool" >/dev/null || {
@@ -138,7 +138,7 @@ data = $work/data
 controllers = 127.0.0.1:$controller_port
 END
 start() { # program, config
-    python3 "$source/tests/packages/listen.py" "$work/$1.socket" "$work/$1.heard" &
+    python3 "$source/tests/packaging/debian/listen.py" "$work/$1.socket" "$work/$1.heard" &
     process[$1-listener]=$!
     until_true 10 test -S "$work/$1.socket" || fail "no listener for $1"
     env -u SHARDKV_CONTROLLERS -u SHARDKV_CLUSTER NOTIFY_SOCKET="$work/$1.socket" WATCHDOG_USEC=1500000 \
@@ -183,7 +183,7 @@ step "a program is built against the library"
 PKG_CONFIG_PATH=$lib/pkgconfig
 export PKG_CONFIG_PATH
 # shellcheck disable=SC2046  # words are what is wanted
-"$compiler" -std=c17 -Wall -Werror $(pkg-config --cflags shardkv) "$source/tests/install/consumer.c" -o "$work/consumer" \
+"$compiler" -std=c17 -Wall -Werror $(pkg-config --cflags shardkv) "$source/tests/packaging/install/consumer.c" -o "$work/consumer" \
     $(pkg-config --libs shardkv) || fail "it does not compile"
 [ -f "$root/usr/include/shardkv.hpp" ] || fail "the header for C++ is missing"
 LD_LIBRARY_PATH=$lib timeout 30 "$work/consumer" || fail "it does not run"

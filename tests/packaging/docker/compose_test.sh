@@ -180,7 +180,7 @@ mapfile -t containers < <("${watched[@]}" ps -a -q prometheus grafana)
 [ "$(docker wait "$("${watched[@]}" ps -a -q grafana)")" = 0 ] || fail "Grafana's user cannot read its files"
 shows_all() {
     ctl put watched yes >/dev/null && ! ctl get absent 2>/dev/null &&
-        "$source_dir/tests/docker/watch_check.py" "$source_dir/deploy/watch" >"$work/watched" 2>&1
+        "$source_dir/tests/packaging/docker/watch_check.py" "$source_dir/deploy/watch" >"$work/watched" 2>&1
 }
 (wait_for 180 "Prometheus has all that is shown" shows_all) || fail "$(tail "$work/watched")"
 cat "$work/watched"
