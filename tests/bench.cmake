@@ -1,12 +1,12 @@
 # The benchmark: bin/shardkv-bench (tests/bench/run.sh compares with etcd) and its tests.
-add_library(test-bench STATIC bench/etcd.c bench/histogram.c bench/keys.c bench/load.c bench/options.c
-    bench/protocol_shardkv.c bench/report.c bench/report_svg.c bench/target_library.c bench/target_unary.c
-    bench/target_watched.c)
+add_library(test-bench STATIC bench/load/etcd.c bench/load/histogram.c bench/load/keys.c bench/load/load.c bench/load/options.c
+    bench/load/protocol_shardkv.c bench/load/report.c bench/load/report_svg.c bench/load/target_library.c bench/load/target_unary.c
+    bench/load/target_watched.c)
 target_include_directories(test-bench PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(test-bench PUBLIC client proto rpc base m PRIVATE PkgConfig::JANSSON PkgConfig::XXHASH
     Threads::Threads)
 
-add_executable(shardkv-bench bench/main.c)
+add_executable(shardkv-bench bench/load/main.c)
 set_target_properties(shardkv-bench PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 target_link_libraries(shardkv-bench PRIVATE interpose test-bench)
 

@@ -3,7 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/rng.h"
-#include "bench/histogram.h"
+#include "bench/load/histogram.h"
 #include <stdlib.h>
 
 static struct histogram *make(void)

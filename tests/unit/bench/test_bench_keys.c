@@ -2,7 +2,7 @@
  * others. */
 #include "support/base_test.h"
 
-#include "bench/keys.h"
+#include "bench/load/keys.h"
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>

@@ -3,8 +3,8 @@
 
 #include "base/clock.h"
 #include "base/error.h"
-#include "bench/etcd.h"
-#include "bench/options.h"
+#include "bench/load/etcd.h"
+#include "bench/load/options.h"
 #include <stdlib.h>
 #include <string.h>
 

@@ -2,7 +2,7 @@
 #ifndef TESTS_BENCH_REPORT_H
 #define TESTS_BENCH_REPORT_H
 
-#include "bench/load.h"
+#include "bench/load/load.h"
 #include <stdio.h>
 
 struct report_machine {

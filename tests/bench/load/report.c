@@ -1,5 +1,5 @@
 /* See report.h. */
-#include "bench/report.h"
+#include "bench/load/report.h"
 
 #include <jansson.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* See keys.h. */
-#include "bench/keys.h"
+#include "bench/load/keys.h"
 
 #include "base/assert.h"
 #include <math.h>

@@ -9,7 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "bench/options.h"
+#include "bench/load/options.h"
 
 struct target_command {
     enum bench_kind kind;

@@ -1,6 +1,6 @@
 /* shardkv's unary methods, without exactly-once sessions (client id 0), as the simplest client
  * calls them. */
-#include "bench/protocol.h"
+#include "bench/load/protocol.h"
 
 #include "base/assert.h"
 #include "proto/methods.h"

@@ -2,7 +2,7 @@
 #ifndef TESTS_BENCH_OPTIONS_H
 #define TESTS_BENCH_OPTIONS_H
 
-#include "bench/keys.h"
+#include "bench/load/keys.h"
 #include <stdint.h>
 #include <stdio.h>
 

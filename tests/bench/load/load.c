@@ -1,10 +1,10 @@
 /* See load.h. A slot is one operation that may be under way; its memory (key, value) lives as long
  * as that. All fields of struct load below the mutex are under it; no target is called under it. */
-#include "bench/load.h"
+#include "bench/load/load.h"
 
 #include "base/assert.h"
 #include "base/clock.h"
-#include "bench/keys.h"
+#include "bench/load/keys.h"
 #include "proto/limits.h"
 #include <pthread.h>
 #include <signal.h>

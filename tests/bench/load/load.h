@@ -4,9 +4,9 @@
 #ifndef TESTS_BENCH_LOAD_H
 #define TESTS_BENCH_LOAD_H
 
-#include "bench/histogram.h"
-#include "bench/options.h"
-#include "bench/target.h"
+#include "bench/load/histogram.h"
+#include "bench/load/options.h"
+#include "bench/load/target.h"
 
 enum {
     LOAD_ERROR_NUMBERS = 128,   /* of base/error.h, positive; the last one takes any other */

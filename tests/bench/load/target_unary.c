@@ -10,12 +10,12 @@
  *
  * The mutex guards places, channels and the waiting list; no callback and no call of rpc/ runs
  * under it, except the making of a channel, which connects lazily. */
-#include "bench/target.h"
+#include "bench/load/target.h"
 
 #include "base/assert.h"
 #include "base/clock.h"
-#include "bench/etcd.h"
-#include "bench/protocol.h"
+#include "bench/load/etcd.h"
+#include "bench/load/protocol.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "rpc/rpc.h"

@@ -4,7 +4,7 @@
 #ifndef TESTS_BENCH_PROTOCOL_H
 #define TESTS_BENCH_PROTOCOL_H
 
-#include "bench/target.h"
+#include "bench/load/target.h"
 #include "proto/messages/messages.h"
 
 struct protocol_answer {

@@ -1,5 +1,5 @@
 /* A shardkv cluster through libshardkv, by its asynchronous calls. */
-#include "bench/target.h"
+#include "bench/load/target.h"
 
 #include "base/clock.h"
 #include "client/shardkv.h"

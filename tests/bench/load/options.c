@@ -1,5 +1,5 @@
 /* See options.h. */
-#include "bench/options.h"
+#include "bench/load/options.h"
 
 #include "base/bytes.h"
 #include "base/clock.h"

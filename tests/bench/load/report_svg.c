@@ -1,6 +1,6 @@
 /* The picture: on the left operations a second over time (failures red), on the right latency by
  * quantile, both axes of it logarithmic: each step to the right is ten times rarer. */
-#include "bench/report.h"
+#include "bench/load/report.h"
 
 #include <math.h>
 

@@ -4,7 +4,7 @@
  *
  * A write and its change find each other by key and version, whichever comes first. Others must not write meanwhile:
  * their changes would be kept until the end. */
-#include "bench/target.h"
+#include "bench/load/target.h"
 
 #include "base/clock.h"
 #include "proto/limits.h"

@@ -1,9 +1,9 @@
 /* See etcd.h. */
-#include "bench/etcd.h"
+#include "bench/load/etcd.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "bench/protocol.h"
+#include "bench/load/protocol.h"
 
 enum wire_type { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5 };
 

@@ -1,6 +1,6 @@
 /* shardkv-bench: measures a shardkv cluster, or etcd with the same client. --help tells all. */
 #include "base/log.h"
-#include "bench/report.h"
+#include "bench/load/report.h"
 #include "interpose/server_abseil.h"
 #include "rpc/rpc.h"
 #include <signal.h>
