@@ -13,7 +13,7 @@
 #   --results FILE   sums of all soaks so far, as JSON (build/soak/results.json): this one is added
 #   --build DIR      the build directory (build/release); --no-build takes the programs as they are
 #   --table          runs nothing: prints the sums in --results as a table
-#   --mixed          runs the mixed-workload test on real processes instead; FLAGS go to tests/mixed/main.py
+#   --mixed          runs the mixed-workload test on real processes instead; FLAGS go to tests/integration/mixed/main.py
 #   --faults         runs the fault tests on real processes instead, one at a time and each with a new seed. --test takes a
 #                    name from fault_suite --list, CrashPoints or JoinsAndLeavesWithKills. A failure prints the command
 #                    that replays it; its logs and data are kept in build/soak-failures/<test>-<seed>/
@@ -101,7 +101,7 @@ print_table() {
                 v["soak.runs"], v["sim.seeds"], v["raft.seeds"], (v["sim.simulated_ms"] + v["raft.simulated_ms"]) / 3600000,
                 v["sim.operations"], v["soak.failed"]
             print "| counter | what | count |"; print "|---|---|---:|" }'
-    sed -nE 's/^ *X\((\w+), *(true|false), *"([^"]+)"\).*/\1|\3/p' tests/sim/sometimes.h tests/raft/sim_counters.h |
+    sed -nE 's/^ *X\((\w+), *(true|false), *"([^"]+)"\).*/\1|\3/p' tests/sim/cluster/sometimes.h tests/sim/raft/engine/sim_counters.h |
         while IFS='|' read -r name what; do
             local counted
             counted=$(results_of "$results" | awk -v name="$name" '$1 == "sim.counter." name || $1 == "raft.counter." name { print $2 }')
@@ -140,7 +140,7 @@ if [ $make = 1 ]; then
     }
 fi
 if [ $mixed = 1 ]; then
-    exec tests/mixed/main.py --build "$build" --minutes "$minutes" --seed "$seed" "$@"
+    exec tests/integration/mixed/main.py --build "$build" --minutes "$minutes" --seed "$seed" "$@"
 fi
 
 # ---- --faults ----

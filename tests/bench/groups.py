@@ -15,7 +15,7 @@ import time
 import grpc
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path[:0] = [os.path.join(ROOT, "tests", "monitor"), os.path.join(ROOT, "tests", "support", "python")]
+sys.path[:0] = [os.path.join(ROOT, "tests", "integration", "monitor"), os.path.join(ROOT, "tests", "support", "python")]
 from cluster import free_ports  # noqa: E402
 from grpc_tools import classes_of, compiled  # noqa: E402
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Applications written for each release, and compiled with that release's shardkv.h, work with the current library and servers.
 #   released_library_test.sh BIN_DIR SOURCE_DIR
-released=$2/tests/released
+released=$2/tests/compat/released
 # shellcheck source-path=SCRIPTDIR source=../support/cluster/servers.sh
 . "$(dirname "$0")/../support/cluster/servers.sh"
 SHARDKV_CONTROLLERS=$(at 0)

@@ -460,7 +460,7 @@ static void python_client(void)
     join_group(1);
     join_group(2);
     char script[1100], proto[1100];
-    snprintf(script, sizeof(script), "%s/tests/cluster/python_client.py", source);
+    snprintf(script, sizeof(script), "%s/tests/integration/cluster/python_client.py", source);
     snprintf(proto, sizeof(proto), "%s/proto", source);
     /* Debian's Python has Debian's gRPC, whatever else is called python3 on this machine. */
     char *argv[] = {"/usr/bin/python3", script, proto, cluster.controllers, NULL};

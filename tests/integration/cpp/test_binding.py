@@ -14,7 +14,7 @@ import tempfile
 
 BUILD, COMPILER = os.path.abspath(sys.argv[1]), sys.argv[2]
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support", "python"))
+sys.path.insert(0, os.path.join(HERE, "..", "..", "support", "python"))
 
 from cluster import Cluster  # noqa: E402  (found a moment ago)
 

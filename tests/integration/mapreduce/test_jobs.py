@@ -149,7 +149,7 @@ class More(Jobs):
     def test_Programs(self) -> None:
         files = self.write_input(3000)
         self.worker(2)
-        self.run_job(os.path.join(SOURCE, "tests/mapreduce/lengths.py"), "--whole-files", "--format=json", "--parts=1")
+        self.run_job(os.path.join(SOURCE, "tests/integration/mapreduce/lengths.py"), "--whole-files", "--format=json", "--parts=1")
         with open(self.path("out", "part-00000"), encoding="utf-8") as part:
             rows = [json.loads(line) for line in part]
         wanted = [{"key": name + "\n", "value": str(len(text.decode()))} for name, text in files.items()]
@@ -254,7 +254,7 @@ class More(Jobs):
 
     def test_BadRowsOfPrograms(self) -> None:
         """Which row it fails at, a program does not say; it reads ahead, and writes all at the end."""
-        script = os.path.join(SOURCE, "tests/mapreduce/fragile.py")
+        script = os.path.join(SOURCE, "tests/integration/mapreduce/fragile.py")
         lines = [f"line{i}" for i in range(200)]
         for at, line in ((3, "fail"), (70, "crash"), (150, "hang")):
             lines[at] = line
@@ -276,7 +276,7 @@ class More(Jobs):
         """A program counts words; reduce gets no more than one value of a word from each map task."""
         files = self.write_input(30000)
         self.worker(2)
-        script = os.path.join(SOURCE, "tests/mapreduce/words.py")
+        script = os.path.join(SOURCE, "tests/integration/mapreduce/words.py")
         self.run_job(script, "--combine")
         rows = {word: value.split() for word, value in self.output().items()}
         self.assertEqual({word: count for word, (count, _) in rows.items()}, self.count_words(files))

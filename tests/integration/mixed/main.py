@@ -16,7 +16,7 @@ import traceback
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[2] / "client" / "python"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 
 import faults  # noqa: E402
 import network  # noqa: E402

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support"))
 from ports import free_ports
 
 HOST_COUNT = 15  # three controllers and four groups of three

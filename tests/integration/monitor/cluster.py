@@ -9,7 +9,7 @@ import tempfile
 import time
 import urllib.request
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "support"))
 from ports import free_ports  # noqa: E402  (found a moment ago)
 
 DEADLINE_S = 30

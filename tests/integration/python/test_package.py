@@ -27,12 +27,13 @@ from typing import Any, NamedTuple
 
 BIN_DIR, LIBRARY = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2])
 HERE = os.path.dirname(os.path.abspath(__file__))
-PACKAGE = os.path.join(HERE, "..", "..", "client", "python")
+PACKAGE = os.path.join(HERE, "..", "..", "..", "client", "python")
 sys.path.insert(0, PACKAGE)
 os.environ["SHARDKV_LIBRARY"] = LIBRARY
 os.environ["PYTHONPATH"] = PACKAGE
 
 import shardkv  # noqa: E402  (found a moment ago)
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "support", "python"))
 from checks import keywords  # noqa: E402
 from cluster import Cluster, free_ports, wait_until  # noqa: E402
 from shardkv import Code, NotDone, Unknown, VersionMismatch  # noqa: E402

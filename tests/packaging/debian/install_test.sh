@@ -3,7 +3,7 @@
 # units, their commands run as their user, and a purge leaves the data. The root is made by debootstrap and has no init.
 # It needs root and Debian's packages, and takes a few minutes, so it is a command of its own.
 #
-#   deploy/package.sh && tests/packages/install_test.sh build/packages
+#   deploy/package.sh && tests/packaging/debian/install_test.sh build/packages
 set -euo pipefail
 fail() {
     echo "FAIL: $*"

@@ -19,7 +19,7 @@ import tempfile
 import time
 
 PROGRAMS = ["kube-apiserver", "kube-controller-manager", "kubectl", "etcd"]
-SOURCE = pathlib.Path(__file__).resolve().parents[2]
+SOURCE = pathlib.Path(__file__).resolve().parents[3]
 API = "https://127.0.0.1:6443"
 NAMESPACE = "shardkv"
 PODS = 12  # 3 controllers and 3 groups of 3

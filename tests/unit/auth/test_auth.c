@@ -1,6 +1,6 @@
 /* Who is let in, by the guard that stands before every handler: tokens, names of certificates,
  * servers, and what a restart goes by. Each method of the tables with each right:
- * tests/cluster/auth_probe.c. */
+ * tests/integration/cluster/auth_probe.c. */
 #include "support/keywords.h"
 #include "support/base_test.h"
 
