@@ -299,6 +299,6 @@ file(WRITE ${CMAKE_BINARY_DIR}/tests/scenarios.tsv "${SCENARIO_ROWS}")
 add_test(NAME structure.unit_select COMMAND $<TARGET_FILE:test_session>)
 set_tests_properties(structure.unit_select PROPERTIES LABELS structure TIMEOUT 30
     ENVIRONMENT "SHARDKV_TESTS=test_session_idle_* no_such_test" WILL_FAIL ON)
-add_test(NAME structure.scenarios COMMAND python3 ${CMAKE_CURRENT_SOURCE_DIR}/scenarios.py ${CMAKE_BINARY_DIR}
+add_test(NAME structure.scenarios COMMAND python3 ${CMAKE_CURRENT_SOURCE_DIR}/structure/scenarios.py ${CMAKE_BINARY_DIR}
     ${CMAKE_CTEST_COMMAND})
 set_tests_properties(structure.scenarios PROPERTIES LABELS structure TIMEOUT 60)
