@@ -5,8 +5,6 @@
 #   each other as "room/file.h". The only include directory of a room is build/rooms/<target>, which holds a link to that
 #   room alone, so a room sees nothing it did not name in USES.
 # skv_binary(NAME <name> SOURCES ... USES ...)       an installed program, left out without SHARDKV_PROGRAMS
-# skv_test(NAME <name> SOURCES ... USES ... [LABELS ...] [TIMEOUT s])   a cmocka program, one ctest entry; SHARDKV_TESTS in its
-#   environment chooses some of its tests. UNLISTED: no entry of its own, as others run it
 
 function(skv__room_target path out)
     string(REPLACE "/" "-" target ${path})
@@ -56,25 +54,4 @@ function(skv_binary)
     skv__uses(${B_NAME}-bin PRIVATE ${B_USES})
     target_link_libraries(${B_NAME}-bin PRIVATE ${B_LIBRARIES})
     install(TARGETS ${B_NAME}-bin RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
-endfunction()
-
-function(skv_test)
-    cmake_parse_arguments(T "UNLISTED" "NAME;TIMEOUT" "SOURCES;USES;LIBRARIES;LABELS;ARGS" ${ARGN})
-    add_executable(${T_NAME} ${T_SOURCES} ${PROJECT_SOURCE_DIR}/tests/support/unit_select.c)
-    set_target_properties(${T_NAME} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
-    skv__uses(${T_NAME} PRIVATE ${T_USES})
-    target_link_libraries(${T_NAME} PRIVATE ${T_LIBRARIES} PkgConfig::CMOCKA)
-    target_link_options(${T_NAME} PRIVATE -Wl,--wrap=_cmocka_run_group_tests)
-    target_include_directories(${T_NAME} PRIVATE ${PROJECT_SOURCE_DIR}/tests)
-    if(T_UNLISTED)
-        return()
-    endif()
-    if(NOT T_TIMEOUT)
-        set(T_TIMEOUT 60)
-    endif()
-    add_test(NAME ${T_NAME} COMMAND ${T_NAME} ${T_ARGS})
-    # The thread sanitizer sees nothing of how gRPC and RocksDB synchronise inside, so it must not judge what they do; what
-    # our own code does stays checked.
-    set_tests_properties(${T_NAME} PROPERTIES TIMEOUT ${T_TIMEOUT} LABELS "${T_LABELS}"
-        ENVIRONMENT "TSAN_OPTIONS=ignore_noninstrumented_modules=1")
 endfunction()

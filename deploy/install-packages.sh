@@ -2,10 +2,11 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|test|lint|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|unit|test|lint|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
-#   test    also what the tests use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
+#   unit    also what the default test tier uses: cmocka and binutils
+#   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   bench   also the peer the benchmark compares with
@@ -17,7 +18,8 @@ set -euo pipefail
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev
     libcurl4-openssl-dev libssl-dev)
-test=(libcmocka-dev g++ clang libclang-rt-14-dev python3-grpcio binutils openssl iproute2 nftables git
+unit=(libcmocka-dev binutils)
+test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio openssl iproute2 nftables git
     python3-pip python3-setuptools python3-wheel mypy)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client)
@@ -31,6 +33,7 @@ wanted=()
 for set in "${sets[@]}"; do
     case "$set" in
     build) wanted+=("${build[@]}") ;;
+    unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
     lint) wanted+=("${lint[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;
@@ -38,7 +41,7 @@ for set in "${sets[@]}"; do
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, test, lint, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, unit, test, lint, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac

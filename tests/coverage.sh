@@ -52,7 +52,7 @@ if [ $run = yes ]; then
     find "$build" -name '*.gcda' -delete
     ctest --test-dir "$build" -j 2 --timeout 1200 --output-on-failure \
         -R '^(cluster\.(CommandLine|Mistakes)$|test_|golden\.|raft\.|kvraft\.|rsm\.|shardkv\.|sim\.|fuzz\.)' \
-        -E '^(test_(lin|bench|install|subproject)|raft\.Mutant|raft\.Planted|sim\.(Swarm500|Deterministic|Soak))'
+        -E '^(test_(lin|bench|install|subproject)|raft\.Planted|sim\.(Swarm500|Deterministic|Soak))'
 fi
 
 json=$(mktemp)

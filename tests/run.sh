@@ -1,60 +1,70 @@
 #!/usr/bin/env bash
-# Installs what is missing, builds and runs every test. The last lines are ctest's.
+# Installs missing packages, builds, and runs the tests. docs/TESTING.md describes the tiers.
 #
-#   tests/run.sh              everything (20 to 45 minutes on 2 cores)
-#   tests/run.sh -R REGEX     tests whose name matches (any ctest option may follow: -L, -E, --repeat ...)
+#   tests/run.sh                  the default tier: deterministic, one build, a few minutes
+#   tests/run.sh --integration    also real processes, faults, sanitizers and compatibility
+#   tests/run.sh --full           everything: also long runs, mutants, packages and containers
 #
-# Three builds: build/asan (gcc, address and undefined behaviour sanitizers) runs the tests; build/tsan (clang, thread
-# sanitizer) runs the threaded rooms' tests once more, as the test 'tsan'; build/release (gcc, optimised) gives the
-# programs that the tests of whole clusters start.
+#   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
+#   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
-case "${1:-}" in -h | --help)
-    sed -n '2,9s/^# \{0,1\}//p' "$0"
-    exit 0
-    ;;
+# shellcheck source-path=SCRIPTDIR source=support/builds.sh
+. tests/support/builds.sh
+
+tier=default
+report_options=()
+ctest_options=()
+for argument; do
+    case $argument in
+    -h | --help)
+        sed -n '2,9s/^# \{0,1\}//p' "$0"
+        exit 0
+        ;;
+    --integration | --full) tier=${argument#--} ;;
+    --strict-skips) report_options=(--expected tests/expected_skips.txt) ;;
+    *) ctest_options+=("$argument") ;;
+    esac
+done
+
+results=()
+status=0
+# run_tests BUILD JOBS LABELS: a failure does not stop the later stages.
+run_tests() {
+    local result=$root/build/$1/results.xml
+    echo "== test $1: $3 ($SECONDS s)"
+    rm -f "$result"
+    results+=("$result")
+    ctest --test-dir "build/$1" --output-on-failure --output-junit "$result" --test-output-size-passed 4000000 \
+        -j "$2" -L "$3" "${ctest_options[@]}" || status=1
+}
+
+case $tier in
+default) deploy/install-packages.sh build unit ;;
+integration) deploy/install-packages.sh build test lint ;;
+full) deploy/install-packages.sh build test lint package ;;
 esac
 
-deploy/install-packages.sh build test package
+cores=$(nproc)
+build release default_tests
+# Some tests wait for the disk or for timers, so more tests than cores run at once.
+run_tests release $((cores + 1)) default
 
-# A real S3 server for the test of backups into buckets, which is skipped without one.
-if [ -z "${SHARDKV_MINIO:-}" ] && ! command -v minio >/dev/null && command -v micromamba >/dev/null; then
-    [ -x build/tools/bin/minio ] || timeout 300 micromamba create --yes --quiet --prefix build/tools --channel conda-forge \
-        minio-server >/dev/null 2>&1 || echo "no MinIO could be installed"
-    [ ! -x build/tools/bin/minio ] || export SHARDKV_MINIO=$root/build/tools/bin/minio
+if [ $tier != default ]; then
+    fetch_promtool
+    labels='default|integration'
+    if [ $tier = full ]; then
+        fetch_minio
+        labels+='|full'
+    fi
+    build release release_tools
+    build tsan threaded_tests
+    run_tests tsan $((cores + 1)) threaded
+    build asan all
+    run_tests asan $((cores * 2)) "$labels"
 fi
 
-# Prometheus's own judge of rules and metrics; without it monitor.Rules is skipped. Debian 12 has it only in the server's
-# package, which would start a service, so that one is unpacked and not installed.
-fetch_promtool() (
-    mkdir -p build/promtool && cd build/promtool && timeout 300 apt-get -qq download prometheus &&
-        dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool && rm prometheus_*.deb
-)
-PATH=$PATH:$root/build/promtool
-command -v promtool >/dev/null || fetch_promtool || echo "no promtool could be fetched"
-
-launcher=()
-if command -v ccache >/dev/null; then
-    launcher=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
-fi
-configure() {
-    local dir=$1
-    shift
-    cmake -G Ninja -S . -B "build/$dir" "${launcher[@]}" "$@" >"build/$dir.configure.log" 2>&1 || {
-        cat "build/$dir.configure.log" >&2
-        exit 1
-    }
-}
-mkdir -p build
-echo "== configure and build (release, asan, tsan)"
-configure release -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc
-configure tsan -DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=thread
-configure asan -DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address \
-    -DSHARDKV_RELEASE_DIR="$root/build/release" -DSHARDKV_TSAN_DIR="$root/build/tsan"
-ninja --quiet -C build/release for_others
-ninja --quiet -C build/tsan threaded
-ninja --quiet -C build/asan
-
-echo "== test"
-exec ctest --test-dir build/asan --output-on-failure --timeout 600 -j 2 "$@"
+echo "== summary ($SECONDS s)"
+python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || status=1
+exit $status

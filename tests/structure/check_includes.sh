@@ -15,47 +15,64 @@ import tempfile
 source, build = sys.argv[1:]
 
 # Room -> rooms it may use, and one header of each room to try.
+REPLICA = ["base", "raft/core", "raft/wal", "proto"]
+NODE = [*REPLICA, "raft/replica", "policy", "rpc", "auth"]
+CLIENT = ["base", "proto", "rpc"]
 ROOMS = {
     "base": [],
+    "interpose": ["base"],
     "raft/core": ["base"],
     "raft/wal": ["base", "raft/core"],
     "proto": ["base"],
+    "policy": ["base", "proto"],
     "rpc": ["base"],
-    "auth": ["base", "proto", "rpc"],
-    "raft/node": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth"],
-    "monitor": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth", "raft/node"],
-    "client": ["base", "proto", "rpc"],
-    "shardctrler": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth", "raft/node"],
-    "shardkv/store": ["base", "proto"],
-    "shardkv/machine": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth", "raft/node", "shardkv/store"],
-    "shardkv/service": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth", "raft/node", "shardkv/store", "shardkv/machine"],
-    "shardkv/move": ["base", "raft/core", "raft/wal", "proto", "rpc", "auth", "raft/node", "client", "shardkv/store", "shardkv/machine",
-                     "shardkv/service"],
-    "mapreduce": ["base", "proto", "rpc", "client"],
+    "auth": ["base", "proto", "policy", "rpc"],
+    "raft/replica": REPLICA,
+    "raft/node": NODE,
+    "server": [*NODE, "interpose", "raft/node"],
+    "monitor": [*NODE, "interpose", "raft/node", "server"],
+    "client": CLIENT,
+    "formats": ["base", "proto"],
+    "backup": [*CLIENT, "client"],
+    "shardctrler": [*NODE, "raft/node"],
+    "shardkv/store": ["base", "interpose", "proto"],
+    "shardkv/machine": [*NODE, "interpose", "raft/node", "shardkv/store"],
+    "shardkv/service": [*NODE, "interpose", "raft/node", "shardkv/store", "shardkv/machine"],
+    "shardkv/move": [*NODE, "interpose", "raft/node", "client", "shardkv/store", "shardkv/machine", "shardkv/service"],
+    "mapreduce": [*CLIENT, "client", "backup"],
+    "shardctl": [*CLIENT, "client", "policy", "auth", "formats", "backup"],
 }
 HEADERS = {
     "base": "base/error.h",
+    "interpose": "interpose/server_reads.h",
     "raft/core": "raft/core/core.h",
     "raft/wal": "raft/wal/wal.h",
     "proto": "proto/config.h",
+    "policy": "policy/roles.h",
     "rpc": "rpc/rpc.h",
     "auth": "auth/auth.h",
+    "raft/replica": "raft/replica/replica.h",
     "raft/node": "raft/node/node.h",
+    "server": "server/server_main.h",
     "monitor": "monitor/exporter.h",
     "client": "client/shardkv.h",
+    "formats": "formats/encoding.h",
+    "backup": "backup/backup.h",
     "shardctrler": "shardctrler/service.h",
     "shardkv/store": "shardkv/store/store.h",
     "shardkv/machine": "shardkv/machine/kv_machine.h",
     "shardkv/service": "shardkv/service/service.h",
     "shardkv/move": "shardkv/move/mover.h",
     "mapreduce": "mapreduce/job.h",
+    "shardctl": "shardctl/ctl.h",
 }
 
 # What a room of shardkv shows to the others; the rest is for its own files.
 DOORS = {
     "shardkv/store": {"store.h", "store_failure.h", "write_buffer.h"},
-    "shardkv/machine": {"kv_machine.h", "kv_command.h", "change_log.h", "kv_barrier.h", "kv_sample.h", "kv_move_clock.h"},
-    "shardkv/service": {"service.h", "comparison.h", "scrubber.h", "strain.h"},
+    "shardkv/machine": {"kv_machine.h", "kv_command.h", "watch/change_log.h", "read/kv_barrier.h", "checksum/kv_sample.h",
+                        "migration/kv_move_clock.h"},
+    "shardkv/service": {"service.h", "checksum/comparison.h", "checksum/scrubber.h", "migration/strain.h"},
     "shardkv/move": {"move_service.h", "mover_runtime.h", "founding_guard.h", "quota_exchange.h"},
 }
 
@@ -63,7 +80,7 @@ flags = {}
 with open(os.path.join(build, "compile_commands.json"), encoding="utf-8") as database:
     for entry in json.load(database):
         room = os.path.relpath(os.path.dirname(entry["file"]), source)
-        if room in ROOMS and room not in flags:
+        if room in ROOMS and room not in flags and os.path.basename(entry["file"]) != "main.c":
             words = shlex.split(entry["command"])
             compiler = next(w for w in words if os.path.basename(w) in ("cc", "gcc", "clang"))
             includes = [w for w in words if w.startswith("-I")]
@@ -78,7 +95,7 @@ with tempfile.TemporaryDirectory() as directory:
             path = os.path.join(directory, "try.c")
             with open(path, "w", encoding="utf-8") as file:
                 file.write(f'#include "{header}"\n')
-            result = subprocess.run([*command, "-std=c17", "-fsyntax-only", path], capture_output=True)
+            result = subprocess.run([*command, "-std=c17", "-M", path], capture_output=True)
             found = result.returncode == 0
             wanted = other == room or other in ROOMS[room]
             tried += 1
@@ -97,10 +114,10 @@ with tempfile.TemporaryDirectory() as directory:
                         if line.startswith('#include "..'):
                             failures.append(f"{room}/{name}:{number} includes by a relative path")
                         header = line.split('"')[1] if line.startswith('#include "') else ""
-                        other = os.path.dirname(header)
-                        if other in DOORS and other != room:
+                        other = "/".join(header.split("/")[:2])
+                        if other in DOORS and not f"{room}/".startswith(f"{other}/"):
                             used.add(header)
-                            if os.path.basename(header) not in DOORS[other]:
+                            if os.path.relpath(header, other) not in DOORS[other]:
                                 failures.append(f"{room}/{name}:{number} includes {header}, which is {other}'s own")
     doors = {f"{room}/{name}" for room, names in DOORS.items() for name in names}
     failures += [f"{header} is shown to others, and none of them includes it" for header in doors - used]

@@ -18,7 +18,7 @@ undefined_of() {
 }
 
 # The first release's programs, which tests build beside these, had other walls.
-objects=$(find "$build" -path '*.dir/*' -name '*.c.o' ! -path "$build/tests/*" ! -path "$build/release-programs/*" | sort)
+objects=$(find "$build" -path '*.dir/*' -name '*.c.o' ! -path "$build/tests/*" ! -path "$build/release-programs*" | sort)
 [ -n "$objects" ] || { echo "FAIL: no object files below $build"; exit 1; }
 count=0 rpc_seen=0 store_seen=0 monitor_seen=0 core_seen=0
 while read -r object; do

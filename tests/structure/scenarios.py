@@ -1,18 +1,22 @@
 #!/usr/bin/env python3
 """Prints the numbered scenarios with the tests that show each, and fails when one is not shown.
 
-    tests/scenarios.py [BUILD_DIR [CTEST]]      default: the first of build/asan and build/release that is there
+    tests/structure/scenarios.py [BUILD_DIR [CTEST]]      default: build/release
 
-The rows come from tests/scenarios.cmake: number, form (S: in simulation or one process, P: on real processes), what must
-hold, tests. Every number must have a row in each form it needs, every test of a row must be in ctest's list and built, and
+The rows come from scenarios.cmake: number, form (S: in simulation or one process, P: on real processes), what must
+hold, tests. Every number must have a row in each form it needs, every test of a row must be in ctest's list, and
 every test that bears a scenario's name must stand in a row.
 """
+import fnmatch
+import glob
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
+
+TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 # The forms each number needs.
 PROCESSES = {24, 29, 32, 43, 44, 46, 47, 48, 49, 50, 53, 64}
@@ -22,8 +26,7 @@ NEEDED.update({f"J{n}": "P" for n in range(1, 16)})
 
 
 def build_of(words):
-    root = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-    builds = words[:1] or [f"{root}/build/asan", f"{root}/build/release"]
+    builds = words[:1] or [f"{TESTS}/../build/release"]
     for build in builds:
         if os.path.exists(f"{build}/tests/scenarios.tsv"):
             return build
@@ -33,18 +36,36 @@ def build_of(words):
 def rows_of(build):
     with open(f"{build}/tests/scenarios.tsv", encoding="utf-8") as file:
         for line in file:
-            number, form, own, others, text = line.rstrip("\n").split("\t")
-            yield number, form, text, own.split() + others.split()
+            number, form, evidence, text = line.rstrip("\n").split("\t")
+            yield number, form, text, evidence.split()
 
 
 def listed_of(build, ctest):
-    """Names in ctest's list, and those of them that are disabled or cannot run."""
     result = subprocess.run([ctest, "--test-dir", build, "--show-only=json-v1"], capture_output=True, check=True)
     tests = json.loads(result.stdout)["tests"]
-    return {test["name"] for test in tests}, {test["name"] for test in tests if "command" not in test}
+    return {test["name"] for test in tests}
 
 
-def failures_of(rows, listed, unrunnable):
+def text_of(pattern):
+    texts = []
+    for path in glob.glob(f"{TESTS}/{pattern}", recursive=True):
+        with open(path, encoding="utf-8") as file:
+            texts.append(file.read())
+    return "".join(texts)
+
+
+def missing_of(evidence, listed):
+    name, *patterns = evidence.split(":")
+    if name == "mutant":
+        known = re.findall(r"\w+", text_of("mutants/*.txt"))
+    elif name in listed:
+        known = re.findall(r"\w\(\s*(test_\w+)\s*[,)]", text_of(f"unit/**/{name}.c")) if patterns else []
+    else:
+        return [name]
+    return [f"{name}:{pattern}" for pattern in patterns if not fnmatch.filter(known, pattern)]
+
+
+def failures_of(rows, listed):
     present = {(number, form) for number, form, _, _ in rows}
     for number, forms in NEEDED.items():
         for form in forms:
@@ -58,10 +79,8 @@ def failures_of(rows, listed, unrunnable):
         if not tests:
             yield f"scenario {number} {form} names no test"
         for name in tests:
-            if name not in listed:
-                yield f"scenario {number} {form}: ctest does not list {name}"
-            elif name in unrunnable:
-                yield f"scenario {number} {form}: {name} was not built"
+            for missing in missing_of(name, listed):
+                yield f"scenario {number} {form}: {missing} does not exist"
     for name in sorted(listed - named):
         if name.startswith("scenario.") or re.match(r"fault\.J\d", name):
             yield f"{name} is listed but stands in no row"
@@ -76,8 +95,8 @@ def main():
     rows = sorted(rows_of(build), key=lambda row: (row[0][0] == "J", int(row[0].lstrip("J")), row[1] == "P"))
     for number, form, text, tests in rows:
         print(f"{number.lstrip('0'):>3} {form}  {text}\n       {' '.join(tests)}")
-    listed, unrunnable = listed_of(build, sys.argv[2] if len(sys.argv) > 2 else "ctest")
-    failures = list(failures_of(rows, listed, unrunnable))
+    listed = listed_of(build, sys.argv[2] if len(sys.argv) > 2 else "ctest")
+    failures = list(failures_of(rows, listed))
     for failure in failures:
         print("FAIL:", failure)
     print(f"{len(rows)} rows, {len(listed)} tests listed")

@@ -1,0 +1,123 @@
+# How tests are declared. docs/TESTING.md describes the tiers, and tests/run.sh runs them.
+#
+# A test has one tier, which is also its ctest label: default, integration or full. A build with a sanitizer registers the same
+# tests, with two differences: the default tests that it runs too slowly (HEAVY) move to the full tier, and tests that run
+# no code of that build (NO_SANITIZER) are left to the release build.
+
+set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "the build whose programs and library the tests of real processes use")
+set(bin ${SHARDKV_RELEASE_DIR}/bin)
+set(tests ${PROJECT_SOURCE_DIR}/tests)
+
+add_custom_target(default_tests)   # what the default tier needs
+add_custom_target(threaded_tests)  # what runs under the thread sanitizer
+add_custom_target(release_tools)   # what the tests of a sanitizer build take from the release build
+add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared application-wc)
+add_dependencies(release_tools default_tests libshardkv-static application-indexer)
+
+# A change in base/ relinks 200 test programs, which gold does three times as fast as the default linker.
+include(CheckLinkerFlag)
+check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
+
+# skv_test(NAME TIER [TIMEOUT s] [HEAVY] [NO_SANITIZER] [THREADED] [ENV name=value...] [PROPERTIES ...] COMMAND ...)
+#   If the command is a target, it is built for the tier. TIMEOUT only ends a test that hangs. Exit code 77 skips the test.
+#   THREADED: it also runs under the thread sanitizer.
+function(skv_test name tier)
+    cmake_parse_arguments(T "HEAVY;NO_SANITIZER;THREADED" "TIMEOUT" "ENV;PROPERTIES;COMMAND" ${ARGN})
+    if(NOT tier MATCHES "^(default|integration|full)$" OR T_UNPARSED_ARGUMENTS)
+        message(FATAL_ERROR "${name}: expected a tier (default, integration or full) and options, got '${tier}' '${T_UNPARSED_ARGUMENTS}'")
+    endif()
+    if(SHARDKV_SANITIZE AND T_NO_SANITIZER)
+        return()
+    endif()
+    if(SHARDKV_SANITIZE STREQUAL "address" AND T_HEAVY)
+        set(tier full)
+    endif()
+    set(labels ${tier})
+    list(GET T_COMMAND 0 program)
+    if(tier STREQUAL "default" AND TARGET ${program})
+        add_dependencies(default_tests ${program})
+    endif()
+    if(T_THREADED)
+        list(APPEND labels threaded)
+        add_dependencies(threaded_tests ${program})
+    endif()
+    if(NOT T_TIMEOUT)
+        set(T_TIMEOUT 300)
+    endif()
+    # ctest starts the tests with the highest cost first, so that no long one runs alone at the end.
+    set(cost ${T_TIMEOUT})
+    if(T_HEAVY)
+        math(EXPR cost "${cost} + 1")
+    endif()
+    # The thread sanitizer cannot see the locks inside gRPC and RocksDB, so it checks only our own accesses.
+    list(APPEND T_ENV SHARDKV_BIN_DIR=${bin} SHARDKV_SOURCE_DIR=${PROJECT_SOURCE_DIR} TSAN_OPTIONS=ignore_noninstrumented_modules=1)
+    add_test(NAME ${name} COMMAND ${T_COMMAND})
+    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${cost} SKIP_RETURN_CODE 77
+        ENVIRONMENT "${T_ENV}" ${T_PROPERTIES})
+endfunction()
+
+# skv_test_program(NAME SOURCES ... USES <targets or linker flags> [TOOL]): an executable in tests/ of the build directory, or
+# with TOOL in bin/. Sources may be glob patterns.
+function(skv_test_program name)
+    cmake_parse_arguments(P "TOOL" "" "SOURCES;USES" ${ARGN})
+    skv__sources(sources ${P_SOURCES})
+    add_executable(${name} ${sources})
+    target_link_libraries(${name} PRIVATE ${P_USES} Threads::Threads)
+    set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+    if(P_TOOL)
+        set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+        add_dependencies(release_tools ${name})
+    elseif(SHARDKV_HAS_GOLD)
+        target_link_options(${name} PRIVATE -fuse-ld=gold)
+    endif()
+endfunction()
+
+# skv_test_library(NAME SOURCES ... [EXCEPT <regex>] USES ...): code that several test programs share.
+function(skv_test_library name)
+    cmake_parse_arguments(L "" "EXCEPT" "SOURCES;USES" ${ARGN})
+    skv__sources(sources ${L_SOURCES})
+    if(L_EXCEPT)
+        list(FILTER sources EXCLUDE REGEX "${L_EXCEPT}")
+    endif()
+    add_library(${name} STATIC ${sources})
+    target_link_libraries(${name} PUBLIC ${L_USES})
+endfunction()
+
+# skv_preload_library(NAME SOURCE): a library for LD_PRELOAD. It is loaded into servers of any build, so it has no sanitizer,
+# and it defines functions that fortified headers define inline.
+function(skv_preload_library name source)
+    add_library(${name} SHARED ${source})
+    set_target_properties(${name} PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+    target_compile_options(${name} PRIVATE -fno-sanitize=all -U_FORTIFY_SOURCE -fvisibility=default)
+    target_link_options(${name} PRIVATE -fno-sanitize=all)
+    target_link_libraries(${name} PRIVATE ${CMAKE_DL_LIBS})
+endfunction()
+
+# skv_suite(NAME [SOURCES ...] [USES ...] [TIMEOUT s] [INTEGRATION <case>...] [FULL <case>...]): the program NAME_suite, which
+# starts clusters of real processes, and a test NAME.<case> for each case. The default source is NAME_suite.c.
+function(skv_suite name)
+    cmake_parse_arguments(S "" "TIMEOUT" "SOURCES;USES;INTEGRATION;FULL" ${ARGN})
+    if(NOT S_SOURCES)
+        set(S_SOURCES ${name}_suite.c)
+    endif()
+    skv_test_program(${name}_suite SOURCES ${S_SOURCES} USES ${S_USES} test-cluster)
+    foreach(case ${S_INTEGRATION})
+        skv_test(${name}.${case} integration TIMEOUT ${S_TIMEOUT} COMMAND ${name}_suite ${case})
+    endforeach()
+    foreach(case ${S_FULL})
+        skv_test(${name}.${case} full TIMEOUT ${S_TIMEOUT} COMMAND ${name}_suite ${case})
+    endforeach()
+endfunction()
+
+function(skv__sources out)
+    set(sources "")
+    foreach(pattern ${ARGN})
+        if(pattern MATCHES "[*]")
+            file(GLOB found CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} ${pattern})
+            list(APPEND sources ${found})
+        else()
+            list(APPEND sources ${pattern})
+        endif()
+    endforeach()
+    set(${out} ${sources} PARENT_SCOPE)
+endfunction()

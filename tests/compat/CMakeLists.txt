@@ -1,0 +1,28 @@
+# Released programs and data against this version. The programs are built from the repository's history.
+set(here ${CMAKE_CURRENT_SOURCE_DIR})
+set(v0_1 ${SHARDKV_RELEASE_DIR}/release-programs)
+set(v0_2 ${SHARDKV_RELEASE_DIR}/release-programs-0.2)
+skv_test(cluster.ReleasePrograms integration TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
+    COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_1} ${CMAKE_C_COMPILER_LAUNCHER})
+skv_test(cluster.ReleasePrograms0.2 integration TIMEOUT 900 ENV RELEASE_COMMIT=48de3df PROPERTIES FIXTURES_SETUP v0_2
+    COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_2} ${CMAKE_C_COMPILER_LAUNCHER})
+
+set(with_0_1 ENV SHARDKV_OLD_BIN_DIR=${v0_1}/bin PROPERTIES FIXTURES_REQUIRED v0_1)
+skv_test(cluster.Released integration ${with_0_1} COMMAND ${here}/released_test.sh ${bin})
+skv_test(cluster.ReleasedAmidMoves integration ${with_0_1} COMMAND ${here}/released_moves_test.sh ${bin})
+skv_test(cluster.ReleasedShardctl integration ${with_0_1} COMMAND ${here}/released_shardctl_test.sh ${bin})
+skv_test(cluster.UpgradeFinish integration ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
+skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_library_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
+    COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
+
+# released_library_test.sh compiles these applications itself. The target gives the linters their compile commands.
+add_library(released-applications OBJECT EXCLUDE_FROM_ALL released/0.1.0/client.c released/0.2.0/client.c)
+
+# deploy/rolling.sh. The case NobodyNotices is a benchmark: see tests/bench/rolling.sh.
+skv_suite(rolling TIMEOUT 600 INTEGRATION StopsAtTheFirstTrouble)
+skv_test(rolling.ForwardAndBack integration TIMEOUT 600 ${with_0_1} COMMAND rolling_suite ForwardAndBack)
+# They count elections and bound the latency of calls.
+set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack PROPERTIES RUN_SERIAL ON)

@@ -1,0 +1,51 @@
+# Fuzz targets (docs/TESTING.md, "Fuzzing"). Each is built as fuzz_<name>_replay, which every run of the tests feeds with the kept
+# corpus, the target's seeds and a fixed number of mutations of both; and, with clang and SHARDKV_FUZZ=ON, as fuzz_<name>, the
+# libFuzzer program (tests/fuzz/run.sh builds and runs those).
+option(SHARDKV_FUZZ "build the libFuzzer programs; needs clang and SHARDKV_SANITIZE=address" OFF)
+if(SHARDKV_FUZZ AND NOT (CMAKE_C_COMPILER_ID STREQUAL "Clang" AND SHARDKV_SANITIZE STREQUAL "address"))
+    message(FATAL_ERROR "SHARDKV_FUZZ needs CMAKE_C_COMPILER=clang and SHARDKV_SANITIZE=address")
+endif()
+if(SHARDKV_FUZZ)
+    # libFuzzer sees which way an input goes only through code compiled for it.
+    foreach(library base raft-core raft-wal raft-replica raft-node proto policy client formats shardctrler shardkv-store
+            shardkv-machine shardkv-service shardkv-move test-lin)
+        target_compile_options(${library} PRIVATE -fsanitize=fuzzer-no-link)
+    endforeach()
+endif()
+
+# skv_fuzz(NAME MUTATIONS <libraries>...)
+function(skv_fuzz name mutations)
+    skv_test_program(fuzz_${name}_replay SOURCES fuzz_${name}.c replay_main.c USES ${ARGN})
+    if(SHARDKV_FUZZ)
+        skv_test_program(fuzz_${name} SOURCES fuzz_${name}.c libfuzzer_main.c USES ${ARGN} -fsanitize=fuzzer)
+        target_compile_options(fuzz_${name} PRIVATE -fsanitize=fuzzer-no-link)
+    endif()
+    set(corpus ${CMAKE_CURRENT_SOURCE_DIR}/corpus/${name})
+    if(NOT EXISTS ${corpus})
+        set(corpus "")
+    endif()
+    skv_test(fuzz.${name} default COMMAND fuzz_${name}_replay --mutations ${mutations} ${corpus})
+endfunction()
+
+# The services over a host of their own: the linker puts it in the place of the node, of rpc and of the worker's thread.
+set(service_wraps rpc_call_caller rpc_stream_caller node_propose node_read node_hash node_is_leader node_stores_more node_log_time node_joined_log_time node_status node_fill_status worker_add
+    rpc_server_add_unary rpc_server_add_stream rpc_call_outcome rpc_call_reply rpc_call_room rpc_stream_room rpc_call_fail rpc_call_peer
+    rpc_stream_send rpc_stream_finish rpc_stream_cancel rpc_stream_resume rpc_stream_rest rpc_stream_ref rpc_stream_unref
+    rpc_stream_set_user rpc_stream_user rpc_stream_peer)
+list(TRANSFORM service_wraps PREPEND "-Wl,--wrap=")
+add_library(test-service-host OBJECT service_host.c)
+target_link_libraries(test-service-host PUBLIC shardkv shardctrler test-fake-vfs ${service_wraps})
+skv_test_library(test-core-host SOURCES core_host.c USES raft-core)
+
+# How many mutations: a few seconds under gcc's address sanitizer.
+skv_fuzz(messages 100000 test-messages)
+skv_fuzz(blocks 200000 proto)
+skv_fuzz(core 4000 test-core-host)
+skv_fuzz(wal 4000 raft-wal test-fake-vfs)
+skv_fuzz(peer 200000 raft-replica)
+skv_fuzz(config 12000 shardctrler)
+skv_fuzz(words 200000 client formats test-lin)
+skv_fuzz(kv 6000 test-fake-store)
+skv_fuzz(snapshot 20000 raft-replica test-fake-vfs)
+skv_fuzz(replica 4000 test-node-harness)
+skv_fuzz(service 6000 test-service-host test-fake-store)

@@ -1,0 +1,95 @@
+# Clusters of real processes on loopback. The servers, and the library that Python and C++ load, come from the release build.
+set(here ${CMAKE_CURRENT_SOURCE_DIR})
+
+# ---- Every feature at once, under faults
+skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --quick)
+skv_test(mixed.Short integration TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1)
+
+# ---- The cluster
+skv_suite(ctrler SOURCES cluster/ctrler_suite.c
+    INTEGRATION LeaveJoin HistoricalQueries Move ConcurrentLeaveJoin MinimalTransfer MinimalTransferAfterLeave MinimalAgain
+        MultiLeaveJoin MultiConcurrentLeaveJoin MultiMinimalTransfer AgreeConfig)
+skv_suite(cluster SOURCES cluster/process_suite.c TIMEOUT 900
+    INTEGRATION JoinsAndLeavesWithKills GroupOutlivesItsFounders PythonClient
+    FULL MillionKeysSurviveKillOfAll IdleReplicaIsSmall)
+# It counts wake-ups, and threads that wait for a processor have more of them.
+set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
+skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
+skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 INTEGRATION MoneyStaysTheSame)
+skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
+skv_suite(jobs SOURCES cluster/jobs_suite.c
+    INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
+skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 INTEGRATION RowsWhileShardsMoveAndLeadersDie)
+skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 INTEGRATION EachChangeOnce)
+skv_suite(operations SOURCES cluster/operations_suite.c INTEGRATION EveryOperationThroughEveryDoor KeysExpireForEverybody)
+skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
+    INTEGRATION InflatedTerm OwnSync ReadsWaitForReplay OtherDisks TornTail DroppedStaysDropped)
+
+skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES policy rpc)
+skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
+skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
+skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
+skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
+skv_test(cluster.LostDisks integration COMMAND ${here}/cluster/lost_disks_test.sh ${bin})
+skv_test(cluster.EncryptedDisk full COMMAND ${here}/cluster/encrypted_test.sh ${bin})
+skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin})
+skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
+
+# ---- shardctl
+skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
+    INTEGRATION ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth
+        ShardIsServedWhileItsNewGroupIsDead DryRunShowsWhatTheChangeDoes)
+skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
+skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
+skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
+skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
+skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
+
+# ---- Backups
+skv_test(cluster.Backup integration TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
+skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
+skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
+skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
+skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
+skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
+skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)
+
+# ---- The library in Python, C++ and the C examples
+set(library ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
+skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_package.py ${bin} ${library})
+skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
+skv_test(python.Install integration
+    COMMAND ${PYTHON3} ${here}/python/test_install.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR}/client/python)
+skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/python
+    COMMAND ${PYTHON3} -m mypy --strict --cache-dir mypy ${PROJECT_SOURCE_DIR}/client/python/shardkv
+        ${PROJECT_SOURCE_DIR}/client/python/examples/counter.py)
+foreach(compiler g++ clang++)
+    skv_test(cpp.${compiler} integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${SHARDKV_RELEASE_DIR} ${compiler})
+endforeach()
+skv_test(examples integration
+    COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
+
+# ---- MapReduce, with applications that are built as users build theirs
+foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient)
+    skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)
+    add_dependencies(release_tools application-${name})
+endforeach()
+function(mapreduce_tests tier file class)
+    foreach(name ${ARGN})
+        skv_test(mapreduce.${name} ${tier} COMMAND ${PYTHON3} ${here}/mapreduce/${file} ${SHARDKV_RELEASE_DIR}
+            ${SHARDKV_RELEASE_DIR}/tests/applications ${PROJECT_SOURCE_DIR} ${class}.test_${name})
+    endforeach()
+endfunction()
+mapreduce_tests(integration test_course.py Course WordCount Indexer MapParallelism ReduceParallelism JobCount EarlyExit Crash)
+mapreduce_tests(integration test_jobs.py More RowsWhileShardsMove FewLargeRows Programs RowsOfAnyBytes WorkerWhereNothingRuns
+    BadRows Combine WorkerDiesWithItsRuns LargerThanMemory Cancel TwoJobsOnePlace Refusals)
+mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners)
+mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
+mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
+mapreduce_tests(integration test_snapshots.py Bank SnapshotSurvivesMigrationAndFailover SnapshotsUnderTransfers
+    LostSnapshotDuringMap InterruptedReadersUnpin)
+mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce)
+
+# These have real leases and timeouts of a few seconds.
+set_tests_properties(cluster.Rights examples mapreduce.SlowIsNotHung PROPERTIES RUN_SERIAL ON)

@@ -1,0 +1,15 @@
+# Checks of the project itself: module boundaries, RPC tables, the layout and the table of scenarios.
+set(here ${CMAKE_CURRENT_SOURCE_DIR})
+skv_test(structure.symbols integration COMMAND ${here}/check_symbols.sh ${SHARDKV_RELEASE_DIR})
+skv_test(structure.includes default NO_SANITIZER COMMAND ${here}/check_includes.sh ${PROJECT_SOURCE_DIR} ${CMAKE_BINARY_DIR})
+skv_test(structure.methods default NO_SANITIZER COMMAND ${here}/check_methods.sh ${PROJECT_SOURCE_DIR})
+skv_test(structure.dialect default NO_SANITIZER COMMAND ${here}/check_dialect.sh ${PROJECT_SOURCE_DIR})
+skv_test(structure.layout default NO_SANITIZER COMMAND ${here}/check_layout.sh ${PROJECT_SOURCE_DIR})
+skv_test(structure.skip_report default NO_SANITIZER COMMAND ${PYTHON3} ${here}/test_report.py)
+skv_test(structure.lint integration COMMAND ${PYTHON3} ${here}/test_lint.py)
+# A pattern that matches no case must fail, or a renamed case would silently stop running.
+skv_test(structure.unit_select default ENV "SHARDKV_TESTS=test_session_idle_* no_such_test" PROPERTIES WILL_FAIL ON
+    COMMAND test_session)
+
+include(scenarios.cmake)
+skv_test(structure.scenarios default NO_SANITIZER COMMAND ${PYTHON3} ${here}/scenarios.py ${CMAKE_BINARY_DIR} ${CMAKE_CTEST_COMMAND})

@@ -1,0 +1,29 @@
+# Fakes, harnesses and tools that tests of several kinds share.
+
+# Every cmocka program has these two objects; the linker would not take them from a library.
+add_library(test-unit OBJECT unit_select.c sanitizers.c)
+target_link_libraries(test-unit PUBLIC base PkgConfig::CMOCKA)
+target_link_options(test-unit INTERFACE -Wl,--wrap=_cmocka_run_group_tests)
+
+skv_test_library(test-suite SOURCES suite.c ports.c USES base)
+skv_test_library(test-fake-vfs SOURCES fake_vfs*.c USES base)
+skv_test_library(test-fake-store SOURCES fake_store.c USES shardkv test-fake-vfs)
+skv_test_library(test-kv-harness SOURCES kv_fixture.c USES test-fake-store PkgConfig::CMOCKA)
+skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client PkgConfig::CMOCKA)
+skv_test_library(test-messages SOURCES message_cases.c USES proto)
+skv_test_library(test-rpc-world SOURCES rpc/world.c USES rpc PkgConfig::CMOCKA)
+
+# Replicas on a virtual clock, fake disks and a fake network.
+skv_test_library(test-node-harness SOURCES node/*.c ../sim/raft/engine/sim_clock.c USES raft-node test-fake-vfs)
+
+# Clusters of real processes on loopback.
+skv_test_library(test-cluster SOURCES cluster/harness*.c cluster/append_load.c cluster/disk_probe.c
+    USES client test-suite PkgConfig::JANSSON)
+skv_test_program(lose_row SOURCES cluster/lose_row.c USES RocksDB::rocksdb-shared)
+skv_preload_library(stall-sync cluster/stall_sync.c)
+
+# The linearizability checker.
+skv_test_library(test-lin SOURCES lin/*.c EXCEPT "main.c$" USES base PkgConfig::JANSSON)
+skv_test_library(test-lin-generate SOURCES lin/generate/*.c EXCEPT "main.c$" USES test-lin)
+skv_test_program(lincheck TOOL SOURCES lin/main.c USES test-lin)
+skv_test_program(lin_generate TOOL SOURCES lin/generate/generate_main.c USES test-lin-generate)

@@ -1,0 +1,146 @@
+# The directories mirror the sources. Each test_*.c is a cmocka program and a test of the default tier, unless a list below names it.
+
+# In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
+set(integration test_node test_node_members test_scenarios_store test_client_scan test_ctl_health test_store_damage
+    test_store_disk_errors)
+# Single cases that depend on real time. They form the test <program>.real_time of the integration tier.
+set(test_rpc_room_real_time
+    test_who_reads_nothing_for_long_is_ended_and_named)
+set(test_rpc_foreign_real_time
+    test_slow_call_has_a_line_with_its_trace
+    test_stream_over_a_silent_network_ends_on_both_sides)
+set(test_rpc_unary_real_time
+    test_deadline_passed_is_timeout_and_the_late_answer_harmless)
+set(test_client_library_real_time
+    test_open_without_servers_says_so_in_time
+    test_silent_leader_leaves_a_write_unknown_and_a_read_not_done
+    test_many_appends_at_once_execute_once_each_in_few_batches
+    test_new_config_is_learned_by_itself)
+set(test_client_controller_real_time
+    test_call_follows_the_hint_to_the_leader
+    test_call_retries_the_same_bytes_until_somebody_leads
+    test_call_refused_for_good_says_why
+    test_call_without_controllers_is_not_done_and_keeps_its_deadline
+    test_call_to_a_silent_controller_is_unknown
+    test_call_lost_then_refused_is_unknown
+    test_call_that_would_cost_the_majority_names_the_cause)
+set(test_ctl_real_time
+    test_failures_keep_their_deadline_and_exit_code
+    test_put_without_an_answer_is_unknown
+    test_load_puts_the_last_of_several_values)
+set(test_ctl_backup_real_time
+    test_backup_waits_longer_for_the_count_of_a_large_shard)
+set(test_kv_service_real_time
+    test_kv_service_key_that_has_expired_is_gone_for_who_asks)
+# Too slow under the address sanitizer for the integration tier.
+set(heavy test_lin_random test_lin_generated test_wal_crash test_wal_damage test_store_damage test_write_buffer_tables
+    test_backup_points test_router_random test_replica_random)
+# A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
+set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers"
+    "/(world|fake_cluster|node_fixture|kv_service_fixture|service_host)[.]h")
+list(JOIN creates_threads "|" creates_threads)
+
+foreach(name test_ctl test_ctl_backup test_ctl_health)
+    set(${name}_arguments $<TARGET_FILE:shardctl-bin>)
+endforeach()
+set(test_messages_interop_arguments ${PROTOC} ${PROJECT_SOURCE_DIR}/proto)
+
+# unit_tests(DIRECTORY <libraries>...)
+function(unit_tests directory)
+    file(GLOB sources CONFIGURE_DEPENDS ${directory}/test_*.c)
+    foreach(source ${sources})
+        get_filename_component(name ${source} NAME_WE)
+        set_property(DIRECTORY APPEND PROPERTY declared ${source})
+        skv_test_program(${name} SOURCES ${source} USES ${ARGN} test-unit)
+        set(tier default)
+        set(options "")
+        if(name IN_LIST integration)
+            set(tier integration)
+        endif()
+        if(name IN_LIST heavy)
+            list(APPEND options HEAVY)
+        endif()
+        file(STRINGS ${source} threaded REGEX "${creates_threads}" LIMIT_COUNT 1)
+        if(threaded)
+            list(APPEND options THREADED)
+        endif()
+        list(APPEND options COMMAND ${name} ${${name}_arguments})
+        if(name STREQUAL "test_server_memory")
+            # It measures the allocator, which the sanitizers replace.
+            add_dependencies(release_tools ${name})
+            skv_test(${name} integration COMMAND ${SHARDKV_RELEASE_DIR}/tests/${name})
+        elseif(${name}_real_time)
+            list(JOIN ${name}_real_time " " only)
+            list(JOIN ${name}_real_time " !" without)
+            skv_test(${name} ${tier} ENV "SHARDKV_TESTS=!${without}" ${options})
+            skv_test(${name}.real_time integration ENV "SHARDKV_TESTS=${only}" ${options})
+        else()
+            skv_test(${name} ${tier} ${options})
+        endif()
+    endforeach()
+endfunction()
+
+skv_test_library(test-raft-pump SOURCES raft/core/raft_pump*.c USES raft-core PkgConfig::CMOCKA)
+skv_test_library(test-wal-fixture SOURCES raft/wal/wal_*.c USES raft-wal test-fake-vfs PkgConfig::CMOCKA)
+skv_test_library(test-node-fixture SOURCES raft/node/node_fixture.c USES test-node-harness test-suite PkgConfig::CMOCKA)
+skv_test_library(test-groups-fixture SOURCES shardkv/machine/kv_groups_fixture.c USES test-kv-harness)
+skv_test_library(test-service-fixture SOURCES shardkv/service/kv_service_fixture.c USES test-kv-harness)
+skv_test_library(test-store-faults SOURCES ../fault/store/faults.c USES base)
+skv_test_library(test-ctl-run SOURCES shardctl/ctl_run.c USES base PkgConfig::JANSSON PkgConfig::CMOCKA)
+skv_test_library(test-lin-brute SOURCES lin/lin_brute.c USES test-lin)
+
+unit_tests(base PkgConfig::JANSSON)
+unit_tests(proto test-messages)
+unit_tests(policy policy)
+unit_tests(rpc test-rpc-world gRPC::grpc)
+unit_tests(auth auth)
+unit_tests(raft/core test-raft-pump)
+unit_tests(raft/wal test-wal-fixture)
+unit_tests(raft/replica test-node-harness server)
+unit_tests(raft/node test-node-fixture)
+unit_tests(server server)
+unit_tests(interpose server test-rpc-world)
+unit_tests(monitor monitor test-rpc-world)
+unit_tests(client test-fake-cluster)
+unit_tests(formats formats)
+unit_tests(backup backup PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)
+unit_tests(shardctl shardctl test-ctl-run test-fake-cluster)
+unit_tests(shardctrler shardctrler test-fake-vfs)
+unit_tests(shardkv/store test-kv-harness test-store-faults RocksDB::rocksdb-shared)
+unit_tests(shardkv/machine test-groups-fixture shardctrler)
+unit_tests(shardkv/service test-service-fixture)
+unit_tests(shardkv/move test-kv-harness shardctrler)
+unit_tests(mapreduce mapreduce)
+unit_tests(bench test-bench)
+unit_tests(lin test-lin-brute test-lin-generate)
+
+get_property(declared DIRECTORY PROPERTY declared)
+file(GLOB_RECURSE forgotten CONFIGURE_DEPENDS test_*.c)
+list(REMOVE_ITEM forgotten ${declared})
+if(forgotten)
+    message(FATAL_ERROR "Add a unit_tests() line for the directory of ${forgotten}")
+endif()
+
+# Programs that replace functions of the product at link time.
+target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
+target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
+target_link_libraries(test_controller_plan PRIVATE test-service-host)
+
+skv_test_program(rpc_torture SOURCES rpc/torture*.c USES test-rpc-world test-unit)
+skv_test(rpc_torture integration THREADED COMMAND rpc_torture --seconds 20)
+
+# Each golden script drives the Raft core and is a test of its name.
+skv_test_program(golden SOURCES raft/golden/*.c USES test-raft-pump)
+file(GLOB scripts CONFIGURE_DEPENDS raft/golden/scripts/*.txt)
+foreach(script ${scripts})
+    get_filename_component(name ${script} NAME_WE)
+    skv_test(golden.${name} default COMMAND golden ${script})
+endforeach()
+skv_test(golden.difference_is_shown default COMMAND golden ${CMAKE_CURRENT_SOURCE_DIR}/raft/golden/wrong.txt
+    PROPERTIES PASS_REGULAR_EXPRESSION "-    5 .*candidate term=7.*[+]    5 .*candidate term=1.*--rewrite")
+
+# The time and memory that the release build of lincheck takes.
+skv_test_program(lin_suite SOURCES lin/suite.c USES test-suite)
+foreach(case Bounds BoundsBroken Limits CommandLine)
+    skv_test(lin.${case} integration COMMAND lin_suite ${case})
+endforeach()
