@@ -1,5 +1,5 @@
 /* Who may call what, in one server process. It knows the controllers' users and roles
- * (proto/roles.h) and the table of methods (proto/methods.h), and stands before every handler
+ * (policy/roles.h) and the table of methods (proto/methods.h), and stands before every handler
  * (rpc_guard). While rights are switched off and no audit log is wanted, it is not asked.
  *
  * Who calls is found out so:

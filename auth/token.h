@@ -1,5 +1,5 @@
 /* Tokens: "USER.SECRET", where SECRET is 64 hexadecimal digits, drawn at random. What is kept of
- * one is a random salt and the SHA-256 of the salt and the secret's digits (proto/roles.h): a
+ * one is a random salt and the SHA-256 of the salt and the secret's digits (policy/roles.h): a
  * secret of 256 bits cannot be guessed, so a hash that is slow to make would add nothing. */
 #ifndef AUTH_TOKEN_H
 #define AUTH_TOKEN_H

@@ -1,4 +1,4 @@
-/* libshardkv: drives the router (client/router.h) over gRPC. Life of a client, and the rounds in
+/* libshardkv: drives the router (client/router/router.h) over gRPC. Life of a client, and the rounds in
  * which everything the router wants is done.
  *
  * Threads. Commands enter on the user's threads; answers, lost connections, configs and timers on

@@ -1,4 +1,4 @@
-/* The cluster snapshot (client/cluster_snapshot.h) from which all map tasks of a job read their rows.
+/* The cluster snapshot (client/snapshot/cluster_snapshot.h) from which all map tasks of a job read their rows.
  * A job whose description has "snapshot": true keeps it in the row {mapreduce}moment/ID/snapshot:
  *
  *   pinned     {"id", "groups": [{"id", "index", "addresses"}], "shards": [group of each shard]}

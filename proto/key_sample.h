@@ -1,6 +1,6 @@
 /* The key sample of a shard: a row count and a checksum over a fixed subset of its keys. The state
  * machine updates it with every write, so it says what the store should contain without asking the
- * store (shardkv/machine/kv_sample.c). It moves between groups with its shard, so the choice of
+ * store (shardkv/machine/checksum/kv_sample.c). It moves between groups with its shard, so the choice of
  * keys and the numbers of the states must never change. Pure data. */
 #ifndef PROTO_KEY_SAMPLE_H
 #define PROTO_KEY_SAMPLE_H

@@ -1,7 +1,7 @@
 /* key -> shard: XXH64 with seed 0 of the key, modulo the cluster's shard count. When the key holds
  * '{', and a '}' after it with at least one byte between, only the bytes between the first '{' and
  * the first '}' after it are hashed, so that keys with one tag share a shard (the rule of Redis
- * Cluster). Pinned by test vectors in tests/unit/test_shard_hash.c: it never changes. */
+ * Cluster). Pinned by test vectors in tests/unit/proto/test_shard_hash.c: it never changes. */
 #ifndef PROTO_SHARD_HASH_H
 #define PROTO_SHARD_HASH_H
 

@@ -50,7 +50,7 @@ enum {
 };
 
 struct config_machine;
-struct msg_moved; /* proto/messages.h */
+struct msg_moved; /* proto/messages/messages.h */
 
 /* Opens the state in `dir` (made when missing). ERR_CORRUPT, ERR_IO with `why`. gives *out. */
 int config_machine_open(const struct vfs *vfs, const char *dir, struct config_machine **out,

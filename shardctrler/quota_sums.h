@@ -1,4 +1,4 @@
-/* What the groups use of each quota (proto/quota.h), as their leaders tell it once a second. Only
+/* What the groups use of each quota (policy/quota.h), as their leaders tell it once a second. Only
  * in the leading controller's memory: a new leader knows it a second later, and until then says
  * which groups are missing. Thread-safe. */
 #ifndef SHARDCTRLER_QUOTA_SUMS_H

@@ -1,4 +1,4 @@
-/* A cluster snapshot (client/cluster_snapshot.h) that stays pinned while a command of shardctl reads
+/* A cluster snapshot (client/snapshot/cluster_snapshot.h) that stays pinned while a command of shardctl reads
  * it. A thread renews it once a minute.
  *
  * While a snapshot is pinned, SIGINT, SIGTERM and SIGHUP first unpin it, and then have the effect

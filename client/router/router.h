@@ -44,7 +44,7 @@ struct router *router_create(const struct router_options *options); /* gives */
 void router_destroy(
     struct router *router); /* commands that are outstanding are dropped without completion */
 
-struct msg_route; /* proto/messages.h */
+struct msg_route; /* proto/messages/messages.h */
 struct router_command {
     enum op_kind kind;
     struct bytes key;          /* copied */

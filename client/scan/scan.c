@@ -1,4 +1,4 @@
-/* skv_scan_...: drives the merge (client/scan_merge.h) over Kv.Scan.
+/* skv_scan_...: drives the merge (client/scan/scan_merge.h) over Kv.Scan.
  *
  * Threads. The user's thread takes rows and asks; answers come on rpc's and are merged there, under
  * scan->mutex. A row that the user has is in memory that only the user's next call frees. Each question

@@ -1,4 +1,4 @@
-/* Where a watch of all keys stands, shard by shard: for those who write every change down (client/ctl/backup/follow.c).
+/* Where a watch of all keys stands, shard by shard: for those who write every change down (shardctl/backup/follow.c).
  * See watch_internal.h. Thread: any, without the mutex. */
 #include "client/watch/watch_internal.h"
 

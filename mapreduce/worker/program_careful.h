@@ -1,4 +1,4 @@
-/* Runs a program on pieces of its input, and leaves out what it fails at (mapreduce/program.h). One thread. */
+/* Runs a program on pieces of its input, and leaves out what it fails at (mapreduce/worker/program.h). One thread. */
 #ifndef MAPREDUCE_PROGRAM_CAREFUL_H
 #define MAPREDUCE_PROGRAM_CAREFUL_H
 

@@ -108,7 +108,7 @@ struct failure {
     const struct task_page *page;
     bool counts;
     bool skips; /* if the row is to blame, it may be left out */
-    /* the next run is to find out which rows a program fails at (mapreduce/program.h) */
+    /* the next run is to find out which rows a program fails at (mapreduce/worker/program.h) */
     bool careful;
     json_int_t failures;
 };

@@ -1,5 +1,5 @@
 /* A worker's slots: each is a thread that takes tasks (mapreduce/job.h) and runs them, one at a time, in processes of
- * their own (mapreduce/task.h).
+ * their own (mapreduce/worker/task.h).
  *
  * Who has a task. A runner adds itself to the task's row and counts up its beat there every JOB_RENEW_MS. Others take a
  * task when it has no runner, or when they have seen the same beat for JOB_LEASE_MS by their own clock, so no clocks

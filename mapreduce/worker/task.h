@@ -1,5 +1,5 @@
 /* One run of one task, in a process of its own: what user code does wrong ends that process and no other.
- * It is started by a slot of the worker (mapreduce/slot.h), which tells it what to do by `order`, a JSON object
+ * It is started by a slot of the worker (mapreduce/worker/slot.h), which tells it what to do by `order`, a JSON object
  * behind struct task_page in a piece of memory that both share. There the slot sees how far it is, and after a
  * crash, at which row.
  *
@@ -10,7 +10,7 @@
  *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key"}
  *
  * Files of a job. Sorted runs (mapreduce/runs.h) stay with the worker that made them, and others fetch from there
- * (mapreduce/share.h):
+ * (mapreduce/worker/share.h):
  *
  *   map-NUMBER-ATTEMPT-N
  *
@@ -75,7 +75,7 @@ struct task {
     enum job_phase phase;
     uint32_t number, parts;
     bool json_lines;
-    /* it has failed before: a program is to tell at which row (mapreduce/program.h) */
+    /* it has failed before: a program is to tell at which row (mapreduce/worker/program.h) */
     bool careful;
     uint64_t timeout_ns; /* of user code that does nothing; 0: none */
     const char *program; /* NULL: a shared object, and there are functions */

@@ -1,5 +1,5 @@
 /* See task.h: sorted runs, which stay with the worker that made them. A reduce task opens those of its own worker, and
- * copies its part of the others (mapreduce/share.h) into files without a name, which are gone with the process. */
+ * copies its part of the others (mapreduce/worker/share.h) into files without a name, which are gone with the process. */
 #include "mapreduce/worker/task.h"
 
 #include "base/clock.h"

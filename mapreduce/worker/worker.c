@@ -1,5 +1,5 @@
-/* shardkv-worker: runs tasks of jobs (mapreduce/slot.h). The program's own copies that run one task each begin here,
- * too (mapreduce/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
+/* shardkv-worker: runs tasks of jobs (mapreduce/worker/slot.h). The program's own copies that run one task each begin here,
+ * too (mapreduce/worker/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
 #include "base/flags/flags.h"
 #include "base/log.h"
 #include "base/threads/thread.h"

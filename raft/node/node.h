@@ -10,7 +10,7 @@
  *
  * The loop drains the whole mailbox, turns all waiting commands into ONE log entry (small ones only
  * when the entry before is committed), takes one ready, and hands out the work. The single-threaded
- * part of this, with no thread and no gRPC, is raft/node/replica.h: the simulator drives the very
+ * part of this, with no thread and no gRPC, is raft/replica/replica.h: the simulator drives the very
  * same code over a fake clock, disk and network. */
 #ifndef RAFT_NODE_NODE_H
 #define RAFT_NODE_NODE_H
@@ -20,7 +20,7 @@
 struct node;
 struct rpc;
 struct rpc_server;
-struct msg_status_response; /* proto/messages.h */
+struct msg_status_response; /* proto/messages/messages.h */
 
 /* Opens dir (ERR_BUSY: another process has it; ERR_WRONG_CLUSTER, ERR_WRONG_REPLICA: identity on
  * disk differs; ERR_CORRUPT), restores a staged snapshot if one is complete, and recovers. `sm`

@@ -10,7 +10,7 @@
 #include "raft/core/core.h"
 #include "raft/replica/state_machine.h"
 
-struct msg_slow_parts; /* proto/messages.h */
+struct msg_slow_parts; /* proto/messages/messages.h */
 
 enum { NODE_COMMAND_BYTES_MAX = 12 * 1024 * 1024 }; /* one command; larger ones are ERR_TOO_LARGE */
 

@@ -12,7 +12,7 @@
  *     m e                              empty; there: rows may have an end (kv_expiry.c)
  *     m w                              empty; there: changes of keys are kept for those who watch (kv_watch.c)
  *     h <shard u16>                    shard record (shard_record.h); none: ABSENT
- *     s <shard u16> <client u64>       session (raft/node/session.h)
+ *     s <shard u16> <client u64>       session (raft/replica/session.h)
  *     d <shard u16> <key>              data_row.h
  *     e <shard u16> <end u64> <key>    empty: the key expires then (kv_expiry.c)
  *     c <shard u16> <number u64>       a key that this change was made to, while its shard moves (kv_live.c)

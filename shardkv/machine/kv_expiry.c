@@ -1,6 +1,6 @@
 /* Keys that expire. Apply thread, but for kv_machine_scan's question.
  *
- * Time. A row has an end, in its shard's time: the log time of the group (raft/node/replica_commands.c) and what the
+ * Time. A row has an end, in its shard's time: the log time of the group (raft/replica/replica_commands.c) and what the
  * shard brought along when it moved here. The machine's time is the largest that an entry it has applied carries, and
  * nothing else is ever compared with an end, neither by a command nor by a get. So:
  *

@@ -1,6 +1,6 @@
 /* Decides when the leader of an idle group writes the log time to the log. Pure: no threads, clock or I/O.
  *
- * Log time survives a restart of all replicas only in log entries (raft/node/replica_commands.c). The time since the
+ * Log time survives a restart of all replicas only in log entries (raft/replica/replica_commands.c). The time since the
  * last entry is lost, and extends every TTL by as much. So while the group has expiring keys, the leader proposes a
  * tick whenever the log has been idle for one interval. A group without expiring keys writes no ticks.
  *

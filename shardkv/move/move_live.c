@@ -1,4 +1,4 @@
-/* The source's side of copying a shard that it goes on serving: see shardkv/machine/kv_live.c. Open has the log
+/* The source's side of copying a shard that it goes on serving: see shardkv/machine/migration/kv_live.c. Open has the log
  * note changes; ReadLive and Changes read; HandOver freezes the shard, but not before its keys at the mark were
  * counted by two replicas, since whoever waits for the shard would wait for that, too. */
 #include "shardkv/move/move_service_internal.h"

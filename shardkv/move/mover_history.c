@@ -1,4 +1,4 @@
-/* Copies a migrating shard's watch history from its source (shardkv/machine/kv_watch.c).
+/* Copies a migrating shard's watch history from its source (shardkv/machine/watch/kv_watch.c).
  *
  * The copy runs in rounds, each until the source has no more changes. While the source serves the shard, a round runs
  * before each Changes call, so clients wait only for the final round, between Totals and INSTALL. A source that keeps

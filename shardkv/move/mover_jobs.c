@@ -1,4 +1,4 @@
-/* Copies that are made ahead of a config: see shardkv/machine/kv_ahead.c. The controllers make the config
+/* Copies that are made ahead of a config: see shardkv/machine/migration/kv_ahead.c. The controllers make the config
  * that gives us the shard when we ask for it, which is when its source could hand it over at once. Until that
  * config is here the copy is kept up, and they are asked again: the answer may have been lost, or they may
  * have no leader.

@@ -1,4 +1,4 @@
-/* Copies for jobs give way to the programs of both groups (base/yield.h). Nobody waits for them, and a disk that has all
+/* Copies for jobs give way to the programs of both groups (base/threads/yield.h). Nobody waits for them, and a disk that has all
  * it can take makes every command wait. */
 #include "shardkv/move/mover_internal.h"
 

@@ -1,5 +1,5 @@
 /* Tells the controllers once a second what this group's leader sees of each quota, and hears what
- * all groups see together (shardkv/service/quota.h). Without quotas it looks at one number a
+ * all groups see together (shardkv/service/quota/quota.h). Without quotas it looks at one number a
  * second. While no controller answers, everybody goes on with the share that he had. */
 #ifndef SHARDKV_MOVE_QUOTA_EXCHANGE_H
 #define SHARDKV_MOVE_QUOTA_EXCHANGE_H

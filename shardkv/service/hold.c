@@ -1,4 +1,4 @@
-/* Kv.Hold: a moment of one shard, for who reads all its rows (shardkv/machine/kv_hold.c).
+/* Kv.Hold: a moment of one shard, for who reads all its rows (shardkv/machine/read/kv_hold.c).
  *
  *   without a moment   rpc thread -> log -> apply thread, which answers with the entry's index
  *   with one           rpc thread -> another is asked what he counts there, and the worker counts here what was not

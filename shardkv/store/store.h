@@ -1,6 +1,6 @@
 /* The ordered store under the state machine, as a vtable: RocksDB in the product (store_rocksdb*.c,
  * the only files that include its header), an ordered map with a lossy memtable in the simulator
- * (tests/lib). One column family; the store's own log is off (the Raft log is the write-ahead log),
+ * (tests/support). One column family; the store's own log is off (the Raft log is the write-ahead log),
  * so what survives a crash is a prefix of the batches written. */
 #ifndef SHARDKV_STORE_STORE_H
 #define SHARDKV_STORE_STORE_H

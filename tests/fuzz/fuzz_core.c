@@ -5,7 +5,7 @@
  * What must hold whatever peers say: the core's own invariants after every input, no assertion,
  * commit never falls, nothing that was applied is cut from the disk, and the disk it leaves starts
  * a core again. (That replicas agree with each other cannot hold here: peers that lie are outside
- * of Raft's contract. The simulators of tests/raft and tests/sim check it with peers that do not.)
+ * of Raft's contract. The simulators of tests/sim/raft and tests/sim check it with peers that do not.)
  *
  * Numbers in messages are drawn close to what the core holds, so that they hit. The input's byte
  * codes below only ever get new meanings at their end, so that kept inputs keep theirs.

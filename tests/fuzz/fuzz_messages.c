@@ -1,4 +1,4 @@
-/* Every decoder of proto/messages.h: first byte says which, the rest is the message. What a decoder
+/* Every decoder of proto/messages/messages.h: first byte says which, the rest is the message. What a decoder
  * accepts, its encoder writes, and that decodes again to the same: the second encoding equals the
  * first. (It need not equal the input: fields may come in any order, unknown ones are skipped.) */
 #include "fuzz/fuzz.h"

@@ -1,7 +1,7 @@
-/* Raft messages as bytes (raft/node/message_codec) and what carries them.
+/* Raft messages as bytes (raft/replica/message_codec) and what carries them.
  *
  * First byte: 0 a message as it is; 1 a message whose checksum is set right first; 2 a log entry's
- * payload (raft/node/log_entry.h). A message that decodes has one encoding: the bytes it came from. */
+ * payload (raft/replica/storage/log_entry.h). A message that decodes has one encoding: the bytes it came from. */
 #include "fuzz/fuzz.h"
 
 #include "base/crc32c.h"

@@ -1,4 +1,4 @@
-/* Frames from peers into a whole replica (raft/node/replica): its core, log, snapshots and state
+/* Frames from peers into a whole replica (raft/replica): its core, log, snapshots and state
  * machine over a fake disk and virtual time. It is one of three; the other two are the input.
  *
  * The harness checks the replica's invariants after every event; a command it was made to commit

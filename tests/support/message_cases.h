@@ -1,4 +1,4 @@
-/* Every message of proto/messages.h in one table, so that one test body runs over all of them. */
+/* Every message of proto/messages/messages.h in one table, so that one test body runs over all of them. */
 #ifndef TESTS_UNIT_MESSAGE_CASES_H
 #define TESTS_UNIT_MESSAGE_CASES_H
 

@@ -1,5 +1,5 @@
 /* What the sanitizers are told in every test that has the gRPC core in its process. They ask the
- * program for these by name, so this is a source of each such test and not part of a library. */
+ * program for these by name, so every unit test links this object directly. */
 #define ASKED_FOR __attribute__((visibility("default")))
 
 /* The core is not instrumented, so the thread sanitizer cannot see its locks: what its threads do

@@ -1,8 +1,8 @@
 /* A unit test's program runs only some of its tests when SHARDKV_TESTS names them: patterns of
- * fnmatch, separated by blanks. tests/scenarios.cmake uses it to run what shows one scenario.
+ * fnmatch, separated by blanks. A pattern that begins with ! excludes tests.
  * A pattern that starts with '!' excludes tests; if the first one does, all other tests run.
  *
- * skv_test() links this into every program and sends the program's call of cmocka's runner through
+ * test-unit links this into every program and sends the program's call of cmocka's runner through
  * it (the linker's --wrap). cmocka has a filter of its own, which passes when nothing matches; here
  * each pattern must match a test, or a renamed test would leave a scenario that shows nothing. */
 #include <fnmatch.h>

@@ -1,4 +1,4 @@
-/* The newest changes of a group's keys, in memory, for those who watch (shardkv/service/key_watch.h).
+/* The newest changes of a group's keys, in memory, for those who watch (shardkv/service/watch/key_watch.h).
  *
  *     apply thread: add, add, ...  --publish-->  | ........ all shards, oldest first ........ |
  *                                                 '- the oldest go when there are too many bytes

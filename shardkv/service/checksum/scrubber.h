@@ -1,4 +1,4 @@
-/* Drives the scrub (shardkv/machine/scrub_state.h): one thread that counts this replica's rows at a gentle
+/* Drives the scrub (shardkv/machine/checksum/scrub_state.h): one thread that counts this replica's rows at a gentle
  * rate when the log has marked some, and, where this replica leads, marks one shard after the other, has
  * the others say what they count, and puts the judgement into the log. What matters is replicated, so a
  * new leader's scrubber goes on where the old one was.
@@ -7,7 +7,7 @@
  * part of every_ns when that is less), and one soon after a member was sent the whole state: what arrived
  * there counts as sound when its own disk has given the same sums.
  *
- * The leader's scrubber also enables the key samples (shardkv/machine/kv_sample.c) once the cluster
+ * The leader's scrubber also enables the key samples (shardkv/machine/checksum/kv_sample.c) once the cluster
  * version allows it. Between rounds it marks the shards whose sample has no baseline yet. */
 #ifndef SHARDKV_SERVICE_SCRUBBER_H
 #define SHARDKV_SERVICE_SCRUBBER_H

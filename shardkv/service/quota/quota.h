@@ -1,4 +1,4 @@
-/* Keeps users and prefixes within their quotas (proto/quota.h), at a group's leader. What that
+/* Keeps users and prefixes within their quotas (policy/quota.h), at a group's leader. What that
  * means for a cluster, docs/OPERATIONS.md says; this is how:
  *
  *   operations  each quota has a bucket (bucket.h), which gets this group's share of the rate. The

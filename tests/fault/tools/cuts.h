@@ -1,4 +1,4 @@
-/* Ways to cut the network of a test (cluster/harness_net.h) so that a majority of one group is
+/* Ways to cut the network of a test (support/cluster/harness_net.h) so that a majority of one group is
  * left that can talk: what Raft says has to go on. The clients reach everybody, so that what a
  * minority tells them is part of the history. */
 #ifndef TESTS_FAULT_CUTS_H

@@ -44,7 +44,7 @@ def transfer(shardctl, work):
 
 
 def journal_changes(path):
-    """Yields (time, value) for each change; client/ctl/backup/journal_file.h has the format."""
+    """Yields (time, value) for each change; backup/files/journal_file.h has the format."""
     data = path.read_bytes()
 
     def varint():

@@ -1,4 +1,4 @@
-/* Numbered scenarios on real processes (tests/scenarios.py has the numbers) that no recorded
+/* Numbered scenarios on real processes (tests/structure/scenarios.py has the numbers) that no recorded
  * history shows: what a server does when it comes back with too high a term, with another's disk or with
  * none, with a torn log, before its replay has caught up, or after a move it slept through. */
 #include "base/bytes.h"

@@ -1,5 +1,5 @@
 # Cases for deploy/watch/alerts.yml: each rule speaks when it should, and is silent when all is well.
-#   promtool test rules tests/monitor/alerts_test.yml
+#   promtool test rules tests/integration/monitor/alerts_test.yml
 rule_files: [../../../deploy/watch/alerts.yml]
 evaluation_interval: 10s
 tests:

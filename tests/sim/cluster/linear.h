@@ -1,5 +1,5 @@
 /* What the clients of a simulated cluster were answered, and whether it is linearizable: the
- * checker of tests/lin on histories that clerk.c notes. An operation whose outcome is unknown may
+ * checker of tests/support/lin on histories that clerk.c notes. An operation whose outcome is unknown may
  * take effect at any moment after its call, or never; one that surely was not executed is not
  * noted at all. Versions are claims too: they grow with every change of a key. */
 #ifndef TESTS_SIM_LINEAR_H

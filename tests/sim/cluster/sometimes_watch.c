@@ -1,5 +1,5 @@
 /* See sometimes.h: where the evidence comes from. The functions of the product that are looked at
- * are wrapped at link time (tests/sim.cmake): each runs unchanged, and what it returned or changed
+ * are wrapped at link time (tests/sim/CMakeLists.txt): each runs unchanged, and what it returned or changed
  * is counted. Thread: one at a time. */
 #include "sim/cluster/sometimes.h"
 

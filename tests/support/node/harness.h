@@ -1,4 +1,4 @@
-/* N replicas of the real raft/node/replica over virtual time, fake disks and a simulated network,
+/* N replicas of the real raft/replica over virtual time, fake disks and a simulated network,
  * in one thread and from one seed. Only time, disk and network are fake; the machine that runs here
  * is the one node.c drives.
  *

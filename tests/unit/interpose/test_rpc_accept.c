@@ -1,4 +1,4 @@
-/* Heartbeats go before crowds of clients (raft/node/server_accept.c). Who connects waits in the
+/* Heartbeats go before crowds of clients (interpose/server_accept.c). Who connects waits in the
  * kernel's line while the servers' threads look at what others have sent: accept4, asked as the
  * core asks, behind an edge of epoll. And servers go before other processes. */
 #include "interpose/server_accept.h"

@@ -1,4 +1,4 @@
-/* One connection's turn (raft/node/server_reads.c): recvmsg, asked as gRPC's core asks, behind an
+/* One connection's turn (interpose/server_reads.c): recvmsg, asked as gRPC's core asks, behind an
  * edge of epoll and with the kernel telling how much is left. */
 #include "interpose/server_reads.h"
 

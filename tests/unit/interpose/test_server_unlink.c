@@ -1,4 +1,4 @@
-/* Tables are freed a piece at a time, and only when nobody can read them any more (raft/node/server_unlink.h). */
+/* Tables are freed a piece at a time, and only when nobody can read them any more (interpose/server_unlink.h). */
 #include "interpose/server_unlink.h"
 
 #include "base/clock.h"

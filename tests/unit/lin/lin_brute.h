@@ -1,5 +1,5 @@
 /* Linearizability by trying every order, for histories of a few operations on one key. Shares
- * nothing with tests/lin but the operation's struct: values are bytes in arrays, there is no cache
+ * nothing with tests/support/lin but the operation's struct: values are bytes in arrays, there is no cache
  * and no shortcut. */
 #ifndef TESTS_UNIT_LIN_BRUTE_H
 #define TESTS_UNIT_LIN_BRUTE_H

@@ -1,5 +1,5 @@
 /* The checker against histories of clients over a store that is linearizable by construction, and
- * against the same ones broken in ways that can be proved (lin/mutate.c). */
+ * against the same ones broken in ways that can be proved (support/lin/generate/mutate.c). */
 #include "support/base_test.h"
 
 #include "support/lin/generate/generate.h"

@@ -1,4 +1,4 @@
-/* Memory that a burst has left behind goes back to the system (raft/node/server_limits.c). */
+/* Memory that a burst has left behind goes back to the system (server/server_limits.c). */
 #include "server/server_limits.h"
 
 #include <setjmp.h>

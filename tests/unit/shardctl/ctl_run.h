@@ -23,7 +23,7 @@ const char *out_of(const struct run *run);
 const char *error_of(const struct run *run);
 
 /* All take the run. Exit code, and exactly one line "error: ..." with the keywords in `part`
- * (lib/keywords.h). */
+ * (support/keywords.h). */
 void expect_error(struct run run, int code, const char *part);
 /* Exit code 0, and all of standard output. */
 void expect_out(struct run run, const char *out);

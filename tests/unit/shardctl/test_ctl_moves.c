@@ -1,4 +1,4 @@
-/* What `shardctl moves` and --dry-run make of fixed answers: client/ctl/moves.h and moves_time.h. */
+/* What `shardctl moves` and --dry-run make of fixed answers: shardctl/cluster/moves.h and moves_time.h. */
 #include "support/base_test.h"
 
 #include "shardctl/cluster/moves_time.h"

@@ -1,4 +1,4 @@
-/* What `shardctl top` shows, from fixed answers of the servers: client/ctl/top_screen.h. */
+/* What `shardctl top` shows, from fixed answers of the servers: shardctl/status/top_screen.h. */
 #include "support/base_test.h"
 
 #include "shardctl/status/top_screen.h"

@@ -1,11 +1,11 @@
 /* The deterministic whole-cluster simulator: every server and client of a cluster in one process,
  * on one thread, from one seed, in virtual time. The product's code runs as it is; only what lies
- * below it is replaced, at link time (tests/sim.cmake):
+ * below it is replaced, at link time (tests/sim/CMakeLists.txt):
  *
  *     runs unchanged       client/, shardctrler/, shardkv/, raft/core, raft/wal, replica
  *     rpc/rpc.h            sim_rpc*.c over sim_net.c: connections that delay, stall and break
  *     raft/node/node.h     sim_node.c: the same replica.h, driven in virtual time, without threads
- *     vfs, store           tests/lib/fake_vfs, fake_store
+ *     vfs, store           tests/support/fake_vfs, fake_store
  *     clock, system rng    sim_world.c
  *     threads, waiting     sim_threads.c: threads of the product are coroutines; while the test
  *                          itself waits, the world goes on

@@ -1,4 +1,4 @@
-/* raft/node/node.h without threads: the same replica (raft/node/replica.h), driven in virtual time.
+/* raft/node/node.h without threads: the same replica (raft/replica/replica.h), driven in virtual time.
  * And what the oracles and the tests look at. */
 #ifndef TESTS_SIM_SIM_NODE_H
 #define TESTS_SIM_SIM_NODE_H

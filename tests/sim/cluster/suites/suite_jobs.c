@@ -1,4 +1,4 @@
-/* Jobs: shards that are copied before a config gives them (shardkv/machine/kv_ahead.c), when somebody is
+/* Jobs: shards that are copied before a config gives them (shardkv/machine/migration/kv_ahead.c), when somebody is
  * dead, changes his mind, or both. */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/job_test.h"

@@ -1,4 +1,4 @@
-/* See golden.h. The replicas, wire and disks are those of unit/raft_pump.h, which also checks the
+/* See golden.h. The replicas, wire and disks are those of unit/raft/core/raft_pump.h, which also checks the
  * core's invariants after every input; this file reads commands and tells what changed. Thread:
  * one. */
 #include "unit/raft/golden/golden.h"

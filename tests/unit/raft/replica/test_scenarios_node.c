@@ -1,4 +1,4 @@
-/* Numbered scenarios of one replica around the core (tests/scenarios.py has the numbers): who waits
+/* Numbered scenarios of one replica around the core (tests/structure/scenarios.py has the numbers): who waits
  * for what. Virtual time and fake disks; in 57 the two peers are messages made by hand. */
 #include "base/log.h"
 #include "support/node/kv_ask.h"

@@ -1,4 +1,4 @@
-/* Snapshot barriers and pins on one state machine (shardkv/machine/kv_barrier.h). */
+/* Snapshot barriers and pins on one state machine (shardkv/machine/read/kv_barrier.h). */
 #include "support/kv_fixture.h"
 
 #include "proto/shard_hash.h"

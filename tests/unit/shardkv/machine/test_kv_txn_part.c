@@ -1,4 +1,4 @@
-/* One shard's part in a transaction over several shards, as the log has it applied (shardkv/machine/kv_txn_part.c). */
+/* One shard's part in a transaction over several shards, as the log has it applied (shardkv/machine/transaction/kv_txn_part.c). */
 #include "support/kv_fixture.h"
 
 #include "proto/shard_hash.h"

@@ -1,5 +1,5 @@
 /* Numbered scenarios of the shard state machine: what its replicas and their snapshots have to
- * carry (tests/scenarios.py has the numbers; test_scenarios_moves.c has the ones about moves).
+ * carry (tests/structure/scenarios.py has the numbers; test_scenarios_moves.c has the ones about moves).
  * Whatever has to hold for replicas is checked on replicas of the same log that lived otherwise. */
 #include "unit/shardkv/machine/kv_groups_fixture.h"
 

@@ -1,5 +1,5 @@
 /* Numbered scenarios of shards that move between two groups: who serves one, what comes late or
- * twice, and crashes around the install (tests/scenarios.py has the numbers). */
+ * twice, and crashes around the install (tests/structure/scenarios.py has the numbers). */
 #include "unit/shardkv/machine/kv_groups_fixture.h"
 
 #include "base/log.h"

@@ -1,4 +1,4 @@
-/* Whether programs wait longer than usual: shardkv/service/strain.h. */
+/* Whether programs wait longer than usual: shardkv/service/migration/strain.h. */
 #include "shardkv/service/migration/strain.h"
 
 #include <setjmp.h>

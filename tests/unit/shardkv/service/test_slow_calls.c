@@ -1,4 +1,4 @@
-/* The ring of what took long: shardkv/service/slow_calls.h. */
+/* The ring of what took long: shardkv/service/metrics/slow_calls.h. */
 #include "support/base_test.h"
 
 #include "shardkv/service/metrics/slow_calls.h"
