@@ -525,7 +525,7 @@ void replica_poll(struct replica *replica)
     }
     if (replica->members_unsettled &&
         (replica->commit >= replica->status.membership.position.index ||
-         MUTANT(uncommitted_membership_published))) {
+         MUTANT(uncommitted_membership_published) || MUTANT(identity_forgets_members))) {
         replica->members_unsettled = false;
         replica__foundation_committed(replica);
         replica__identity_check_members(replica);

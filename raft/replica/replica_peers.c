@@ -432,8 +432,11 @@ void replica__greet_tick(struct replica *replica)
 void replica__identity_check_members(struct replica *replica)
 {
     struct raft_membership committed;
-    if (replica->stopping || !raft_core_membership_at(replica->core, replica->commit, &committed) ||
-        !raft_position_equal(committed.position, replica->status.membership.position)) {
+    if (MUTANT(identity_forgets_members)) {
+        committed = replica->status.membership;
+    } else if (replica->stopping ||
+               !raft_core_membership_at(replica->core, replica->commit, &committed) ||
+               !raft_position_equal(committed.position, replica->status.membership.position)) {
         return;
     }
     if (identity_peers_keep(&replica->identity, &committed)) {
