@@ -16,7 +16,7 @@ if(NOT PROJECT_IS_TOP_LEVEL OR NOT SHARDKV_PROGRAMS)
 endif()
 include(cmake/Toolchain.cmake)     # warnings, hardening, sanitizers
 include(cmake/Dependencies.cmake)  # everything comes from Debian's packages
-include(cmake/Rooms.cmake)         # skv_room(), skv_binary(), skv_test()
+include(cmake/Rooms.cmake)         # skv_room(), skv_binary()
 
 # The house, from the ground up. A room may use only rooms above it; skv_room() gives each target only the
 # include directories of the rooms it names, so an upward include does not compile.

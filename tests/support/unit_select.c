@@ -1,10 +1,10 @@
 /* A unit test's program runs only some of its tests when SHARDKV_TESTS names them: patterns of
- * fnmatch, separated by blanks. A pattern that begins with ! excludes tests.
+ * fnmatch, separated by blanks.
  * A pattern that starts with '!' excludes tests; if the first one does, all other tests run.
  *
- * test-unit links this into every program and sends the program's call of cmocka's runner through
+ * The build links this into every program and sends the program's call of cmocka's runner through
  * it (the linker's --wrap). cmocka has a filter of its own, which passes when nothing matches; here
- * each pattern must match a test, or a renamed test would leave a scenario that shows nothing. */
+ * each pattern must match a test, or a renamed test would silently stop running. */
 #include <fnmatch.h>
 #include <setjmp.h>
 #include <stdarg.h>
