@@ -17,8 +17,8 @@
 #ifndef CLIENT_CTL_BACKUP_TXN_CUT_H
 #define CLIENT_CTL_BACKUP_TXN_CUT_H
 
-#include "base/containers/array.h"
 #include "backup/files/journal_file.h"
+#include "base/containers/array.h"
 
 /* A change of a key, read from the journal. Its value is stored in a temporary file. */
 struct past_change {

@@ -1,9 +1,9 @@
 /* See mark.h. */
 #include "backup/write/mark.h"
 
+#include "backup/backup.h"
 #include "base/assert.h"
 #include "client/snapshot/cluster_snapshot.h"
-#include "backup/backup.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

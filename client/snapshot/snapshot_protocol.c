@@ -7,8 +7,8 @@
  *   or a committed transaction is still prepared */
 #include "client/snapshot/snapshot_protocol.h"
 
-#include "base/containers/array.h"
 #include "base/assert.h"
+#include "base/containers/array.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "proto/methods.h"

@@ -1,8 +1,8 @@
 /* See restore_floor.h. */
 #include "shardctl/backup/restore_floor.h"
 
-#include "shardctl/cluster/shard_floor.h"
 #include "proto/version_floor.h"
+#include "shardctl/cluster/shard_floor.h"
 
 #define US_PER_MS (NS_PER_MS / NS_PER_US)
 

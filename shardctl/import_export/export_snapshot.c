@@ -2,8 +2,8 @@
 #include "shardctl/import_export/export_snapshot.h"
 
 #include "backup/write/pin.h"
-#include "shardctl/import_export/export_probe.h"
 #include "formats/jsonl.h"
+#include "shardctl/import_export/export_probe.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -6,9 +6,9 @@
 #ifndef TESTS_STORE_STRESS_H
 #define TESTS_STORE_STRESS_H
 
+#include "fault/store/model.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"
-#include "fault/store/model.h"
 
 enum {
     STRESS_VIEWS = 4,

@@ -4,8 +4,8 @@
  * safely. See stress.h. */
 #include "base/assert.h"
 #include "base/log.h"
-#include "shardkv/store/store_failure.h"
 #include "fault/store/stress.h"
+#include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
 #include <signal.h>

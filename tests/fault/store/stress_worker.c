@@ -1,9 +1,9 @@
 /* The process that owns the store. See stress.h. */
 #include "base/assert.h"
 #include "base/threads/thread.h"
-#include "shardkv/store/store_failure.h"
 #include "fault/store/faults.h"
 #include "fault/store/stress.h"
+#include "shardkv/store/store_failure.h"
 
 #include <stdio.h>
 #include <unistd.h>

@@ -6,9 +6,9 @@
 
 #include <cmocka.h>
 
-#include "base/rng.h"
 #include "backup/restore/past.h"
 #include "backup/write/shard_copy.h"
+#include "base/rng.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>

@@ -2,8 +2,8 @@
 #include "support/kv_fixture.h"
 
 #include "proto/fill_rows.h"
-#include "shardkv/machine/keys.h"
 #include "shardkv/machine/checksum/kv_sample.h"
+#include "shardkv/machine/keys.h"
 #include "shardkv/machine/overlay.h"
 #include "shardkv/service/checksum/scrubber.h"
 

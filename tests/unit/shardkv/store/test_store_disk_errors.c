@@ -7,9 +7,9 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "fault/store/faults.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
-#include "fault/store/faults.h"
 
 #include <fcntl.h>
 #include <signal.h>
