@@ -125,6 +125,7 @@ endif()
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
+add_dependencies(test-ctl-run shardctl-bin)
 
 skv_test_program(rpc_torture SOURCES rpc/torture*.c USES test-rpc-world test-unit)
 skv_test(rpc_torture integration THREADED COMMAND rpc_torture --seconds 20)

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-static uint32_t level = NODE_LEVEL_NEWEST; /* of the group, as the service is told it */
+static _Atomic uint32_t level = NODE_LEVEL_NEWEST; /* of the group, as the service is told it */
 
 uint32_t __wrap_node_members_level(struct node *node);
 uint32_t __wrap_node_members_level(struct node *node)
