@@ -232,7 +232,7 @@ until_true 15 "$ctl" query || fail "no controller"
 expect 6 "group & shard 0 & shardctl join" "$ctl" restore "$work/backup"
 for i in 1 2 3; do expect 0 "" "$ctl" join "$i=$(at $((5 + i)))" --wait; done
 
-expect 2 "backups & cluster first & second" "$ctl" backup "$work/backup"
+expect 2 "backups & cluster first & is second" "$ctl" backup "$work/backup"
 
 rm "$work/copy/shard-00004.rows"
 cp "$work/one/manifest" "$work/copy/manifest"

@@ -133,7 +133,7 @@ until_true 3 by_token || fail "the token is not known within 3 seconds"
 refuse 1 "'app' & read & 'other'" root get other --token-file "$work/token"
 SHARDKV_TOKEN=$(cat "$work/token") refuse 1 "'app' & admin" root user list
 sed 's/.$/x/' "$work/token" >"$work/wrong"
-refuse 1 "token & app & valid" root get orders/1 --token-file "$work/wrong"
+refuse 1 "token & app & not valid" root get orders/1 --token-file "$work/wrong"
 expect 2 "token & TLS" env -u SHARDKV_TLS_CA "$ctl" get k --token-file "$work/token"
 
 cat >"$work/login.py" <<'end'

@@ -84,7 +84,7 @@ expect 2 "'b c' & name & address" "$deploy/gen-compose.py" --machines "a,b c,d" 
 "$deploy/gen-kubernetes.py" >"$work/kubernetes.yml"
 expect 0 "" cmp "$work/kubernetes.yml" "$deploy/kubernetes.yml"
 expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --groups 7 --namespace kv
-expect 2 "0 & 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
+expect 2 "0 is not & 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
 expect 2 "'20' & size & 20Gi" "$deploy/gen-kubernetes.py" --storage 20
 expect 2 "'My_Space' & name & Kubernetes" "$deploy/gen-kubernetes.py" --namespace My_Space
 [ $failures -eq 0 ] && echo "all as promised"

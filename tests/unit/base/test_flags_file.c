@@ -134,7 +134,7 @@ static void test_flags_file_mistakes_are_named_with_their_line(void **state)
         {"listen =\n", ": line 1: & listen & no value"},
         {"group = # 1\n", ": line 1: & group=: & decimal"},
         {"group = x\n", ": line 1: & group=x & decimal"},
-        {"group = 101\n", ": line 1: & group=101 & 100"},
+        {"group = 101\n", ": line 1: & group=101 & 1 to 100"},
         {"tls = yes\n", ": line 1: & tls=yes & true & false"},
         {"listen-timeout = 5\n", ": line 1: & listen-timeout=5 & unit"},
         {"cluster = \"a\"\n", ": line 1: & cluster & quotes"},
