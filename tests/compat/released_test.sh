@@ -30,7 +30,7 @@ same_rows() { # FILE
     LC_ALL=C sort "$work/rows" | cmp - "$1" || fail "other rows than in $1"
 }
 
-for archive in "$here"/../released/*.tgz; do
+for archive in "$here"/released/*.tgz; do
     echo "== $archive"
     tar xzf "$archive" -C "$work" --strip-components=1
     LC_ALL=C sort "$work/expected.jsonl" -o "$work/expected.jsonl"

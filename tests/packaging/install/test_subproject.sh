@@ -30,7 +30,7 @@ step "git init" git -C "$work/repository" init --initial-branch main
 step "git add" git -C "$work/repository" add --all
 step "git commit" git -C "$work/repository" -c user.name=test -c user.email=test@localhost commit --quiet --message all
 
-step configure cmake -G Ninja -S "$source/tests/install/parent" -B "$work/build" -DSHARDKV_GIT_URL="file://$work/repository" \
+step configure cmake -G Ninja -S "$source/tests/packaging/install/parent" -B "$work/build" -DSHARDKV_GIT_URL="file://$work/repository" \
     -DCMAKE_C_COMPILER="$compiler" -DCMAKE_C_COMPILER_LAUNCHER="$launcher"
 step "build all" cmake --build "$work/build"
 for needless in libshardkv.a shardkv shardctrler shardctl 'test_*'; do
