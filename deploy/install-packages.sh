@@ -5,7 +5,7 @@
 #   deploy/install-packages.sh [build|unit|test|lint|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
-#   unit    also what the default test tier uses: cmocka and binutils
+#   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
@@ -18,8 +18,8 @@ set -euo pipefail
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev
     libcurl4-openssl-dev libssl-dev)
-unit=(libcmocka-dev binutils)
-test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio openssl iproute2 nftables git
+unit=(libcmocka-dev binutils openssl)
+test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git
     python3-pip python3-setuptools python3-wheel mypy)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client)

@@ -3,20 +3,20 @@
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_scenarios_store test_client_scan test_ctl_health test_store_damage
     test_store_disk_errors)
-# Single cases that depend on real time. They form the test <program>.real_time of the integration tier.
-set(test_rpc_room_real_time
+# Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
+set(test_rpc_room_integration
     test_who_reads_nothing_for_long_is_ended_and_named)
-set(test_rpc_foreign_real_time
+set(test_rpc_foreign_integration
     test_slow_call_has_a_line_with_its_trace
     test_stream_over_a_silent_network_ends_on_both_sides)
-set(test_rpc_unary_real_time
+set(test_rpc_unary_integration
     test_deadline_passed_is_timeout_and_the_late_answer_harmless)
-set(test_client_library_real_time
+set(test_client_library_integration
     test_open_without_servers_says_so_in_time
     test_silent_leader_leaves_a_write_unknown_and_a_read_not_done
     test_many_appends_at_once_execute_once_each_in_few_batches
     test_new_config_is_learned_by_itself)
-set(test_client_controller_real_time
+set(test_client_controller_integration
     test_call_follows_the_hint_to_the_leader
     test_call_retries_the_same_bytes_until_somebody_leads
     test_call_refused_for_good_says_why
@@ -24,14 +24,16 @@ set(test_client_controller_real_time
     test_call_to_a_silent_controller_is_unknown
     test_call_lost_then_refused_is_unknown
     test_call_that_would_cost_the_majority_names_the_cause)
-set(test_ctl_real_time
+set(test_ctl_integration
     test_failures_keep_their_deadline_and_exit_code
     test_put_without_an_answer_is_unknown
     test_load_puts_the_last_of_several_values)
-set(test_ctl_backup_real_time
+set(test_ctl_backup_integration
     test_backup_waits_longer_for_the_count_of_a_large_shard)
-set(test_kv_service_real_time
+set(test_kv_service_integration
     test_kv_service_key_that_has_expired_is_gone_for_who_asks)
+set(test_rpc_accept_integration
+    test_server_goes_before_others_unless_it_was_told)
 # Too slow under the address sanitizer for the integration tier.
 set(heavy test_lin_random test_lin_generated test_wal_crash test_wal_damage test_store_damage test_write_buffer_tables
     test_backup_points test_router_random test_replica_random)
@@ -69,11 +71,11 @@ function(unit_tests directory)
             # It measures the allocator, which the sanitizers replace.
             add_dependencies(release_tools ${name})
             skv_test(${name} integration COMMAND ${SHARDKV_RELEASE_DIR}/tests/${name})
-        elseif(${name}_real_time)
-            list(JOIN ${name}_real_time " " only)
-            list(JOIN ${name}_real_time " !" without)
+        elseif(${name}_integration)
+            list(JOIN ${name}_integration " " only)
+            list(JOIN ${name}_integration " !" without)
             skv_test(${name} ${tier} ENV "SHARDKV_TESTS=!${without}" ${options})
-            skv_test(${name}.real_time integration ENV "SHARDKV_TESTS=${only}" ${options})
+            skv_test(${name}.integration integration ENV "SHARDKV_TESTS=${only}" ${options})
         else()
             skv_test(${name} ${tier} ${options})
         endif()
