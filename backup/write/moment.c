@@ -8,6 +8,16 @@
 #include <stdio.h>
 #include <time.h>
 
+/* The thread sanitizer of clang 14 does not know that sem_clockwait synchronizes. */
+#define ANNOTATE_ACQUIRE(address) ((void)0)
+#ifdef __has_feature
+#if __has_feature(thread_sanitizer)
+#include <sanitizer/tsan_interface.h>
+#undef ANNOTATE_ACQUIRE
+#define ANNOTATE_ACQUIRE(address) __tsan_acquire(address)
+#endif
+#endif
+
 #define PAUSE_NS (50 * NS_PER_MS) /* before a shard's owner is looked up again */
 
 enum { GROUP_CHECK_S = 1 };     /* between checks whether the group of a pinned view is gone */
@@ -85,6 +95,7 @@ static bool await_answer(struct moment *moment, struct moment_question *question
         (void)clock_gettime(CLOCK_MONOTONIC, &until);
         until.tv_sec += GROUP_CHECK_S;
         if (sem_clockwait(&question->answered, CLOCK_MONOTONIC, &until) == 0) {
+            ANNOTATE_ACQUIRE(&question->answered);
             return true;
         }
         if (errno == ETIMEDOUT && moment->pinned && group_is_gone(moment)) {

@@ -22,6 +22,7 @@ enum { WORDS_MAX = 24, RUN_SECONDS_MAX = 60 };
 extern char **environ;
 const char *ctl_run_program;
 bool ctl_run_long_timeout;
+pthread_mutex_t *ctl_run_servers_mutex;
 
 void run_deinit(struct run *run)
 {
@@ -69,6 +70,14 @@ static bool has_timeout(const char *const *words)
     return false;
 }
 
+static void synchronize_with_servers(void)
+{
+    if (ctl_run_servers_mutex != NULL) {
+        pthread_mutex_lock(ctl_run_servers_mutex);
+        pthread_mutex_unlock(ctl_run_servers_mutex);
+    }
+}
+
 struct run run_with(const char *input, const char *const *words)
 {
     struct run run = {0};
@@ -91,6 +100,7 @@ struct run run_with(const char *input, const char *const *words)
     (void)posix_spawn_file_actions_adddup2(&actions, in[0], 0);
     (void)posix_spawn_file_actions_adddup2(&actions, out[1], 1);
     (void)posix_spawn_file_actions_adddup2(&actions, error[1], 2);
+    synchronize_with_servers();
     assert_int_equal(posix_spawn(&pid, ctl_run_program, &actions, NULL, argv, environ), 0);
     (void)posix_spawn_file_actions_destroy(&actions);
     (void)close(in[0]);
@@ -100,6 +110,7 @@ struct run run_with(const char *input, const char *const *words)
     (void)close(in[1]);
     read_both(out[0], error[0], pid, &run);
     assert_int_equal(waitpid(pid, &status, 0), pid);
+    synchronize_with_servers();
     assert_true(WIFEXITED(status));
     run.code = WEXITSTATUS(status);
     buf_append(&run.out, "", 1);

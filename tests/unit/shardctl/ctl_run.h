@@ -3,10 +3,14 @@
 #define TESTS_CTL_RUN_H
 
 #include "base/bytes.h"
+#include <pthread.h>
 
 extern const char *ctl_run_program; /* the path of shardctl; the test's main sets it */
 /* While true, commands without a --timeout get one of 30 s, which a slow machine does not reach. */
 extern bool ctl_run_long_timeout;
+/* The mutex of the fake servers, or NULL. Each run locks it before and after the command, so the
+ * test may access their state without it between runs. */
+extern pthread_mutex_t *ctl_run_servers_mutex;
 
 struct run {
     int code;

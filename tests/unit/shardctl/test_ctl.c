@@ -119,6 +119,7 @@ struct setup {
 static struct setup setup_make(void)
 {
     struct setup setup = {.cluster = fake_cluster_create(cluster_id_of_name("test"))};
+    ctl_run_servers_mutex = &setup.cluster->mutex;
     setup.server = fake_server_start(setup.cluster, FAKE_LEADER);
     fake_config_push(setup.cluster, setup.server, NULL);
     assert_int_equal(setenv("SHARDKV_CONTROLLERS", setup.server->address, 1), 0);
@@ -132,6 +133,7 @@ static void setup_end(struct setup *setup)
     ctl_run_long_timeout = false;
     (void)unsetenv("SHARDKV_CONTROLLERS");
     (void)unsetenv("SHARDKV_CLUSTER");
+    ctl_run_servers_mutex = NULL;
     fake_cluster_destroy(setup->cluster);
 }
 

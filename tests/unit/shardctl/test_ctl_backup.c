@@ -34,6 +34,7 @@ static int set_up(void **state)
     assert_non_null(mkdtemp(scene->parent));
     (void)snprintf(scene->path, sizeof(scene->path), "%s/backup", scene->parent);
     scene->cluster = fake_cluster_create(cluster_id_of_name("test"));
+    ctl_run_servers_mutex = &scene->cluster->mutex;
     struct fake_server *server = fake_server_start(scene->cluster, FAKE_LEADER);
     fake_config_push(scene->cluster, server, NULL);
     for (uint32_t i = 0; i < ROWS; i++) {
@@ -64,6 +65,7 @@ static int tear_down(void **state)
     place_close(place);
     (void)rmdir(scene->path);
     int error = rmdir(scene->parent);
+    ctl_run_servers_mutex = NULL;
     fake_cluster_destroy(scene->cluster);
     (void)unsetenv("SHARDKV_CONTROLLERS");
     (void)unsetenv("SHARDKV_CLUSTER");

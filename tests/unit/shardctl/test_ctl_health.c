@@ -140,6 +140,7 @@ static void world_begin(bool knows_scrub)
     struct rpc_options options = rpc_options_default();
     world = (struct world){0};
     ASSERT(pthread_mutex_init(&world.mutex, NULL) == 0);
+    ctl_run_servers_mutex = &world.mutex;
     ASSERT(rpc_create(&options, &world.rpc) == 0);
     for (uint32_t i = 0; i < SERVERS; i++) {
         listen_on(&world.servers[i], knows_scrub);
@@ -170,6 +171,7 @@ static void world_end(void)
         stop(&world.servers[i]);
     }
     rpc_destroy(world.rpc);
+    ctl_run_servers_mutex = NULL;
     pthread_mutex_destroy(&world.mutex);
     (void)unsetenv("SHARDKV_CONTROLLERS");
 }
