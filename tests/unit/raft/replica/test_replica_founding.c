@@ -573,6 +573,49 @@ static void test_founding_group_of_the_first_release_is_given_a_foundation(void 
     harness_destroy(harness);
 }
 
+/* The log of a 0.1.0 group names no incarnations, so only the identity file remembers them. */
+static void test_founding_rolled_back_removal_keeps_the_incarnation(void **state)
+{
+    (void)state;
+    struct harness_options options = options_with_kv(6);
+    struct harness *harness = harness_create(&options);
+    harness_set_keeps_level(harness, true);
+    for (uint32_t slot = 0; slot < 3; slot++) {
+        make_disk_of_first_release(harness, slot);
+    }
+    harness_start_all(harness);
+    assert_true(kv_put(harness, "a", "1", LIMIT_NS));
+    uint32_t leader = leader_of(harness);
+    uint32_t wiped = (leader + 1) % 3;
+    uint32_t other = (leader + 2) % 3;
+    harness_run_for(harness, SIM_S);
+    harness_crash(harness, wiped, FAKE_CRASH_KEEP);
+    harness_crash(harness, other, FAKE_CRASH_KEEP);
+    struct kv_ask change = {0};
+    harness_change_member(harness, leader, RAFT_REMOVE, wiped + 1, kv_ask_changed, &change);
+    assert_true(kv_ask_wait(harness, &change, LIMIT_NS));
+    assert_int_equal(change.error, ERR_LEADER_LOST);
+    assert_int_equal(status_of(harness, leader).raft.membership.count, 2);
+
+    /* The other two elect a leader, which rolls the removal back. */
+    harness_crash(harness, leader, FAKE_CRASH_KEEP);
+    assert_int_equal(harness_start(harness, wiped), 0);
+    assert_int_equal(harness_start(harness, other), 0);
+    assert_true(kv_put(harness, "b", "2", LIMIT_NS));
+    harness_crash(harness, wiped, FAKE_CRASH_KEEP);
+    assert_int_equal(harness_start(harness, leader), 0);
+    assert_true(kv_put(harness, "c", "3", LIMIT_NS));
+    assert_int_equal(status_of(harness, leader).raft.membership.count, 3);
+    assert_int_equal(status_of(harness, leader).raft.membership.level, NODE_LEVEL_V0_1);
+
+    struct identity identity;
+    char why[512];
+    const struct vfs *vfs = fake_vfs_vfs(harness_disk(harness, leader));
+    assert_int_equal(identity_load(vfs, HARNESS_DIR, &identity, why, sizeof(why)), 0);
+    assert_int_equal(identity_peer_incarnation(&identity, wiped + 1), 1000 + wiped);
+    harness_destroy(harness);
+}
+
 /* Two run the newest version, the third the one before: what is written is for all three. */
 static void test_founding_level_is_what_the_oldest_member_reads(void **state)
 {
@@ -702,6 +745,7 @@ int main(void)
         cmocka_unit_test(
             test_founding_given_the_log_of_a_former_group_survives_a_crash_at_every_step),
         cmocka_unit_test(test_founding_group_of_the_first_release_is_given_a_foundation),
+        cmocka_unit_test(test_founding_rolled_back_removal_keeps_the_incarnation),
         cmocka_unit_test(test_founding_level_is_what_the_oldest_member_reads),
         cmocka_unit_test(test_founding_level_is_kept_until_the_upgrade_is_finished),
         cmocka_unit_test(test_founding_two_that_are_given_an_old_log_elect_nobody),
