@@ -30,14 +30,14 @@ done
 
 results=()
 status=0
-# run_tests BUILD JOBS LABELS: a failure does not stop the later stages.
+# run_tests BUILD JOBS CTEST_SELECTION...: a failure does not stop the later stages.
 run_tests() {
-    local result=$root/build/$1/results.xml
-    echo "== test $1: $3 ($SECONDS s)"
+    local result=$root/build/$1/results-${#results[@]}.xml
+    echo "== test $1: ${*:3} ($SECONDS s)"
     rm -f "$result"
     results+=("$result")
     ctest --test-dir "build/$1" --output-on-failure --output-junit "$result" --test-output-size-passed 4000000 \
-        -j "$2" -L "$3" "${ctest_options[@]}" || status=1
+        -j "$2" "${@:3}" "${ctest_options[@]}" || status=1
 }
 
 case $tier in
@@ -49,7 +49,7 @@ esac
 cores=$(nproc)
 build release default_tests
 # Some tests wait for the disk or for timers, so more tests than cores run at once.
-run_tests release $((cores + 1)) default
+run_tests release $((cores + 1)) -L default
 
 if [ $tier != default ]; then
     fetch_promtool
@@ -60,9 +60,12 @@ if [ $tier != default ]; then
     fi
     build release release_tools
     build tsan threaded_tests
-    run_tests tsan $((cores + 1)) threaded
+    run_tests tsan $((cores + 1)) -L threaded
     build asan all
-    run_tests asan $((cores * 2)) "$labels"
+    # As root, real servers raise their CPU priority. Beside them, the fake servers of the threaded tests would miss the
+    # client's deadlines.
+    run_tests asan $((cores + 1)) -L "$labels" -L threaded
+    run_tests asan $((cores * 2)) -L "$labels" -LE threaded
 fi
 
 echo "== summary ($SECONDS s)"

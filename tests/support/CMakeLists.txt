@@ -5,13 +5,14 @@ add_library(test-unit OBJECT unit_select.c sanitizers.c)
 target_link_libraries(test-unit PUBLIC base PkgConfig::CMOCKA)
 target_link_options(test-unit INTERFACE -Wl,--wrap=_cmocka_run_group_tests)
 
-skv_test_library(test-suite SOURCES suite.c ports.c USES base)
+skv_test_library(test-ports SOURCES ports.c USES base)
+skv_test_library(test-suite SOURCES suite.c USES test-ports)
 skv_test_library(test-fake-vfs SOURCES fake_vfs*.c USES base)
 skv_test_library(test-fake-store SOURCES fake_store.c USES shardkv test-fake-vfs)
 skv_test_library(test-kv-harness SOURCES kv_fixture.c USES test-fake-store PkgConfig::CMOCKA)
-skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client PkgConfig::CMOCKA)
+skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client test-ports PkgConfig::CMOCKA)
 skv_test_library(test-messages SOURCES message_cases.c USES proto)
-skv_test_library(test-rpc-world SOURCES rpc/world.c USES rpc PkgConfig::CMOCKA)
+skv_test_library(test-rpc-world SOURCES rpc/world.c USES rpc test-ports PkgConfig::CMOCKA)
 
 # Replicas on a virtual clock, fake disks and a fake network.
 skv_test_library(test-node-harness SOURCES node/*.c ../sim/raft/engine/sim_clock.c USES raft-node test-fake-vfs)

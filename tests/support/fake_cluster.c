@@ -5,6 +5,7 @@
 #include "proto/methods.h"
 #include "proto/row_sum.h"
 #include "proto/shard_hash.h"
+#include "support/ports.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -499,7 +500,8 @@ struct fake_server *fake_server_start(struct fake_cluster *cluster, enum fake_mo
     struct fake_server *server = &cluster->servers[cluster->server_count++];
     server->cluster = cluster;
     server->mode = mode;
-    listen_on(server, "127.0.0.1:0");
+    char address[PORT_ADDRESS_BYTES];
+    listen_on(server, port_take_address(address));
     return server;
 }
 

@@ -55,3 +55,9 @@ uint16_t port_take(bool six)
     }
     give_up("no free port");
 }
+
+char *port_take_address(char *out)
+{
+    snprintf(out, PORT_ADDRESS_BYTES, "127.0.0.1:%u", (unsigned)port_take(false));
+    return out;
+}

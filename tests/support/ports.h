@@ -11,4 +11,9 @@
  * the process, saying why, if there is none. */
 uint16_t port_take(bool six);
 
+/* Writes "127.0.0.1:" and a port from port_take() to `out`, and returns `out`. A server that the test stops or restarts
+ * must listen there, not on port 0: the kernel would give its port to another test in the meantime. */
+enum { PORT_ADDRESS_BYTES = sizeof("127.0.0.1:65535") };
+char *port_take_address(char *out);
+
 #endif

@@ -1,5 +1,6 @@
 /* The shared parts of rpc's tests; see world.h. */
 #include "support/rpc/world.h"
+#include "support/ports.h"
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/in.h>
@@ -93,7 +94,7 @@ void world_init(struct world *world, uint32_t queue_count, const struct rpc_tls 
     options.tls = tls;
     assert_int_equal(rpc_create(&options, &world->server_rpc), 0);
     assert_int_equal(rpc_create(&options, &world->client_rpc), 0);
-    world->options = rpc_server_options_default("127.0.0.1:0");
+    world->options = rpc_server_options_default(port_take_address(world->address));
 }
 
 void world_server(struct world *world)
@@ -220,6 +221,7 @@ int socket_listen(char address[64])
     struct sockaddr_in name = {.sin_family = AF_INET};
     socklen_t size = sizeof(name);
     name.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    name.sin_port = htons(port_take(false));
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     assert_in_range(fd, 0, INT32_MAX);
     assert_int_equal(bind(fd, (struct sockaddr *)&name, sizeof(name)), 0);
@@ -231,6 +233,5 @@ int socket_listen(char address[64])
 
 void address_unused(char address[64])
 {
-    int fd = socket_listen(address);
-    close(fd);
+    port_take_address(address);
 }

@@ -1,6 +1,7 @@
 /* Peers that are not this room: a client straight on the gRPC core that sends what ours never
  * would, and a network that stops carrying anything. */
 #include "base/log.h"
+#include "support/ports.h"
 #include "support/rpc/world.h"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -98,7 +99,7 @@ static int setup_with_keepalive(void **state, uint64_t keepalive_ns)
     options.keepalive_ns = keepalive_ns;
     assert_int_equal(rpc_create(&options, &world->server_rpc), 0);
     assert_int_equal(rpc_create(&options, &world->client_rpc), 0);
-    world->options = rpc_server_options_default("127.0.0.1:0");
+    world->options = rpc_server_options_default(port_take_address(world->address));
     world->options.answer_bytes_max = ANSWER_BYTES_MAX;
     world->options.slow_ns = SLOW_NS;
     world_server(world);

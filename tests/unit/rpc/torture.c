@@ -13,6 +13,7 @@
  * that does to server-side calls and streams what an application's threads would; and those of the
  * room. */
 #include "unit/rpc/torture.h"
+#include "support/ports.h"
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -45,8 +46,8 @@ static void handle_hold(void *context, struct rpc_call *call, struct bytes reque
 
 static void server_start(struct server *server, struct rng *rng)
 {
-    struct rpc_server_options options =
-        rpc_server_options_default(server->address[0] != '\0' ? server->address : "127.0.0.1:0");
+    struct rpc_server_options options = rpc_server_options_default(
+        server->address[0] != '\0' ? server->address : port_take_address(server->address));
     options.calls_max = CALLS_MAX;
     options.streams_max = 10;
     options.slots_per_method = 1 + (uint32_t)rng_below(rng, 8);
@@ -56,16 +57,7 @@ static void server_start(struct server *server, struct rng *rng)
     CHECK(rpc_server_add_unary(made, "/t.T/Echo", handle_echo, NULL) == 0);
     CHECK(rpc_server_add_unary(made, "/t.T/Hold", handle_hold, NULL) == 0);
     CHECK(rpc_server_add_stream(made, "/t.T/Auto", &torture_server_events, NULL) == 0);
-    int error = rpc_server_start(made);
-    if (error != 0) { /* somebody's outgoing connection may have the port for a moment */
-        CHECK(error == ERR_EXISTS);
-        rpc_server_destroy(made);
-        return;
-    }
-    if (server->address[0] == '\0') {
-        snprintf(server->address, sizeof(server->address), "127.0.0.1:%u",
-                 (unsigned)rpc_server_port(made));
-    }
+    CHECK(rpc_server_start(made) == 0);
     server->server = made;
 }
 

@@ -11,6 +11,7 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "rpc/rpc.h"
+#include "support/ports.h"
 #include "unit/shardctl/ctl_run.h"
 #include <jansson.h>
 #include <pthread.h>
@@ -113,7 +114,8 @@ static void answer_query(void *context, struct rpc_call *call, struct bytes requ
 
 static void listen_on(struct server *server, bool knows_scrub)
 {
-    struct rpc_server_options options = rpc_server_options_default("127.0.0.1:0");
+    struct rpc_server_options options =
+        rpc_server_options_default(port_take_address(server->address));
     ASSERT(rpc_server_create(world.rpc, &options, &server->server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_STATUS, answer_status, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_CONTROLLER_QUERY, answer_query, server) ==
@@ -122,8 +124,6 @@ static void listen_on(struct server *server, bool knows_scrub)
         ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_SCRUB, answer_scrub, server) == 0);
     }
     ASSERT(rpc_server_start(server->server) == 0);
-    (void)snprintf(server->address, sizeof(server->address), "127.0.0.1:%u",
-                   rpc_server_port(server->server));
 }
 
 static void stop(struct server *server)
