@@ -214,16 +214,21 @@ static void test_deadline_passed_is_timeout_and_the_late_answer_harmless(void **
     struct fixture *fixture = *state;
     struct outcome outcome;
     outcome_init(&outcome);
-    uint64_t deadline = now_ns() + 300 * NS_PER_MS;
+    const uint64_t rounding = 2 * NS_PER_MS; /* the core counts in ms */
+    uint64_t start = now_ns();
+    uint64_t deadline = start + 300 * NS_PER_MS;
     call_start(fixture->world.channel, "/t.T/Hold", deadline, &outcome);
     gate_wait(&fixture->holder.arrived, 1);
+    uint64_t transit = now_ns() - start;
     gate_wait(&outcome.done, 1);
-    assert_in_range(now_ns(), deadline - 2 * NS_PER_MS, UINT64_MAX); /* the core counts in ms */
+    /* The deadline travels as a duration. The server adds it to a cached time, which may precede the sending, so its
+     * deadline can be the earlier one. Whichever passes first ends the call. */
+    uint64_t server_deadline = atomic_load(&fixture->holder.deadline_ns);
+    uint64_t first_deadline = server_deadline < deadline ? server_deadline : deadline;
+    assert_in_range(now_ns(), first_deadline - rounding, UINT64_MAX);
     assert_int_equal(outcome.error, ERR_TIMEOUT);
     assert_false(outcome.not_sent);
-    /* The deadline travels as a duration: the server's is a little later, never by much. */
-    assert_in_range(atomic_load(&fixture->holder.deadline_ns), deadline - 50 * NS_PER_MS,
-                    deadline + 5 * NS_PER_S);
+    assert_in_range(server_deadline, deadline - transit - rounding, deadline + 5 * NS_PER_S);
     holder_answer(&fixture->holder);
     assert_int_equal(gate_count(&outcome.done), 1);
     outcome_deinit(&outcome);
