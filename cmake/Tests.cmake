@@ -1,8 +1,8 @@
 # How tests are declared. docs/TESTING.md describes the tiers, and tests/run.sh runs them.
 #
-# A test has one tier, which is also its ctest label: default, integration or full. A build with a sanitizer registers the same
-# tests, with two differences: the default tests that it runs too slowly (HEAVY) move to the full tier, and tests that run
-# no code of that build (NO_SANITIZER) are left to the release build.
+# A test has one of four ctest labels: default, long, integration or full. A long test is deterministic, but too slow for the
+# default tier, so it runs with the integration tier. A build with a sanitizer registers the same tests, except for those that
+# run no code of that build (NO_SANITIZER).
 
 set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "the build whose programs and library the tests of real processes use")
 set(bin ${SHARDKV_RELEASE_DIR}/bin)
@@ -10,27 +10,22 @@ set(tests ${PROJECT_SOURCE_DIR}/tests)
 
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
-add_custom_target(release_tools)   # what the tests of a sanitizer build take from the release build
 add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared application-wc)
-add_dependencies(release_tools default_tests libshardkv-static application-indexer)
 
 # A change in base/ relinks 200 test programs, which gold does three times as fast as the default linker.
 include(CheckLinkerFlag)
 check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
 
-# skv_test(NAME TIER [TIMEOUT s] [HEAVY] [NO_SANITIZER] [THREADED] [ENV name=value...] [PROPERTIES ...] COMMAND ...)
+# skv_test(NAME TIER [TIMEOUT s] [NO_SANITIZER] [THREADED] [ENV name=value...] [PROPERTIES ...] COMMAND ...)
 #   If the command is a target, it is built for the tier. TIMEOUT only ends a test that hangs. Exit code 77 skips the test.
 #   THREADED: it also runs under the thread sanitizer.
 function(skv_test name tier)
-    cmake_parse_arguments(T "HEAVY;NO_SANITIZER;THREADED" "TIMEOUT" "ENV;PROPERTIES;COMMAND" ${ARGN})
-    if(NOT tier MATCHES "^(default|integration|full)$" OR T_UNPARSED_ARGUMENTS)
-        message(FATAL_ERROR "${name}: expected a tier (default, integration or full) and options, got '${tier}' '${T_UNPARSED_ARGUMENTS}'")
+    cmake_parse_arguments(T "NO_SANITIZER;THREADED" "TIMEOUT" "ENV;PROPERTIES;COMMAND" ${ARGN})
+    if(NOT tier MATCHES "^(default|long|integration|full)$" OR T_UNPARSED_ARGUMENTS)
+        message(FATAL_ERROR "${name}: expected a label (default, long, integration or full) and options, got '${tier}' '${T_UNPARSED_ARGUMENTS}'")
     endif()
     if(SHARDKV_SANITIZE AND T_NO_SANITIZER)
         return()
-    endif()
-    if(SHARDKV_SANITIZE STREQUAL "address" AND T_HEAVY)
-        set(tier full)
     endif()
     set(labels ${tier})
     list(GET T_COMMAND 0 program)
@@ -44,15 +39,11 @@ function(skv_test name tier)
     if(NOT T_TIMEOUT)
         set(T_TIMEOUT 300)
     endif()
-    # ctest starts the tests with the highest cost first, so that no long one runs alone at the end.
-    set(cost ${T_TIMEOUT})
-    if(T_HEAVY)
-        math(EXPR cost "${cost} + 1")
-    endif()
     # The thread sanitizer cannot see the locks inside gRPC and RocksDB, so it checks only our own accesses.
     list(APPEND T_ENV SHARDKV_BIN_DIR=${bin} SHARDKV_SOURCE_DIR=${PROJECT_SOURCE_DIR} TSAN_OPTIONS=ignore_noninstrumented_modules=1)
     add_test(NAME ${name} COMMAND ${T_COMMAND})
-    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${cost} SKIP_RETURN_CODE 77
+    # ctest starts the tests with the highest cost first, so that no slow one runs alone at the end.
+    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${T_TIMEOUT} SKIP_RETURN_CODE 77
         ENVIRONMENT "${T_ENV}" ${T_PROPERTIES})
 endfunction()
 
@@ -66,7 +57,6 @@ function(skv_test_program name)
     set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
     if(P_TOOL)
         set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
-        add_dependencies(release_tools ${name})
     elseif(SHARDKV_HAS_GOLD)
         target_link_options(${name} PRIVATE -fuse-ld=gold)
     endif()

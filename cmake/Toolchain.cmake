@@ -23,6 +23,9 @@ set(CMAKE_C_VISIBILITY_PRESET hidden)
 # NDEBUG is never defined: our ASSERT stays on, and so does any library's.
 set(CMAKE_C_FLAGS_RELEASE "-O2 -g")
 set(CMAKE_C_FLAGS_DEBUG "-Og -g3")
+if(SHARDKV_SANITIZE)
+    set(CMAKE_C_FLAGS_DEBUG "-Og -g1")  # enough for a sanitizer's stack traces, and faster to compile and link
+endif()
 
 add_compile_definitions(_GNU_SOURCE SHARDKV_VERSION="${PROJECT_VERSION}")
 if(SHARDKV_MUTANTS)

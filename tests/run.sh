@@ -2,8 +2,8 @@
 # Installs missing packages, builds, and runs the tests. docs/TESTING.md describes the tiers.
 #
 #   tests/run.sh                  the default tier: deterministic, one build, a few minutes
-#   tests/run.sh --integration    also real processes, faults, sanitizers and compatibility
-#   tests/run.sh --full           everything: also long runs, mutants, packages and containers
+#   tests/run.sh --integration    also long searches, the thread sanitizer, real processes, faults and compatibility
+#   tests/run.sh --full           everything: also the address sanitizer, long runs, mutants, packages and containers
 #
 #   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
 #   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'
@@ -51,21 +51,22 @@ build release default_tests
 # Some tests wait for the disk or for timers, so more tests than cores run at once.
 run_tests release $((cores + 1)) -L default
 
+# As root, real servers raise their CPU priority and starve other processes. So the long tests and the threaded tests, whose
+# fake servers must meet the client's deadlines, never run beside them.
 if [ $tier != default ]; then
     fetch_promtool
-    labels='default|integration'
-    if [ $tier = full ]; then
-        fetch_minio
-        labels+='|full'
-    fi
-    build release release_tools
+    build release all
+    run_tests release $((cores + 1)) -L long
     build tsan threaded_tests
     run_tests tsan $((cores + 1)) -L threaded
+fi
+if [ $tier = integration ]; then
+    run_tests release $((cores * 2)) -L integration -LE threaded
+elif [ $tier = full ]; then
+    fetch_minio
     build asan all
-    # As root, real servers raise their CPU priority. Beside them, the fake servers of the threaded tests would miss the
-    # client's deadlines.
-    run_tests asan $((cores + 1)) -L "$labels" -L threaded
-    run_tests asan $((cores * 2)) -L "$labels" -LE threaded
+    run_tests asan $((cores + 1)) -L 'default|long|threaded'
+    run_tests asan $((cores * 2)) -L 'integration|full' -LE threaded
 fi
 
 echo "== summary ($SECONDS s)"

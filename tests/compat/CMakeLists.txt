@@ -2,14 +2,14 @@
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 set(v0_1 ${SHARDKV_RELEASE_DIR}/release-programs)
 set(v0_2 ${SHARDKV_RELEASE_DIR}/release-programs-0.2)
-skv_test(cluster.ReleasePrograms integration TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
+skv_test(cluster.ReleasePrograms long TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_1} ${CMAKE_C_COMPILER_LAUNCHER})
-skv_test(cluster.ReleasePrograms0.2 integration TIMEOUT 900 ENV RELEASE_COMMIT=48de3df PROPERTIES FIXTURES_SETUP v0_2
+skv_test(cluster.ReleasePrograms0.2 long TIMEOUT 900 ENV RELEASE_COMMIT=48de3df PROPERTIES FIXTURES_SETUP v0_2
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_2} ${CMAKE_C_COMPILER_LAUNCHER})
 
 set(with_0_1 ENV SHARDKV_OLD_BIN_DIR=${v0_1}/bin PROPERTIES FIXTURES_REQUIRED v0_1)
 skv_test(cluster.Released integration ${with_0_1} COMMAND ${here}/released_test.sh ${bin})
-skv_test(cluster.ReleasedAmidMoves integration ${with_0_1} COMMAND ${here}/released_moves_test.sh ${bin})
+skv_test(cluster.ReleasedAmidMoves full ${with_0_1} COMMAND ${here}/released_moves_test.sh ${bin})
 skv_test(cluster.ReleasedShardctl integration ${with_0_1} COMMAND ${here}/released_shardctl_test.sh ${bin})
 skv_test(cluster.UpgradeFinish integration ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
 skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_library_test.sh ${bin} ${PROJECT_SOURCE_DIR})
@@ -22,7 +22,7 @@ skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUI
 add_library(released-applications OBJECT EXCLUDE_FROM_ALL released/0.1.0/client.c released/0.2.0/client.c)
 
 # deploy/rolling.sh. The case NobodyNotices is a benchmark: see tests/bench/rolling.sh.
-skv_suite(rolling TIMEOUT 600 INTEGRATION StopsAtTheFirstTrouble)
+skv_suite(rolling TIMEOUT 600 FULL StopsAtTheFirstTrouble)
 skv_test(rolling.ForwardAndBack integration TIMEOUT 600 ${with_0_1} COMMAND rolling_suite ForwardAndBack)
 # They count elections and bound the latency of calls.
 set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack PROPERTIES RUN_SERIAL ON)

@@ -24,6 +24,10 @@ function(skv_fuzz name mutations)
     if(NOT EXISTS ${corpus})
         set(corpus "")
     endif()
+    # The address sanitizer finds most, so the other builds apply only a tenth of the mutations.
+    if(NOT SHARDKV_SANITIZE STREQUAL "address")
+        math(EXPR mutations "${mutations} / 10")
+    endif()
     skv_test(fuzz.${name} default COMMAND fuzz_${name}_replay --mutations ${mutations} ${corpus})
 endfunction()
 

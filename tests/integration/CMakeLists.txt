@@ -10,17 +10,17 @@ skv_suite(ctrler SOURCES cluster/ctrler_suite.c
     INTEGRATION LeaveJoin HistoricalQueries Move ConcurrentLeaveJoin MinimalTransfer MinimalTransferAfterLeave MinimalAgain
         MultiLeaveJoin MultiConcurrentLeaveJoin MultiMinimalTransfer AgreeConfig)
 skv_suite(cluster SOURCES cluster/process_suite.c TIMEOUT 900
-    INTEGRATION JoinsAndLeavesWithKills GroupOutlivesItsFounders PythonClient
-    FULL MillionKeysSurviveKillOfAll IdleReplicaIsSmall)
+    INTEGRATION GroupOutlivesItsFounders PythonClient
+    FULL JoinsAndLeavesWithKills MillionKeysSurviveKillOfAll IdleReplicaIsSmall)
 # It counts wake-ups, and threads that wait for a processor have more of them.
 set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
-skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 INTEGRATION MoneyStaysTheSame)
+skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 FULL MoneyStaysTheSame)
 skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
-    INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes BusyShardArrives CancelledHalfway SourceGetsItsDiskBack)
-skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 INTEGRATION RowsWhileShardsMoveAndLeadersDie)
-skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 INTEGRATION EachChangeOnce)
+    INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes CancelledHalfway FULL BusyShardArrives SourceGetsItsDiskBack)
+skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 FULL RowsWhileShardsMoveAndLeadersDie)
+skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 FULL EachChangeOnce)
 skv_suite(operations SOURCES cluster/operations_suite.c INTEGRATION EveryOperationThroughEveryDoor KeysExpireForEverybody)
 skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
     INTEGRATION InflatedTerm OwnSync ReadsWaitForReplay OtherDisks TornTail DroppedStaysDropped)
@@ -47,7 +47,7 @@ skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bi
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
 # ---- Backups
-skv_test(cluster.Backup integration TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
+skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
 skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
@@ -73,7 +73,6 @@ skv_test(examples integration
 # ---- MapReduce, with applications that are built as users build theirs
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient)
     skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)
-    add_dependencies(release_tools application-${name})
 endforeach()
 function(mapreduce_tests tier file class)
     foreach(name ${ARGN})
@@ -82,14 +81,15 @@ function(mapreduce_tests tier file class)
     endforeach()
 endfunction()
 mapreduce_tests(integration test_course.py Course WordCount Indexer MapParallelism ReduceParallelism JobCount EarlyExit Crash)
-mapreduce_tests(integration test_jobs.py More RowsWhileShardsMove FewLargeRows Programs RowsOfAnyBytes WorkerWhereNothingRuns
-    BadRows Combine WorkerDiesWithItsRuns LargerThanMemory Cancel TwoJobsOnePlace Refusals)
-mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners)
+mapreduce_tests(integration test_jobs.py More Programs RowsOfAnyBytes WorkerWhereNothingRuns BadRows Combine Cancel
+    TwoJobsOnePlace Refusals)
+mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners RowsWhileShardsMove
+    FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
-mapreduce_tests(integration test_snapshots.py Bank SnapshotSurvivesMigrationAndFailover SnapshotsUnderTransfers
-    LostSnapshotDuringMap InterruptedReadersUnpin)
-mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce)
+mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers InterruptedReadersUnpin)
+mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
+    SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)
 
 # These have real leases and timeouts of a few seconds.
 set_tests_properties(cluster.Rights examples mapreduce.SlowIsNotHung PROPERTIES RUN_SERIAL ON)

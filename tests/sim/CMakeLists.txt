@@ -44,31 +44,36 @@ set(sim_tests
     shardkv.Concurrent2 shardkv.Concurrent3 shardkv.Unreliable1 shardkv.Unreliable2 shardkv.Unreliable3
     shardkv.Challenge1Delete shardkv.Challenge2Unaffected shardkv.Challenge2Partial shardkv.ProgressShutdown
     shardkv.ProgressJoin shardkv.RecoverCtrler shardkv.ConcurrentReliable shardkv.PartitionController
-    sim.LastGroupLeaves sim.RottenHeader sim.DamagedFrame sim.SlowClockRead sim.ReadAcrossAMove sim.SourceRestarts sim.DestinationCrashes sim.DelayedDrop sim.OldDriver
-    sim.LateSnapshot sim.WipedGroupRejoins sim.MoveFromAReplacedLeader sim.SourceLies sim.PutsGoOnDuringAMove sim.MovingShardIsFound sim.ShardIsFoundBehind sim.LeaseSkew sim.LeasePause sim.LeaseAndADelayedOrder sim.TransferToTheDead
-    sim.JobForADeadGroup sim.ControllersBalance sim.DestinationDiesAtHandOver sim.DestinationDiesAndSourceHasLeft sim.ShardIsAskedBack sim.JobCancelledAtEveryStep sim.JobOutlivesLeaders sim.JobIsPaused sim.JobStandsForLong sim.JobIsLimited sim.JobIsLimitedToAGroup sim.JobIsLimitedFromAGroup sim.HandOverIsTimed sim.LeavingGroupServes
-    sim.CopyGoesOn sim.BusyShardArrives sim.WritersAreSlowedDown sim.SilentReplicaHoldsUpNoHandOver
-    sim.ChangesAcrossHandOvers sim.ShardsAreSwapped sim.DestinationLeaves sim.ChangesWhileJobsRun
-    sim.ScrubStopsOne sim.ScrubNeverStopsTwo sim.ScrubFindsNothing
-    sim.NoReadsBeforeReplay sim.MembersDuringAPartition sim.WipedReplicaReturns sim.SessionExpires sim.SessionExpiresInFlight
-    sim.WatchTellsEachChangeOnce sim.TablesOutliveFaults
-    sim.KeyIsGoneAtOnce sim.KeyStaysGone sim.KeysExpire
+    sim.LastGroupLeaves sim.RottenHeader sim.DamagedFrame sim.SlowClockRead sim.ReadAcrossAMove sim.SourceRestarts
+    sim.DestinationCrashes sim.DelayedDrop sim.OldDriver sim.LateSnapshot sim.WipedGroupRejoins sim.MoveFromAReplacedLeader
+    sim.SourceLies sim.PutsGoOnDuringAMove sim.MovingShardIsFound sim.ShardIsFoundBehind sim.LeaseSkew sim.TransferToTheDead
+    sim.JobForADeadGroup sim.ControllersBalance sim.DestinationDiesAndSourceHasLeft sim.ShardIsAskedBack
+    sim.JobCancelledAtEveryStep sim.JobIsPaused sim.JobIsLimited sim.JobIsLimitedToAGroup sim.JobIsLimitedFromAGroup
+    sim.HandOverIsTimed sim.LeavingGroupServes sim.SilentReplicaHoldsUpNoHandOver sim.ShardsAreSwapped sim.DestinationLeaves
+    sim.ScrubStopsOne sim.ScrubNeverStopsTwo sim.NoReadsBeforeReplay sim.MembersDuringAPartition sim.WipedReplicaReturns
+    sim.SessionExpires sim.SessionExpiresInFlight sim.KeyIsGoneAtOnce sim.KeyStaysGone
     sim.PreparedTransactionMigratesBeforeUpgrade sim.PreparedTransactionOutlivesFailoverBeforeUpgrade
-    sim.PreparedTransactionMigrates sim.TtlThroughRollingRestarts sim.TtlThroughGroupRestarts sim.TtlRunsWhileFrozen
-    sim.TtlThroughRestartsOfOneReplica sim.TicksStopWithTheLastTtl sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ImportedHistoryIsReleased
-    sim.TransactionsWithoutOwners sim.ManyTransactionsWithoutOwner sim.NoWriteSkew sim.TransactionsAmongOthers
-    sim.ControllersRebuilt sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination
-    sim.ControllersRestoredFromAnOlderSave sim.ControllersThatKnowHalf
-    sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
-    sim.GroupsWaitForALostOneUntilTold
-    sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone)
+    sim.PreparedTransactionMigrates sim.TtlRunsWhileFrozen sim.TtlThroughRestartsOfOneReplica sim.TicksStopWithTheLastTtl
+    sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ManyTransactionsWithoutOwner sim.NoWriteSkew sim.TransactionsAmongOthers
+    sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination sim.ControllersRestoredFromAnOlderSave
+    sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
+    sim.GroupsWaitForALostOneUntilTold sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced
+    sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone)
 foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()
-foreach(name sim.Swarm sim.ShardGoesThereAndBack)
-    skv_test(${name} default HEAVY TIMEOUT 600 COMMAND sim_suite --test ${name})
+skv_test(sim.SwarmSample default COMMAND sim_suite --test sim.Swarm --seed 1 --seeds 3)
+set(long_sim_tests sim.Swarm sim.ShardGoesThereAndBack sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
+    sim.JobOutlivesLeaders sim.WritersAreSlowedDown sim.TtlThroughRollingRestarts sim.ChangesAcrossHandOvers
+    sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
+    sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
+    sim.ControllersRebuilt sim.DestinationDiesAtHandOver)
+foreach(name ${long_sim_tests})
+    skv_test(${name} long TIMEOUT 600 COMMAND sim_suite --test ${name})
 endforeach()
-skv_test(sim.Deterministic default HEAVY COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
+skv_test(sim.AllRegistered default NO_SANITIZER
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests})
+skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
 skv_test(sim.Swarm500 full TIMEOUT 1200
     COMMAND ${SHARDKV_RELEASE_DIR}/tests/sim_suite --test sim.Swarm --seed 1 --seeds 500 --require-often)

@@ -1,7 +1,7 @@
 # Checks of the project itself: module boundaries, RPC tables, the layout and the table of scenarios.
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 skv_test(structure.symbols integration COMMAND ${here}/check_symbols.sh ${SHARDKV_RELEASE_DIR})
-skv_test(structure.includes default NO_SANITIZER COMMAND ${here}/check_includes.sh ${PROJECT_SOURCE_DIR} ${CMAKE_BINARY_DIR})
+skv_test(structure.includes long NO_SANITIZER COMMAND ${here}/check_includes.sh ${PROJECT_SOURCE_DIR} ${CMAKE_BINARY_DIR})
 skv_test(structure.methods default NO_SANITIZER COMMAND ${here}/check_methods.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.dialect default NO_SANITIZER COMMAND ${here}/check_dialect.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.layout default NO_SANITIZER COMMAND ${here}/check_layout.sh ${PROJECT_SOURCE_DIR})

@@ -34,9 +34,9 @@ set(test_kv_service_integration
     test_kv_service_key_that_has_expired_is_gone_for_who_asks)
 set(test_rpc_accept_integration
     test_server_goes_before_others_unless_it_was_told)
-# Too slow under the address sanitizer for the integration tier.
-set(heavy test_lin_random test_lin_generated test_wal_crash test_wal_damage test_store_damage test_write_buffer_tables
-    test_backup_points test_router_random test_replica_random)
+# Searches over many seeds or offsets, which take too long for the default tier.
+set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_write_buffer_tables test_backup_points
+    test_router_random test_replica_random)
 # A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers"
     "write_buffer_open|server_unlink_gently"
@@ -59,9 +59,8 @@ function(unit_tests directory)
         set(options "")
         if(name IN_LIST integration)
             set(tier integration)
-        endif()
-        if(name IN_LIST heavy)
-            list(APPEND options HEAVY)
+        elseif(name IN_LIST long)
+            set(tier long)
         endif()
         file(STRINGS ${source} threaded REGEX "${creates_threads}" LIMIT_COUNT 1)
         if(threaded)
@@ -70,7 +69,6 @@ function(unit_tests directory)
         list(APPEND options COMMAND ${name} ${${name}_arguments})
         if(name STREQUAL "test_server_memory")
             # It measures the allocator, which the sanitizers replace.
-            add_dependencies(release_tools ${name})
             skv_test(${name} integration COMMAND ${SHARDKV_RELEASE_DIR}/tests/${name})
         elseif(${name}_integration)
             list(JOIN ${name}_integration " " only)
