@@ -2,13 +2,14 @@
 find_package(Threads REQUIRED)
 find_package(nanopb CONFIG REQUIRED)    # libnanopb-dev, nanopb
 find_package(PkgConfig REQUIRED)
-# libgrpc-dev. Not by its CMake package, which demands the C++ code generator, nor with the .pc file's libraries, which
-# name everything a static link would need: the shared C core is these two.
-pkg_check_modules(GRPC REQUIRED grpc)
+# libgrpc-dev. Not by its CMake package, which demands the C++ code generator, nor by pkg-config, which takes half a
+# minute to list everything that a static link would need: the shared C core is these two libraries.
+find_path(GRPC_INCLUDE_DIR grpc/grpc.h REQUIRED)
 find_library(GRPC_LIBRARY grpc REQUIRED)
 find_library(GPR_LIBRARY gpr REQUIRED)
 if(NOT TARGET gRPC::grpc)  # a parent project may have it
     add_library(gRPC::grpc INTERFACE IMPORTED)
+    target_include_directories(gRPC::grpc INTERFACE ${GRPC_INCLUDE_DIR})
     target_link_libraries(gRPC::grpc INTERFACE ${GRPC_LIBRARY} ${GPR_LIBRARY})
 endif()
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)  # libxxhash-dev
