@@ -6,6 +6,7 @@ skv_test(deploy.scripts integration COMMAND ${here}/docker/scripts_test.sh ${PRO
 skv_test(deploy.certs integration COMMAND ${here}/docker/certs_test.sh ${bin})
 skv_test(test_subproject full TIMEOUT 600
     COMMAND ${here}/install/test_subproject.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER} ${CMAKE_C_COMPILER_LAUNCHER})
-skv_test(packages full TIMEOUT 900 COMMAND ${here}/debian/test_packages.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
+# It compiles the product on all cores.
+skv_test(packages full TIMEOUT 900 PROPERTIES RUN_SERIAL ON COMMAND ${here}/debian/test_packages.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(deploy.kubernetes full TIMEOUT 600 COMMAND ${here}/kubernetes/manifests_test.py ${bin})
 skv_test(deploy.compose full TIMEOUT 1800 PROPERTIES RUN_SERIAL ON COMMAND ${here}/docker/compose_test.sh ${PROJECT_SOURCE_DIR} ${bin})

@@ -75,7 +75,8 @@ skv_test(sim.AllRegistered default NO_SANITIZER
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests})
 skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
-skv_test(sim.Swarm500 full TIMEOUT 1200
+# It keeps a core busy, and this tier runs two tests per core.
+skv_test(sim.Swarm500 full TIMEOUT 1200 PROPERTIES PROCESSORS 2
     COMMAND ${SHARDKV_RELEASE_DIR}/tests/sim_suite --test sim.Swarm --seed 1 --seeds 500 --require-often)
 # Tests the soak script. A few seconds are too short for every rare event, so its exit code means nothing here.
 skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build ${SHARDKV_RELEASE_DIR} --seed 700000
