@@ -72,6 +72,7 @@ spec:
       containers:
         - name: server
           image: {image}
+          imagePullPolicy: {pull_policy}
           command: {command}
           args:
             - --id=$(ID)
@@ -84,11 +85,16 @@ spec:
             - name: ID
               valueFrom: {{fieldRef: {{fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}}
           ports: [{{name: grpc, containerPort: 7100}}, {{name: metrics, containerPort: 7150}}]
+          # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          startupProbe:
+            grpc: {{port: 7100, service: grpc.health.v1.Health}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           readinessProbe: {{grpc: {{port: 7100}}, periodSeconds: 5}}
           # A replica that waits for the others lives; only one that does not answer at all is started anew.
           livenessProbe:
             grpc: {{port: 7100, service: grpc.health.v1.Health}}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -130,6 +136,7 @@ spec:
       containers:
         - name: join
           image: {image}
+          imagePullPolicy: {pull_policy}
           command: [shardkv-join-once]
           args:
             {joins}
@@ -189,6 +196,9 @@ def main():
     parser.add_argument("--groups", type=int, default=3, metavar="N", help="how many groups, from 1 to 99")
     parser.add_argument("--namespace", default="shardkv", metavar="NAME", help="also the name of the cluster")
     parser.add_argument("--image", default="shardkv:latest", metavar="NAME", help="where your nodes find the image")
+    parser.add_argument(
+        "--pull-policy", default="IfNotPresent", choices=["IfNotPresent", "Always", "Never"], help="when nodes pull the image"
+    )
     parser.add_argument("--storage", default="20Gi", metavar="SIZE", help="of each replica's volume")
     parser.add_argument("--storage-class", default="", metavar="NAME", help="of the volumes; without it the default one")
     parser.add_argument(

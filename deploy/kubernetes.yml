@@ -61,6 +61,7 @@ spec:
       containers:
         - name: server
           image: shardkv:latest
+          imagePullPolicy: IfNotPresent
           command: [shardctrler, --shards=64]
           args:
             - --id=$(ID)
@@ -73,11 +74,16 @@ spec:
             - name: ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           ports: [{name: grpc, containerPort: 7100}, {name: metrics, containerPort: 7150}]
+          # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          startupProbe:
+            grpc: {port: 7100, service: grpc.health.v1.Health}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           readinessProbe: {grpc: {port: 7100}, periodSeconds: 5}
           # A replica that waits for the others lives; only one that does not answer at all is started anew.
           livenessProbe:
             grpc: {port: 7100, service: grpc.health.v1.Health}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -138,6 +144,7 @@ spec:
       containers:
         - name: server
           image: shardkv:latest
+          imagePullPolicy: IfNotPresent
           command: [shardkv, --group=1]
           args:
             - --id=$(ID)
@@ -150,11 +157,16 @@ spec:
             - name: ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           ports: [{name: grpc, containerPort: 7100}, {name: metrics, containerPort: 7150}]
+          # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          startupProbe:
+            grpc: {port: 7100, service: grpc.health.v1.Health}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           readinessProbe: {grpc: {port: 7100}, periodSeconds: 5}
           # A replica that waits for the others lives; only one that does not answer at all is started anew.
           livenessProbe:
             grpc: {port: 7100, service: grpc.health.v1.Health}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -215,6 +227,7 @@ spec:
       containers:
         - name: server
           image: shardkv:latest
+          imagePullPolicy: IfNotPresent
           command: [shardkv, --group=2]
           args:
             - --id=$(ID)
@@ -227,11 +240,16 @@ spec:
             - name: ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           ports: [{name: grpc, containerPort: 7100}, {name: metrics, containerPort: 7150}]
+          # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          startupProbe:
+            grpc: {port: 7100, service: grpc.health.v1.Health}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           readinessProbe: {grpc: {port: 7100}, periodSeconds: 5}
           # A replica that waits for the others lives; only one that does not answer at all is started anew.
           livenessProbe:
             grpc: {port: 7100, service: grpc.health.v1.Health}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -292,6 +310,7 @@ spec:
       containers:
         - name: server
           image: shardkv:latest
+          imagePullPolicy: IfNotPresent
           command: [shardkv, --group=3]
           args:
             - --id=$(ID)
@@ -304,11 +323,16 @@ spec:
             - name: ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           ports: [{name: grpc, containerPort: 7100}, {name: metrics, containerPort: 7150}]
+          # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          startupProbe:
+            grpc: {port: 7100, service: grpc.health.v1.Health}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           readinessProbe: {grpc: {port: 7100}, periodSeconds: 5}
           # A replica that waits for the others lives; only one that does not answer at all is started anew.
           livenessProbe:
             grpc: {port: 7100, service: grpc.health.v1.Health}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -340,6 +364,7 @@ spec:
       containers:
         - name: join
           image: shardkv:latest
+          imagePullPolicy: IfNotPresent
           command: [shardkv-join-once]
           args:
             - 1=shardkv-1-1.shardkv-1.shardkv.svc:7100,shardkv-1-2.shardkv-1.shardkv.svc:7100,shardkv-1-3.shardkv-1.shardkv.svc:7100

@@ -3,7 +3,8 @@
 # (but not --lease-reads, which all replicas of a group have or none).
 #
 #   deploy/rolling.sh --systemd                 each by: ssh HOST sudo systemctl restart UNIT
-#   deploy/rolling.sh --compose FILE            each by docker-compose, from the image that is there now
+#   deploy/rolling.sh --compose FILE            each by docker-compose, from the image that is there now. It restarts only
+#                                               the services in FILE: run it on each machine, one machine at a time
 #   deploy/rolling.sh --restart 'COMMAND'       each by a command of yours, which returns when the old process has ended
 #
 # In COMMAND stand {host}, {port} and {address} for the server's address, {group} (0: a controller) and {id} for its
@@ -28,6 +29,7 @@ dry_run=
 allow_pause=
 skip=
 template=
+compose_file=
 arguments=() # to repeat in the advice
 
 say() { printf 'rolling.sh: %s\n' "$*" >&2; }
@@ -55,6 +57,7 @@ while [ $# -gt 0 ]; do
         ;;
     --compose)
         [ -r "$2" ] || usage "--compose: there is no file '$2'"
+        compose_file=$2
         compose=docker-compose
         command -v docker-compose >/dev/null || compose="docker compose"
         set_template "$compose -f ${2@Q} up -d --no-deps --no-build --force-recreate {service}"
@@ -119,11 +122,27 @@ name_of() { # GROUP ID ADDRESS
     if [ "$1" = 0 ]; then echo "controller $2 ($3)"; else echo "group $1, replica $2 ($3)"; fi
 }
 
+service_of() { # GROUP ID
+    if [ "$1" = 0 ]; then echo "controller-$2"; else echo "group$1-$2"; fi
+}
+
+# The services of the compose file. Without Compose, which a dry run does not need, they are read from its text.
+compose_services() {
+    $compose -f "$compose_file" config --services 2>/dev/null ||
+        sed -En '/^services:/,/^[a-z]/s/^ +"?((controller|group[0-9]+)-[0-9]+)"?:.*/\1/p' "$compose_file"
+}
+
+# Whether this run restarts the server. A compose file may have only one machine's servers.
+is_selected() { # GROUP ID
+    [ -z "$compose_file" ] || grep -qxF "$(service_of "$1" "$2")" <<<"$services"
+}
+
 command_for() { # GROUP ID ADDRESS
-    local text=$template host=${3%:*} unit=shardkv@$1 service=group$1-$2
+    local text=$template host=${3%:*} unit=shardkv@$1 service
+    service=$(service_of "$1" "$2")
     host=${host#[}
     host=${host%]}
-    [ "$1" != 0 ] || unit=shardctrler service=controller-$2
+    [ "$1" != 0 ] || unit=shardctrler
     text=${text//'{host}'/$host}
     text=${text//'{port}'/${3##*:}}
     text=${text//'{address}'/$3}
@@ -167,7 +186,7 @@ wait_well() { # NAME ADDRESS
     done
 }
 
-# Lets a replica lead that is started anew already, so that leadership moves once in each group.
+# Transfers leadership to a replica that this run will not restart later, so that it moves once in each group.
 hand_over() { # GROUP NAME SUCCESSOR
     local deadline=$((SECONDS + wait_seconds)) group=$1 why=
     [ "$1" != 0 ] || group=controllers
@@ -196,7 +215,7 @@ next_of() { # GROUP, servers on standard input
     local group id address role leader='' successor=0
     while read -r group id address role _; do
         [ "$group" = "$1" ] || continue
-        if is_done "$address"; then
+        if is_done "$address" || ! is_selected "$group" "$id"; then
             [[ "$role" = leader || "$role" = learner ]] || successor=$id
         elif [ "$role" = leader ]; then
             leader="$id $address"
@@ -221,8 +240,14 @@ roll_group() { # GROUP
 }
 
 list=$(servers) || exit 1
-total=$(wc -l <<<"$list")
-groups=$(cut -d ' ' -f 1 <<<"$list" | uniq)
+[ -z "$compose_file" ] || services=$(compose_services)
+selected=$(while read -r group id rest; do ! is_selected "$group" "$id" || echo "$group $id $rest"; done <<<"$list")
+[ -n "$selected" ] ||
+    usage "--compose: '$compose_file' has no server of this cluster; services must be named controller-ID or groupGROUP-ID"
+total=$(wc -l <<<"$selected")
+others=$(($(wc -l <<<"$list") - total))
+[ $others -eq 0 ] || say "note: $others servers are not in $compose_file; run rolling.sh on their machines too, one at a time"
+groups=$(cut -d ' ' -f 1 <<<"$selected" | uniq)
 for address in ${skip//,/ }; do
     cut -d ' ' -f 3 <<<"$list" | grep -qxF -- "$address" || usage "--skip: no server of the cluster has the address '$address'"
 done
@@ -230,7 +255,7 @@ if [ -n "$dry_run" ]; then
     while read -r group id address role version; do
         is_done "$address" || printf '%s, %s, version %s: %s\n' "$(name_of "$group" "$id" "$address")" "$role" "$version" \
             "$(command_for "$group" "$id" "$address")"
-    done <<<"$list"
+    done <<<"$selected"
     exit 0
 fi
 why=$(shardctl health 2>&1 >/dev/null) || stop "before anything was done, something is wrong already: $why" \
@@ -243,7 +268,7 @@ done
 trap 'stop "interrupted" "Look at shardctl health: a server may have been on its way."' INT TERM
 for group in $groups; do roll_group "$group"; done
 versions=$(servers | cut -d ' ' -f 5 | sort -u)
-echo "all $total servers are started anew, version ${versions//$'\n'/ and }"
+echo "all $total servers${compose_file:+ of $compose_file} are started anew, version ${versions//$'\n'/ and }"
 [ "$(wc -l <<<"$versions")" -eq 1 ] || say "note: some machines still have other programs; shardctl status --json says which"
 if [[ "$(shardctl upgrade status --json 2>/dev/null)" == *'"kept"'* ]]; then
     say "the version before can still be brought back, and what is new is refused, until:  shardctl upgrade finish"

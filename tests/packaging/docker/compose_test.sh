@@ -206,4 +206,27 @@ ctl load "$work/rows.jsonl"
 COMPOSE_PROJECT_NAME=shardkv-test-2 up "$work/machine-2.yml"
 wait_for 60 "all servers are well" is_well
 check_rows
+
+echo "== switch TLS on, machine by machine, then authorization"
+roll_machines() { # TLS_MODE
+    for n in 1 2 3; do
+        "$source_dir/deploy/gen-compose.py" --groups 1 --machines 127.0.0.81,127.0.0.82,127.0.0.83 --this $n \
+            --tls tls --tls-mode "$1" >"$work/machine-$n.yml"
+        COMPOSE_PROJECT_NAME=shardkv-test-$n "$source_dir/deploy/rolling.sh" --compose "$work/machine-$n.yml" --wait 60 2>&1 | tail -n 4
+    done
+}
+for host in 127.0.0.8{1,2,3}; do "$source_dir/deploy/certs.sh" --dir "$work/tls" server "$host" "$host"; done
+"$source_dir/deploy/certs.sh" --dir "$work/tls" client root
+chmod -R a+rX "$work/tls"
+roll_machines optional
+export SHARDKV_TLS_CA=$work/tls/ca.pem SHARDKV_TLS_CERT=$work/tls/root.pem SHARDKV_TLS_KEY=$work/tls/root.key
+roll_machines required
+! env -u SHARDKV_TLS_CA -u SHARDKV_TLS_CERT -u SHARDKV_TLS_KEY shardctl --timeout 2s get k1 || fail "plaintext is still served"
+ctl user add root --role=admin
+ctl auth enable
+roll_machines required
+export COMPOSE_PROJECT_NAME=shardkv-test-1
+docker-compose -f "$work/machine-1.yml" run --rm -T --no-deps join </dev/null
+wait_for 120 "the containers are healthy with TLS and authorization" are_healthy 2
+check_rows
 echo "compose: built, killed, stopped, replaced, on one machine and on three; nothing lost"

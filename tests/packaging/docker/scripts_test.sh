@@ -52,9 +52,16 @@ expect 0 "controller 1 (a:7000), leader, version 1: ssh a sudo systemctl restart
 expect 0 "replica 2 ([::1]:7100), follower, version 1: ssh ::1 sudo systemctl restart shardkv@4" \
     "$deploy/rolling.sh" --systemd --dry-run
 lines 4 # none that is no member, or of a group that has left
-expect 0 "-f '$deploy/docker-compose.yml' up -d --no-deps --no-build --force-recreate group4-3" \
-    "$deploy/rolling.sh" --compose "$deploy/docker-compose.yml" --dry-run --skip a:7000,a:7100
+"$deploy/gen-compose.py" --groups 4 >"$work/four.yml"
+expect 0 "-f '$work/four.yml' up -d --no-deps --no-build --force-recreate group4-3" \
+    "$deploy/rolling.sh" --compose "$work/four.yml" --dry-run --skip a:7000,a:7100
 lines 2
+"$deploy/gen-compose.py" --groups 4 --machines a,b,c --this 3 --tls certs >"$work/machine-3.yml"
+expect 0 "--force-recreate group4-3" "$deploy/rolling.sh" --compose "$work/machine-3.yml" --dry-run
+expect 0 "3 servers are not in" "$deploy/rolling.sh" --compose "$work/machine-3.yml" --dry-run
+lines 2
+"$deploy/gen-compose.py" --groups 1 --machines a,b,c --this 3 >"$work/foreign.yml"
+expect 2 "no server of this cluster" "$deploy/rolling.sh" --compose "$work/foreign.yml"
 expect 0 "x c 7100 c:7100 4 3" "$deploy/rolling.sh" --restart 'x {host} {port} {address} {group} {id}' --dry-run
 expect 1 "controllers & 3 voters" "$deploy/rolling.sh" --systemd
 status 'c;reboot:7100'
@@ -76,6 +83,11 @@ expect 0 "" diff <(grep -oP -- '--metrics \K\S+' "$work/compose.yml") <(grep -oP
 expect 0 "" grep -qF "url: http://$(grep -oP 'web.listen-address=\K\S+' "$work/compose.yml")" "$deploy/watch/grafana/datasources.yml"
 expect 0 "--listen b:7102" "$deploy/gen-compose.py" --machines a,b,c --this 2
 expect 0 "group9-3:" "$deploy/gen-compose.py" --groups 9
+expect 0 "./certs:/etc/shardkv/tls:ro" cat "$work/machine-3.yml"
+expect 0 "SHARDKV_TLS_KEY: /etc/shardkv/tls/c.key" cat "$work/machine-3.yml"
+expect 2 "need --tls" "$deploy/gen-compose.py" --tls-mode optional
+expect 2 "cannot mount & 'a:b'" "$deploy/gen-compose.py" --tls a:b
+expect 2 "--tls-name" "$deploy/gen-compose.py" --machines "[::1],b,c" --this 1 --tls certs
 expect 2 "10 & 1 to 9" "$deploy/gen-compose.py" --groups 10
 expect 2 "--machines & --this & together" "$deploy/gen-compose.py" --machines a,b,c
 expect 2 "give 3 different ones" "$deploy/gen-compose.py" --machines a,b,a --this 1
@@ -84,6 +96,9 @@ expect 2 "'b c' & name & address" "$deploy/gen-compose.py" --machines "a,b c,d" 
 "$deploy/gen-kubernetes.py" >"$work/kubernetes.yml"
 expect 0 "" cmp "$work/kubernetes.yml" "$deploy/kubernetes.yml"
 expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --groups 7 --namespace kv
+count() { grep -c "$1" "$work/kubernetes.yml"; }
+expect 0 "" test "$(count ' image: ')" = "$(count 'imagePullPolicy: IfNotPresent')"
+expect 0 "" test "$(count livenessProbe:)" = "$(count startupProbe:)"
 expect 2 "0 is not & 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
 expect 2 "'20' & size & 20Gi" "$deploy/gen-kubernetes.py" --storage 20
 expect 2 "'My_Space' & name & Kubernetes" "$deploy/gen-kubernetes.py" --namespace My_Space
