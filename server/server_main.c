@@ -464,6 +464,7 @@ static int stop_wait(struct server *server, struct node *node)
             rpc_reload_tls(server->rpc);
         }
         server_limits_trim();
+        server_listen_log_exposure(server);
         server_data_tend(server, node);
         server_notify_tend(&notify, node);
         interval = sooner(interval_ns, server_room_tend(server, node, &room));
@@ -594,6 +595,7 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     log_set_context(context);
     server_limits_set(server->settings.cpu_priority);
     signals_block();
+    server_listen_choose(server);
     node_options_fill(server, group_id);
     server_notify_status("opens the data in %s", server->settings.data);
     enum server_exit code = server_data_open(server);
@@ -614,6 +616,7 @@ static int check_instance(void *node, struct bytes request)
 
 enum server_exit server_main_run(struct server *server, struct node *node)
 {
+    node_set_status_hook(node, server_listen_fill_status, server);
     rpc_server_set_filter(server->rpc_server, check_instance, node);
     int error = rpc_server_start(server->rpc_server);
     if (error != 0) {
@@ -629,6 +632,7 @@ enum server_exit server_main_run(struct server *server, struct node *node)
         rpc_server_shutdown(server->rpc_server, 0);
         return SERVER_EXIT_FAILURE;
     }
+    server_listen_log_exposure(server);
     log_event(LOG_INFO, "ready", "listen=%s port=%u cluster=%s members=%zu data=%s", server->listen,
               (unsigned)rpc_server_port(server->rpc_server), server->settings.cluster,
               server->peers.count, server->settings.data);

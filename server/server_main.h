@@ -16,6 +16,7 @@
 #include "auth/auth.h"
 #include "base/flags/flags.h"
 #include "raft/node/node.h"
+#include "server/server_listen.h"
 #include "rpc/rpc.h"
 
 /* Exit codes; the same table stands in --help (server_main_exit_help). */
@@ -102,6 +103,8 @@ struct server {
     struct server_peers peers;
     uint64_t cluster_id;
     const char *listen;
+    struct server_listen listen_state;
+    const char *controllers; /* a group's --controllers, set before server_main_open; or NULL */
     /* damaged data waits in --data until the replica has all of its group's again */
     bool data_aside;
     struct rpc *rpc;

@@ -363,6 +363,49 @@ bool view_may_be_gone(const struct config *config, const struct config_group *gr
     return group->departed;
 }
 
+bool view_is_member(const struct view *view, const struct view_replica *replica)
+{
+    const struct view_replica *leader = view_leader(view, replica->group_id);
+    if (leader == NULL) {
+        return true; /* nobody to ask */
+    }
+    for (uint32_t i = 0; i < leader->status->member_count; i++) {
+        const struct msg_member *member = &leader->status->members[i];
+        /* Who answers says who he is; the addresses may be two names of one place. */
+        if (replica->error == 0 ? member->id == replica->id
+                                : strcmp(member->address, replica->address) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool view_any_controller_answers(const struct view *view)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->replicas[i].error == 0 && view->replicas[i].status->group_id == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct view_size view_size(const struct view *view)
+{
+    const struct config *config = view->config;
+    struct view_size size = {0};
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        size.group_count += !view_may_be_gone(config, &config->groups[i]);
+    }
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        const struct config_group *group = config_find_group(config, replica->group_id);
+        bool has_left = group != NULL && view_may_be_gone(config, group);
+        size.server_count += !has_left && view_is_member(view, replica);
+    }
+    return size;
+}
+
 /* Marks the shards that are not where the config has them. */
 static void look_at_group(const struct config *config, const struct config_group *group,
                           const struct msg_status_response *status, bool *moving,

@@ -47,6 +47,16 @@ void view_around(struct ctl *ctl, const char *address, uint64_t timeout_ns, stru
 void view_controllers(struct ctl *ctl, uint64_t timeout_ns, struct view *out);
 /* A group that has left, and whose data is elsewhere: its servers may have been stopped. */
 bool view_may_be_gone(const struct config *config, const struct config_group *group);
+/* False if the group's leader does not list the replica. True if no leader answers. */
+bool view_is_member(const struct view *view, const struct view_replica *replica);
+bool view_any_controller_answers(const struct view *view);
+
+struct view_size {
+    uint32_t server_count;
+    uint32_t group_count;
+};
+/* Excludes removed members and groups that may be gone. The view must have a config. */
+struct view_size view_size(const struct view *view);
 
 /* One server; the same fields. `replica->address` is given. */
 void view_ask(struct ctl *ctl, uint64_t timeout_ns, unsigned what, struct view_replica *replicas,

@@ -458,6 +458,7 @@ int main(int argc, char **argv)
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
         return (int)code;
     }
+    program.server.controllers = program.controllers;
     code = server_main_open(&program.server, program.group_id);
     if (code != SERVER_EXIT_OK) {
         return (int)code;

@@ -209,9 +209,18 @@ static int expired_error(struct controller_call *call)
         error = ERR_TIMEOUT;
         (void)snprintf(last, sizeof(last), "no answer");
     }
+    /* Which endpoint was tried last is chance, so its error must not hide the others' answers. */
+    if (call->follower != NULL &&
+        (error == ERR_UNAVAILABLE || error == ERR_NOT_LEADER || error == ERR_TIMEOUT)) {
+        (void)snprintf(call->text, sizeof(call->text),
+                       "%.60s answers, but no leader does: check that a majority of %.90s is "
+                       "running and reachable",
+                       call->follower, call->client->addresses);
+        return error;
+    }
     const char *what = error == ERR_UNAVAILABLE  ? "no server could be reached at"
                        : error == ERR_TIMEOUT    ? "no answer in time from"
-                       : error == ERR_NOT_LEADER ? "nobody leads at"
+                       : error == ERR_NOT_LEADER ? "no leader at"
                        : error == ERR_NO_QUORUM  ? "refused by the leader of"
                                                  : "nobody could take it at";
     const char *addresses = call->client->addresses;
@@ -311,6 +320,7 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
     }
     switch (answer.header.error) {
     case ERR_NOT_LEADER:
+        call->follower = client->endpoints[call->endpoint].address;
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);
         return VERDICT_NEXT;
     case ERR_LEADER_LOST:

@@ -87,6 +87,7 @@ struct controller_call {
     bool probing;      /* this attempt asks for the endpoint's identity instead */
     bool skips_probe;  /* the endpoint will not report an identity, so it gets the request */
     bool maybe_executed;
+    const char *follower; /* the address of the last endpoint that answered NOT_LEADER, or NULL */
     int last_error;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
 };

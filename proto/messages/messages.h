@@ -607,6 +607,9 @@ struct msg_status_response {
     struct msg_slow_call slow_calls[SLOW_CALLS_MAX];
     uint32_t level;       /* the group's */
     uint32_t reads_level; /* this replica's */
+    bool exposed_plaintext;
+    bool exposed_without_auth;
+    bool loopback_name;
     bool keeps_level;
 };
 struct msg_finish_upgrade_request {

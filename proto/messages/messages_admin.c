@@ -173,6 +173,9 @@ static void status_put_numbers(shardkv_v1_StatusResponse *pb,
     pb->disk_total_bytes = message->disk_total_bytes;
     pb->level = message->level;
     pb->reads_level = message->reads_level;
+    pb->exposed_plaintext = message->exposed_plaintext;
+    pb->exposed_without_auth = message->exposed_without_auth;
+    pb->loopback_name = message->loopback_name;
     pb->keeps_level = message->keeps_level;
 }
 
@@ -407,6 +410,9 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->disk_total_bytes = pb->disk_total_bytes;
     out->level = pb->level;
     out->reads_level = pb->reads_level;
+    out->exposed_plaintext = pb->exposed_plaintext;
+    out->exposed_without_auth = pb->exposed_without_auth;
+    out->loopback_name = pb->loopback_name;
     out->keeps_level = pb->keeps_level;
     out->scrub.finished_unix_ms = pb->scrub.finished_unix_ms;
     out->scrub.shards_done = pb->scrub.shards_done;

@@ -430,6 +430,12 @@ static void fill_disk(const struct node *node, struct msg_status_response *out)
     }
 }
 
+void node_set_status_hook(struct node *node, node_status_fn hook, void *context)
+{
+    node->status_hook = hook;
+    node->status_hook_context = context;
+}
+
 void node_fill_status(struct node *node, struct msg_status_response *out)
 {
     struct node_status status;
@@ -453,6 +459,9 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     out->keeps_level = node->options.keeps_level;
     node_attention_text(&status, out->attention, sizeof(out->attention));
     fill_disk(node, out);
+    if (node->status_hook != NULL) {
+        node->status_hook(node->status_hook_context, out);
+    }
     if (out->attention[0] == '\0' && atomic_load(&node->room) != NODE_ROOM_ENOUGH) {
         snprintf(out->attention, sizeof(out->attention),
                  "its disk is nearly full: make room there, or move shards away");

@@ -68,6 +68,9 @@ void node_status(struct node *node, struct node_status *out);
 bool node_is_leader(struct node *node);
 /* From whoever looks at the disk. Any thread. */
 void node_set_room(struct node *node, enum node_room room);
+/* Lets the process add its own fields in node_fill_status. Set it before any RPC is served. */
+typedef void (*node_status_fn)(void *context, struct msg_status_response *out);
+void node_set_status_hook(struct node *node, node_status_fn hook, void *context);
 /* False: commands that store more than there is are to be refused with ERR_NO_SPACE, since this leader's disk, or those
  * of a majority, are nearly full. Any thread, no waiting. */
 bool node_stores_more(struct node *node);

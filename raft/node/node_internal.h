@@ -97,6 +97,8 @@ struct in_passing {
 };
 
 struct node {
+    node_status_fn status_hook; /* may be NULL */
+    void *status_hook_context;
     struct node_options options;
     struct node_observer observer;
     char peers[TEXT_BYTES_MAX]; /* StatusResponse.peers */

@@ -56,16 +56,6 @@ static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t g
     return commit;
 }
 
-static bool any_controller_answers(const struct view *view)
-{
-    for (size_t i = 0; i < view->count; i++) {
-        if (view->replicas[i].error == 0 && view->replicas[i].status->group_id == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static void look_at_group_of(struct ctl *ctl, const char *address, uint64_t each_ns,
                              struct goals *goals, struct view *view, struct findings *findings)
 {
@@ -86,7 +76,7 @@ static int look_at_all(struct ctl *ctl, uint64_t each_ns, struct goals *goals, s
     if (code != CTL_DONE) {
         view_deinit(view);
         view_controllers(ctl, each_ns, view);
-        if (!any_controller_answers(view)) {
+        if (!view_any_controller_answers(view)) {
             ctl->timeout_ns = SAY_WHY_NS;
             return ctl_query(ctl, UINT64_MAX, &view->config);
         }
@@ -245,7 +235,10 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
         printf("%s: %s, term %llu, applied %llu\n", address, status->role,
                (unsigned long long)status->term, (unsigned long long)status->applied);
     } else if (well) {
-        printf("healthy: %zu servers, %u groups\n", view->count, view->config->group_count);
+        struct view_size size = view_size(view);
+        printf("healthy: %u server%s, %u group%s\n", size.server_count,
+               size.server_count == 1 ? "" : "s", size.group_count,
+               size.group_count == 1 ? "" : "s");
         tell_scrubs(view, NULL);
     }
     return well ? CTL_DONE : CTL_NOT_DONE;
@@ -278,6 +271,7 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
     if (code == CTL_DONE && address != NULL && view.replicas[0].error != 0) {
         code = tell_silent(ctl, &view.replicas[0]);
     } else if (code == CTL_DONE) {
+        judge_exposure(&view, address, &findings);
         code = tell(ctl, address, &view, &findings);
     }
     findings_deinit(&findings);

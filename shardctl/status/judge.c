@@ -376,6 +376,46 @@ static void judge_upgrade(struct judgement *judgement)
     }
 }
 
+/* Its index in the texts of judge_exposure, or -1. */
+static int exposure_of(const struct msg_status_response *status)
+{
+    if (status->exposed_plaintext) {
+        return status->exposed_without_auth ? 0 : 1;
+    }
+    return status->exposed_without_auth ? 2 : status->loopback_name ? 3 : -1;
+}
+
+void judge_exposure(const struct view *view, const char *address, struct findings *findings)
+{
+    static const char *const texts[] = {
+        ("beyond loopback without TLS or authorization, so anyone who can connect has full access: "
+         "require TLS (--tls-ca, --tls-cert, --tls-key), then run 'shardctl auth enable'"),
+        "beyond loopback without requiring TLS: check the --tls flags",
+        ("beyond loopback without authorization, so every certificate of the CA has full access: "
+         "run 'shardctl auth enable'"),
+        ("only on loopback, because the host name resolves there, so other machines cannot "
+         "connect: set --listen to an IP address, or correct /etc/hosts"),
+    };
+    struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};
+    for (size_t kind = 0; kind < sizeof(texts) / sizeof(texts[0]); kind++) {
+        const char *first = NULL;
+        size_t count = 0;
+        for (size_t i = 0; i < view->count; i++) {
+            const struct view_replica *replica = &view->replicas[i];
+            if (replica->error == 0 && exposure_of(replica->status) == (int)kind &&
+                (address == NULL || strcmp(address, replica->address) == 0)) {
+                first = count++ == 0 ? replica->address : first;
+            }
+        }
+        if (count == 1) {
+            add(&judgement, NULL, NOTE, "%s listens %s", first, texts[kind]);
+        } else if (count > 1) {
+            add(&judgement, NULL, NOTE, "%zu servers, including %s, listen %s", count, first,
+                texts[kind]);
+        }
+    }
+}
+
 void judge_unfinished(const struct view *view, struct findings *findings)
 {
     struct judgement judgement = {.view = view, .group_id = FINDING_OF_ALL, .findings = findings};

@@ -38,6 +38,9 @@ struct findings {
  * have applied, and the leader committed; 0: what the leader has committed now. */
 void judge_group(const struct view *view, uint64_t group_id, uint64_t goal,
                  struct findings *findings);
+/* Adds one note for each way in which servers are unprotected or hidden from the network.
+ * `address` selects one server; NULL selects all. */
+void judge_exposure(const struct view *view, const char *address, struct findings *findings);
 /* Adds notes of what waits for the operator: rules that the controllers lack, an upgrade. */
 void judge_unfinished(const struct view *view, struct findings *findings);
 /* Those, a note when no group serves some shards, and a problem when there is no config. */

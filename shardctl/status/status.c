@@ -37,25 +37,6 @@ static uint32_t count_kept(const struct config *config, uint64_t group_id,
     return count;
 }
 
-/* False when the group's leader does not count it: removed, but its server still runs (the config
- * names it for ever). */
-static bool is_member(const struct view *view, const struct view_replica *replica)
-{
-    const struct view_replica *leader = view_leader(view, replica->group_id);
-    if (leader == NULL) {
-        return true; /* nobody to ask */
-    }
-    for (uint32_t i = 0; i < leader->status->member_count; i++) {
-        const struct msg_member *member = &leader->status->members[i];
-        /* Who answers says who he is; the addresses may be two names of one place. */
-        if (replica->error == 0 ? member->id == replica->id
-                                : strcmp(member->address, replica->address) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* ---- for programs ---- */
 
 json_t *view_replica_json(const struct view_replica *replica)
@@ -79,6 +60,9 @@ json_t *view_replica_json(const struct view_replica *replica)
                   "log_last", (json_int_t)status->log_last, "log_bytes",
                   (json_int_t)status->log_bytes, "config", (json_int_t)status->config_number));
     (void)json_object_set_new(json, "attention", json_string(status->attention));
+    (void)json_object_update_new(json, json_pack("{s:b, s:b}", "exposed_plaintext",
+                                                 status->exposed_plaintext, "exposed_without_auth",
+                                                 status->exposed_without_auth));
     if (status->foundation != 0) { /* in hexadecimal: many programs read numbers as doubles */
         char foundation[24];
         (void)snprintf(foundation, sizeof(foundation), "%016llx",
@@ -100,7 +84,7 @@ static json_t *replicas_json(const struct view *view, uint64_t group_id)
         if (view->replicas[i].group_id == group_id) {
             json_t *json = view_replica_json(&view->replicas[i]);
             (void)json_object_set_new(json, "member",
-                                      json_boolean(is_member(view, &view->replicas[i])));
+                                      json_boolean(view_is_member(view, &view->replicas[i])));
             (void)json_array_append_new(array, json);
         }
     }
@@ -177,7 +161,7 @@ static void print_replicas(const struct view *view, uint64_t group_id, bool cont
         if (replica->error != 0) {
             printf("  %-4llu %-24s %s%s\n", (unsigned long long)replica->id, replica->address,
                    replica->text[0] != '\0' ? replica->text : err_text(replica->error),
-                   is_member(view, replica) ? "" : " (not a member any more)");
+                   view_is_member(view, replica) ? "" : " (not a member any more)");
             continue;
         }
         const struct msg_status_response *status = replica->status;
@@ -188,7 +172,7 @@ static void print_replicas(const struct view *view, uint64_t group_id, bool cont
         if (!controller) {
             printf(" config %llu", (unsigned long long)status->config_number);
         }
-        if (!is_member(view, replica)) {
+        if (!view_is_member(view, replica)) {
             printf(" (not a member any more)");
         }
         (void)fputc('\n', stdout);
@@ -243,7 +227,7 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
     struct settling settling = view_settling(view);
     printf("cluster %s, config %llu, %u shards, %u groups: ",
            ctl->cluster != NULL ? ctl->cluster : "(unnamed)", (unsigned long long)config->number,
-           config->shard_count, config->group_count);
+           config->shard_count, view_size(view).group_count);
     if (settling_is_over(&settling)) {
         printf("settled\n");
     } else {
@@ -259,6 +243,11 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
         uint64_t bytes;
         char size[32];
         sizes(leader, &keys, &bytes);
+        if (leader == NULL && view_may_be_gone(config, group) && settling_is_over(&settling)) {
+            printf("group %llu has left, and its servers are no longer needed\n",
+                   (unsigned long long)group->id);
+            continue;
+        }
         printf("group %llu, %u shards, ", (unsigned long long)group->id,
                count_owned(config, group->id));
         if (leader != NULL) {
@@ -276,10 +265,23 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
     }
     struct findings notes = {0};
     judge_unfinished(view, &notes);
+    judge_exposure(view, NULL, &notes);
     for (size_t i = 0; i < notes.count; i++) {
         printf("note: %s\n", notes.items[i].text);
     }
     findings_deinit(&notes);
+}
+
+/* Without a leader there is no config, but the operator needs to see which controllers are down. */
+static void print_controllers(struct ctl *ctl, uint64_t timeout_ns)
+{
+    struct view view;
+    view_controllers(ctl, timeout_ns, &view);
+    if (view_any_controller_answers(&view)) {
+        printf("controllers\n");
+        print_replicas(&view, 0, true);
+    }
+    view_deinit(&view);
 }
 
 int ctl_status(struct ctl *ctl, int argc, char **argv)
@@ -323,6 +325,8 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
             } else {
                 print_tables(ctl, &view);
             }
+        } else if (taken == CTL_UNREACHABLE && !ctl->json) {
+            print_controllers(ctl, each_ns);
         }
         view_deinit(&view);
         if (code != CTL_DONE || !watch || fflush(stdout) != 0) {

@@ -293,6 +293,14 @@ bool top_keep_sizes(const struct view *before, struct view *now)
     return all;
 }
 
+/* The group has left and stopped, and no migration waits for it. */
+static bool is_retired(const struct view *view, uint64_t group_id)
+{
+    const struct config_group *group = config_find_group(view->config, group_id);
+    return group != NULL && view_may_be_gone(view->config, group) &&
+           view_leader(view, group_id) == NULL && view_settling(view).shards_moving == 0;
+}
+
 void top_screen_make(const struct view *before, const struct view *now, bool controllers_answer,
                      struct top_screen *out)
 {
@@ -300,16 +308,20 @@ void top_screen_make(const struct view *before, const struct view *now, bool con
     struct sum all = {0};
     *out = (struct top_screen){.config = config->number,
                                .shard_count = config->shard_count,
-                               .controllers_answer = controllers_answer,
-                               .group_count = config->group_count,
-                               .replica_count = now->count};
-    out->groups = mem_calloc(out->group_count + 1, sizeof(*out->groups));
-    out->replicas = mem_calloc(out->replica_count + 1, sizeof(*out->replicas));
+                               .controllers_answer = controllers_answer};
+    out->groups = mem_calloc(config->group_count + 1, sizeof(*out->groups));
+    out->replicas = mem_calloc(now->count + 1, sizeof(*out->replicas));
     for (uint32_t i = 0; i < config->group_count; i++) {
-        describe_group(before, now, config->groups[i].id, &out->groups[i], &all);
+        uint64_t group_id = config->groups[i].id;
+        if (!is_retired(now, group_id)) {
+            describe_group(before, now, group_id, &out->groups[out->group_count++], &all);
+        }
     }
     for (size_t i = 0; i < now->count; i++) {
-        describe_replica(now, &now->replicas[i], &out->replicas[i]);
+        if (is_retired(now, now->replicas[i].group_id)) {
+            continue;
+        }
+        describe_replica(now, &now->replicas[i], &out->replicas[out->replica_count++]);
         if (now->replicas[i].group_id != 0) {
             offer_shards(out, same_replica(before, &now->replicas[i]), &now->replicas[i]);
             offer_keys(out, same_replica(before, &now->replicas[i]), &now->replicas[i]);

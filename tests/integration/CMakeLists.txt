@@ -43,6 +43,8 @@ skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
 skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
+skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
+skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 

@@ -1,0 +1,15 @@
+/* Classifies the host of a "HOST:PORT" or "[IPV6]:PORT" address. Thread-safe. Nothing is sent to
+ * the host, but resolving its name may block. */
+#ifndef BASE_HOST_H
+#define BASE_HOST_H
+
+enum host_scope {
+    HOST_LOOPBACK,      /* a loopback IP address, or a name that means one, such as localhost */
+    HOST_LOOPBACK_NAME, /* any other name that this machine resolves only to loopback addresses */
+    HOST_LOCAL,         /* another address of this machine, or the wildcard address */
+    HOST_REMOTE,        /* anything else, including a name that does not resolve */
+};
+
+enum host_scope host_scope_of(const char *address);
+
+#endif

@@ -1,0 +1,105 @@
+/* See server_listen.h. */
+#include "server/server_listen.h"
+
+#include "base/log.h"
+#include "proto/messages/messages.h"
+#include "server/server_main.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+static bool spans_machines(const struct server *server)
+{
+    bool remote = false;
+    for (size_t i = 0; i < server->peers.count && !remote; i++) {
+        remote = host_scope_of(server->peers.members[i].address) == HOST_REMOTE;
+    }
+    char *controllers = server->controllers != NULL ? mem_strdup(server->controllers) : NULL;
+    for (char *rest = controllers; rest != NULL && !remote;) {
+        remote = host_scope_of(strsep(&rest, ",")) == HOST_REMOTE;
+    }
+    free(controllers);
+    return remote;
+}
+
+void server_listen_choose(struct server *server)
+{
+    struct server_listen *state = &server->listen_state;
+    state->scope = host_scope_of(server->listen);
+    if (state->scope != HOST_LOOPBACK_NAME) {
+        return;
+    }
+    /* A --listen that differs from the advertised address is deliberate, as with a local proxy. */
+    const char *advertised = server_peers_address(&server->peers, server->settings.id);
+    if ((advertised != NULL && strcmp(advertised, server->listen) != 0) ||
+        !spans_machines(server)) {
+        log_event(LOG_WARN, "server.loopback_only",
+                  "listen=%s hint=\"the name resolves to a loopback address, so other machines "
+                  "cannot connect; set --listen to an IP address, or correct /etc/hosts\"",
+                  server->listen);
+        return;
+    }
+    /* gRPC binds this wildcard for both IPv4 and IPv6. */
+    (void)snprintf(state->wildcard, sizeof(state->wildcard), "0.0.0.0:%lu",
+                   strtoul(strrchr(server->listen, ':') + 1, NULL, 10));
+    log_event(LOG_WARN, "server.all_interfaces",
+              "name=%s listen=%s hint=\"the name resolves to a loopback address, which other "
+              "machines cannot reach; set --listen to an IP address to use one interface\"",
+              server->listen, state->wildcard);
+    server->listen = state->wildcard;
+    state->scope = HOST_LOCAL;
+}
+
+static bool is_beyond_loopback(const struct server *server)
+{
+    enum host_scope scope = server->listen_state.scope;
+    return scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME;
+}
+
+static bool exposes_plaintext(const struct server *server)
+{
+    return is_beyond_loopback(server) && server->settings.tls_ca == NULL;
+}
+
+static void read_enabled(void *enabled, const struct roles *roles)
+{
+    *(bool *)enabled = roles->enabled;
+}
+
+static bool exposes_without_auth(const struct server *server)
+{
+    bool enabled = false;
+    auth_read_roles(server->auth, read_enabled, &enabled);
+    return is_beyond_loopback(server) && !enabled;
+}
+
+void server_listen_log_exposure(struct server *server)
+{
+    struct server_listen *state = &server->listen_state;
+    bool plaintext = exposes_plaintext(server);
+    bool without_auth = exposes_without_auth(server);
+    if (plaintext == state->logged_plaintext && without_auth == state->logged_without_auth) {
+        return;
+    }
+    state->logged_plaintext = plaintext;
+    state->logged_without_auth = without_auth;
+    if (!plaintext && !without_auth) {
+        log_event(LOG_INFO, "server.protected", "listen=%s", server->listen);
+        return;
+    }
+    log_event(LOG_WARN, "server.exposed", "listen=%s plaintext=%s authorization=%s hint=\"%s\"",
+              server->listen, plaintext ? "accepted" : "refused", without_auth ? "off" : "on",
+              plaintext ? "listening beyond loopback without requiring TLS; set --tls-ca, "
+                          "--tls-cert and --tls-key"
+                        : "listening beyond loopback without authorization; run 'shardctl auth "
+                          "enable'");
+}
+
+void server_listen_fill_status(void *context, struct msg_status_response *out)
+{
+    const struct server *server = context;
+    out->exposed_plaintext = exposes_plaintext(server);
+    out->exposed_without_auth = exposes_without_auth(server);
+    out->loopback_name = server->listen_state.scope == HOST_LOOPBACK_NAME;
+}
