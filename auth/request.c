@@ -43,6 +43,7 @@ static int txn_claims(struct bytes packed, claim_fn take, void *context)
     for (uint32_t i = 0; i < count && more; i++) {
         more = take(context,
                     &(struct claim){.right = txn_step_writes(&steps[i]) ? RIGHT_WRITE : RIGHT_READ,
+                                    .is_key = true,
                                     .range = {.prefix = steps[i].key}});
     }
     free(steps);
@@ -63,6 +64,7 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     }
     (void)take(context, &(struct claim){.right = (enum right)(RIGHT_READ | RIGHT_WRITE),
                                         .or_server = true,
+                                        .is_key = true,
                                         .range = {.prefix = op->key}});
     return 0;
 }
@@ -76,6 +78,7 @@ int request_op_claims(const struct op *op, claim_fn take, void *context)
         return txn_part_claims(op, take, context);
     }
     (void)take(context, &(struct claim){.right = op_reads(op->kind) ? RIGHT_READ : RIGHT_WRITE,
+                                        .is_key = true,
                                         .range = {.prefix = op->key}});
     return 0;
 }
@@ -110,7 +113,7 @@ static int snapshot_claims(struct bytes request, claim_fn take, void *context)
     if (error != 0) {
         return error;
     }
-    struct claim claim = {.right = RIGHT_READ};
+    struct claim claim = {.right = RIGHT_READ, .is_key = message.keys.count > 0};
     if (message.keys.count == 0) {
         claim.range = (struct roles_range){
             .prefix = message.prefix, .after = message.after_key, .before = message.before_key};

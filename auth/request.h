@@ -2,9 +2,9 @@
 #ifndef AUTH_REQUEST_H
 #define AUTH_REQUEST_H
 
+#include "policy/roles.h"
 #include "proto/command.h"
 #include "proto/methods.h"
-#include "policy/roles.h"
 
 struct request_method {
     const char *name; /* of proto/methods.h */
@@ -18,6 +18,7 @@ const struct request_method *request_method_find(const char *name);
 struct claim {
     enum right right; /* or several: any of them is enough */
     bool or_server;   /* servers of the cluster may do it, too */
+    bool is_key;      /* range.prefix is one key, not a prefix */
     struct roles_range range;
 };
 /* False: no more are wanted. */

@@ -159,11 +159,15 @@ static bool begins_within(struct bytes prefix, struct bytes start)
     return right;
 }
 
-static bool covers(const struct roles_permission *permission, const struct roles_range *range)
+bool roles_range_is_within(const struct roles_range *range, struct bytes prefix)
 {
-    struct bytes prefix = bytes_of(permission->prefix, permission->prefix_size);
     return prefix.size == 0 || bytes_has_prefix(range->prefix, prefix) ||
            (begins_within(prefix, range->after) && ends_within(prefix, range->before));
+}
+
+static bool covers(const struct roles_permission *permission, const struct roles_range *range)
+{
+    return roles_range_is_within(range, bytes_of(permission->prefix, permission->prefix_size));
 }
 
 bool roles_may_range(const struct roles *roles, const struct roles_user *user, enum right right,

@@ -91,6 +91,8 @@ const struct roles_user *roles_find_user(const struct roles *roles, const char *
  * WRITE. */
 uint32_t roles_rights(const struct roles *roles, const struct roles_user *user);
 
+/* Whether every key that may be in the range begins with `prefix`. */
+bool roles_range_is_within(const struct roles_range *range, struct bytes prefix);
 /* The right to one key. */
 bool roles_may_key(const struct roles *roles, const struct roles_user *user, enum right right,
                    struct bytes key);
