@@ -6,6 +6,7 @@
 #include "auth/auth.h"
 
 #include "auth/audit.h"
+#include "auth/job_access.h"
 #include "auth/request.h"
 #include "auth/servers.h"
 #include "auth/token.h"
@@ -373,6 +374,11 @@ static bool judge_claim(void *context, const struct claim *claim)
     if (judgement->refused) {
         judgement->key = claim->range.prefix;
         refuse_claim(judgement->who, claim, judgement->text);
+    } else if (judgement->who->user != NULL && !(claim->or_server && judgement->who->is_server) &&
+               !job_access_permits(&judgement->rules->roles, judgement->who->user, claim,
+                                   judgement->text, RPC_ERROR_TEXT_BYTES_MAX)) {
+        judgement->key = claim->range.prefix;
+        judgement->refused = true;
     }
     return !judgement->refused;
 }

@@ -3,4 +3,4 @@ skv_room(NAME shardctl EXCEPT "^job/" USES base proto policy rpc auth client for
 # `shardctl job` registers itself from a constructor, which the linker would drop from a library.
 file(GLOB job_sources CONFIGURE_DEPENDS job/*.c)
 set_source_files_properties(${job_sources} PROPERTIES COMPILE_DEFINITIONS SHARDKV_APPLICATIONS="${applications_from_bin}")
-skv_binary(NAME shardctl SOURCES main.c ${job_sources} USES shardctl mapreduce)
+skv_binary(NAME shardctl SOURCES main.c ${job_sources} USES shardctl mapreduce LIBRARIES PkgConfig::CRYPTO)
