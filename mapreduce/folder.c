@@ -4,7 +4,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,20 +11,35 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define FOLDER_NAME "shardkv-worker."
-
-static int delete_file(const char *path, const struct stat *stat, int kind, struct FTW *place)
+/* Relative to descriptors, because user code may replace a directory by a symbolic link meanwhile. */
+static bool delete_at(int parent, const char *name, int depth)
 {
-    (void)stat;
-    (void)kind;
-    (void)place;
-    return remove(path) == 0 || errno == ENOENT ? 0 : -1;
+    enum { DEPTH_MAX = 128 };
+    if (unlinkat(parent, name, 0) == 0 || errno == ENOENT) {
+        return true;
+    }
+    int fd = openat(parent, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0) {
+        return errno == ENOENT;
+    }
+    DIR *folder = depth < DEPTH_MAX ? fdopendir(fd) : NULL;
+    if (folder == NULL) {
+        (void)close(fd);
+        return false;
+    }
+    const struct dirent *entry;
+    while ((entry = readdir(folder)) != NULL) {
+        if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) {
+            (void)delete_at(fd, entry->d_name, depth + 1);
+        }
+    }
+    (void)closedir(folder);
+    return unlinkat(parent, name, AT_REMOVEDIR) == 0 || errno == ENOENT;
 }
 
 bool folder_delete(const char *path)
 {
-    enum { OPEN_FOLDERS = 16 };
-    return nftw(path, delete_file, OPEN_FOLDERS, FTW_DEPTH | FTW_PHYS) == 0 || errno == ENOENT;
+    return delete_at(AT_FDCWD, path, 0);
 }
 
 /* One that is about to be made has no `lock` yet, and one that is in use has it locked. */

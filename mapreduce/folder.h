@@ -8,6 +8,8 @@
 
 #include <stdbool.h>
 
+#define FOLDER_NAME "shardkv-worker."
+
 enum { FOLDER_PATH_BYTES = 4096 };
 
 /* -1: errno says why. The lock ends with the process. */

@@ -16,6 +16,8 @@
  *   {mapreduce}ended/ID              outcome and totals
  *   {mapreduce}clean/ID              rows and files are still to be deleted; the value: the folder they are in, if any
  *
+ * With authorization, the ID names the submitter, and the servers keep other users out (proto/job_keys.h).
+ *
  * States of a job, with who changes them:
  *
  *   new --job_begin--> map --job_advance--> reduce --> commit --job_end--> done
@@ -34,12 +36,8 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "client/shardkv.h"
+#include "proto/job_keys.h"
 #include <jansson.h>
-
-#define JOB_TAG         "{mapreduce}"
-#define JOB_FILE_PREFIX "{mapreduce:" /* mapreduce/files.h */
-/* What the keys of all rows begin with that are not a user's. */
-#define JOB_OWN_PREFIX "{mapreduce"
 
 enum {
     JOB_ANSWER_MS = 5000, /* that a call waits for */

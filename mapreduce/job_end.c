@@ -2,6 +2,7 @@
 #include "mapreduce/files.h"
 #include "mapreduce/folder.h"
 #include "mapreduce/job.h"
+#include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
 
 #include <stdio.h>
@@ -262,8 +263,12 @@ static bool is_elsewhere(const json_t *job, const char *work)
 static int delete_files(struct skv_client *client, const char *id, const json_t *job)
 {
     const char *work = json_string_value(json_object_get(job, "work"));
-    if (work == NULL) {
+    if (work == NULL || !job_work_is_valid(id, job)) {
         return files_delete(client, id);
+    }
+    int code = json_object_get(job, "user") != NULL ? files_delete(client, id) : SKV_OK;
+    if (code != SKV_OK) { /* the program of a job with an owner is always in the cluster */
+        return code;
     }
     return !is_elsewhere(job, work) && folder_delete(work) ? SKV_OK : SKV_IO;
 }

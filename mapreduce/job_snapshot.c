@@ -28,6 +28,13 @@ struct snapshot_row {
 
 /* ---- the row ---- */
 
+static bool ignores_addresses;
+
+void job_snapshot_ignore_addresses(void)
+{
+    ignores_addresses = true;
+}
+
 static json_int_t number_of(const json_t *object, const char *name)
 {
     return json_integer_value(json_object_get(object, name));
@@ -98,7 +105,8 @@ bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out)
     ARRAY_RESIZE(&out->groups, json_array_size(groups));
     for (uint32_t i = 0; i < out->groups.count; i++) {
         const json_t *group = json_array_get(groups, i);
-        const char *addresses = json_string_value(json_object_get(group, "addresses"));
+        const char *addresses =
+            ignores_addresses ? NULL : json_string_value(json_object_get(group, "addresses"));
         out->groups.items[i] =
             (struct snapshot_group){.id = (uint64_t)number_of(group, "id"),
                                     .index = (uint64_t)number_of(group, "index"),
@@ -206,7 +214,10 @@ int job_snapshot_create(struct skv_client *client, const char *id, const char *p
         return write_row(&row, encode_per_shard(&row), NULL);
     }
     fallback_why[0] = '\0';
-    if (error != 0) { /* also ERR_DENIED: workers may have permissions that the submitter lacks */
+    if (error == ERR_DENIED) {
+        return SKV_DENIED;
+    }
+    if (error != 0) {
         return write_row(&row, encode_pending(&row, 0), NULL);
     }
     int code = share_with_old_workers(&row, &snapshot);

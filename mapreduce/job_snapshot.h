@@ -36,6 +36,10 @@ bool job_snapshot_is_pending(const json_t *row);
  * snapshot. */
 bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out);
 
+/* For a worker with a token, before it starts threads. The submitter writes the row's addresses, and
+ * must not receive the token. A snapshot is then lost once the shard map omits one of its groups. */
+void job_snapshot_ignore_addresses(void);
+
 /* For a job that is being submitted. If the cluster does not answer in time, the row is pending.
  * `fallback_why` is empty, or says why the row is per-shard. */
 int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,

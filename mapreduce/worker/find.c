@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
@@ -42,10 +43,15 @@ static bool is_unchanged(struct worker *worker, const char *id, int64_t beat)
     return unchanged;
 }
 
+static const char *id_of(const json_t *runner)
+{
+    const char *id = json_string_value(json_object_get(runner, "id"));
+    return id != NULL ? id : "";
+}
+
 static bool is_silent(struct worker *worker, const json_t *runner)
 {
-    return is_unchanged(worker, json_string_value(json_object_get(runner, "id")),
-                        json_integer_value(json_object_get(runner, "beat")));
+    return is_unchanged(worker, id_of(runner), json_integer_value(json_object_get(runner, "beat")));
 }
 
 json_t *claim_runner(json_t *task, const char *attempt, size_t *index)
@@ -54,7 +60,7 @@ json_t *claim_runner(json_t *task, const char *attempt, size_t *index)
     size_t i;
     json_array_foreach(json_object_get(task, "runners"), i, runner)
     {
-        if (strcmp(json_string_value(json_object_get(runner, "id")), attempt) == 0) {
+        if (strcmp(id_of(runner), attempt) == 0) {
             if (index != NULL) {
                 *index = i;
             }
@@ -179,8 +185,7 @@ static enum task_step take(json_t *task, void *context)
 static bool take_task(struct worker *worker, struct claim *claim, size_t runners_max)
 {
     struct taking taking = {worker, claim, runners_max, false};
-    (void)snprintf(claim->attempt, sizeof(claim->attempt), "%016llx",
-                   (unsigned long long)rng_seed_from_system());
+    ticket_create(claim->ticket, claim->attempt);
     claim->start_ns = claim->renewed_ns = clock_now_ns(clock_system());
     claim->taken_ns = task_now_ns();
     int code = job_change_task(worker->client, &claim->name, take, &taking, NULL);
@@ -207,7 +212,8 @@ static bool note_job(void *context, const struct skv_row *row)
         char *id = live->jobs[live->count].id;
         memcpy(id, (const char *)row->key + prefix, row->key_size - prefix);
         id[row->key_size - prefix] = '\0';
-        live->jobs[live->count++].phase = phase;
+        live->jobs[live->count].phase = phase;
+        live->count += job_id_is_valid(id);
     }
     return live->count < JOBS_A_LOOK;
 }
@@ -376,7 +382,7 @@ static bool clean_job(void *context, const struct skv_row *row)
         /* Its runners hear of the end within that time, and write no more rows. A folder that is gone needs no such
          * care: nothing can be written to it. What fails is tried again. */
         bool is_quiet = row->value_size > 0 || is_unchanged(worker, id, 0);
-        if (is_quiet) {
+        if (is_quiet && job_id_is_valid(id)) {
             (void)job_clean(worker->client, id);
         }
     }
@@ -385,8 +391,14 @@ static bool clean_job(void *context, const struct skv_row *row)
 
 static void clean(struct worker *worker)
 {
-    if (is_due(worker, &worker->cleaned_ns, CLEAN_EVERY_MS)) {
-        (void)job_scan(worker->client, JOB_TAG "clean/", clean_job, worker);
+    static _Thread_local uint64_t warned_ns;
+    if (is_due(worker, &worker->cleaned_ns, CLEAN_EVERY_MS) &&
+        job_scan(worker->client, JOB_TAG "clean/", clean_job, worker) == SKV_DENIED &&
+        log_rate_limit(&warned_ns, clock_now_ns(clock_system()), 60 * NS_PER_S)) {
+        log_event(LOG_ERROR, "worker.denied",
+                  "text=\"cannot run jobs: the worker's user needs readwrite permission for all "
+                  "keys, or for '%s' together with the role '%s'\"",
+                  JOB_OWN_PREFIX, JOB_WORKER_ROLE);
     }
 }
 

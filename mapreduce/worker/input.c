@@ -6,6 +6,7 @@
 #include "base/threads/thread.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
+#include "mapreduce/worker/broker.h"
 #include "proto/methods.h"
 
 #include <errno.h>
@@ -31,8 +32,10 @@ static const uint8_t *map_file(struct task *task, const char *path, size_t size)
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     struct stat stat;
     if (fd < 0 || fstat(fd, &stat) != 0) {
-        task_fail(task, "cannot read %s: %s; every worker must see the job's input", path,
-                  strerror(errno));
+        task_fail(task, "cannot read %s: %s; %s", path, strerror(errno),
+                  errno == EACCES && task->broker >= 0
+                      ? "file permissions or the worker's sandbox forbid it"
+                      : "every worker must see the job's input");
     }
     if ((size_t)stat.st_size != size) {
         task_fail(task, "%s had %zu bytes when the job was submitted, and has %lld now", path, size,
@@ -203,7 +206,8 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
         error = moment_read(&moment);
     }
     if (error != 0) {
-        bool lost = moment.pinned && moment_is_lost(&moment, error);
+        bool group_is_unknown = moment.group == NULL && moment.index != 0;
+        bool lost = moment.pinned && (group_is_unknown || moment_is_lost(&moment, error));
         task->page->snapshot_lost = lost;
         task_fail(task, "%scannot read shard %u: %s", lost ? "the job's snapshot is lost: " : "",
                   wanted.shard, moment.why[0] != '\0' ? moment.why : err_text(error));
@@ -222,10 +226,15 @@ static void read_shards(struct task *task, input_row_fn each, void *context)
 {
     const json_t *shards = json_object_get(task->input, "shards"), *shard;
     size_t i;
-    if (json_array_size(shards) == 0) { /* better no output than one without some of the rows */
+    /* Better no output than one without some of the rows. */
+    if (json_array_size(shards) == 0 || !json_is_string(json_object_get(task->input, "prefix"))) {
         task_fail(task, "the job is of another version than this worker");
     }
     atomic_store(&task->page->total, (uint64_t)number_of(task, "bytes"));
+    if (task->broker >= 0) {
+        broker_receive_rows(task, each, context);
+        return;
+    }
     json_array_foreach(shards, i, shard)
     {
         read_shard(task, (uint32_t)json_integer_value(shard), each, context);

@@ -2,16 +2,16 @@
 #include "mapreduce/worker/slot.h"
 
 #include "base/clock.h"
+#include "base/log.h"
+#include "mapreduce/job_permissions.h"
+#include "mapreduce/worker/launch.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -20,13 +20,6 @@ enum {
     LOOK_MS = 200,
     /* after a renewal; what is under way then has ended before others may take the task */
     VALID_MS = 7500,
-};
-
-struct process {
-    pid_t pid;
-    int said_fd, page_fd;
-    struct task_page *page;
-    size_t page_size;
 };
 
 /* ---- the order ---- */
@@ -116,7 +109,7 @@ static json_t *find_runs(struct worker *worker, const struct claim *claim, struc
     return list.names;
 }
 
-static char *make_order(struct worker *worker, const struct claim *claim, struct ending *ending)
+static json_t *make_order(struct worker *worker, const struct claim *claim, struct ending *ending)
 {
     char folder[FOLDER_PATH_BYTES + JOB_ID_BYTES];
     (void)snprintf(folder, sizeof(folder), "%s/%s", worker->folder, claim->job);
@@ -125,7 +118,6 @@ static char *make_order(struct worker *worker, const struct claim *claim, struct
                        strerror(errno));
         return NULL;
     }
-    const struct skv_options *options = &worker->options;
     json_t *runs = find_runs(worker, claim, ending);
     if (runs == NULL) {
         return NULL;
@@ -133,89 +125,27 @@ static char *make_order(struct worker *worker, const struct claim *claim, struct
     json_t *input = json_object_get(claim->task, "input"),
            *skip = json_object_get(claim->task, "skip");
     json_t *order = json_pack(
-        "{s:O, s:i, s:I, s:s, s:O*, s:O*, s:O*, s:o, s:s, s:s, s:s, s:s*, s:s*, s:s*, s:s*}", "job",
-        claim->spec, "phase", (int)claim->name.phase, "number", (json_int_t)claim->name.number,
-        "attempt", claim->attempt, "input", input, "skip", skip, "careful",
-        json_object_get(claim->task, "careful"), "runs", runs, "worker", worker->name, "folder",
-        folder, "controllers", options->controllers, "cluster", options->cluster, "tls_ca",
-        options->tls_ca_file, "tls_cert", options->tls_certificate_file, "tls_key",
-        options->tls_key_file);
+        "{s:O, s:i, s:I, s:s, s:O*, s:O*, s:O*, s:o, s:s, s:s}", "job", claim->spec, "phase",
+        (int)claim->name.phase, "number", (json_int_t)claim->name.number, "attempt", claim->attempt,
+        "input", input, "skip", skip, "careful", json_object_get(claim->task, "careful"), "runs",
+        runs, "worker", worker->name, "folder", folder);
     if (claim->snapshot != NULL && claim->name.phase == JOB_MAP) {
         (void)json_object_set(order, "snapshot", claim->snapshot);
     }
-    char *text = json_dumps(order, JSON_COMPACT);
-    json_decref(order);
-    return text;
+    return order;
 }
 
 /* ---- the process ---- */
 
-static bool make_page(struct process *process, const char *order)
-{
-    process->page_size = sizeof(struct task_page) + strlen(order);
-    process->page_fd = memfd_create("shardkv-task", MFD_CLOEXEC);
-    if (process->page_fd < 0 || ftruncate(process->page_fd, (off_t)process->page_size) != 0) {
-        return false;
-    }
-    void *page =
-        mmap(NULL, process->page_size, PROT_READ | PROT_WRITE, MAP_SHARED, process->page_fd, 0);
-    if (page == MAP_FAILED) {
-        return false;
-    }
-    process->page = page;
-    memcpy((uint8_t *)page + sizeof(struct task_page), order, strlen(order));
-    return true;
-}
-
-/* Between fork and exec nothing may be called that could wait for another thread of the parent. */
-static _Noreturn void become_task(const struct process *process, int said_fd, char *fd_text,
-                                  pid_t parent)
-{
-    char name[] = "shardkv-task";
-    char *const words[] = {name, fd_text, NULL};
-    sigset_t none;
-    (void)setpgid(0, 0); /* so that all of it can be killed */
-    (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-    (void)sigemptyset(&none);
-    (void)sigprocmask(SIG_SETMASK, &none, NULL);
-    if (getppid() == parent && dup2(said_fd, STDOUT_FILENO) >= 0 &&
-        dup2(said_fd, STDERR_FILENO) >= 0 && fcntl(process->page_fd, F_SETFD, 0) == 0) {
-        (void)execv("/proc/self/exe", words);
-    }
-    _exit(127);
-}
-
-static bool start(struct process *process, const char *order, uint64_t valid_until_ns)
-{
-    int said[2];
-    char fd_text[16];
-    if (!make_page(process, order) || pipe2(said, O_CLOEXEC | O_NONBLOCK) != 0) {
-        return false;
-    }
-    atomic_store(&process->page->valid_until_ns, valid_until_ns);
-    (void)snprintf(fd_text, sizeof(fd_text), "%d", process->page_fd);
-    (void)fcntl(said[1], F_SETFL, 0); /* who writes may wait */
-    pid_t parent = getpid();
-    process->pid = fork();
-    if (process->pid == 0) {
-        become_task(process, said[1], fd_text, parent);
-    }
-    (void)close(said[1]);
-    process->said_fd = said[0];
-    if (process->pid < 0) {
-        return false;
-    }
-    (void)setpgid(process->pid, process->pid); /* whoever of the two is first */
-    return true;
-}
-
 /* Keeps the end. True: it has said something. */
-static bool listen_to(struct process *process, struct buf *said)
+static bool listen_to(struct launch *launch, struct buf *said)
 {
     char text[4096];
     ssize_t size;
     bool heard = false;
-    while ((size = read(process->said_fd, text, sizeof(text))) > 0) {
+    enum { READS_MAX = 256 }; /* endless output must not delay the permission checks */
+    for (int i = 0; i < READS_MAX && (size = read(launch->output_fd, text, sizeof(text))) > 0;
+         i++) {
         heard = true;
         buf_append(said, text, (size_t)size);
         if (said->size > 2 * SAID_BYTES_MAX) {
@@ -256,6 +186,35 @@ static bool hangs(struct patience *patience, const struct task_page *page, bool 
 
 /* ---- the claim ---- */
 
+/* False: the submitter lacks a permission, and the claim is lost; or the cluster does not answer. */
+static bool is_permitted(struct worker *worker, struct claim *claim)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = job_check_permissions(worker->client, claim->job, claim->spec,
+                                     json_object_get(claim->task, "input"), why);
+    if (code == SKV_DENIED) {
+        log_event(LOG_WARN, "job.denied", "job=%s", claim->job);
+        (void)job_end(worker->client, claim->job, "failed", why);
+        claim->lost = true;
+    }
+    return code == SKV_OK;
+}
+
+/* Waits through a failover, so that finished work is not discarded. */
+static bool is_still_permitted(struct worker *worker, struct claim *claim)
+{
+    enum { TRIES = 12 };
+    for (int i = 0; i < TRIES && !claim->lost; i++) {
+        if (is_permitted(worker, claim)) {
+            return true;
+        }
+        if (atomic_load(&worker->stopping)) {
+            break;
+        }
+    }
+    return false;
+}
+
 struct renewal {
     struct claim *claim;
     double share;
@@ -294,6 +253,9 @@ static bool keep_claim(struct worker *worker, struct claim *claim, struct task_p
     if (now_ns - claim->renewed_ns < JOB_RENEW_MS * NS_PER_MS) {
         return true;
     }
+    if (!is_permitted(worker, claim)) {
+        return !claim->lost;
+    }
     uint64_t total = atomic_load(&page->total), at = atomic_load(&page->at);
     struct renewal renewal = {claim, at < total ? (double)at / (double)total : total > 0};
     int code = job_change_task(worker->client, &claim->name, renew, &renewal, NULL);
@@ -331,18 +293,19 @@ static void judge(struct ending *ending, int status)
 }
 
 /* It stays a zombie, so that its number is not given to another one. */
-static bool has_ended(const struct process *process)
+static bool has_ended(const struct task_process *process)
 {
     siginfo_t info = {0};
     return waitid(P_PID, (id_t)process->pid, &info, WEXITED | WNOHANG | WNOWAIT) != 0 ||
            info.si_pid != 0;
 }
 
-static int wait_for_end(struct worker *worker, struct claim *claim, struct process *process,
+static int wait_for_end(struct worker *worker, struct claim *claim, struct launch *launch,
                         struct ending *ending)
 {
-    int status = 0, pause_ms = LOOK_MS;
-    struct pollfd polled = {.fd = process->said_fd, .events = POLLIN};
+    const struct task_process *process = &launch->task;
+    int pause_ms = LOOK_MS;
+    struct pollfd polled = {.fd = launch->output_fd, .events = POLLIN};
     struct patience patience = patience_of(claim);
     while (!has_ended(process)) {
         if (atomic_load(&worker->stopping) || !keep_claim(worker, claim, process->page)) {
@@ -350,7 +313,7 @@ static int wait_for_end(struct worker *worker, struct claim *claim, struct proce
             break;
         }
         (void)poll(&polled, 1, pause_ms);
-        ending->hung = hangs(&patience, process->page, listen_to(process, &ending->said));
+        ending->hung = hangs(&patience, process->page, listen_to(launch, &ending->said));
         if (ending->hung) {
             break;
         }
@@ -360,39 +323,33 @@ static int wait_for_end(struct worker *worker, struct claim *claim, struct proce
         }
         pause_ms = pause_ms < LOOK_MS / 2 ? 2 * pause_ms : LOOK_MS;
     }
-    /* All of it, also what user code has left running: the group's number is still ours. */
-    (void)kill(-process->pid, SIGKILL);
-    (void)waitpid(process->pid, &status, 0);
-    (void)listen_to(process, &ending->said);
+    int status = launch_stop(launch, ending->page);
+    (void)listen_to(launch, &ending->said);
     return status;
 }
 
 void slot_run_process(struct worker *worker, struct claim *claim, struct ending *ending)
 {
-    struct process process = {.said_fd = -1, .page_fd = -1};
+    struct launch launch;
     *ending = (struct ending){.page = mem_calloc(1, sizeof(struct task_page))};
-    char *order = make_order(worker, claim, ending);
+    json_t *order = is_permitted(worker, claim) ? make_order(worker, claim, ending) : NULL;
     if (order == NULL) {
         /* Unless there is an error, the cluster is away: the task is given back, or taken. */
         ending->stopped = ending->error[0] == '\0';
-    } else if (!start(&process, order, claim->taken_ns + VALID_MS * NS_PER_MS)) {
+        return;
+    }
+    if (launch_start(&launch, worker, claim, order)) {
+        atomic_store(&launch.task.page->valid_until_ns, claim->taken_ns + VALID_MS * NS_PER_MS);
+        judge(ending, wait_for_end(worker, claim, &launch, ending));
+        /* Results and logs may contain input rows. A commit that has finished must count. */
+        if (claim->name.phase != JOB_COMMIT && !is_still_permitted(worker, claim)) {
+            ending->done = ending->page->snapshot_lost = false;
+            ending->stopped = true;
+        }
+    } else {
         (void)snprintf(ending->error, sizeof(ending->error),
                        "the worker cannot start a process: %s", strerror(errno));
-    } else {
-        int status = wait_for_end(worker, claim, &process, ending);
-        memcpy(ending->page, process.page, sizeof(*ending->page));
-        ending->page->error[TASK_TEXT_BYTES - 1] = '\0';
-        ending->page->lost[TASK_WORKER_BYTES - 1] = '\0';
-        judge(ending, status);
     }
-    if (process.page != NULL) {
-        (void)munmap(process.page, process.page_size);
-    }
-    if (process.page_fd >= 0) {
-        (void)close(process.page_fd);
-    }
-    if (process.said_fd >= 0) {
-        (void)close(process.said_fd);
-    }
-    free(order);
+    launch_deinit(&launch);
+    json_decref(order);
 }

@@ -6,6 +6,7 @@
 #include "base/threads/queue.h"
 #include "base/threads/thread.h"
 #include "mapreduce/runs.h"
+#include "mapreduce/worker/ticket.h"
 #include "rpc/rpc.h"
 
 #include <errno.h>
@@ -73,11 +74,11 @@ static int read_part(const struct share *share, struct bytes request, struct buf
         return ERR_PROTOCOL;
     }
     memcpy(name, bytes.data, name_size);
-    if (!is_name(name)) {
+    if (!ticket_redeem(name) || !is_name(name)) {
         return ERR_INVALID;
     }
     (void)snprintf(path, sizeof(path), "%s/%s", share->folder, name);
-    int fd = open(path, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
+    int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) {
         return errno == ENOENT ? ERR_NOT_FOUND : ERR_IO;
     }

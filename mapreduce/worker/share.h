@@ -1,5 +1,5 @@
 /* Sorted runs (mapreduce/runs.h) from worker to worker, over gRPC. A worker gives parts of the runs that lie in its own
- * folder (mapreduce/folder.h) to whoever runs a reduce task:
+ * folder (mapreduce/folder.h) to callers that name them with their ticket (ticket.h):
  *
  *   /shardkv.worker.v1.Runs/Read
  *     request   u8 SHARE_VERSION, u32 part, u64 from, u32 size, then the name, JOB/RUN

@@ -34,7 +34,7 @@ static json_t *make_text(struct buf *said)
 static void write_log(struct worker *worker, struct claim *claim, struct ending *ending,
                       const char *error, const char *row)
 {
-    char key[JOB_KEY_BYTES], whole[JOB_KEY_BYTES + 32];
+    char key[JOB_KEY_BYTES], whole[JOB_KEY_BYTES + sizeof(claim->attempt)];
     json_t *entry =
         json_pack("{s:s, s:i, s:s, s:I, s:s, s:s*, s:s*, s:o}", "job", claim->job, "phase_number",
                   (int)claim->name.phase, "phase", job_phase_name(claim->name.phase), "task",
@@ -79,6 +79,7 @@ static json_t *make_result(const struct worker *worker, const struct claim *clai
         json_t *task = json_copy(claim->task);
         (void)json_object_del(task, "runners");
         (void)json_object_set_new(result, "task", task);
+        (void)json_object_set_new(result, "attempt", json_string(claim->ticket));
         (void)json_object_set_new(result, "address", json_string(worker->address));
     }
     return result;

@@ -14,7 +14,9 @@
 #include "client/shardkv.h"
 #include "mapreduce/folder.h"
 #include "mapreduce/job.h"
+#include "mapreduce/worker/sandbox.h"
 #include "mapreduce/worker/task.h"
+#include "mapreduce/worker/ticket.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <sys/types.h>
@@ -32,6 +34,8 @@ struct seen_beat {
 struct worker {
     struct skv_client *client;
     struct skv_options options; /* tasks that need the cluster open it themselves */
+    const char *token_file;
+    const struct sandbox_options *sandbox; /* NULL: user code is not confined */
     char name[TASK_WORKER_BYTES];
     const char *address;            /* where other workers fetch runs of ours */
     char folder[FOLDER_PATH_BYTES]; /* in which these lie, below one for each job */
@@ -50,7 +54,7 @@ struct claim {
     json_t *spec;
     json_t *task;     /* as it was when it was taken */
     json_t *snapshot; /* the job's snapshot row at name.snapshot_version; NULL: it has none */
-    char attempt[24];
+    char attempt[TICKET_DIGITS + 1], ticket[TICKET_DIGITS + 1];
     uint64_t start_ns, renewed_ns;
     uint64_t taken_ns; /* task_now_ns() before it was taken */
     bool lost;
@@ -80,7 +84,8 @@ struct ending {
     struct buf said; /* the end of what it wrote to standard error */
 };
 /* Runs the task's process to its end, and renews the claim meanwhile. User code that does nothing for as long as the
- * job allows is ended. */
+ * job allows is ended. The submitter's permissions are checked before, at each renewal, and afterwards; if one is
+ * missing, the job fails and the claim is lost. */
 void slot_run_process(struct worker *worker, struct claim *claim, struct ending *ending);
 
 #endif

@@ -4,14 +4,19 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "mapreduce/groups.h"
+#include "mapreduce/job_snapshot.h"
+#include "mapreduce/worker/broker.h"
+#include "mapreduce/worker/sandbox.h"
 
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -135,7 +140,9 @@ struct skv_client *task_cluster(struct task *task)
         .tls_key_file = text_of(task->order, "tls_key"),
     };
     char why[SKV_ERROR_TEXT_BYTES];
-    if (skv_open(&options, &task->cluster, why, sizeof(why)) != SKV_OK) {
+    const struct skv_login login = {.size = sizeof(login),
+                                    .token_file = text_of(task->order, "token_file")};
+    if (skv_open_login(&options, &login, &task->cluster, why, sizeof(why)) != SKV_OK) {
         task_fail(task, "cannot reach the cluster: %s", why);
     }
     return task->cluster;
@@ -158,7 +165,6 @@ static void load_object(struct task *task, const char *path)
 
 static void take_order(struct task *task, const json_t *order)
 {
-    static char path[64];
     const json_t *skip = json_object_get(order, "skip");
     task->order = order;
     task->job = json_object_get(order, "job");
@@ -177,9 +183,46 @@ static void take_order(struct task *task, const json_t *order)
     for (size_t i = 0; i < task->skip_count; i++) {
         task->skip[i] = (uint64_t)json_integer_value(json_array_get(skip, i));
     }
-    if (task->phase == JOB_COMMIT) {
+}
+
+void task_protect_credentials(const char *key_file, const char *token_file)
+{
+    if (key_file == NULL) {
         return;
     }
+    (void)prctl(PR_SET_DUMPABLE, 0); /* user code could read a core file */
+    if (token_file != NULL || getenv("SHARDKV_TOKEN") != NULL) {
+        job_snapshot_ignore_addresses();
+    }
+}
+
+/* -1: the order has none. Programs do not inherit it. */
+static int take_descriptor(const struct task *task, const char *name)
+{
+    const json_t *number = json_object_get(task->order, name);
+    int fd = number != NULL ? (int)json_integer_value(number) : -1;
+    if (fd >= 0) {
+        (void)fcntl(fd, F_SETFD, FD_CLOEXEC);
+    }
+    return fd;
+}
+
+static void isolate(struct task *task)
+{
+    const char *tmpdir = text_of(task->order, "tmpdir");
+    int ruleset = take_descriptor(task, "ruleset_fd");
+    task->broker = take_descriptor(task, "broker_fd");
+    if (tmpdir != NULL) {
+        (void)setenv("TMPDIR", tmpdir, 1);
+    }
+    if (ruleset >= 0 && !sandbox_enter(ruleset)) {
+        task_fail(task, "cannot enter the sandbox: %s", strerror(errno));
+    }
+}
+
+static void load_program(struct task *task)
+{
+    static char path[64];
     /* Open as long as the process lives; a script's interpreter opens it by this name, too. */
     (void)snprintf(path, sizeof(path), "/proc/self/fd/%d", task_open_file(task, "program", true));
     if (json_is_true(json_object_get(task->job, "object"))) {
@@ -207,7 +250,17 @@ int task_main(int page_fd)
         return 2;
     }
     (void)close(page_fd);
+    task_protect_credentials(text_of(order, "tls_key"), text_of(order, "token_file"));
     take_order(&task, order);
+    isolate(&task);
+    int served = take_descriptor(&task, "task_fd");
+    if (served >= 0) {
+        broker_serve(&task, served);
+        _exit(0);
+    }
+    if (task.phase != JOB_COMMIT) {
+        load_program(&task);
+    }
     switch (task.phase) {
     case JOB_MAP:
         task_map(&task);

@@ -7,7 +7,10 @@
  *            "runs": [files that commit puts in place], or for reduce [{"name", "worker", "address"}],
  *            "snapshot": the row of mapreduce/job_snapshot.h, if the job has one,
  *            "worker": our own name, "folder": where it has this job's runs,
- *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key"}
+ *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key", "token_file", "tmpdir"}
+ *
+ * A task process with a broker (broker.h) gets "broker_fd" and "ruleset_fd" (sandbox.h) instead of the credentials.
+ * The broker gets "task_fd".
  *
  * Files of a job. Sorted runs (mapreduce/runs.h) stay with the worker that made them, and others fetch from there
  * (mapreduce/worker/share.h):
@@ -83,10 +86,14 @@ struct task {
     uint64_t *skip;
     size_t skip_count;
     struct skv_client *cluster; /* task_cluster */
+    int broker;                 /* the socket to its broker; -1: it reaches the cluster itself */
 };
 
 /* Monotonic, and goes on while the machine is suspended, as other machines do. */
 uint64_t task_now_ns(void);
+
+/* For a process that uses the worker's credentials, before it starts threads. The paths may be NULL. */
+void task_protect_credentials(const char *key_file, const char *token_file);
 
 /* The process's main(): `page_fd` is the shared memory. */
 int task_main(int page_fd);
@@ -123,6 +130,8 @@ const char *task_file_name(const struct task *task, const char *kind, char out[T
 FILE *task_create_file(struct task *task, const char *name);
 /* All workers see it when this returns, and will after a crash of any of them. takes `file`. */
 void task_keep_file(struct task *task, const char *name, FILE *file);
+/* Also true for a job with a work folder if it has an owner, because others could change a file. */
+bool task_program_is_in_cluster(const struct task *task);
 /* To read, and to run when `runs`. */
 int task_open_file(struct task *task, const char *name, bool runs);
 /* To write and read; it is gone with the process. */
@@ -134,6 +143,8 @@ FILE *task_create_run(struct task *task, const char *name);
 void task_keep_run(struct task *task, const char *name, FILE *file); /* takes `file` */
 /* Ends the task; the map tasks of the worker that `run` is of, in "runs", have to run again. */
 _Noreturn void task_lose_runs(struct task *task, const json_t *run, const char *why);
+
+bool task_run_is_remote(const struct task *task, const json_t *run);
 
 /* Opens runs, wherever they are. */
 struct fetcher;

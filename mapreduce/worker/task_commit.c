@@ -78,22 +78,28 @@ static void link_parts(struct task *task, const char *folder)
     sync_folder(task, folder);
 }
 
+/* The submitter has created the work folder, so it may create the output next to it. Their parent is
+ * resolved once, or a symbolic link that changes meanwhile could redirect the output. */
 static void commit_files(struct task *task, const char *output)
 {
     char folder[TASK_PATH_BYTES], parent[TASK_PATH_BYTES];
+    const char *name = strrchr(output, '/') + 1;
+    (void)snprintf(parent, sizeof(parent), "%.*s", (int)(name - output), output);
+    if (chdir(parent) != 0) {
+        task_fail(task, "cannot open %s: %s", parent, strerror(errno));
+    }
+    task->work += name - output; /* job_work_is_valid */
     (void)snprintf(folder, sizeof(folder), "%s/commit-%s", task->work, task->attempt);
-    if (!is_in_place(task, output)) {
+    if (!is_in_place(task, name)) {
         if (mkdir(folder, 0777) != 0) {
-            task_fail(task, "cannot make %s: %s", folder, strerror(errno));
+            task_fail(task, "cannot make %s%s: %s", parent, folder, strerror(errno));
         }
         link_parts(task, folder);
-        if (rename(folder, output) != 0 && !is_in_place(task, output)) {
+        if (rename(folder, name) != 0 && !is_in_place(task, name)) {
             task_fail(task, "cannot give the output its name, %s: %s", output, strerror(errno));
         }
     }
-    (void)snprintf(parent, sizeof(parent), "%s", output);
-    *strrchr(parent, '/') = '\0';
-    sync_folder(task, parent[0] != '\0' ? parent : "/");
+    sync_folder(task, ".");
 }
 
 /* ---- rows ---- */
@@ -148,6 +154,9 @@ static void batch_add(struct batch *batch, struct bytes prefix, struct bytes key
     if (name.size == 0 || name.size > SKV_KEY_BYTES_MAX) {
         task_fail(batch->task, "with its prefix a key has %zu bytes; it may have 1 to 4096",
                   name.size);
+    }
+    if (bytes_has_prefix(buf_view(&name), bytes_of_string(JOB_OWN_PREFIX))) {
+        task_fail(batch->task, "an output key has the reserved prefix " JOB_OWN_PREFIX);
     }
     batch->commands[batch->count++] = (struct skv_command){.op = SKV_PUT,
                                                            .key = name.data,

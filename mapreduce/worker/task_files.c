@@ -3,6 +3,7 @@
 #include "mapreduce/worker/task.h"
 
 #include "mapreduce/files.h"
+#include "mapreduce/worker/broker.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -41,7 +42,8 @@ FILE *task_create_file(struct task *task, const char *name)
         (void)snprintf(path, sizeof(path), "%s/%s", task->work, name);
         file = fopen(path, "wxe");
     } else {
-        file = fdopen(task_unnamed_file(task), "w+e");
+        file =
+            fdopen(task->broker >= 0 ? broker_receive_file(task) : task_unnamed_file(task), "w+e");
     }
     if (file == NULL) {
         task_fail(task, "cannot write %s: %s", name, strerror(errno));
@@ -57,6 +59,8 @@ void task_keep_file(struct task *task, const char *name, FILE *file)
     bool failed = ferror(file) || fflush(file) != 0;
     if (!failed && task->work != NULL) {
         failed = fsync(fileno(file)) != 0;
+    } else if (!failed && task->broker >= 0) {
+        broker_store_output(task);
     } else if (!failed) {
         code = files_put(task_cluster(task), json_string_value(json_object_get(task->job, "id")),
                          name, fileno(file));
@@ -71,12 +75,21 @@ void task_keep_file(struct task *task, const char *name, FILE *file)
     }
 }
 
+bool task_program_is_in_cluster(const struct task *task)
+{
+    return task->work == NULL || json_object_get(task->job, "user") != NULL;
+}
+
 int task_open_file(struct task *task, const char *name, bool runs)
 {
     char path[TASK_PATH_BYTES];
     int from = -1, flags = O_RDONLY | (runs ? 0 : O_CLOEXEC);
-    if (task->work != NULL) {
+    if (runs ? !task_program_is_in_cluster(task) : task->work != NULL) {
         (void)snprintf(path, sizeof(path), "%s/%s", task->work, name);
+        flags |= O_NOFOLLOW | O_NONBLOCK; /* user code can write to the folder */
+    } else if (task->broker >= 0) {
+        from = broker_receive_file(task);
+        (void)snprintf(path, sizeof(path), "/proc/self/fd/%d", from);
     } else {
         /* In memory, as programs cannot be run from every disk. */
         from = runs ? memfd_create(name, MFD_CLOEXEC) : task_unnamed_file(task);

@@ -6,7 +6,9 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "mapreduce/runs.h"
+#include "mapreduce/worker/broker.h"
 #include "mapreduce/worker/share.h"
+#include "mapreduce/worker/ticket.h"
 #include "rpc/rpc.h"
 
 #include <errno.h>
@@ -49,7 +51,8 @@ void task_lose_runs(struct task *task, const json_t *run, const char *why)
 {
     const char *worker = text_of(run, "worker");
     (void)snprintf(task->page->lost, sizeof(task->page->lost), "%s", worker != NULL ? worker : "");
-    task_fail(task, "%s of %s cannot be read: %s", text_of(run, "name"), task->page->lost, why);
+    task_fail(task, "%.12s of %s cannot be read: %s", text_of(run, "name") /* without the ticket */,
+              task->page->lost, why);
 }
 
 /* ---- those of other workers ---- */
@@ -189,16 +192,22 @@ static int fetch(struct fetcher *fetcher, const json_t *run)
     return fd;
 }
 
+bool task_run_is_remote(const struct task *task, const json_t *run)
+{
+    return strcmp(text_of(run, "worker"), text_of(task->order, "worker")) != 0;
+}
+
 int fetcher_open(struct fetcher *fetcher, const json_t *run, uint32_t *part)
 {
     struct task *task = fetcher->task;
     char path[PATH_BYTES];
-    if (strcmp(text_of(run, "worker"), text_of(task->order, "worker")) != 0) {
+    if (task_run_is_remote(task, run)) {
         *part = 0;
-        return fetch(fetcher, run);
+        return task->broker >= 0 ? broker_receive_file(task) : fetch(fetcher, run);
     }
     (void)snprintf(path, sizeof(path), "%s/%s", text_of(task->order, "folder"),
                    text_of(run, "name"));
+    (void)ticket_redeem(path);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         task_lose_runs(task, run, strerror(errno));

@@ -7,6 +7,7 @@
 #include "mapreduce/worker/slot.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +18,8 @@ enum { EXIT_USAGE = 2, EXIT_UNREACHABLE = 6, RENEW_EVERY_S = 60 };
 
 struct settings {
     const char *controllers, *cluster, *tls_ca, *tls_certificate, *tls_key, *log_level;
-    const char *address, *folder;
+    const char *address, *folder, *token_file, *hidden, *writable;
+    bool sandbox;
     uint64_t slots;
 };
 
@@ -75,7 +77,9 @@ static int open_folder(const struct settings *settings, struct worker *worker, s
                                           .tls = {.ca = settings->tls_ca,
                                                   .certificate = settings->tls_certificate,
                                                   .key = settings->tls_key}};
-    if (folder_create(find_parent(settings), worker->folder) != 0) {
+    char parent[PATH_MAX]; /* absolute, because user code may change its directory */
+    if (realpath(find_parent(settings), parent) == NULL ||
+        folder_create(parent, worker->folder) != 0) {
         fprintf(stderr, "shardkv-worker: cannot write to %s: %s; --dir names another folder\n",
                 find_parent(settings), strerror(errno));
         return EXIT_USAGE;
@@ -89,6 +93,48 @@ static int open_folder(const struct settings *settings, struct worker *worker, s
     return 0;
 }
 
+/* A misspelled path would leave the intended one unprotected. */
+static bool check_paths(const char *flag, const char *list)
+{
+    char *copy = mem_strdup(list != NULL ? list : ""), *rest = NULL;
+    char *path = strtok_r(copy, ",", &rest);
+    while (path != NULL && access(path, F_OK) == 0) {
+        path = strtok_r(NULL, ",", &rest);
+    }
+    bool valid = path == NULL;
+    if (!valid) {
+        fprintf(stderr, "shardkv-worker: %s: %s: %s\n", flag, path, strerror(errno));
+    }
+    free(copy);
+    return valid;
+}
+
+static bool uses_sandbox(const struct settings *settings)
+{
+    return settings->sandbox && settings->tls_key != NULL;
+}
+
+static bool check_sandbox(const struct settings *settings)
+{
+    if (uses_sandbox(settings) && !sandbox_is_available()) {
+        fprintf(stderr,
+                "shardkv-worker: cannot keep the TLS key from job programs: the sandbox is "
+                "unavailable (%s). Use Linux 5.13 or later with Landlock and seccomp, or pass "
+                "--no-sandbox if you trust all submitters with this worker's credentials\n",
+                strerror(errno));
+        return false;
+    }
+    if (!uses_sandbox(settings) && (settings->hidden != NULL || settings->writable != NULL)) {
+        fprintf(stderr, "shardkv-worker: --hide and --writable require TLS and the sandbox\n");
+        return false;
+    }
+    if (!settings->sandbox && settings->tls_key != NULL) {
+        log_event(LOG_WARN, "worker.no_sandbox", "text=\"job programs can read %s\"",
+                  settings->tls_key);
+    }
+    return check_paths("--hide", settings->hidden) && check_paths("--writable", settings->writable);
+}
+
 static int start(const struct settings *settings)
 {
     struct share *share = NULL;
@@ -100,11 +146,21 @@ static int start(const struct settings *settings)
                                            .tls_ca_file = settings->tls_ca,
                                            .tls_certificate_file = settings->tls_certificate,
                                            .tls_key_file = settings->tls_key};
+    const struct skv_login login = {.size = sizeof(login), .token_file = settings->token_file};
+    const struct sandbox_options sandbox = {
+        .credentials = {settings->tls_key, settings->tls_certificate, settings->token_file},
+        .ca_file = settings->tls_ca,
+        .worker_directory = worker->folder,
+        .hidden = settings->hidden,
+        .writable = settings->writable};
+    worker->sandbox = uses_sandbox(settings) ? &sandbox : NULL;
+    worker->token_file = settings->token_file;
+    task_protect_credentials(settings->tls_key, settings->token_file);
     (void)pthread_mutex_init(&worker->mutex, NULL);
     (void)pthread_cond_init(&worker->work_changed, NULL);
     (void)gethostname(host, sizeof(host) - 1);
     (void)snprintf(worker->name, sizeof(worker->name), "%s:%d", host, (int)getpid());
-    int code = skv_open(&worker->options, &worker->client, why, sizeof(why));
+    int code = skv_open_login(&worker->options, &login, &worker->client, why, sizeof(why));
     if (code != SKV_OK) {
         fprintf(stderr, "shardkv-worker: %s\n", why);
         free(worker);
@@ -139,14 +195,15 @@ static const char details[] =
     "in --dir, and others fetch it over gRPC.\n"
     "\n"
     "SIGTERM gives the tasks back at once, and ends it.\n"
-    "Exit codes: 0 stopped, 2 the command line is wrong, 6 the cluster cannot be reached.";
+    "Exit codes: 0 stopped, 2 the command line is wrong or the sandbox is unavailable,\n"
+    "6 the cluster cannot be reached.";
 
 int main(int argc, char **argv)
 {
     if (argc == 2 && strcmp(argv[0], "shardkv-task") == 0) {
         return task_main(atoi(argv[1]));
     }
-    struct settings settings = {.slots = 2, .log_level = "info"};
+    struct settings settings = {.slots = 2, .sandbox = true, .log_level = "info"};
     const struct flag rows[] = {
         {"controllers", FLAG_STRING, &settings.controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
          "ADDR,...", "Addresses of the controllers, host:port."},
@@ -165,6 +222,14 @@ int main(int argc, char **argv)
          "FILE", "PEM file of this worker's certificate."},
         {"tls-key", FLAG_STRING, &settings.tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
          "PEM file of its key."},
+        {"token-file", FLAG_STRING, &settings.token_file, 0, 0, false, NULL, "FILE",
+         "File with the token of the worker's user; or set SHARDKV_TOKEN."},
+        {"sandbox", FLAG_BOOL, &settings.sandbox, 0, 0, false, NULL, NULL,
+         "With TLS: confine job programs. With --no-sandbox they can read the worker's key."},
+        {"hide", FLAG_STRING, &settings.hidden, 0, 0, false, NULL, "PATH,...",
+         "More files and directories that the sandbox hides from jobs."},
+        {"writable", FLAG_STRING, &settings.writable, 0, 0, false, NULL, "PATH,...",
+         "Where the sandbox lets jobs write, instead of the shared temporary directories."},
         {"log-level", FLAG_STRING, &settings.log_level, 0, 0, false, NULL, "LEVEL",
          "One of debug, info, warn, error."},
     };
@@ -204,5 +269,5 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_set_level(level);
-    return start(&settings);
+    return check_sandbox(&settings) ? start(&settings) : EXIT_USAGE;
 }

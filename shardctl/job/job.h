@@ -2,8 +2,8 @@
 #ifndef MAPREDUCE_CTL_JOB_H
 #define MAPREDUCE_CTL_JOB_H
 
-#include "shardctl/ctl.h"
 #include "mapreduce/job.h"
+#include "shardctl/ctl.h"
 
 struct job_flags {
     const char *input, *output, *format, *work;
@@ -15,6 +15,9 @@ struct job_flags {
 /* Submits the job and, if asked, waits for its end. */
 int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
             const char *program);
+/* With TLS, appends the submitter's owner tag to `id`, and sets "id" and "user" in `job`. Returns an exit code.
+ * (job_owner.c) */
+int job_set_owner(struct ctl *ctl, struct skv_client *client, char id[JOB_ID_BYTES], json_t *job);
 /* The map tasks of the input: an array of {"input": ...}. gives *out; otherwise the exit code, said already.
  * (job_input.c) */
 int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,

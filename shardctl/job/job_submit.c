@@ -3,6 +3,7 @@
 
 #include "base/rng.h"
 #include "mapreduce/files.h"
+#include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
@@ -208,6 +209,19 @@ static int check_rivals(struct ctl *ctl, struct skv_client *client, const json_t
 
 /* ---- where it will be ---- */
 
+/* With authorization, output rows are staged in the cluster, where other users' programs cannot
+ * read or change them. A query for an empty user name succeeds only without authorization. */
+static bool may_stage_in_files(struct skv_client *client, const char *id)
+{
+    if (strlen(id) < JOB_OWNED_ID_BYTES ||
+        job_query_permission(client, id, "", JOB_ACTION_RUN, "") == SKV_OK) {
+        return true;
+    }
+    fprintf(stderr,
+            "warning: --work is ignored with authorization; the output is staged in the cluster\n");
+    return false;
+}
+
 /* Where the output will be, and the folder, if any, for all that comes before it. */
 static int find_output(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
                        const char *id, json_t *job)
@@ -219,7 +233,7 @@ static int find_output(struct ctl *ctl, struct skv_client *client, const struct 
         code = check_prefix(ctl, client, prefix);
         if (code == CTL_DONE && flags->work != NULL && realpath(flags->work, path) == NULL) {
             code = ctl_usage(ctl, "--work=%s: %s", flags->work, strerror(errno));
-        } else if (flags->work != NULL) {
+        } else if (code == CTL_DONE && flags->work != NULL && may_stage_in_files(client, id)) {
             (void)snprintf(work, sizeof(work), "%s/.shardkv-job.%s", path, id);
         }
         (void)json_object_set_new(job, "output_prefix", json_string(prefix));
@@ -296,12 +310,16 @@ static int upload_program(struct ctl *ctl, struct skv_client *client, const char
                : job_fail_code(ctl, code, "storing the program");
 }
 
-/* Puts the program where workers find it. */
+/* Puts the program where workers find it. For a job with an owner, only workers of version 0.2 use
+ * the copy in the work folder. */
 static int give_program(struct ctl *ctl, struct skv_client *client, const char *path,
-                        const char *id, const char *work)
+                        const char *id, const json_t *job)
 {
-    if (work == NULL) {
-        return upload_program(ctl, client, path, id);
+    const char *work = json_string_value(json_object_get(job, "work"));
+    bool uploads = work == NULL || json_object_get(job, "user") != NULL;
+    int code = uploads ? upload_program(ctl, client, path, id) : CTL_DONE;
+    if (work == NULL || code != CTL_DONE) {
+        return code;
     }
     if (mkdir(work, 0777) != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot make %s: %s", work, strerror(errno));
@@ -343,13 +361,18 @@ static int add_tasks(struct skv_client *client, const char *id, const json_t *jo
 static int submit(struct ctl *ctl, struct skv_client *client, const char *path, const char *id,
                   const json_t *job, json_t *maps)
 {
-    int code = job_create(client, id, job);
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = job_check_permissions(client, id, job, NULL, why);
+    if (code == SKV_DENIED) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
+    }
+    code = code == SKV_OK ? job_create(client, id, job) : code;
     if (code != SKV_OK) {
         return job_fail_code(ctl, code, "submitting the job");
     }
     code = check_rivals(ctl, client, job);
     if (code == CTL_DONE) {
-        code = give_program(ctl, client, path, id, json_string_value(json_object_get(job, "work")));
+        code = give_program(ctl, client, path, id, job);
     }
     if (code == CTL_DONE) {
         bool reads_rows = json_is_true(json_object_get(job, "snapshot"));
@@ -394,13 +417,16 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
     if (code == CTL_DONE) {
         make_id(ctl, id);
         job = describe(ctl, flags, program, path, id);
-        code = job != NULL ? find_output(ctl, client, flags, id, job)
+        code = job != NULL ? job_set_owner(ctl, client, id, job)
                            : ctl_usage(ctl, "the program's name is not UTF-8");
     }
+    code = code == CTL_DONE ? find_output(ctl, client, flags, id, job) : code;
     if (code == CTL_DONE) {
         (void)json_object_set_new(job, "maps", json_integer((json_int_t)json_array_size(maps)));
         if (job_prefix_of(flags->input) != NULL) {
             (void)json_object_set_new(job, "snapshot", json_true());
+            (void)json_object_set_new(job, "input_prefix",
+                                      json_string(job_prefix_of(flags->input)));
         }
         code = submit(ctl, client, path, id, job, maps);
     }

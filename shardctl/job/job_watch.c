@@ -130,6 +130,7 @@ static json_t *state_json(const char *id, const struct job_state *state)
     json_t *out =
         json_pack("{s:s, s:O, s:s, s:b}", "id", id, "name", json_object_get(state->job, "name"),
                   "state", state->phase, "ended", state->ended);
+    (void)json_object_set(out, "user", json_object_get(state->job, "user"));
     (void)json_object_update_missing(out, state->totals);
     return out;
 }
@@ -165,6 +166,10 @@ static int list_jobs(struct ctl *ctl, struct skv_client *client)
         struct job_state state;
         char progress[160];
         code = get_state(client, ids.ids[i], &state);
+        if (code == SKV_DENIED) { /* another user's job */
+            code = SKV_OK;
+            continue;
+        }
         if (code != SKV_OK) {
             break;
         }
@@ -315,6 +320,8 @@ int job_wait(struct ctl *ctl, struct skv_client *client, const char *id)
         skv_result_free(&result);
         if (code == SKV_OK || code == SKV_NOT_FOUND) {
             heard_ns = now_ns;
+        } else if (code == SKV_DENIED) {
+            return job_fail_code(ctl, code, "waiting for the job");
         } else if (now_ns - heard_ns > AWAY_MS * NS_PER_MS) {
             return job_fail_code(ctl, code, "waiting for the job, which goes on");
         }

@@ -1,0 +1,314 @@
+/* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark. */
+#include "mapreduce/worker/sandbox.h"
+
+#include "base/bytes.h"
+#include "base/containers/array.h"
+#include "mapreduce/folder.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <libgen.h>
+#include <limits.h>
+#include <linux/audit.h>
+#include <linux/capability.h>
+#include <linux/filter.h>
+#include <linux/landlock.h>
+#include <linux/seccomp.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#if defined(__x86_64__)
+#define NATIVE_ARCH AUDIT_ARCH_X86_64
+#elif defined(__aarch64__)
+#define NATIVE_ARCH AUDIT_ARCH_AARCH64
+#else
+#define NATIVE_ARCH 0 /* the filter has not been ported */
+#endif
+
+/* Debian 12's kernel headers end at ABI version 2. */
+enum { ABI_REFER = 2, ABI_TRUNCATE = 3, ABI_SCOPES = 6 };
+enum {
+    ACCESS_REFER = 1 << 13,
+    ACCESS_TRUNCATE = 1 << 14,
+    ACCESS_ABI_1 = ACCESS_REFER - 1,
+    ACCESS_READ =
+        LANDLOCK_ACCESS_FS_EXECUTE | LANDLOCK_ACCESS_FS_READ_FILE | LANDLOCK_ACCESS_FS_READ_DIR,
+    ACCESS_WRITE = (ACCESS_ABI_1 | ACCESS_REFER | ACCESS_TRUNCATE) &
+                   ~(LANDLOCK_ACCESS_FS_MAKE_CHAR | LANDLOCK_ACCESS_FS_MAKE_BLOCK),
+    ACCESS_OF_FILES = LANDLOCK_ACCESS_FS_EXECUTE | LANDLOCK_ACCESS_FS_READ_FILE |
+                      LANDLOCK_ACCESS_FS_WRITE_FILE | ACCESS_TRUNCATE,
+    SCOPE_SOCKETS_AND_SIGNALS = 3,
+};
+struct ruleset_attributes {
+    uint64_t files, network, scopes;
+};
+
+enum mark_kind {
+    MARK_HIDDEN = 1,
+    MARK_ANCESTOR = 2,    /* of a hidden path */
+    MARK_CREDENTIALS = 4, /* a directory with a credential file */
+    MARK_DEVICES = 8,
+};
+struct mark {
+    dev_t device;
+    ino_t inode;
+    enum mark_kind kind;
+};
+
+struct builder {
+    int ruleset;
+    uint64_t handled;
+    ARRAY(struct mark) marks;
+    int error; /* an errno value that invalidates the ruleset, or 0 */
+};
+
+static long landlock_abi(void)
+{
+    return syscall(SYS_landlock_create_ruleset, NULL, 0, LANDLOCK_CREATE_RULESET_VERSION);
+}
+
+bool sandbox_is_available(void)
+{
+    errno = ENOSYS;
+    return NATIVE_ARCH != 0 && landlock_abi() >= 1 && prctl(PR_GET_SECCOMP) >= 0;
+}
+
+/* ---- excluded paths ---- */
+
+static unsigned marks_of(const struct builder *builder, const struct stat *file)
+{
+    unsigned kinds = 0;
+    for (uint32_t i = 0; i < builder->marks.count; i++) {
+        const struct mark *mark = &builder->marks.items[i];
+        if (mark->device == file->st_dev && mark->inode == file->st_ino) {
+            kinds |= (unsigned)mark->kind;
+        }
+    }
+    return kinds;
+}
+
+/* Removes the last component of a resolved path. False: it is the root. */
+static bool ascend(char *path)
+{
+    char *slash = strrchr(path, '/');
+    if (slash == NULL || path[1] == '\0') {
+        return false;
+    }
+    slash[slash == path] = '\0';
+    return true;
+}
+
+/* Marks the target of `path` and its ancestors, if the worker can reach it. */
+static void mark_path(struct builder *builder, const char *path, enum mark_kind kind)
+{
+    char resolved[PATH_MAX];
+    struct stat file;
+    if (realpath(path, resolved) == NULL) {
+        builder->error = errno == ENOENT || errno == EACCES ? builder->error : errno;
+        return;
+    }
+    do {
+        if (stat(resolved, &file) != 0) {
+            builder->error = errno;
+            return;
+        }
+        ARRAY_PUSH(&builder->marks, (struct mark){file.st_dev, file.st_ino, kind});
+        kind = MARK_ANCESTOR;
+    } while (ascend(resolved));
+}
+
+static void hide(struct builder *builder, const char *path)
+{
+    mark_path(builder, path, MARK_HIDDEN);
+}
+
+static void hide_credential(struct builder *builder, const char *path)
+{
+    char *copy = mem_strdup(path);
+    hide(builder, path);
+    mark_path(builder, dirname(copy), MARK_CREDENTIALS);
+    free(copy);
+}
+
+/* Other workers' directories, and the keys next to the worker's own, including its next one. */
+static bool is_hidden_name(const char *name, unsigned parent_marks)
+{
+    return strcmp(name, ".") == 0 || strcmp(name, "..") == 0 ||
+           fnmatch(FOLDER_NAME "*", name, 0) == 0 ||
+           ((parent_marks & MARK_CREDENTIALS) != 0 &&
+            fnmatch("@(..*|?(*.)@(key|pem|token)?(.*))", name, FNM_EXTMATCH) == 0);
+}
+
+/* ---- granted paths ---- */
+
+static void add_rule(struct builder *builder, int fd, const struct stat *file, uint64_t access)
+{
+    const struct landlock_path_beneath_attr rule = {
+        .allowed_access =
+            builder->handled & (S_ISDIR(file->st_mode) ? access : access & ACCESS_OF_FILES),
+        .parent_fd = fd};
+    if (syscall(SYS_landlock_add_rule, builder->ruleset, LANDLOCK_RULE_PATH_BENEATH, &rule, 0) !=
+            0 &&
+        errno != EBADFD) { /* an internal file system, to which no rule applies */
+        builder->error = errno;
+    }
+}
+
+/* Grants the tree at `name`, except for what is hidden. Does not follow a symbolic link. */
+/* NOLINTNEXTLINE(misc-no-recursion): it descends only into the few marked directories */
+static void grant(struct builder *builder, int parent, const char *name, uint64_t access)
+{
+    struct stat file;
+    int fd = openat(parent, name, O_PATH | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0) {
+        return;
+    }
+    unsigned marks =
+        fstat(fd, &file) != 0 || S_ISLNK(file.st_mode) ? MARK_HIDDEN : marks_of(builder, &file);
+    if (marks == 0) {
+        add_rule(builder, fd, &file, access);
+    } else if ((marks & (MARK_HIDDEN | MARK_DEVICES)) == 0) {
+        struct dirent **entries = NULL;
+        int count = scandirat(fd, ".", &entries, NULL, NULL);
+        for (int i = 0; i < count; i++) {
+            if (!is_hidden_name(entries[i]->d_name, marks)) {
+                grant(builder, fd, entries[i]->d_name, access);
+            }
+            free(entries[i]);
+        }
+        free(entries);
+    }
+    (void)close(fd);
+}
+
+static void grant_writable(struct builder *builder, const char *path)
+{
+    char resolved[PATH_MAX], above[PATH_MAX];
+    struct stat file;
+    if (realpath(path, resolved) == NULL) {
+        return;
+    }
+    (void)snprintf(above, sizeof(above), "%s", resolved);
+    while (ascend(above)) {
+        if (stat(above, &file) != 0 || (marks_of(builder, &file) & MARK_HIDDEN) != 0) {
+            return;
+        }
+    }
+    grant(builder, AT_FDCWD, resolved, ACCESS_WRITE);
+}
+
+static void for_each_path(struct builder *builder, const char *list,
+                          void (*action)(struct builder *builder, const char *path))
+{
+    char *copy = mem_strdup(list != NULL ? list : ""), *rest = NULL;
+    for (char *path = strtok_r(copy, ",", &rest); path != NULL; path = strtok_r(NULL, ",", &rest)) {
+        action(builder, path);
+    }
+    free(copy);
+}
+
+static void hide_credentials(struct builder *builder, const struct sandbox_options *options)
+{
+    for (size_t i = 0; i < SANDBOX_CREDENTIALS_MAX; i++) {
+        if (options->credentials[i] != NULL) {
+            hide_credential(builder, options->credentials[i]);
+        }
+    }
+}
+
+int sandbox_create(const struct sandbox_options *options, const char *job_directory,
+                   const char *work)
+{
+    long abi = landlock_abi();
+    const struct ruleset_attributes attributes = {
+        .files = (uint64_t)(ACCESS_ABI_1 | (abi >= ABI_REFER ? ACCESS_REFER : 0) |
+                            (abi >= ABI_TRUNCATE ? ACCESS_TRUNCATE : 0)),
+        .scopes = abi >= ABI_SCOPES ? SCOPE_SOCKETS_AND_SIGNALS : 0};
+    struct builder builder = {
+        .ruleset = (int)syscall(SYS_landlock_create_ruleset, &attributes, sizeof(attributes), 0),
+        .handled = attributes.files};
+    if (builder.ruleset < 0) {
+        return -1;
+    }
+    hide_credentials(&builder, options);
+    hide(&builder, options->worker_directory);
+    for_each_path(&builder, options->hidden, hide);
+    mark_path(&builder, "/dev", MARK_DEVICES);
+    grant(&builder, AT_FDCWD, "/", ACCESS_READ);
+
+    /* These stay readable, but cannot be replaced. */
+    hide(&builder, "/proc/self/exe");
+    hide(&builder, options->ca_file);
+    for_each_path(&builder, "/dev/null,/dev/zero,/dev/full,/dev/random,/dev/urandom",
+                  grant_writable);
+    for_each_path(&builder, options->writable, grant_writable);
+    if (options->writable == NULL) {
+        for_each_path(&builder, "/tmp,/var/tmp,/dev/shm", grant_writable);
+        for_each_path(&builder, getenv("TMPDIR"), grant_writable);
+    }
+    grant(&builder, AT_FDCWD, job_directory, ACCESS_WRITE);
+    if (work != NULL) {
+        grant(&builder, AT_FDCWD, work, ACCESS_WRITE);
+    }
+    ARRAY_DEINIT(&builder.marks);
+    if (builder.error != 0) {
+        (void)close(builder.ruleset);
+        errno = builder.error;
+        return -1;
+    }
+    return builder.ruleset;
+}
+
+/* ---- entering ---- */
+
+/* A worker that runs as root still has to use its submitters' files. Landlock overrides the one
+ * capability that is needed for that. */
+static bool drop_capabilities(void)
+{
+    struct __user_cap_header_struct header = {.version = _LINUX_CAPABILITY_VERSION_3};
+    struct __user_cap_data_struct held[2] = {{0}}, kept[2] = {{0}};
+    if (syscall(SYS_capget, &header, held) != 0) {
+        return false;
+    }
+    kept[0].effective = kept[0].permitted = held[0].effective & (1U << CAP_DAC_OVERRIDE);
+    return syscall(SYS_capset, &header, kept) == 0;
+}
+
+#define LOAD(field)                BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
+#define DENY                       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EACCES)
+#define DENY_IF(comparison, value) BPF_JUMP(BPF_JMP | (comparison) | BPF_K, value, 0, 1), DENY
+
+static bool filter_system_calls(void)
+{
+    enum { FIRST_X32_CALL = 0x40000000 };
+    struct sock_filter steps[] = {
+        LOAD(arch),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, NATIVE_ARCH, 1, 0),
+        DENY,
+        LOAD(nr),
+        DENY_IF(BPF_JGE, FIRST_X32_CALL),
+        DENY_IF(BPF_JEQ, SYS_io_uring_setup), /* its operations would bypass this filter */
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 3),
+        LOAD(args[0]),
+        DENY_IF(BPF_JEQ, AF_UNIX),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    const struct sock_fprog program = {.len = sizeof(steps) / sizeof(steps[0]), .filter = steps};
+    return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
+}
+
+bool sandbox_enter(int ruleset)
+{
+    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && drop_capabilities() &&
+           syscall(SYS_landlock_restrict_self, ruleset, 0) == 0 && filter_system_calls() &&
+           close(ruleset) == 0;
+}
