@@ -71,7 +71,7 @@ skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 
 # ---- MapReduce, with applications that are built as users build theirs
-foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient)
+foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)
     skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)
 endforeach()
 function(mapreduce_tests tier file class)
@@ -87,6 +87,7 @@ mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPr
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
+mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
 mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)

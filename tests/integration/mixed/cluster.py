@@ -24,7 +24,7 @@ import shardkv
 
 PATIENCE_S = 120  # for anything that must happen eventually
 CONTROLLERS = 0  # their group ID
-USERS = ("root", "tenant", "worker")
+USERS = ("root", "tenant", "worker", "analyst")
 
 # The parent-death signal follows the thread that forked, so one long-lived thread starts all processes.
 _spawner = ThreadPoolExecutor(1)
@@ -186,6 +186,9 @@ class Cluster:
     def _environment_of(self, name: str) -> dict[str, str]:
         return self._environment | dict(zip(("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY"), self._tls_files(name)))
 
+    def ctl_of(self, user: str) -> Shardctl:
+        return Shardctl(self.bin_dir, self._environment_of(user))
+
     def connect(self, user: str = "root") -> shardkv.Client:
         ca, certificate, key = self._tls_files(user)
         return shardkv.connect(self.controllers, cluster="mixed", timeout=self.timeout_s, open_timeout=PATIENCE_S,
@@ -310,6 +313,8 @@ class Cluster:
                 process.send_signal(signal.SIGCONT)
 
     def start_worker(self) -> None:
+        if self._worker is not None:
+            return
         (self.directory / "worker").mkdir()
         command = [str(self.bin_dir / "shardkv-worker"), "--slots=2", f"--dir={self.directory / 'worker'}",
                    f"--address={self.network.new_address(None)}"]

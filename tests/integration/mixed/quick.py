@@ -18,6 +18,7 @@ from faults import Faults
 from keys import SHARD_COUNT
 from readers import Exports, Jobs
 from registers import Appends, Registers
+from tenant_jobs import TenantJobs
 from ttl import Ttls
 from watches import Watches
 from workload import Round, Workload, now
@@ -26,7 +27,7 @@ SEED = 1
 SEED_ROWS = 2000
 FAULTS = ["kill", "migration", "pause"]
 HANG_S = 300
-SINGLE_STEP = (Backups, PointInTime, Exports, Jobs)
+SINGLE_STEP = (Backups, PointInTime, Exports, Jobs, TenantJobs)
 WRITERS = (Registers, Appends, Bank, Ttls, Watches)
 STEPS_PER_PHASE = 10  # of each of the WRITERS
 
