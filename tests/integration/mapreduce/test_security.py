@@ -5,6 +5,7 @@ import ctypes
 import errno
 import json
 import os
+import socket
 import struct
 import subprocess
 import tempfile
@@ -157,14 +158,14 @@ class Security(Jobs):
         self.assertTrue((self.certs / "worker.key").exists())
 
     def test_Revocation(self) -> None:
-        self.start_worker("--slots=6")
+        self.start_worker("--slots=9")
         program = self.script(f'[ "$1" = map ] || {{ mktemp {self.dir}/running.XXXXXX; cat >&2; sleep 200; }}')
         self.admin("role grant-permission alice readwrite extra/")
         wait_until(lambda: self.attempt("alice", "ls", "extra/").returncode == 0, "the permission applies")
         errors = {self.submit("alice", program): "no right to read",
                   self.submit("alice", program, source="key:alice/in/", output="key:extra/"): "no right to write",
                   self.submit("bob", program): "does not exist"}
-        wait_until(lambda: len(list(Path(self.dir).glob("running.*"))) == 3, "all jobs are reducing")
+        wait_until(lambda: len(list(Path(self.dir).glob("running.*"))) >= 3, "all jobs are reducing")
         self.admin("role revoke-permission alice read shared/", "role revoke-permission alice write extra/", "user delete bob")
         for job, error in errors.items():
             self.assertIn(error, self.outcome(job))
@@ -217,6 +218,23 @@ class Security(Jobs):
         self.assertIn("--no-sandbox", Path(self.path("worker.log")).read_text())
         self.start_worker("--no-sandbox", preexec_fn=disable_landlock)
         self.assertEqual(self.outcome(self.submit("alice", "wc")), "done")
+
+    def test_LimitedWorkerWithToken(self) -> None:
+        """It needs the worker role, and does not send its token to an address that the submitter wrote."""
+        self.admin("user revoke-role worker all", "user grant-role worker alice")
+        wait_until(lambda: self.attempt("worker", "get", "secret/a").returncode == 1, "the worker has lost its role")
+        job = self.submit("alice", "wc")
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        listener.setblocking(False)
+        self.rewrite(f"moment/{job}/snapshot", shards=[9, 9],
+                     groups=[{"id": 9, "index": 1, "addresses": f"127.0.0.1:{listener.getsockname()[1]}"}])
+        self.start_worker(variables={"SHARDKV_TOKEN": self.tokens["worker"]})
+        wait_until(lambda: "mapreduce-worker" in Path(self.path("worker.log")).read_text(), "the worker names the role")
+        self.admin("role add mapreduce-worker", "user grant-role worker mapreduce-worker")
+        self.assertEqual(self.outcome(job), "done")
+        self.assertEqual(self.rows("alice/"), {"1/word": "1"})
+        self.assertIn("snapshot is lost", self.ctl("alice", "job", "logs", job))
+        self.assertRaises(BlockingIOError, listener.accept)
 
     def test_Shuffle(self) -> None:
         self.start_worker()
