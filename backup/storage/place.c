@@ -80,6 +80,16 @@ void place_names_add(struct place_names *names, const char *name, bool folder)
     names->items[names->count++] = copy;
 }
 
+bool place_names_contain(const struct place_names *names, const char *name)
+{
+    for (size_t i = 0; i < names->count; i++) {
+        if (strcmp(names->items[i], name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int by_text(const void *a, const void *b)
 {
     return strcmp(*(char *const *)a, *(char *const *)b);
@@ -90,4 +100,13 @@ void place_names_sort(struct place_names *names)
     if (names->count > 1) {
         qsort(names->items, names->count, sizeof(*names->items), by_text);
     }
+    size_t count = 0;
+    for (size_t i = 0; i < names->count; i++) {
+        if (count > 0 && strcmp(names->items[count - 1], names->items[i]) == 0) {
+            free(names->items[i]);
+        } else {
+            names->items[count++] = names->items[i];
+        }
+    }
+    names->count = count;
 }

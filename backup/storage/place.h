@@ -81,7 +81,8 @@ bool place_read_all(struct place *place, const char *name, size_t bytes_max, str
 /* "folder/name", or with an empty folder the name. */
 void place_name(const char *folder, const char *name, char out[BACKUP_PATH_BYTES_MAX]);
 void place_names_deinit(struct place_names *names); /* also of zeroed ones */
-/* For those who write a kind of place: appends a copy; sorts when all are there. */
+bool place_names_contain(const struct place_names *names, const char *name);
+/* For those who write a kind of place: appends a copy; sorts when all are there, and drops duplicates. */
 void place_names_add(struct place_names *names, const char *name, bool folder);
 void place_names_sort(struct place_names *names);
 /* For them, too: false, with why. */

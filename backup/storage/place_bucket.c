@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 enum {
     PART_BYTES_MIN = 8 * 1024 * 1024,  /* the servers' own limit is 5 MiB, and 10,000 parts */
@@ -62,7 +63,10 @@ static bool call(struct place *place, const struct s3_request *request)
 {
     struct bucket *bucket = bucket_of(place);
     bool done = s3_client_call(bucket->client, request, &bucket->reply);
-    place->absent = !done && bucket->reply.status == 404;
+    /* A 404 from a proxy, or for the bucket, does not show that an object is absent. */
+    const char *code = bucket->reply.code;
+    place->absent = !done && request->key[0] != '\0' && bucket->reply.status == 404 &&
+                    (strcmp(code, "NoSuchKey") == 0 || strcmp(code, "NoSuchUpload") == 0);
     return done || place_fail(place, "%s", bucket->reply.why);
 }
 
@@ -107,29 +111,59 @@ static void build_query(struct buf *out, const char *prefix, const char *token)
     buf_append(out, "", 1);
 }
 
+/* Sets *next to the next page's token, or to NULL after the last page. `tokens` has the listing's earlier tokens, and
+ * owns this one too. Returns false if the listing cannot be completed. */
+static bool find_next_page(struct place *place, struct bytes page, struct place_names *tokens,
+                           const char **next)
+{
+    enum { PAGES_MAX = 20000 }; /* of 1,000 names: six years of journal files */
+    static const char end[] = "</ListBucketResult>";
+    char *truncated = s3_xml_text(page, "IsTruncated");
+    char *token = s3_xml_text(page, "NextContinuationToken");
+    bool has_token = token != NULL && token[0] != '\0';
+    bool more = truncated != NULL ? strcasecmp(truncated, "false") != 0 : has_token;
+    const char *problem = NULL;
+    *next = NULL;
+    if (page.size == 0 || memmem(page.data, page.size, end, strlen(end)) == NULL) {
+        problem = "the response is not a complete ListBucketResult";
+    } else if (more && !has_token) {
+        problem = "the server truncated it without a continuation token";
+    } else if (more && place_names_contain(tokens, token)) {
+        problem = "the server repeated a continuation token";
+    } else if (more && tokens->count == PAGES_MAX) {
+        problem = "the server keeps sending continuation tokens";
+    } else if (more) {
+        place_names_add(tokens, token, false);
+        *next = tokens->items[tokens->count - 1];
+    }
+    free(token);
+    free(truncated);
+    return problem == NULL || place_fail(place, "the bucket listing is incomplete: %s", problem);
+}
+
 static bool list(struct place *place, const char *folder, struct place_names *out)
 {
     struct bucket *bucket = bucket_of(place);
     struct buf query = {0};
     char name[BACKUP_PATH_BYTES_MAX];
-    char *token = NULL;
+    struct place_names tokens = {0};
+    const char *token = NULL;
     bool good;
     (void)snprintf(name, sizeof(name), "%s%s", folder, folder[0] != '\0' ? "/" : "");
     char *prefix = key_of(bucket, name);
     place_names_deinit(out);
     do {
         build_query(&query, prefix, token);
-        free(token);
-        token = NULL;
         good = call(place, &(struct s3_request){
                                .method = "GET", .key = "", .query = (const char *)query.data});
         if (good) {
             struct bytes text = buf_view(&bucket->reply.body);
             take_names(text, "Contents", "Key", strlen(prefix), out);
             take_names(text, "CommonPrefixes", "Prefix", strlen(prefix), out);
-            token = s3_xml_text(text, "NextContinuationToken");
+            good = find_next_page(place, text, &tokens, &token);
         }
     } while (good && token != NULL);
+    place_names_deinit(&tokens);
     free(prefix);
     buf_deinit(&query);
     place_names_sort(out);

@@ -1,7 +1,8 @@
 /* See s3_access.h. */
 #include "backup/storage/s3_access.h"
 
-#include "base/bytes.h"
+#include "backup/storage/s3_http.h"
+#include "backup/storage/text_file.h"
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -64,12 +65,10 @@ static char *read_file(const char *variable, const char *name)
         buf_append(&own, "", 1);
         path = (const char *)own.data;
     }
-    char *text = mem_calloc(BYTES_MAX + 1, 1);
-    FILE *file = fopen(path, "re");
-    if (file != NULL) {
-        text[fread(text, 1, BYTES_MAX, file)] = '\0';
-        (void)fclose(file); /* only read from */
-    }
+    struct buf content = {0};
+    (void)text_file_read(path, BYTES_MAX, &content);
+    char *text = text_file_decode(buf_view(&content));
+    buf_deinit(&content);
     buf_deinit(&own);
     return text;
 }
@@ -81,10 +80,32 @@ struct files {
     char config_section[256]; /* "default", or "profile NAME" */
 };
 
+static void files_read(struct files *files)
+{
+    const char *profile = getenv("AWS_PROFILE");
+    *files = (struct files){.credentials = read_file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+                            .config = read_file("AWS_CONFIG_FILE", "config"),
+                            .profile = profile != NULL && profile[0] != '\0' ? profile : "default"};
+    (void)snprintf(files->config_section, sizeof(files->config_section), "%s%s",
+                   strcmp(files->profile, "default") == 0 ? "" : "profile ", files->profile);
+}
+
+static void files_deinit(struct files *files)
+{
+    free(files->credentials);
+    free(files->config);
+}
+
+/* gives; NULL if the setting is missing or empty. */
 static char *from_files(const struct files *files, const char *name)
 {
     char *value = s3_ini_value(files->credentials, files->profile, name);
-    return value != NULL ? value : s3_ini_value(files->config, files->config_section, name);
+    value = value != NULL ? value : s3_ini_value(files->config, files->config_section, name);
+    if (value != NULL && value[0] == '\0') {
+        free(value);
+        return NULL;
+    }
+    return value;
 }
 
 /* ---- the environment ---- */
@@ -96,18 +117,98 @@ static char *from_environment(const char *name)
     return value != NULL && value[0] != '\0' ? mem_strdup(value) : NULL;
 }
 
-static void find_key(const struct files *files, struct s3_access *out)
+/* gives the variable's value, or else the profile's. */
+static char *setting(const struct files *files, const char *variable, const char *name)
+{
+    char *value = from_environment(variable);
+    return value != NULL ? value : from_files(files, name);
+}
+
+/* ---- credentials ---- */
+
+/* Returns whether any part of a key is set. The environment and the profile are never mixed. */
+static bool find_key(const struct files *files, struct s3_credentials *out)
 {
     out->key_id = from_environment("AWS_ACCESS_KEY_ID");
     out->secret = from_environment("AWS_SECRET_ACCESS_KEY");
-    out->token = from_environment("AWS_SESSION_TOKEN");
-    if (out->key_id == NULL && out->secret == NULL) { /* never half of one and half of the other */
-        free(out->token);
-        out->key_id = from_files(files, "aws_access_key_id");
-        out->secret = from_files(files, "aws_secret_access_key");
-        out->token = from_files(files, "aws_session_token");
+    out->fixed = out->key_id != NULL || out->secret != NULL;
+    if (out->fixed) {
+        out->token = from_environment("AWS_SESSION_TOKEN");
+        return true;
     }
+    out->key_id = from_files(files, "aws_access_key_id");
+    out->secret = from_files(files, "aws_secret_access_key");
+    bool found = out->key_id != NULL || out->secret != NULL;
+    out->token = found ? from_files(files, "aws_session_token") : NULL;
+    return found;
 }
+
+/* Returns true, and leaves *out empty, if no source is configured. */
+static bool find_temporary_key(const struct files *files, const struct s3_access *access,
+                               struct s3_credentials *out, char *why, size_t why_size)
+{
+    char *command = from_files(files, "credential_process");
+    char *token_file = from_files(files, "web_identity_token_file");
+    char *role = from_files(files, "role_arn");
+    char *session = setting(files, "AWS_ROLE_SESSION_NAME", "role_session_name");
+    if (token_file == NULL && command == NULL) {
+        free(role);
+        token_file = from_environment("AWS_WEB_IDENTITY_TOKEN_FILE");
+        role = setting(files, "AWS_ROLE_ARN", "role_arn");
+    }
+    bool good = false;
+    if (token_file == NULL) {
+        good = command == NULL || s3_credentials_from_process(command, out, why, why_size);
+    } else if (role == NULL) {
+        (void)snprintf(why, why_size,
+                       "a web identity needs a role: set AWS_ROLE_ARN, or role_arn in profile %s",
+                       files->profile);
+    } else if (access->sts_endpoint == NULL) {
+        (void)snprintf(why, why_size,
+                       "a web identity needs the STS endpoint for %s: set AWS_ENDPOINT_URL_STS",
+                       access->endpoint);
+    } else {
+        const struct s3_web_identity identity = {access->sts_endpoint, access->ca_bundle,
+                                                 token_file, role,
+                                                 session != NULL ? session : "shardctl"};
+        good = s3_credentials_from_web_identity(&identity, out, why, why_size);
+    }
+    free(session);
+    free(role);
+    free(token_file);
+    free(command);
+    return good;
+}
+
+static bool has_line_break(const char *text)
+{
+    return text != NULL && strpbrk(text, "\r\n") != NULL;
+}
+
+bool s3_access_credentials(const struct s3_access *access, struct s3_credentials *out, char *why,
+                           size_t why_size)
+{
+    struct files files;
+    files_read(&files);
+    bool good = find_key(&files, out) || find_temporary_key(&files, access, out, why, why_size);
+    if (good && (out->key_id == NULL || out->secret == NULL)) {
+        (void)snprintf(why, why_size,
+                       "there is no key for the bucket: set AWS_ACCESS_KEY_ID and "
+                       "AWS_SECRET_ACCESS_KEY, or give profile %s in ~/.aws keys, a "
+                       "credential_process or a web_identity_token_file",
+                       files.profile);
+        good = false;
+    } else if (good && (has_line_break(out->key_id) || has_line_break(out->token) ||
+                        has_line_break(access->region))) {
+        (void)snprintf(why, why_size,
+                       "the access key ID, session token or region has a line break; remove it");
+        good = false;
+    }
+    files_deinit(&files);
+    return good;
+}
+
+/* ---- endpoints ---- */
 
 static void find_place(const struct files *files, const char *endpoint, struct s3_access *out)
 {
@@ -135,20 +236,113 @@ static bool is_endpoint(const char *text)
     return scheme > 0 && text[scheme] != '\0' && strpbrk(text + scheme, "/?#@ ") == NULL;
 }
 
+static const char *host_of(const char *endpoint)
+{
+    return strstr(endpoint, "//") + 2;
+}
+
+/* The AWS domain that the endpoint is in, or NULL. */
+static const char *aws_domain(const char *endpoint)
+{
+    static const char *const domains[] = {".amazonaws.com", ".amazonaws.com.cn"};
+    const char *host = host_of(endpoint);
+    size_t host_size = strcspn(host, ":");
+    for (size_t i = 0; i < sizeof(domains) / sizeof(domains[0]); i++) {
+        size_t size = strlen(domains[i]);
+        if (host_size > size && memcmp(host + host_size - size, domains[i], size) == 0) {
+            return domains[i];
+        }
+    }
+    return NULL;
+}
+
+/* gives */
+static char *find_sts_endpoint(const struct files *files, const struct s3_access *access)
+{
+    const char *domain = aws_domain(access->endpoint);
+    char *endpoint = from_environment("AWS_ENDPOINT_URL_STS");
+    if (endpoint != NULL) {
+        return endpoint;
+    }
+    endpoint = setting(files, "AWS_ENDPOINT_URL", "endpoint_url");
+    /* Other servers offer S3 and STS at one endpoint, but AWS does not. */
+    if (domain == NULL || (endpoint != NULL && strstr(endpoint, domain) == NULL)) {
+        return endpoint;
+    }
+    free(endpoint);
+    struct buf url = {0};
+    buf_printf(&url, "https://sts.%s%s", access->region, domain);
+    buf_append(&url, "", 1);
+    return (char *)url.data;
+}
+
+static bool find_addressing(const struct files *files, struct s3_access *out, char *why,
+                            size_t why_size)
+{
+    char *style = setting(files, "AWS_S3_ADDRESSING_STYLE", "addressing_style");
+    bool good = true;
+    if (style == NULL || strcmp(style, "path") == 0) {
+        out->addressing = S3_ADDRESSING_PATH;
+    } else if (strcmp(style, "virtual") == 0) {
+        out->addressing = S3_ADDRESSING_VIRTUAL;
+    } else if (strcmp(style, "auto") == 0) {
+        out->addressing = S3_ADDRESSING_AUTO;
+    } else {
+        (void)snprintf(why, why_size,
+                       "invalid S3 addressing style '%s': use path, virtual or auto", style);
+        good = false;
+    }
+    free(style);
+    return good;
+}
+
+#define DNS_LABEL_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-"
+
+static bool is_virtual(const struct s3_access *access, const char *bucket)
+{
+    const char *host = host_of(access->endpoint);
+    bool is_address = host[0] == '[' || host[strspn(host, "0123456789.:")] == '\0';
+    /* A wildcard certificate covers only one label. */
+    bool tls = strncmp(access->endpoint, "https:", 6) == 0;
+    const char *allowed = tls ? DNS_LABEL_CHARACTERS : DNS_LABEL_CHARACTERS ".";
+    if (is_address || bucket[strspn(bucket, allowed)] != '\0') {
+        return false;
+    }
+    return access->addressing == S3_ADDRESSING_VIRTUAL ||
+           (access->addressing == S3_ADDRESSING_AUTO && aws_domain(access->endpoint) != NULL);
+}
+
+void s3_access_url(const struct s3_access *access, const char *bucket, const char *key,
+                   struct buf *out)
+{
+    const char *host = host_of(access->endpoint);
+    if (is_virtual(access, bucket)) {
+        buf_printf(out, "%.*s%s.%s/", (int)(host - access->endpoint), access->endpoint, bucket,
+                   host);
+    } else {
+        buf_printf(out, "%s/", access->endpoint);
+        s3_encode(out, bucket, false);
+        buf_append(out, "/", key[0] != '\0' ? 1 : 0);
+    }
+    s3_encode(out, key, true);
+}
+
+/* Proxies drop a default port from the Host header, which would break the signature. */
+static void drop_default_port(char *endpoint)
+{
+    char *port = strrchr(endpoint, ':');
+    if (strcmp(port, strncmp(endpoint, "https:", 6) == 0 ? ":443" : ":80") == 0) {
+        *port = '\0';
+    }
+}
+
 bool s3_access_find(const char *endpoint, struct s3_access *out, char *why, size_t why_size)
 {
-    struct files files = {.credentials = read_file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-                          .config = read_file("AWS_CONFIG_FILE", "config")};
-    const char *profile = getenv("AWS_PROFILE");
-    files.profile = profile != NULL && profile[0] != '\0' ? profile : "default";
-    bool is_default = strcmp(files.profile, "default") == 0;
-    (void)snprintf(files.config_section, sizeof(files.config_section), "%s%s",
-                   is_default ? "" : "profile ", files.profile);
+    struct files files;
+    bool good = false;
     *out = (struct s3_access){0};
-    find_key(&files, out);
+    files_read(&files);
     find_place(&files, endpoint, out);
-    free(files.credentials);
-    free(files.config);
     if (out->endpoint == NULL) {
         (void)snprintf(why, why_size,
                        "--endpoint=URL is missing: where the bucket's server is, as "
@@ -158,24 +352,21 @@ bool s3_access_find(const char *endpoint, struct s3_access *out, char *why, size
                        "--endpoint=%s: want a server without a path, as https://host or "
                        "http://host:port",
                        out->endpoint);
-    } else if (out->key_id == NULL || out->secret == NULL) {
-        (void)snprintf(why, why_size,
-                       "there is no key for the bucket: set AWS_ACCESS_KEY_ID and "
-                       "AWS_SECRET_ACCESS_KEY, or write them into ~/.aws/credentials (profile %s)",
-                       files.profile);
     } else {
-        return true;
+        drop_default_port(out->endpoint);
+        out->sts_endpoint = find_sts_endpoint(&files, out);
+        good = find_addressing(&files, out, why, why_size);
     }
-    return false;
+    files_deinit(&files);
+    return good && s3_access_credentials(out, &out->credentials, why, why_size);
 }
 
 void s3_access_deinit(struct s3_access *access)
 {
     free(access->endpoint);
     free(access->region);
-    free(access->key_id);
-    free(access->secret);
-    free(access->token);
+    free(access->sts_endpoint);
+    s3_credentials_deinit(&access->credentials);
     free(access->ca_bundle);
     *access = (struct s3_access){0};
 }

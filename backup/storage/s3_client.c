@@ -1,276 +1,159 @@
 /* See s3_client.h. */
 #include "backup/storage/s3_client.h"
 
-#include "base/assert.h"
+#include "backup/storage/s3_sign.h"
 #include "base/clock.h"
-#include "backup/storage/s3_xml.h"
-#include <curl/curl.h>
-#include <inttypes.h>
-#include <openssl/evp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
-#include <time.h>
 
-enum {
-    TRIES_MAX = 8,                       /* about 25 s of pauses, which double */
-    ANSWER_BYTES_MAX = 16 * 1024 * 1024, /* beside what was asked for by range */
-    CONNECT_TIMEOUT_S = 10,
-    SILENCE_S = 60, /* nothing went either way */
-};
-#define PAUSE_MIN_NS (NS_PER_S / 5)
+enum { RENEW_EARLY_MS = 5 * 60 * 1000, RENEW_INTERVAL_MS_MIN = 1000 };
 
 struct s3_client {
-    CURL *curl;
+    struct s3_http *http;
     struct s3_access access;
     char *bucket;
-    char signing[128];
-    struct s3_reply *reply; /* of the call under way */
-    size_t body_bytes_max;
+    uint64_t renew_ms;   /* Unix time at which the credentials are due for renewal */
+    char renew_why[256]; /* why the last renewal failed; "": it did not */
 };
 
-void s3_encode(struct buf *out, const char *text, bool slashes)
+static uint64_t wall_ms(void)
 {
-    static const char plain[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~";
-    for (; *text != '\0'; text++) {
-        if (strchr(plain, *text) != NULL || (*text == '/' && slashes)) {
-            buf_append(out, text, 1);
-        } else {
-            buf_printf(out, "%%%02X", (unsigned)(unsigned char)*text);
-        }
-    }
+    return clock_wall_ns(clock_system()) / NS_PER_MS;
 }
+
+/* ---- credentials ---- */
+
+static void schedule_renewal(struct s3_client *client)
+{
+    uint64_t now_ms = wall_ms();
+    uint64_t expires_ms = client->access.credentials.expires_ms;
+    uint64_t left_ms = expires_ms > now_ms ? expires_ms - now_ms : 0;
+    uint64_t wait_ms = left_ms / 2 > RENEW_EARLY_MS ? left_ms - RENEW_EARLY_MS : left_ms / 2;
+    wait_ms = wait_ms > RENEW_INTERVAL_MS_MIN ? wait_ms : RENEW_INTERVAL_MS_MIN;
+    client->renew_ms = expires_ms != 0 ? now_ms + wait_ms : UINT64_MAX;
+}
+
+static bool differ(const char *a, const char *b)
+{
+    return strcmp(a != NULL ? a : "", b != NULL ? b : "") != 0;
+}
+
+/* Returns whether the credentials have changed. After a failure the old ones stay in use. */
+static bool renew(struct s3_client *client)
+{
+    struct s3_credentials *old = &client->access.credentials;
+    struct s3_credentials fresh = {0};
+    bool changed = false;
+    client->renew_why[0] = '\0';
+    if (s3_access_credentials(&client->access, &fresh, client->renew_why,
+                              sizeof(client->renew_why))) {
+        changed = differ(old->key_id, fresh.key_id) || differ(old->secret, fresh.secret) ||
+                  differ(old->token, fresh.token);
+        s3_credentials_deinit(old);
+        *old = fresh;
+    } else {
+        s3_credentials_deinit(&fresh);
+    }
+    schedule_renewal(client);
+    return changed;
+}
+
+/* Renews credentials that the server has rejected. Returns whether another attempt may succeed.
+ * *renewed keeps a missing permission from causing a renewal for every attempt. */
+static bool recover(struct s3_client *client, struct s3_reply *reply, bool *renewed)
+{
+    bool expired = strcmp(reply->code, "ExpiredToken") == 0 ||
+                   strcmp(reply->code, "TokenRefreshRequired") == 0;
+    bool rejected =
+        reply->status == 401 || reply->status == 403 || strcmp(reply->code, "InvalidToken") == 0;
+    if (client->access.credentials.fixed || !(expired || (rejected && !*renewed))) {
+        return false;
+    }
+    *renewed = renew(client);
+    bool failed = client->renew_why[0] != '\0';
+    if (failed) {
+        size_t size = strlen(reply->why);
+        (void)snprintf(reply->why + size, sizeof(reply->why) - size, "; %s", client->renew_why);
+    }
+    /* The program that renews a credentials file may be late, or may be writing it right now. */
+    return *renewed || expired || failed;
+}
+
+/* ---- requests ---- */
 
 struct s3_client *s3_client_create(struct s3_access *access, const char *bucket)
 {
     struct s3_client *client = mem_calloc(1, sizeof(*client));
-    ASSERT(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK);
-    client->curl = curl_easy_init();
-    ASSERT(client->curl != NULL);
+    client->http = s3_http_create();
     client->access = *access;
     *access = (struct s3_access){0};
     client->bucket = mem_strdup(bucket);
-    (void)snprintf(client->signing, sizeof(client->signing), "aws:amz:%s:s3",
-                   client->access.region);
+    schedule_renewal(client);
     return client;
 }
 
 void s3_client_destroy(struct s3_client *client)
 {
-    curl_easy_cleanup(client->curl);
-    curl_global_cleanup();
+    s3_http_destroy(client->http);
     s3_access_deinit(&client->access);
     free(client->bucket);
     free(client);
 }
 
-/* ---- what comes ---- */
-
-static size_t take_body(char *data, size_t size, size_t count, void *context)
+static enum s3_result send_signed(struct s3_client *client, const struct s3_request *request,
+                                  struct s3_reply *reply)
 {
-    struct s3_client *client = context;
-    struct buf *body = &client->reply->body;
-    size_t bytes = size * count;
-    if (bytes > client->body_bytes_max - body->size) {
-        return 0; /* ends the transfer with an error */
-    }
-    buf_append(body, data, bytes);
-    return bytes;
-}
-
-/* The value of the header `name`, if this line is it. */
-static bool is_header(const char *line, size_t size, const char *name, char *out, size_t out_size)
-{
-    size_t name_size = strlen(name);
-    if (size <= name_size || line[name_size] != ':' || strncasecmp(line, name, name_size) != 0) {
-        return false;
-    }
-    const char *value = line + name_size + 1;
-    size_t value_size = size - name_size - 1;
-    while (value_size > 0 && *value == ' ') {
-        value++;
-        value_size--;
-    }
-    while (value_size > 0 && strchr("\r\n ", value[value_size - 1]) != NULL) {
-        value_size--;
-    }
-    (void)snprintf(out, out_size, "%.*s", (int)value_size, value);
-    return true;
-}
-
-static size_t take_header(char *line, size_t size, size_t count, void *context)
-{
-    struct s3_reply *reply = ((struct s3_client *)context)->reply;
-    char range[128];
-    size_t bytes = size * count;
-    (void)is_header(line, bytes, "ETag", reply->etag, sizeof(reply->etag));
-    if (is_header(line, bytes, "Content-Range", range, sizeof(range))) {
-        const char *total = strchr(range, '/'); /* "bytes 0-99/1234" */
-        reply->total_bytes = total != NULL ? strtoull(total + 1, NULL, 10) : 0;
-    }
-    return bytes;
-}
-
-/* ---- one try ---- */
-
-static void set_request(struct s3_client *client, const struct s3_request *request,
-                        const struct curl_slist *headers, const char *url)
-{
-    CURL *curl = client->curl;
     const struct s3_access *access = &client->access;
-    curl_easy_reset(curl); /* connections stay */
-#define SET(option, value) ASSERT(curl_easy_setopt(curl, option, value) == CURLE_OK)
-    SET(CURLOPT_URL, url);
-    SET(CURLOPT_PROTOCOLS_STR, "http,https");
-    SET(CURLOPT_PATH_AS_IS, 1L);
-    SET(CURLOPT_NOSIGNAL, 1L);
-    SET(CURLOPT_CONNECTTIMEOUT, (long)CONNECT_TIMEOUT_S);
-    SET(CURLOPT_LOW_SPEED_LIMIT, 1L);
-    SET(CURLOPT_LOW_SPEED_TIME, (long)SILENCE_S);
-    SET(CURLOPT_AWS_SIGV4, client->signing);
-    SET(CURLOPT_USERNAME, access->key_id);
-    SET(CURLOPT_PASSWORD, access->secret);
-    SET(CURLOPT_HTTPHEADER, headers);
-    SET(CURLOPT_WRITEFUNCTION, take_body);
-    SET(CURLOPT_WRITEDATA, client);
-    SET(CURLOPT_HEADERFUNCTION, take_header);
-    SET(CURLOPT_HEADERDATA, client);
-    if (access->ca_bundle != NULL) {
-        SET(CURLOPT_CAINFO, access->ca_bundle);
+    struct buf url = {0};
+    struct buf headers = {0};
+    s3_access_url(access, client->bucket, request->key, &url);
+    buf_append(&url, "", 1);
+    char *host = mem_strdup(strstr((const char *)url.data, "//") + 2);
+    size_t host_size = strcspn(host, "/");
+    char *path = mem_strdup(host + host_size);
+    host[host_size] = '\0';
+    s3_sign(&(struct s3_sign_request){.method = request->method,
+                                      .host = host,
+                                      .path = path,
+                                      .query = request->query,
+                                      .body = request->body,
+                                      .region = access->region,
+                                      .time = (time_t)(wall_ms() / 1000)},
+            &access->credentials, &headers);
+    buf_append(&headers, "", 1);
+    if (request->query[0] != '\0') {
+        url.data[url.size - 1] = '?';
+        buf_append(&url, request->query, strlen(request->query) + 1);
     }
-    if (strcmp(request->method, "PUT") == 0 || strcmp(request->method, "POST") == 0) {
-        SET(CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body.size);
-        SET(CURLOPT_POSTFIELDS, request->body.size > 0 ? (const char *)request->body.data : "");
-    }
-    SET(CURLOPT_CUSTOMREQUEST, request->method);
-    if (request->range_bytes > 0) {
-        char range[64];
-        (void)snprintf(range, sizeof(range), "%" PRIu64 "-%" PRIu64, request->range_from,
-                       request->range_from + request->range_bytes - 1);
-        SET(CURLOPT_RANGE, range);
-    }
-#undef SET
-}
-
-static void describe(struct s3_reply *reply, CURLcode code)
-{
-    if (code != CURLE_OK) {
-        (void)snprintf(reply->why, sizeof(reply->why), "%s", curl_easy_strerror(code));
-        return;
-    }
-    char *name = s3_xml_text(buf_view(&reply->body), "Code");
-    char *message = s3_xml_text(buf_view(&reply->body), "Message");
-    (void)snprintf(reply->why, sizeof(reply->why), "the server says %ld%s%s%s%s", reply->status,
-                   name != NULL ? " " : "", name != NULL ? name : "", message != NULL ? ": " : "",
-                   message != NULL ? message : "");
-    free(name);
-    free(message);
-}
-
-/* Some answers begin with 200 before it is known what becomes of the request. */
-static bool is_late_error(const struct s3_reply *reply, const struct s3_request *request)
-{
-    size_t at = 0;
-    struct bytes found;
-    return strcmp(request->method, "POST") == 0 &&
-           s3_xml_next(buf_view(&reply->body), "Error", &at, &found);
-}
-
-/* 1: done; 0: not; -1: not, and to try again may help. */
-static int try_call(struct s3_client *client, const struct s3_request *request,
-                    const struct curl_slist *headers, const char *url)
-{
-    struct s3_reply *reply = client->reply;
-    buf_clear(&reply->body);
-    reply->status = 0;
-    reply->total_bytes = 0;
-    reply->etag[0] = '\0';
-    reply->why[0] = '\0';
-    client->body_bytes_max = ANSWER_BYTES_MAX + (size_t)request->range_bytes;
-    set_request(client, request, headers, url);
-    CURLcode code = curl_easy_perform(client->curl);
-    if (code == CURLE_OK) {
-        (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &reply->status);
-    }
-    bool late = code == CURLE_OK && is_late_error(reply, request);
-    if (code == CURLE_OK && reply->status / 100 == 2 && !late) {
-        return 1;
-    }
-    describe(reply, code);
-    bool final = code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE ||
-                 code == CURLE_WRITE_ERROR || code == CURLE_URL_MALFORMAT;
-    return final || (code == CURLE_OK && !late && reply->status < 500 && reply->status != 429 &&
-                     reply->status != 408)
-               ? 0
-               : -1;
-}
-
-/* ---- all of them ---- */
-
-/* The sum of what is sent, which is signed, too: the server refuses a body that arrived otherwise. */
-static struct curl_slist *add_sum(struct curl_slist *headers, struct bytes body)
-{
-    uint8_t sum[EVP_MAX_MD_SIZE];
-    unsigned size = 0;
-    struct buf line = {0};
-    ASSERT(EVP_Digest(body.data, body.size, sum, &size, EVP_sha256(), NULL) == 1);
-    buf_printf(&line, "x-amz-content-sha256: ");
-    for (unsigned i = 0; i < size; i++) {
-        buf_printf(&line, "%02x", sum[i]);
-    }
-    buf_append(&line, "", 1);
-    headers = curl_slist_append(headers, (const char *)line.data);
-    buf_deinit(&line);
-    return headers;
-}
-
-static struct curl_slist *headers_for(const struct s3_access *access, struct bytes body)
-{
-    struct buf token = {0};
-    struct curl_slist *headers = add_sum(NULL, body);
-    headers = curl_slist_append(headers, "Content-Type: application/octet-stream");
-    if (access->token != NULL) {
-        buf_printf(&token, "x-amz-security-token: %s", access->token);
-        buf_append(&token, "", 1);
-        headers = curl_slist_append(headers, (const char *)token.data);
-        buf_deinit(&token);
-    }
-    ASSERT(headers != NULL);
-    return headers;
+    const struct s3_http_request signed_request = {.method = request->method,
+                                                   .url = (const char *)url.data,
+                                                   .headers = (const char *)headers.data,
+                                                   .body = request->body,
+                                                   .range_from = request->range_from,
+                                                   .range_bytes = request->range_bytes,
+                                                   .ca_bundle = access->ca_bundle};
+    enum s3_result result = s3_http_send(client->http, &signed_request, reply);
+    free(path);
+    free(host);
+    buf_deinit(&headers);
+    buf_deinit(&url);
+    return result;
 }
 
 bool s3_client_call(struct s3_client *client, const struct s3_request *request,
                     struct s3_reply *reply)
 {
-    struct buf url = {0};
-    struct curl_slist *headers = headers_for(&client->access, request->body);
-    buf_printf(&url, "%s/", client->access.endpoint);
-    s3_encode(&url, client->bucket, false);
-    buf_append(&url, "/", request->key[0] != '\0' ? 1 : 0);
-    s3_encode(&url, request->key, true);
-    buf_printf(&url, "%s%s", request->query[0] != '\0' ? "?" : "", request->query);
-    buf_append(&url, "", 1);
-    client->reply = reply;
-    int done = -1;
-    uint64_t pause_ns = PAUSE_MIN_NS;
-    for (uint32_t i = 0; i < TRIES_MAX && done < 0; i++) {
-        if (i > 0) {
-            const struct timespec pause = {.tv_sec = (time_t)(pause_ns / NS_PER_S),
-                                           .tv_nsec = (long)(pause_ns % NS_PER_S)};
-            (void)nanosleep(&pause, NULL);
-            pause_ns *= 2;
-        }
-        done = try_call(client, request, headers, (const char *)url.data);
+    enum s3_result result = S3_RETRY;
+    bool renewed = false;
+    if (wall_ms() >= client->renew_ms) {
+        (void)renew(client);
     }
-    client->reply = NULL;
-    curl_slist_free_all(headers);
-    buf_deinit(&url);
-    return done > 0;
-}
-
-void s3_reply_deinit(struct s3_reply *reply)
-{
-    buf_deinit(&reply->body);
+    for (uint32_t attempt = 0; result == S3_RETRY && s3_http_back_off(attempt); attempt++) {
+        result = send_signed(client, request, reply);
+        if (result == S3_FAILED && recover(client, reply, &renewed)) {
+            result = S3_RETRY;
+        }
+    }
+    return result == S3_DONE;
 }

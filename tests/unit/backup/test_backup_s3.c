@@ -80,16 +80,16 @@ static void test_access_comes_from_the_profile_that_is_meant(void **state)
     struct s3_access access;
     char why[BACKUP_WHY_BYTES];
     assert_true(s3_access_find("http://127.0.0.1:1", &access, why, sizeof(why)));
-    assert_string_equal(access.key_id, "one");
-    assert_string_equal(access.secret, "a=b");
-    assert_null(access.token);
+    assert_string_equal(access.credentials.key_id, "one");
+    assert_string_equal(access.credentials.secret, "a=b");
+    assert_null(access.credentials.token);
     assert_string_equal(access.region, "eu-west-1");
     s3_access_deinit(&access);
     assert_int_equal(setenv("AWS_PROFILE", "other", 1), 0);
     assert_true(s3_access_find(NULL, &access, why, sizeof(why)));
     assert_string_equal(access.endpoint, "https://host:9000");
-    assert_string_equal(access.key_id, "two");
-    assert_string_equal(access.token, "d");
+    assert_string_equal(access.credentials.key_id, "two");
+    assert_string_equal(access.credentials.token, "d");
     assert_string_equal(access.region, "eu-west-2");
     s3_access_deinit(&access);
     assert_int_equal(setenv("AWS_PROFILE", "third", 1), 0);
@@ -109,9 +109,9 @@ static void test_access_of_the_environment_is_not_mixed_with_that_of_files(void 
     s3_access_deinit(&access);
     assert_int_equal(setenv("AWS_SECRET_ACCESS_KEY", "e", 1), 0);
     assert_true(s3_access_find(NULL, &access, why, sizeof(why)));
-    assert_string_equal(access.key_id, "three");
-    assert_string_equal(access.secret, "e");
-    assert_null(access.token);
+    assert_string_equal(access.credentials.key_id, "three");
+    assert_string_equal(access.credentials.secret, "e");
+    assert_null(access.credentials.token);
     s3_access_deinit(&access);
 }
 
