@@ -1,9 +1,9 @@
 /* See catalog.h. */
 #include "backup/files/catalog.h"
 
-#include "base/clock.h"
-#include "backup/files/journal_file.h"
+#include "backup/files/journal.h"
 #include "backup/files/shard_file.h"
+#include "base/clock.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +11,7 @@
 #include <time.h>
 
 enum { ID_TEXT_BYTES = 17, TIME_TEXT_BYTES = 16 };
+#define UNFINISHED_KEPT_MS (7 * 24 * 3600 * (uint64_t)1000)
 
 /* ---- names ---- */
 
@@ -63,6 +64,72 @@ bool backup_is_file_name(const char *name)
 
 /* ---- reading ---- */
 
+/* A backup without a manifest gets deleted, so a listing must confirm that there is none. */
+static int read_manifest(struct place *place, struct catalog_entry *entry)
+{
+    struct place_names names = {0};
+    const char *problem = NULL;
+    int error =
+        manifest_read(place, entry->folder, &entry->manifest, entry->why, sizeof(entry->why));
+    if (error == ERR_NOT_FOUND && !place->ops->list(place, entry->folder, &names)) {
+        problem = place->absent ? NULL : place->why;
+    } else if (place_names_contain(&names, BACKUP_MANIFEST_NAME)) { /* perhaps written just now */
+        error =
+            manifest_read(place, entry->folder, &entry->manifest, entry->why, sizeof(entry->why));
+        problem = error == ERR_NOT_FOUND ? "the file is listed, but cannot be opened" : NULL;
+    }
+    place_names_deinit(&names);
+    entry->fault = place->fault;
+    if (problem != NULL) {
+        (void)snprintf(entry->why, sizeof(entry->why), BACKUP_MANIFEST_NAME ": %.480s", problem);
+        return ERR_IO;
+    }
+    return error;
+}
+
+/* Tries the key on the first backup or journal file in `folder` that has content. */
+static bool probe_key(struct place *place, const char *folder)
+{
+    struct place_names names = {0};
+    bool good = place->ops->list(place, folder, &names) || place->absent;
+    bool found = false;
+    for (size_t i = 0; good && !found && i < names.count; i++) {
+        char path[BACKUP_PATH_BYTES_MAX];
+        if (!backup_is_file_name(names.items[i]) && !journal_is_file_name(names.items[i])) {
+            continue;
+        }
+        place_name(folder, names.items[i], path);
+        struct place_source *source = place->ops->read_open(place, path);
+        if (source != NULL) {
+            found = source->size > 0;
+            place->ops->read_close(source);
+        } else if (place->fault == PLACE_FAULT_KEY ||
+                   (place->fault == PLACE_FAULT_OTHER && !place->absent)) {
+            char why[BACKUP_WHY_BYTES];
+            memcpy(why, place->why, sizeof(why));
+            good = place_fail(place, "%s: %s", path, why);
+        }
+    }
+    place_names_deinit(&names);
+    return good;
+}
+
+bool catalog_check_key(const struct catalog *catalog)
+{
+    bool proven = catalog_newest(catalog) != NULL;
+    for (size_t i = 0; i < catalog->count; i++) {
+        const struct catalog_entry *entry = &catalog->entries[i];
+        if (entry->error == ERR_IO && entry->fault == PLACE_FAULT_KEY) {
+            return place_fail(catalog->place, "%s%s%s", entry->folder,
+                              entry->folder[0] != '\0' ? "/" : "", entry->why);
+        }
+        if (!proven && !probe_key(catalog->place, entry->folder)) {
+            return false;
+        }
+    }
+    return proven || probe_key(catalog->place, JOURNAL_FOLDER);
+}
+
 static void add_entry(struct catalog *catalog, const char *folder)
 {
     catalog->entries =
@@ -70,8 +137,7 @@ static void add_entry(struct catalog *catalog, const char *folder)
     struct catalog_entry *entry = &catalog->entries[catalog->count++];
     *entry = (struct catalog_entry){0};
     (void)snprintf(entry->folder, sizeof(entry->folder), "%s", folder);
-    entry->error =
-        manifest_read(catalog->place, folder, &entry->manifest, entry->why, sizeof(entry->why));
+    entry->error = read_manifest(catalog->place, entry);
     if (entry->error == 0) {
         backup_name(entry->manifest.begun_ms, entry->manifest.id, entry->name);
     } else {
@@ -108,7 +174,8 @@ bool catalog_read(struct place *place, struct catalog *out)
             continue; /* journal.h */
         } else if (!folder && backup_is_file_name(name)) {
             first = true;
-        } else if (out->stray == NULL) {
+        } else if (out->stray == NULL || backup_is_folder_name(name)) {
+            free(out->stray);
             out->stray = mem_strdup(name);
         }
     }
@@ -119,7 +186,7 @@ bool catalog_read(struct place *place, struct catalog *out)
     if (out->count > 1) {
         qsort(out->entries, out->count, sizeof(*out->entries), by_end);
     }
-    return true;
+    return catalog_newest(out) != NULL || catalog_check_key(out);
 }
 
 void catalog_deinit(struct catalog *catalog)
@@ -163,13 +230,11 @@ const struct catalog_entry *catalog_find(const struct catalog *catalog, const ch
 {
     const struct catalog_entry *found = NULL;
     if (name[0] == '\0') {
-        for (size_t i = 0; i < catalog->count; i++) { /* it may be the newest */
-            const struct catalog_entry *entry = &catalog->entries[i];
-            if (entry->error != 0 && entry->error != ERR_NOT_FOUND) {
-                (void)snprintf(why, why_size, "%s%s%s", entry->folder,
-                               entry->folder[0] != '\0' ? "/" : "", entry->why);
-                return NULL;
-            }
+        const struct catalog_entry *entry = catalog_unreadable(catalog);
+        if (entry != NULL) { /* it may be the newest */
+            (void)snprintf(why, why_size, "%s%s%s", entry->folder,
+                           entry->folder[0] != '\0' ? "/" : "", entry->why);
+            return NULL;
         }
         found = catalog_newest(catalog);
         if (found == NULL) {
@@ -239,21 +304,56 @@ bool catalog_is_linked(const struct catalog *catalog)
     return true;
 }
 
+const struct catalog_entry *catalog_unreadable(const struct catalog *catalog)
+{
+    for (size_t i = 0; i < catalog->count; i++) {
+        if (catalog->entries[i].error != 0 && catalog->entries[i].error != ERR_NOT_FOUND) {
+            return &catalog->entries[i];
+        }
+    }
+    return NULL;
+}
+
 /* ---- removing ---- */
+
+bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_entry *entry,
+                          uint64_t now_ms)
+{
+    char limit[BACKUP_NAME_BYTES_MAX]; /* names begin with the time */
+    backup_name(now_ms > UNFINISHED_KEPT_MS ? now_ms - UNFINISHED_KEPT_MS : 0, 0, limit);
+    return entry->error == ERR_NOT_FOUND &&
+           (!catalog->place->shared || strcmp(entry->folder, limit) <= 0);
+}
+
+bool backup_list_files(struct place *place, const char *folder, struct place_names *out)
+{
+    struct place_names names = {0};
+    char path[BACKUP_PATH_BYTES_MAX];
+    bool good = place->ops->list(place, folder, &names);
+    /* First: from now on it is no backup, whatever of it is left. */
+    place_name(folder, BACKUP_MANIFEST_NAME, path);
+    place_names_add(out, path, false);
+    for (size_t i = 0; i < names.count; i++) {
+        const char *name = names.items[i];
+        if (backup_is_file_name(name) && strcmp(name, BACKUP_MANIFEST_NAME) != 0) {
+            place_name(folder, name, path);
+            place_names_add(out, path, false);
+        }
+    }
+    if (folder[0] != '\0') {
+        place_names_add(out, folder, false);
+    }
+    place_names_deinit(&names);
+    return good;
+}
 
 bool backup_remove(struct place *place, const char *folder)
 {
     struct place_names names = {0};
-    char path[BACKUP_PATH_BYTES_MAX];
-    place_name(folder, BACKUP_MANIFEST_NAME, path);
-    /* First: from now on it is no backup, whatever of it is left. */
-    bool good = place->ops->remove(place, path) && place->ops->list(place, folder, &names);
+    bool good = backup_list_files(place, folder, &names);
     for (size_t i = 0; good && i < names.count; i++) {
-        if (backup_is_file_name(names.items[i])) {
-            place_name(folder, names.items[i], path);
-            good = place->ops->remove(place, path);
-        }
+        good = place->ops->remove(place, names.items[i]);
     }
     place_names_deinit(&names);
-    return good && (folder[0] == '\0' || place->ops->remove(place, folder));
+    return good;
 }

@@ -11,6 +11,7 @@ struct catalog_entry {
     char name[BACKUP_NAME_BYTES_MAX];   /* for people: when it began, and whose id it has */
     char folder[BACKUP_NAME_BYTES_MAX]; /* the same, or "" for the first one of a folder */
     int error; /* of manifest_read: ERR_NOT_FOUND for one that did not get to its end; then there is no manifest */
+    enum place_fault fault; /* if `error` is ERR_IO */
     char why[BACKUP_WHY_BYTES];
     struct manifest manifest;
 };
@@ -22,7 +23,7 @@ struct catalog {
     char *stray;                   /* something that no backup wrote; NULL: there is none */
 };
 
-/* Replaces *out. False: the place cannot be read, place->why. In any case catalog_deinit. */
+/* Replaces *out. False: the place cannot be read, or not with this key, place->why. In any case catalog_deinit. */
 bool catalog_read(struct place *place, struct catalog *out);
 void catalog_deinit(struct catalog *catalog); /* also of a zeroed one */
 
@@ -42,11 +43,20 @@ size_t catalog_chain(const struct catalog *catalog, const struct catalog_entry *
                      size_t why_size);
 /* Whether every backup has all that it stands on. */
 bool catalog_is_linked(const struct catalog *catalog);
+/* A backup whose manifest exists, or may exist, but could not be read; NULL if there is none. */
+const struct catalog_entry *catalog_unreadable(const struct catalog *catalog);
+/* Whether the backup is unfinished and no command is writing it any more. The caller has claimed the place. */
+bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_entry *entry,
+                          uint64_t now_ms);
+/* Whether new files would be encrypted like the existing ones. False, also if that is unknown: place->why. */
+bool catalog_check_key(const struct catalog *catalog);
 
 void backup_name(uint64_t begun_ms, uint64_t id, char out[BACKUP_NAME_BYTES_MAX]);
 bool backup_is_folder_name(const char *name);
 /* A file that only a backup writes. */
 bool backup_is_file_name(const char *name);
+/* Appends the names that backup_remove deletes, in that order. False: place->why. */
+bool backup_list_files(struct place *place, const char *folder, struct place_names *out);
 /* Takes away all files that a backup has written there, the manifest first, and its folder. False: place->why. */
 bool backup_remove(struct place *place, const char *folder);
 

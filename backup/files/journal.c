@@ -91,7 +91,8 @@ void journal_deinit(struct journal *journal)
 
 static void note_cut(struct journal_walk *walk)
 {
-    if (walk->reader.why[0] != '\0' && walk->why[0] == '\0') {
+    if (walk->reader.why[0] != '\0' && (walk->why[0] == '\0' || walk->reader.fault > walk->fault)) {
+        walk->fault = walk->reader.fault;
         (void)snprintf(walk->why, sizeof(walk->why), "%s: %s", walk->journal->names[walk->at],
                        walk->reader.why);
     }
@@ -119,6 +120,7 @@ bool journal_walk_open(struct journal_walk *walk, const struct journal *journal,
         return false;
     }
     walk->why[0] = '\0';
+    walk->fault = JOURNAL_FAULT_NONE;
     journal_head_copy(&walk->reader.head, &walk->now);
     return true;
 }
@@ -150,6 +152,7 @@ static bool next_file(struct journal_walk *walk)
         return false;
     }
     walk->why[0] = '\0'; /* whatever was cut off was written again */
+    walk->fault = JOURNAL_FAULT_NONE;
     return true;
 }
 
@@ -192,11 +195,16 @@ void journal_walk_close(struct journal_walk *walk)
 
 /* ---- with backups ---- */
 
-bool journal_continues(const struct journal_head *head, const struct manifest *manifest)
+bool journal_same_cluster(const struct journal_head *head, const struct manifest *manifest)
 {
     bool known = head->foundation != 0 && manifest->foundation != 0;
-    bool good = head->shard_count == manifest->shard_count &&
-                (!known || head->foundation == manifest->foundation);
+    return head->shard_count == manifest->shard_count &&
+           (!known || head->foundation == manifest->foundation);
+}
+
+bool journal_continues(const struct journal_head *head, const struct manifest *manifest)
+{
+    bool good = journal_same_cluster(head, manifest);
     for (uint32_t i = 0; good && i < head->shard_count; i++) {
         good = head->places[i].after <= manifest->shards[i].change;
     }

@@ -29,6 +29,7 @@ struct journal_walk {
     size_t end; /* of the chain */
     struct journal_reader reader;
     struct journal_head now; /* as a head that was written here would be */
+    enum journal_fault fault; /* the kind of `why` */
     char why
         [BACKUP_WHY_BYTES +
          BACKUP_PATH_BYTES_MAX]; /* what was wrong at the end, with the file's name; "": nothing */
@@ -59,6 +60,8 @@ struct journal_spans {
 void journal_spans_find(const struct journal *journal, const struct catalog *catalog,
                         struct journal_spans *out);
 void journal_spans_deinit(struct journal_spans *spans);
+/* Whether their change numbers can be compared. */
+bool journal_same_cluster(const struct journal_head *head, const struct manifest *manifest);
 /* Whether the chain has all changes since the backup; up to its end, if it is older than that. */
 bool journal_continues(const struct journal_head *head, const struct manifest *manifest);
 /* The last file, from `begin` on, that has all changes since the backup in it or behind it. */

@@ -222,7 +222,23 @@ static enum journal_step cut(struct journal_reader *reader, uint64_t offset, con
     va_end(arguments);
     (void)snprintf(reader->why, sizeof(reader->why), "at offset %" PRIu64 ": %s", offset, what);
     reader->items_left = 0;
+    reader->fault = JOURNAL_FAULT_CORRUPT;
     return JOURNAL_CUT;
+}
+
+static enum journal_step cut_short(struct journal_reader *reader, uint64_t offset)
+{
+    (void)cut(reader, offset, "the file ends at %" PRIu64 ", within what begins here",
+              reader->offset);
+    reader->fault = JOURNAL_FAULT_NONE;
+    return JOURNAL_CUT;
+}
+
+static enum journal_fault fault_of(const struct place *place)
+{
+    return place->fault == PLACE_FAULT_TRUNCATED ? JOURNAL_FAULT_NONE
+           : place->fault == PLACE_FAULT_CORRUPT ? JOURNAL_FAULT_MODIFIED
+                                                 : JOURNAL_FAULT_UNREADABLE;
 }
 
 /* Behind reader->offset. Fewer than `size` bytes only at the file's end; below 0: said. */
@@ -230,8 +246,12 @@ static int64_t read_bytes(struct journal_reader *reader, void *out, size_t size)
 {
     struct place *place = reader->source->place;
     int64_t got = place->ops->read(reader->source, out, size);
+    if (got < 0 && place->fault == PLACE_FAULT_UNCLOSED) {
+        return 0;
+    }
     if (got < 0) {
         (void)cut(reader, reader->offset, "cannot read: %s", place->why);
+        reader->fault = fault_of(place);
     }
     return got;
 }
@@ -242,8 +262,7 @@ static bool take(struct journal_reader *reader, uint64_t begin, void *out, size_
     int64_t got = read_bytes(reader, out, size);
     reader->offset += got > 0 ? (uint64_t)got : 0;
     if (got >= 0 && (size_t)got < size) {
-        (void)cut(reader, begin, "the file ends at %" PRIu64 ", within what begins here",
-                  reader->offset);
+        (void)cut_short(reader, begin);
     }
     return got == (int64_t)size;
 }
@@ -280,6 +299,7 @@ static bool read_head(struct journal_reader *reader)
     if (load_u32(fixed + MAGIC_BYTES) != JOURNAL_FORMAT) {
         (void)cut(reader, 0, "it has format %" PRIu32 ", and this program reads up to %d",
                   load_u32(fixed + MAGIC_BYTES), JOURNAL_FORMAT);
+        reader->fault = JOURNAL_FAULT_UNREADABLE;
         return false;
     }
     if (size > HEAD_BYTES_MAX) {
@@ -305,6 +325,7 @@ bool journal_reader_open(struct journal_reader *reader, struct place *place, con
     *reader = (struct journal_reader){.source = place->ops->read_open(place, name)};
     if (reader->source == NULL) {
         memcpy(reader->why, place->why, sizeof(reader->why));
+        reader->fault = fault_of(place);
         return false;
     }
     return read_head(reader);
@@ -321,8 +342,7 @@ static enum journal_step next_block(struct journal_reader *reader)
     }
     reader->offset += (uint64_t)got;
     if ((size_t)got < sizeof(header)) {
-        return cut(reader, offset, "the file ends at %" PRIu64 ", within what begins here",
-                   reader->offset);
+        return cut_short(reader, offset);
     }
     uint32_t size = load_u32(header);
     uint32_t items = load_u32(header + 4);
@@ -341,6 +361,10 @@ static enum journal_step next_block(struct journal_reader *reader)
     }
     reader->at = 0;
     reader->items_left = items;
+    /* Reading on authenticates the last chunk of an encrypted file. */
+    if (items == 0 && read_bytes(reader, header, 1) < 0) {
+        return JOURNAL_CUT;
+    }
     return items > 0 ? JOURNAL_ITEM : JOURNAL_END;
 }
 

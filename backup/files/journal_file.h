@@ -109,7 +109,16 @@ bool journal_writer_close(struct journal_writer *writer) MUST_USE;
 
 /* ---- reading ---- */
 
+/* Why a file could not be read to its end. */
+enum journal_fault {
+    JOURNAL_FAULT_NONE,       /* it is only truncated, as after its writer was killed */
+    JOURNAL_FAULT_CORRUPT,    /* it fails a checksum, or is malformed */
+    JOURNAL_FAULT_MODIFIED,   /* it is encrypted, and fails authentication */
+    JOURNAL_FAULT_UNREADABLE, /* an I/O error, a wrong key or a newer format: it may be intact */
+};
+
 struct journal_reader {
+    enum journal_fault fault;
     struct place_source *source; /* NULL: none is open */
     struct journal_head head;
     uint64_t offset; /* of the block after the present one */

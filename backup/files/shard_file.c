@@ -252,7 +252,11 @@ static enum shard_step end_file(struct shard_reader *reader, uint64_t offset)
     }
     uint8_t more;
     uint64_t end = reader->offset;
-    if (read_bytes(reader, &more, 1) != 0) {
+    int64_t got = read_bytes(reader, &more, 1);
+    if (got < 0) {
+        return broken(reader, end, "cannot read: %s", reader->source->place->why);
+    }
+    if (got > 0) {
         return broken(reader, end, "there is something behind the end");
     }
     shard_reader_close(reader);

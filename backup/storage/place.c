@@ -6,7 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-struct place *place_open(const struct place_address *address, bool make, char *why, size_t why_size)
+static struct place *open_storage(const struct place_address *address, bool make, char *why,
+                                  size_t why_size)
 {
     if (strncmp(address->path, "s3://", 5) == 0) {
         return place_bucket_open(address->path, address->endpoint, why, why_size);
@@ -18,6 +19,12 @@ struct place *place_open(const struct place_address *address, bool make, char *w
         return NULL;
     }
     return place_folder_open(address->path, make, why, why_size);
+}
+
+struct place *place_open(const struct place_address *address, bool make, char *why, size_t why_size)
+{
+    struct place *storage = open_storage(address, make, why, why_size);
+    return storage != NULL ? place_cipher_open(storage, address->key_file, why, why_size) : NULL;
 }
 
 void place_close(struct place *place)

@@ -10,17 +10,27 @@
 #include "backup/backup.h"
 #include <stdbool.h>
 
+/* Why a read failed. A source must not be read again after a failure. */
+enum place_fault {
+    PLACE_FAULT_OTHER,     /* an I/O error, or a newer format */
+    PLACE_FAULT_KEY,       /* the key is missing or wrong, or the file is not encrypted */
+    PLACE_FAULT_CORRUPT,   /* an encrypted file fails authentication */
+    PLACE_FAULT_TRUNCATED, /* an encrypted file ends within its header or a chunk */
+    PLACE_FAULT_UNCLOSED,  /* it ends between chunks, as it does while it is being written */
+};
+
 struct place {
     const struct place_ops *ops;
     char *path; /* as it was given */
     char why[BACKUP_WHY_BYTES];
+    enum place_fault fault;
     bool absent; /* the last call failed since there is no such thing */
     bool shared; /* nobody can be kept out: another backup may be under way */
 };
 
 struct place_source { /* a file that is read from its beginning */
     struct place *place;
-    uint64_t size; /* when it was opened */
+    uint64_t size; /* of its content when it was opened; an upper bound if encrypted and synced */
 };
 struct place_sink { /* a file that is written */
     struct place *place;
@@ -69,6 +79,7 @@ struct place_ops {
 struct place_address {
     const char *path;     /* a folder, or "s3://bucket/prefix" */
     const char *endpoint; /* of the bucket's server; NULL: s3_access.h says where to look */
+    const char *key_file; /* encrypts all files (backup_key.h); NULL: they are not encrypted */
 };
 /* gives; NULL: there is no such place, or it cannot be read: `why` says so. `make`: it is for a new backup, and need
  * not be there yet. */
@@ -90,5 +101,8 @@ bool place_fail(struct place *place, const char *format, ...) __attribute__((for
 
 struct place *place_folder_open(const char *path, bool make, char *why, size_t why_size);
 struct place *place_bucket_open(const char *path, const char *endpoint, char *why, size_t why_size);
+/* takes `inner`, also on failure. */
+struct place *place_cipher_open(struct place *inner, const char *key_file, char *why,
+                                size_t why_size);
 
 #endif

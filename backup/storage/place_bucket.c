@@ -206,12 +206,15 @@ static bool fetch(struct place *place, struct bucket_source *source)
                                           .query = "",
                                           .range_from = source->offset,
                                           .range_bytes = source->piece_bytes})) {
+        if (bucket->reply.status == 416 && source->offset == 0) {
+            return true; /* an empty object has no range */
+        }
         return place->absent ? place_fail(place, "the file is missing") : false;
     }
     uint64_t total = bucket->reply.total_bytes;
     uint64_t left = total > source->offset ? total - source->offset : 0;
     uint64_t wanted = left < source->piece_bytes ? left : source->piece_bytes;
-    if (bucket->reply.status != 206 || bucket->reply.body.size != wanted ||
+    if (bucket->reply.status != 206 || total == 0 || bucket->reply.body.size != wanted ||
         (source->offset > 0 && total != source->base.size)) {
         return place_fail(place, "the server gave other bytes than those that were asked for");
     }

@@ -54,7 +54,7 @@ static bool fail_errno(struct place *place)
 static bool claim(struct place *place)
 {
     struct folder_place *folder = (struct folder_place *)(void *)place;
-    if (folder->fd < 0 && mkdir(place->path, 0777) != 0 && errno != EEXIST) {
+    if (folder->fd < 0 && mkdir(place->path, 0700) != 0 && errno != EEXIST) {
         return place_fail(place, "cannot make the folder %s: %s", place->path, strerror(errno));
     }
     folder->fd =
@@ -108,7 +108,7 @@ static bool list(struct place *place, const char *name, struct place_names *out)
 
 static bool make_folder(struct place *place, const char *name)
 {
-    return mkdirat(fd_of(place), name, 0777) == 0 || fail_errno(place);
+    return mkdirat(fd_of(place), name, 0700) == 0 || fail_errno(place);
 }
 
 static bool remove_name(struct place *place, const char *name)
@@ -186,13 +186,24 @@ static void folder_of(const char *name, char out[BACKUP_PATH_BYTES_MAX])
     out[size] = '\0';
 }
 
+/* Restricts a directory that the operator or an earlier version created. This waits for the first write, so that a
+ * mistyped destination keeps its mode. It may fail, as on a mount point of another user: the files are still private. */
+static void make_private(struct place *place, const char *folder)
+{
+    struct stat status;
+    if (fstatat(fd_of(place), folder, &status, 0) == 0 && status.st_uid == geteuid() &&
+        (status.st_mode & 077) != 0 && (status.st_mode & S_ISVTX) == 0) {
+        (void)fchmodat(fd_of(place), folder, status.st_mode & 07700, 0);
+    }
+}
+
 static struct place_sink *write_open(struct place *place, const char *name)
 {
     if (unlinkat(fd_of(place), name, 0) != 0 && errno != ENOENT) {
         (void)fail_errno(place);
         return NULL;
     }
-    int fd = openat(fd_of(place), name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0666);
+    int fd = openat(fd_of(place), name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0) {
         (void)fail_errno(place);
         return NULL;
@@ -201,6 +212,10 @@ static struct place_sink *write_open(struct place *place, const char *name)
     *sink = (struct folder_sink){.base = {.place = place}, .fd = fd};
     (void)snprintf(sink->name, sizeof(sink->name), "%s", name);
     folder_of(name, sink->folder);
+    make_private(place, ".");
+    if (sink->folder[0] != '\0') {
+        make_private(place, sink->folder);
+    }
     return &sink->base;
 }
 

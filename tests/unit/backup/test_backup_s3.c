@@ -8,6 +8,7 @@
 #include "backup/storage/place.h"
 #include "backup/storage/s3_access.h"
 #include "backup/storage/s3_client.h"
+#include "backup/storage/s3_sign.h"
 #include "backup/storage/s3_xml.h"
 #include "support/keywords.h"
 #include <stdio.h>
@@ -23,6 +24,9 @@ static const char *const variables[] = {"AWS_ACCESS_KEY_ID",
                                         "AWS_DEFAULT_REGION",
                                         "AWS_ENDPOINT_URL",
                                         "AWS_ENDPOINT_URL_S3",
+                                        "AWS_ENDPOINT_URL_STS",
+                                        "AWS_S3_ADDRESSING_STYLE",
+                                        "AWS_WEB_IDENTITY_TOKEN_FILE",
                                         "AWS_CA_BUNDLE",
                                         "AWS_CONFIG_FILE",
                                         "AWS_SHARED_CREDENTIALS_FILE"};
@@ -163,6 +167,55 @@ static void test_names_are_encoded_as_they_are_signed(void **state)
     buf_deinit(&out);
 }
 
+/* The profile has static keys, so no request is made. */
+static void test_access_builds_urls_and_the_sts_endpoint(void **state)
+{
+    (void)state;
+    static const struct {
+        const char *style, *endpoint, *bucket, *url, *sts;
+    } cases[] = {
+        {"", "https://s3.amazonaws.com:443", "b", "https://s3.amazonaws.com/b/k",
+         "https://sts.eu-west-1.amazonaws.com"},
+        {"auto", "https://s3.amazonaws.com.cn", "b", "https://b.s3.amazonaws.com.cn/k",
+         "https://sts.eu-west-1.amazonaws.com.cn"},
+        {"auto", "https://s3.amazonaws.com.test", "b", "https://s3.amazonaws.com.test/b/k", ""},
+        {"virtual", "https://s3.test:9000", "b", "https://b.s3.test:9000/k", ""},
+        {"virtual", "https://s3.test", "a.b", "https://s3.test/a.b/k", ""},
+        {"virtual", "http://s3.test", "a@b", "http://s3.test/a%40b/k", ""},
+        {"virtual", "http://127.0.0.1:1", "b", "http://127.0.0.1:1/b/k", ""},
+        {"virtual", "http://[::1]:1", "b", "http://[::1]:1/b/k", ""},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        struct s3_access access;
+        struct buf url = {0};
+        char why[BACKUP_WHY_BYTES];
+        assert_int_equal(setenv("AWS_S3_ADDRESSING_STYLE", cases[i].style, 1), 0);
+        assert_true(s3_access_find(cases[i].endpoint, &access, why, sizeof(why)));
+        s3_access_url(&access, cases[i].bucket, "k", &url);
+        buf_append(&url, "", 1);
+        assert_string_equal((const char *)url.data, cases[i].url);
+        assert_string_equal(access.sts_endpoint != NULL ? access.sts_endpoint : "", cases[i].sts);
+        buf_deinit(&url);
+        s3_access_deinit(&access);
+    }
+}
+
+/* The "list objects" example of the S3 API reference. */
+static void test_signature_matches_the_published_example(void **state)
+{
+    (void)state;
+    char key_id[] = "AKIAIOSFODNN7EXAMPLE";
+    char secret[] = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+    struct buf headers = {0};
+    s3_sign(&(struct s3_sign_request){"GET", "examplebucket.s3.amazonaws.com", "/",
+                                      "max-keys=2&prefix=J", BYTES_EMPTY, "us-east-1", 1369353600},
+            &(struct s3_credentials){.key_id = key_id, .secret = secret}, &headers);
+    buf_append(&headers, "", 1);
+    assert_non_null(strstr((const char *)headers.data,
+                           "=34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7\n"));
+    buf_deinit(&headers);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -170,6 +223,8 @@ int main(void)
         SCENE_TEST(test_access_comes_from_the_profile_that_is_meant),
         SCENE_TEST(test_access_of_the_environment_is_not_mixed_with_that_of_files),
         SCENE_TEST(test_access_without_a_named_server_is_none),
+        SCENE_TEST(test_access_builds_urls_and_the_sts_endpoint),
+        cmocka_unit_test(test_signature_matches_the_published_example),
         cmocka_unit_test(test_xml_gives_texts_as_they_were_meant),
         cmocka_unit_test(test_names_are_encoded_as_they_are_signed),
     };
