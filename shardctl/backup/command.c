@@ -1,6 +1,7 @@
 /* shardctl backup: which of its commands is meant. Thread: main. */
 #include "shardctl/backup/commands.h"
 
+#include "backup/when.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -19,23 +20,54 @@ static const char details[] =
     "AWS_REGION, AWS_PROFILE and\nAWS_CA_BUNDLE mean what they always do.\n\n"
     "backup verify DIR reads all backups there, without a cluster, and names each file that is not "
     "as it was\nwritten, and where. Exit code 0 only when all of it is.\n\n"
-    "backup ls DIR shows them. backup prune DIR --keep=N removes all but the newest N, and what "
-    "these "
-    "stand on.";
+    "backup ls DIR shows them. backup prune DIR removes the backups and journal files that neither "
+    "--keep nor\n--keep-within needs. It always keeps the newest backup, and removes nothing if a "
+    "read fails.";
 
 struct flags {
     const char *rate;
     const char *endpoint;
+    const char *key_file;
+    const char *keep_within;
     uint64_t keep;
+    bool dry_run;
     bool whole;
     bool follow;
 };
+
+/* Accepts only ages: a bare number or a date could select far fewer backups than was meant. */
+static bool parse_age(const char *text, struct retention_policy *policy)
+{
+    const uint64_t origin_ms = UINT64_MAX / 2;
+    uint64_t time_ms = 0;
+    if (!when_parse(text, origin_ms, &time_ms) || time_ms < origin_ms / 2 || time_ms >= origin_ms) {
+        return false;
+    }
+    uint64_t age_ms = origin_ms - time_ms;
+    policy->since_ms = age_ms < policy->now_ms ? policy->now_ms - age_ms : 1;
+    return true;
+}
+
+static int run_prune(struct ctl *ctl, const struct place_address *address,
+                     const struct flags *flags)
+{
+    struct retention_policy policy = {.keep_count = flags->keep,
+                                      .now_ms = clock_wall_ns(ctl->clock) / NS_PER_MS};
+    if (flags->keep == 0 && flags->keep_within == NULL) {
+        return ctl_usage(ctl, "backup prune wants --keep=N or --keep-within=AGE, or both");
+    }
+    if (flags->keep_within != NULL && !parse_age(flags->keep_within, &policy)) {
+        return ctl_usage(ctl, "invalid --keep-within '%s': give an age such as 36h or 30d",
+                         flags->keep_within);
+    }
+    return backup_prune(ctl, address, &policy, flags->dry_run);
+}
 
 static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct flags *flags,
                    char **words, int count)
 {
     static const char *const verbs[] = {"verify", "ls", "prune"};
-    const struct place_address address = {words[count - 1], flags->endpoint};
+    const struct place_address address = {words[count - 1], flags->endpoint, flags->key_file};
     struct backup_options options = {.whole = flags->whole};
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(words[0], verbs[i]) == 0 && count != 2) {
@@ -45,15 +77,14 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
         }
     }
     bool prunes = strcmp(words[0], "prune") == 0;
-    if (prunes != (flags->keep != 0)) {
-        return ctl_usage(ctl, prunes ? "backup prune wants --keep=N: how many backups are to stay"
-                                     : "--keep is for backup prune");
+    if (!prunes && (flags->keep != 0 || flags->keep_within != NULL || flags->dry_run)) {
+        return ctl_usage(ctl, "--keep, --keep-within and --dry-run are for backup prune");
     }
     if (flags->follow && count == 2) {
         return ctl_usage(ctl, "--follow is for a backup, not for backup %s", words[0]);
     }
     if (prunes) {
-        return backup_prune(ctl, &address, flags->keep);
+        return run_prune(ctl, &address, flags);
     }
     if (count == 2) {
         return strcmp(words[0], "verify") == 0 ? backup_verify(ctl, &address)
@@ -84,11 +115,17 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
          "Then go on, and write every change down as it is made: for restore --until."},
         {"keep", FLAG_UINT, &flags.keep, 1, UINT32_MAX, false, NULL, "N",
          "With prune: how many backups stay."},
+        {"keep-within", FLAG_STRING, &flags.keep_within, 0, 0, false, NULL, "AGE",
+         "With prune: keep everything needed to restore any time in this period, such as 30d."},
+        {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
+         "With prune: only show what would be removed."},
+        {"key-file", FLAG_STRING, &flags.key_file, 0, 0, false, "SHARDKV_BACKUP_KEY_FILE", "FILE",
+         "Encrypt and decrypt with the key in this file; 'openssl rand -hex 32' generates one."},
     };
     const struct ctl_spec spec = {
         .name = "backup",
         .summary = "save all rows, or what changed since the last time, in a folder or bucket",
-        .usage = "DIR | verify DIR | ls DIR | prune DIR --keep=N",
+        .usage = "DIR | verify DIR | ls DIR | prune DIR [--keep=N] [--keep-within=AGE]",
         .details = details,
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),

@@ -3,6 +3,7 @@
 #define CLIENT_CTL_BACKUP_COMMANDS_H
 
 #include "backup/files/catalog.h"
+#include "backup/files/retention.h"
 #include "backup/write/rate.h"
 #include "shardctl/ctl.h"
 
@@ -22,7 +23,8 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
 /* Those below need no cluster. */
 int backup_verify(struct ctl *ctl, const struct place_address *address);
 int backup_list(struct ctl *ctl, const struct place_address *address);
-int backup_prune(struct ctl *ctl, const struct place_address *address, uint64_t keep_count);
+int backup_prune(struct ctl *ctl, const struct place_address *address,
+                 const struct retention_policy *policy, bool dry_run);
 
 /* From when to when a journal tells all changes, for people and as JSON: an array of {"from_unix_ms", "to_unix_ms"}.
  * False: it cannot be read, place->why. */
@@ -36,7 +38,5 @@ struct place *backup_open_place(struct ctl *ctl, const struct place_address *add
 int backup_prepare(struct ctl *ctl, struct place *place, struct catalog *out);
 /* Whether it is a place for backups, of this cluster. */
 int backup_check_place(struct ctl *ctl, const struct catalog *catalog);
-/* Only the last part of that: replaces the catalog. */
-int backup_clear(struct ctl *ctl, struct catalog *catalog);
 
 #endif

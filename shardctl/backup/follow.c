@@ -415,7 +415,8 @@ static int open_place(struct follower *follower)
     if (code == CTL_DONE) {
         buf_printf(&path, "%s/" JOURNAL_FOLDER, follower->address->path);
         buf_append(&path, "", 1);
-        const struct place_address folder = {(const char *)path.data, follower->address->endpoint};
+        const struct place_address folder = {.path = (const char *)path.data,
+                                             .endpoint = follower->address->endpoint};
         follower->lock = place_open(&folder, true, why, sizeof(why));
         code = follower->lock == NULL ? ctl_usage(ctl, "%s", why)
                : !follower->lock->ops->claim(follower->lock)
@@ -450,6 +451,10 @@ static bool find_end(struct follower *follower, const struct config *config)
         struct journal_walk walk;
         found = journal_walk_open(&walk, &journal, i, last + 1);
         while (found && journal_walk_next(&walk, &item)) {
+        }
+        if (walk.fault == JOURNAL_FAULT_UNREADABLE) { /* resuming too early would break the chain */
+            end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
+                                   follower->address->path, walk.why));
         }
         if (found) {
             journal_head_copy(&walk.now, &follower->now);

@@ -3,8 +3,6 @@
 
 #include <string.h>
 
-#define UNFINISHED_KEPT_MS (7 * 24 * 3600 * (uint64_t)1000)
-
 struct place *backup_open_place(struct ctl *ctl, const struct place_address *address, int *code)
 {
     char why[BACKUP_WHY_BYTES];
@@ -21,6 +19,9 @@ int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
         return ctl_usage(ctl, "%s has '%s' in it: a backup wants a folder of its own, new or empty",
                          path, catalog->stray);
     }
+    if (!catalog_check_key(catalog)) {
+        return ctl_usage(ctl, "%s: %s", path, catalog->place->why);
+    }
     const char *cluster = newest != NULL ? newest->manifest.cluster : NULL;
     if (cluster != NULL && ctl->cluster != NULL && strcmp(cluster, ctl->cluster) != 0) {
         return ctl_usage(ctl, "%s has backups of cluster %s, and this is %s: name another place",
@@ -29,24 +30,16 @@ int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
     return CTL_DONE;
 }
 
-/* In a shared place, what began lately may have somebody who writes it. Names begin with the time. */
-static bool may_be_under_way(const struct ctl *ctl, const struct catalog_entry *entry)
-{
-    char limit[BACKUP_NAME_BYTES_MAX];
-    uint64_t now_ms = clock_wall_ns(ctl->clock) / NS_PER_MS;
-    backup_name(now_ms > UNFINISHED_KEPT_MS ? now_ms - UNFINISHED_KEPT_MS : 0, 0, limit);
-    return strcmp(entry->folder, limit) > 0;
-}
-
-int backup_clear(struct ctl *ctl, struct catalog *catalog)
+static int backup_clear(struct ctl *ctl, struct catalog *catalog)
 {
     struct place *place = catalog->place;
-    if (!catalog_is_linked(catalog)) { /* what looks unfinished may be what the others stand on */
+    /* What looks unfinished may be the parent of another backup. */
+    if (!catalog_is_linked(catalog) || catalog_unreadable(catalog) != NULL) {
         return CTL_DONE;
     }
     for (size_t i = 0; i < catalog->count; i++) {
         const struct catalog_entry *entry = &catalog->entries[i];
-        if (entry->error != ERR_NOT_FOUND || (place->shared && may_be_under_way(ctl, entry))) {
+        if (!catalog_is_abandoned(catalog, entry, clock_wall_ns(ctl->clock) / NS_PER_MS)) {
             continue;
         }
         if (!backup_remove(place, entry->folder)) {

@@ -327,6 +327,7 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
 {
     const char *rate = NULL;
     const char *endpoint = NULL;
+    const char *key_file = NULL;
     struct restore_flags flags = {.prefix = "", .backup = ""};
     const struct flag rows[] = {
         {"prefix", FLAG_STRING, &flags.prefix, 0, 0, false, NULL, "TEXT",
@@ -338,6 +339,8 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
          "The rows as they were then, if shardctl backup --follow was running: " WHEN_FORMS "."},
         {"endpoint", FLAG_STRING, &endpoint, 0, 0, false, NULL, "URL",
          "Of the server that has the bucket, when DIR is s3://bucket/prefix."},
+        {"key-file", FLAG_STRING, &key_file, 0, 0, false, "SHARDKV_BACKUP_KEY_FILE", "FILE",
+         "The key of an encrypted backup."},
         {"overwrite", FLAG_BOOL, &flags.overwrite, 0, 0, false, NULL, NULL,
          "Replace the values that keys of the backup have in the cluster."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
@@ -371,7 +374,7 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         } else if (flags.until != NULL && flags.backup[0] != '\0') {
             code = ctl_usage(ctl, "--until finds the backup by itself: leave out --backup");
         } else {
-            code = restore_from(ctl, &(struct place_address){words[0], endpoint}, &flags);
+            code = restore_from(ctl, &(struct place_address){words[0], endpoint, key_file}, &flags);
         }
     }
     free(words);

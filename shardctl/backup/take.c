@@ -536,6 +536,27 @@ static bool has_lost_parent(struct taker *taker)
     return lost;
 }
 
+/* In a shared place, a write that reported an error may have taken effect, and another backup or a prune may already
+ * rely on it. Returns CTL_UNKNOWN if that cannot be determined. */
+static int fail_manifest(struct taker *taker)
+{
+    struct manifest stored = {0};
+    char write_why[BACKUP_WHY_BYTES];
+    char why[BACKUP_WHY_BYTES];
+    memcpy(write_why, taker->place->why, sizeof(write_why));
+    int error = taker->place->shared
+                    ? manifest_read(taker->place, taker->folder, &stored, why, sizeof(why))
+                    : ERR_NOT_FOUND;
+    manifest_deinit(&stored);
+    if (error == 0) {
+        return CTL_DONE;
+    }
+    return ctl_fail(taker->ctl, error == ERR_NOT_FOUND ? CTL_NOT_DONE : CTL_UNKNOWN,
+                    "cannot write %s/%s%s%s: %s%s", taker->path, taker->folder,
+                    taker->folder[0] != '\0' ? "/" : "", BACKUP_MANIFEST_NAME, write_why,
+                    error == ERR_NOT_FOUND ? "" : "; 'shardctl backup ls' shows whether it exists");
+}
+
 static int seal(struct taker *taker)
 {
     struct manifest *manifest = &taker->manifest;
@@ -554,11 +575,7 @@ static int seal(struct taker *taker)
     manifest->ended_ms = clock_wall_ns(taker->ctl->clock) / NS_PER_MS;
     manifest->ended_ms =
         manifest->ended_ms > manifest->begun_ms ? manifest->ended_ms : manifest->begun_ms;
-    return manifest_write(manifest, taker->place, taker->folder)
-               ? CTL_DONE
-               : ctl_fail(taker->ctl, CTL_NOT_DONE, "cannot write %s/%s%s%s: %s", taker->path,
-                          taker->folder, taker->folder[0] != '\0' ? "/" : "", BACKUP_MANIFEST_NAME,
-                          taker->place->why);
+    return manifest_write(manifest, taker->place, taker->folder) ? CTL_DONE : fail_manifest(taker);
 }
 
 static int take_all(struct taker *taker, bool whole)
@@ -585,6 +602,9 @@ static int take_all(struct taker *taker, bool whole)
     taker->progress = progress_start("rows", start_ns);
     int code = take_snapshots(taker);
     code = code == CTL_DONE ? seal(taker) : code;
+    if (code == CTL_UNKNOWN) {
+        return code;
+    }
     if (code != CTL_DONE) { /* it is of no use, and may have filled the disk */
         (void)backup_remove(taker->place, taker->folder);
         return code;

@@ -124,7 +124,7 @@ static void check_chain(struct verifier *verifier, const struct journal *journal
         while (open && journal_walk_next(&walk, &item)) {
         }
         char *what = strchr(walk.why, ':');
-        if (walk.at < end && what != NULL) {
+        if ((walk.at < end || walk.fault >= JOURNAL_FAULT_MODIFIED) && what != NULL) {
             *what = '\0';
             tell_fault(verifier, walk.why, what + 2);
         } else if (what != NULL) {
