@@ -4,12 +4,14 @@
 
 Objects are files in FOLDER, their keys percent-encoded, so that a test can change and remove them. Every request must
 carry a right signature (AWS Signature Version 4) and the sum of its body. Lists come three names at a time. The key is
-"test-key", the secret "test-secret", the bucket "bucket".
+"test-key", the secret "test-secret", the bucket "bucket", also as the host bucket.localhost. As with Object Lock, a
+PUT needs Content-MD5.
 
 With --trouble each fifth request is refused with 503, each eleventh is done and its answer is lost: a client that tries
 again notices nothing else.
 """
 
+import base64
 import datetime
 import hashlib
 import hmac
@@ -21,9 +23,10 @@ import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from xml.sax.saxutils import escape
 
-FOLDER, PORT = sys.argv[1], int(sys.argv[2])
-TROUBLE = "--trouble" in sys.argv
-KEY_ID, SECRET, BUCKET = "test-key", "test-secret", "bucket"
+FOLDER, TROUBLE = "", False  # set from the command line, or by a test that imports this module
+BUCKET = "bucket"
+KEYS = {"test-key": ("test-secret", None)}  # key ID -> (secret, session token)
+EXPIRED = set()  # key IDs
 PAGE = 3
 PART_BYTES_MIN = 5 * 1024 * 1024
 
@@ -59,8 +62,13 @@ def check_signature(method, path, query, headers, body):
         raise Refusal(403, "AccessDenied", "no signature")
     fields = dict(part.strip().split("=", 1) for part in rest.split(","))
     key_id, date, region, service, end = fields["Credential"].split("/")
-    if key_id != KEY_ID:
+    if key_id not in KEYS:
         raise Refusal(403, "InvalidAccessKeyId", "there is no such key")
+    secret, token = KEYS[key_id]
+    if headers.get("x-amz-security-token") != token:
+        raise Refusal(400, "InvalidToken")
+    if key_id in EXPIRED:
+        raise Refusal(400, "ExpiredToken")
     signed = fields["SignedHeaders"].split(";")
     if signed != sorted(signed) or "host" not in signed:
         raise Refusal(403, "AccessDenied", "signed headers are not in order, or lack the host")
@@ -79,6 +87,7 @@ def check_signature(method, path, query, headers, body):
         raise Refusal(400, "InvalidRequest", "x-amz-content-sha256 is missing")
     if payload != hashlib.sha256(body).hexdigest():
         raise Refusal(400, "XAmzContentSHA256Mismatch", f"the body has another sum than {payload}")
+    path = urllib.parse.quote(urllib.parse.unquote_to_bytes(path), safe="/-._~")
     pairs = sorted((quote(name), quote(value)) for name, value in query)
     request = "\n".join([
         method, path, "&".join(f"{name}={value}" for name, value in pairs),
@@ -86,7 +95,7 @@ def check_signature(method, path, query, headers, body):
     ])
     text = "\n".join(["AWS4-HMAC-SHA256", moment, f"{date}/{region}/{service}/{end}",
                       hashlib.sha256(request.encode()).hexdigest()])
-    if not hmac.compare_digest(sign(SECRET, date, region, text), fields["Signature"]):
+    if not hmac.compare_digest(sign(secret, date, region, text), fields["Signature"]):
         raise Refusal(403, "SignatureDoesNotMatch", "the signature is another one")
 
 
@@ -138,6 +147,7 @@ def complete(key, upload, body):
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def answer(self, status, body=b"", headers=()):
         self.send_response(status)
@@ -164,6 +174,8 @@ class Handler(BaseHTTPRequestHandler):
         return 206, part, [("Content-Range", f"bytes {first}-{first + len(part) - 1}/{len(content)}")]
 
     def put(self, key, query, body):
+        if self.headers.get("Content-MD5") != base64.b64encode(hashlib.md5(body).digest()).decode():
+            raise Refusal(400, "InvalidRequest", "Object Lock requires a correct Content-MD5")
         if "uploadId" in query:
             if query["uploadId"] not in uploads:
                 raise Refusal(404, "NoSuchUpload")
@@ -191,6 +203,9 @@ class Handler(BaseHTTPRequestHandler):
         path, _, text = self.path.partition("?")
         pairs = urllib.parse.parse_qsl(text, keep_blank_values=True)
         check_signature(self.command, path, pairs, self.headers, body)
+        host = self.headers["Host"].partition(":")[0]
+        if host.endswith(".localhost"):
+            path = "/" + host.removesuffix(".localhost") + path
         bucket, _, key = urllib.parse.unquote(path)[1:].partition("/")
         query = dict(pairs)
         if bucket != BUCKET:
@@ -224,4 +239,6 @@ class Handler(BaseHTTPRequestHandler):
         print(self.command, self.path, *args, flush=True)
 
 
-ThreadingHTTPServer(("127.0.0.1", PORT), Handler).serve_forever()
+if __name__ == "__main__":
+    FOLDER, TROUBLE = sys.argv[1], "--trouble" in sys.argv
+    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[2])), Handler).serve_forever()
