@@ -53,6 +53,9 @@ skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_te
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
+foreach(name Requests Credentials Encryption Prune)
+    skv_test(cluster.BackupStorage${name} integration COMMAND ${PYTHON3} ${here}/backup/test_storage.py ${bin} ${name})
+endforeach()
 skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)
 
 # ---- The library in Python, C++ and the C examples

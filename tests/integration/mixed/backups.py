@@ -31,6 +31,8 @@ def listed(ctl: Shardctl, place: Path, field: str) -> list[dict[str, Any]]:
 
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
+        if (key_file := place.with_suffix(".key")).exists():
+            ctl.environment = {**ctl.environment, "SHARDKV_BACKUP_KEY_FILE": str(key_file)}
         restore_began = now()
         result = ctl("restore", place, *flags)
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
