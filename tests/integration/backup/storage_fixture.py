@@ -18,7 +18,7 @@ import s3_server
 from s3_server import Refusal
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
-from ports import free_ports  # noqa: E402
+from ports import free_ports
 
 HANG_S = 90
 ROLE = "arn:aws:iam::123456789012:role/backup"
