@@ -5,6 +5,13 @@
 
 #include <string.h>
 
+void store_key_set(struct store_key *out, struct bytes key)
+{
+    ASSERT_CMP(key.size, <=, sizeof(out->data));
+    memcpy(out->data, key.data, key.size);
+    out->size = key.size;
+}
+
 struct bytes key_applied(void)
 {
     return bytes_of("ma", 2);

@@ -68,6 +68,8 @@ static inline struct bytes store_key_view(const struct store_key *key)
     return bytes_of(key->data, key->size);
 }
 
+void store_key_set(struct store_key *out, struct bytes key); /* copies; it must fit */
+
 struct bytes key_applied(void); /* static storage */
 struct bytes key_config(void);
 struct bytes key_serves_from(void); /* u64: see kv_machine_internal.h */

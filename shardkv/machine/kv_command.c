@@ -49,6 +49,12 @@ static bool has_until(enum kv_command_kind kind)
            kind == KV_COMMAND_PULL_BEHIND || kv_command_is_fill(kind);
 }
 
+static bool has_only_rows(enum kv_command_kind kind)
+{
+    return kind == KV_COMMAND_JUDGE || kind == KV_COMMAND_HISTORY ||
+           kind == KV_COMMAND_DROP_STALE_ENDS;
+}
+
 static void put_sums(struct buf *out, const struct kv_sums *sums)
 {
     put_varint(out, sums->rows);
@@ -168,7 +174,7 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
         put_varint(out, command->noted_to);
         put_varint(out, command->until);
         put_sized(out, command->rows);
-    } else if (command->kind == KV_COMMAND_JUDGE || command->kind == KV_COMMAND_HISTORY) {
+    } else if (has_only_rows(command->kind)) {
         put_sized(out, command->rows);
     }
     if (command->kind == KV_COMMAND_INSTALL_CLOCK) {
@@ -195,7 +201,7 @@ static bool is_known(uint8_t kind)
     return (kind >= KV_COMMAND_CONFIG && kind <= KV_COMMAND_HOLD) || is_of_pin(kind) ||
            (kind >= KV_COMMAND_RELEASE && kind <= KV_COMMAND_CHANGES) ||
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
-           (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_PRUNE_ENDS) ||
+           (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_DROP_STALE_ENDS) ||
            kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_ON || kind == KV_COMMAND_SHORT_STEP ||

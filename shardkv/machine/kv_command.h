@@ -89,6 +89,8 @@ enum kv_command_kind {
     KV_COMMAND_HISTORY = 0xdd,
     /* shard: drops expiry times that no row has any more (kv_expiry.c) */
     KV_COMMAND_PRUNE_ENDS = 0xde,
+    /* shard, number 0, rows: index entries as (u64 expiry time, sized key); see expiry_index.h */
+    KV_COMMAND_DROP_STALE_ENDS = 0xdf,
     /* kv_sample.c. Each has a shard and a number, which are 0 unless named. After
      * the first of these, INSTALL and a judgement may end with a sample. */
     KV_COMMAND_SAMPLE_ENABLE = 0xd4,

@@ -17,12 +17,13 @@
  * Room. A row that has ended is gone for everybody, and still lies on the disk. Each end is filed under its time
  * (`e`, keys.h), so that the driver sees when there is something to remove (first_end_ms), and removes so many a
  * command, through kv__change_row as any delete. A put does not look at the row that it replaces, so the end of that
- * one may stay filed until its time comes; then the row does not have this end, and stays. */
+ * one may stay filed until the leader finds it (expiry_index.h) or its time comes; the row stays in either case. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
+#include "shardkv/machine/expiry_index.h"
 
 METRIC(key_expired_count, COUNTER, "keys removed after their time to live");
 
@@ -92,6 +93,7 @@ void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
     }
     if (to_ms != 0) {
         key_of_end(shard, to_ms, key, &filed);
+        key_gaps_put(machine->gaps, store_key_view(&filed));
         machine->store.ops->batch_put(machine->batch, store_key_view(&filed), BYTES_EMPTY);
     }
     if (to_ms != 0 && (record->first_end_ms == 0 || to_ms < record->first_end_ms)) {
@@ -119,38 +121,24 @@ int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
 
 /* ---- removing -------------------------------------------------------------------------------- */
 
-/* The ends that are over, first those that were first, as (u64 end, sized key) in `out`; and when the next one is. */
-static int gather_ended(struct kv_machine *machine, uint32_t shard, struct buf *out,
-                        uint64_t *next_ms)
+struct ended {
+    uint64_t now_ms;
+    struct buf *out; /* the entries that have expired, oldest first, as (u64 end, sized key) */
+    uint32_t count;
+    uint64_t next_ms; /* of the entry after them; 0: there is none */
+};
+
+/* expiry_entry_fn */
+static bool gather_ended(void *context, uint64_t end_ms, struct bytes key)
 {
-    const struct store_ops *ops = machine->store.ops;
-    uint64_t now_ms = kv__shard_time(machine, shard);
-    struct store_key from;
-    struct store_key to;
-    key_range(KEY_SPACE_END, shard, &from, &to);
-    /* What was removed before leaves tombstones: starting behind them keeps a command's cost even. */
-    key_of_end(shard, machine->shards[shard].first_end_ms, BYTES_EMPTY, &from);
-    struct store_iterator *iterator = ops->iterator_create(
-        machine->store.store, NULL, store_key_view(&from), store_key_view(&to));
-    int error = 0;
-    *next_ms = 0;
-    for (uint32_t i = 0; error == 0 && ops->iterator_valid(iterator); i++) {
-        uint64_t end_ms = 0;
-        struct bytes key;
-        if (!key_parse_end(ops->iterator_key(iterator), &end_ms, &key)) {
-            error = ERR_CORRUPT;
-        } else if (end_ms > now_ms || i == KV_ENDED_ROWS_MAX) {
-            *next_ms = end_ms;
-            break;
-        } else {
-            put_u64(out, end_ms);
-            put_sized(out, key);
-            ops->iterator_next(iterator);
-        }
+    struct ended *ended = context;
+    if (end_ms > ended->now_ms || ended->count++ == KV_ENDED_ROWS_MAX) {
+        ended->next_ms = end_ms;
+        return false;
     }
-    error = error != 0 ? error : ops->iterator_error(iterator);
-    ops->iterator_destroy(iterator);
-    return error;
+    put_u64(ended->out, end_ms);
+    put_sized(ended->out, key);
+    return true;
 }
 
 /* `bytes`: how much was read for it. */
@@ -187,8 +175,10 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
     }
     /* The overlay borrows the keys until it is written, which is before the next command of this kind. */
     buf_clear(&machine->ended);
-    uint64_t next_ms = 0;
-    int error = gather_ended(machine, command->shard, &machine->ended, &next_ms);
+    struct ended ended = {.now_ms = kv__shard_time(machine, command->shard),
+                          .out = &machine->ended};
+    int error = kv__visit_ends(machine, command->shard, gather_ended, &ended);
+    uint64_t next_ms = ended.next_ms;
     struct reader reader = reader_of(buf_view(&machine->ended));
     uint64_t bytes = 0;
     uint64_t locked_ms =
@@ -214,6 +204,35 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
     return error;
 }
 
+struct pruning {
+    struct kv_machine *machine;
+    uint32_t shard;
+    uint32_t count;
+    uint64_t bytes;
+    uint64_t first_ms; /* of the first entry that stays; 0: none does */
+    int error;
+};
+
+/* expiry_entry_fn */
+static bool prune_end(void *context, uint64_t end_ms, struct bytes key)
+{
+    struct pruning *pruning = context;
+    struct kv_row_view row;
+    pruning->first_ms = end_ms;
+    if (pruning->count++ == KV_ENDED_ROWS_MAX || pruning->bytes > KV_ENDED_BYTES_MAX ||
+        (pruning->error = kv__row_get(pruning->machine, pruning->shard, key, &row)) != 0) {
+        return false;
+    }
+    bool valid = row.filed_ms == end_ms;
+    pruning->bytes += row.pinned.bytes.size;
+    kv__row_release(pruning->machine, &row);
+    if (!valid) {
+        kv__file_end(pruning->machine, pruning->shard, key, end_ms, 0);
+        pruning->first_ms = 0;
+    }
+    return !valid;
+}
+
 /* A put without a TTL leaves the former expiry time of its key in the index, and a delete leaves first_end_ms set. This
  * drops such entries up to the first that is valid, so that a shard without expiring keys is seen to have none. */
 int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer)
@@ -223,38 +242,11 @@ int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *co
     if (record == NULL || record->state != SHARD_SERVING || record->first_end_ms == 0) {
         return 0;
     }
-    const struct store_ops *ops = machine->store.ops;
-    struct store_key from;
-    struct store_key to;
-    key_range(KEY_SPACE_END, command->shard, &from, &to);
-    key_of_end(command->shard, record->first_end_ms, BYTES_EMPTY, &from);
-    struct store_iterator *iterator = ops->iterator_create(
-        machine->store.store, NULL, store_key_view(&from), store_key_view(&to));
-    uint64_t first_ms = 0;
-    uint64_t bytes = 0;
-    int error = 0;
-    for (uint32_t i = 0; ops->iterator_valid(iterator); i++) {
-        struct bytes key;
-        struct kv_row_view row;
-        error = key_parse_end(ops->iterator_key(iterator), &first_ms, &key) ? 0 : ERR_CORRUPT;
-        if (error != 0 || i == KV_ENDED_ROWS_MAX || bytes > KV_ENDED_BYTES_MAX ||
-            (error = kv__row_get(machine, command->shard, key, &row)) != 0) {
-            break;
-        }
-        bool valid = row.filed_ms == first_ms;
-        bytes += row.pinned.bytes.size;
-        kv__row_release(machine, &row);
-        if (valid) {
-            break;
-        }
-        kv__file_end(machine, command->shard, key, first_ms, 0);
-        first_ms = 0;
-        ops->iterator_next(iterator);
-    }
-    error = error != 0 ? error : ops->iterator_error(iterator);
-    ops->iterator_destroy(iterator);
-    if (error == 0 && first_ms != record->first_end_ms) {
-        record->first_end_ms = first_ms;
+    struct pruning pruning = {.machine = machine, .shard = command->shard};
+    int error = kv__visit_ends(machine, command->shard, prune_end, &pruning);
+    error = error != 0 ? error : pruning.error;
+    if (error == 0 && pruning.first_ms != record->first_end_ms) {
+        record->first_end_ms = pruning.first_ms;
         kv__shard_touch(machine, command->shard);
         machine->table_dirty = true;
     }

@@ -54,6 +54,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
         return 0;
     }
     const struct store_table table = {.bytes = command->rows, .file = of->attachment};
+    key_gaps_clear(machine->gaps);
     int error = machine->store.ops->table_take(machine->store.store, &table);
     record->version += command->row_count;
     kv__sample_fill(machine, command);

@@ -16,6 +16,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "shardkv/machine/expiry_index.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -214,6 +215,7 @@ static int write_row(struct kv_machine *machine, const struct overlay_row *row)
         machine->store.ops->batch_delete(machine->batch, store_key_view(&key));
         return 0;
     }
+    key_gaps_put(machine->gaps, store_key_view(&key));
     struct data_row stored = {.version = row->version, .end_ms = row->end_ms, .value = row->value};
     if (row->value.size >= GIVEN_VALUE_BYTES_MIN) {
         struct buf value = {0};
@@ -361,6 +363,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     switch (kind) {
     case KV_COMMAND_BLOCK: /* reads single rows: overlay and cache know all but what was put
                               directly */
+    case KV_COMMAND_DROP_STALE_ENDS:
     case KV_COMMAND_CHANGES:
         return machine->batch_rows;
     case KV_COMMAND_CHUNK:
@@ -456,6 +459,8 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_install(machine, command, answer);
     case KV_COMMAND_PRUNE_ENDS:
         return kv__apply_prune_ends(machine, command, answer);
+    case KV_COMMAND_DROP_STALE_ENDS:
+        return kv__apply_drop_stale_ends(machine, command, answer);
     case KV_COMMAND_HISTORY:
         return kv__apply_history(machine, command, answer);
     case KV_COMMAND_DROP:
@@ -612,6 +617,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
                                                ? options->session_cache_bytes
                                                : SESSION_CACHE_BYTES_DEFAULT);
     overlay_init(&machine->overlay);
+    machine->gaps = key_gaps_create();
     machine->changes = change_log_create(options->changes_bytes_max > 0 ? options->changes_bytes_max
                                                                         : KV_CHANGES_BYTES_DEFAULT);
     machine->batch = machine->store.ops->batch_create(machine->store.store);
@@ -637,6 +643,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     machine->store.ops->batch_destroy(machine->batch);
     session_cache_deinit(&machine->sessions);
     overlay_deinit(&machine->overlay);
+    key_gaps_destroy(machine->gaps);
     buf_deinit(&machine->scratch);
     buf_deinit(&machine->ended);
     kv__reads_deinit(machine);

@@ -116,8 +116,8 @@ struct kv_range { /* of a shard's keys; what is empty says nothing */
 /* Gives the range's rows in key order, as of one moment, until `take` has enough. *end: no row of it
  * is left. Whether the shard was this group's at that moment must be asked
  * afterwards: kv_machine_serves. *until_ms: as of kv_machine_read_until. Of a moment that is held, `end_ms` is how
- * long the row had left then. ERR_BUSY while the store is being replaced, when the first keys that expire came into
- * the shard meanwhile, or when the first key of the range is locked by a transaction over several shards;
+ * long the row had left then. ERR_BUSY while the store is being replaced,
+ * or when the first key of the range is locked by a transaction over several shards;
  * ERR_NOT_FOUND: the moment is not held (any more); an error of the store is final. */
 int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_range *range,
                     kv_row_fn take, void *context, bool *end, uint64_t *until_ms) MUST_USE;

@@ -8,6 +8,7 @@
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/machine/overlay.h"
+#include "shardkv/machine/read/key_gaps.h"
 #include "shardkv/machine/read/row_readers.h"
 #include "shardkv/machine/session_cache.h"
 #include "shardkv/machine/transaction/txn_table.h"
@@ -104,9 +105,8 @@ struct kv_machine {
     uint64_t read_until_ms;           /* see kv_machine_read_until */
     bool read_all_well;               /* see kv_machine_read_all_well */
     char ttl_text[24];                /* the value of the ttl that was read last */
-    /* Written with apply_mutex held. txn_changes: of prepared ones, for scans, which do not wait for the mutex */
+    /* Written with apply_mutex held. */
     struct txn_table txns;
-    atomic_uint txn_changes;
     atomic_bool txns_told; /* `changed` was called for them since kv_machine_txns_due found none */
     /* not 0: rows have ended by this time of their shard, and not by the present one */
     uint64_t judged_ms;
@@ -149,6 +149,7 @@ struct kv_machine {
     atomic_bool replacing; /* long scans look at it and give up */
 
     struct barrier_set barriers;
+    struct key_gaps *gaps; /* of data rows and of the expiry index */
 
     pthread_mutex_t state_mutex; /* guards what is below */
     struct raft_position applied;
@@ -201,6 +202,10 @@ void kv__floor_take_config(struct kv_machine *machine, const struct kv_command *
 /* The shard has just become SERVING with rows that it had before. */
 void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard);
 int kv__load_floor(struct kv_machine *machine);
+
+/* kv_scan.c: moves the far end of `span` so that an iterator collects about `rows` buffered rows. */
+void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct key_span *span,
+                 size_t rows, bool backward);
 
 /* kv_load.c */
 int kv__load(struct kv_machine *machine, char *why, size_t why_size);

@@ -132,6 +132,12 @@ struct store_ops {
     /* The same rows, descending: `iterator_next` goes to the key before. */
     struct store_iterator *(*iterator_create_backward)(void *store, const struct store_view *view,
                                                        struct bytes from, struct bytes to);
+    /* Creates an iterator over the current rows in two steps. The first fixes the point in time,
+     * and neither reads the disk nor skips entries. The second must follow before any other use;
+     * the bounds are borrowed until then. Both are NULL except in a write buffer. */
+    struct store_iterator *(*iterator_prepare)(void *store, struct bytes from, struct bytes to,
+                                               bool backward);
+    void (*iterator_start)(struct store_iterator *iterator);
     bool (*iterator_valid)(const struct store_iterator *iterator);
     struct bytes (*iterator_key)(const struct store_iterator *iterator); /* until next/destroy */
     struct bytes (*iterator_value)(const struct store_iterator *iterator);

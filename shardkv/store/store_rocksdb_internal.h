@@ -67,6 +67,9 @@ uint64_t store__property(const struct store_rocksdb *db, const char *name);
 /* Of every iterator there is. gives */
 rocksdb_readoptions_t *store__scan_options(void);
 
+/* Turns RocksDB's per-row counters off for this thread, unless store_skips.h needs them. */
+void store__set_perf_level(void);
+
 /* Before rows are written. */
 void store__end_aside(struct store_rocksdb *db);
 

@@ -188,19 +188,13 @@ static struct store_iterator *make_iterator(struct store_rocksdb *db, const stru
     return iterator;
 }
 
-/* For this thread. RocksDB would count several things for every row, which nobody reads. */
-static void count_nothing(void)
-{
-    rocksdb_set_perf_level(rocksdb_disable);
-}
-
 struct store_iterator *store__iterator_create(void *store, const struct store_view *view,
                                               struct bytes from, struct bytes to)
 {
     struct store_rocksdb *db = store;
     bool is_piece = view != NULL && view->reads_ahead && from.size > 0 && to.size > 0;
     struct store_iterator *iterator = is_piece ? take_aside(&db->aside, view, from) : NULL;
-    count_nothing();
+    store__set_perf_level();
     if (iterator != NULL) {
         metric_add(&store_iterators_resumed_count, 1);
         if (!MUTANT(reused_iterator_keeps_bounds)) {
@@ -217,7 +211,7 @@ struct store_iterator *store__iterator_create(void *store, const struct store_vi
 struct store_iterator *store__iterator_create_backward(void *store, const struct store_view *view,
                                                        struct bytes from, struct bytes to)
 {
-    count_nothing();
+    store__set_perf_level();
     struct store_iterator *iterator = make_iterator(store, view, from, to);
     iterator->backward = true;
     rocksdb_iter_seek_to_last(iterator->iterator); /* before `to` */

@@ -459,7 +459,7 @@ static bool buffer_shorten(void *store, const struct store_view *view,
     return shorter;
 }
 
-static struct store_iterator *iterate(struct write_buffer *buffer, const struct store_view *view,
+static struct store_iterator *prepare(struct write_buffer *buffer, const struct store_view *view,
                                       const struct row_range *range)
 {
     if (view != NULL) {
@@ -484,6 +484,20 @@ static struct store_iterator *iterate(struct write_buffer *buffer, const struct 
     write_buffer_iterator_own_view(iterator, below);
     table_list_deinit(&tables);
     return iterator;
+}
+
+static struct store_iterator *iterate(struct write_buffer *buffer, const struct store_view *view,
+                                      const struct row_range *range)
+{
+    struct store_iterator *iterator = prepare(buffer, view, range);
+    write_buffer_iterator_start(iterator);
+    return iterator;
+}
+
+static struct store_iterator *iterator_prepare(void *store, struct bytes from, struct bytes to,
+                                               bool backward)
+{
+    return prepare(store, NULL, &(struct row_range){from, to, backward});
 }
 
 static struct store_iterator *iterator_create(void *store, const struct store_view *view,
@@ -572,6 +586,8 @@ static const struct store_ops buffer_ops = {
     .shorten = buffer_shorten,
     .iterator_create = iterator_create,
     .iterator_create_backward = iterator_create_backward,
+    .iterator_prepare = iterator_prepare,
+    .iterator_start = write_buffer_iterator_start,
     .iterator_valid = write_buffer_iterator_valid,
     .iterator_key = write_buffer_iterator_key,
     .iterator_value = write_buffer_iterator_value,

@@ -3,6 +3,7 @@
 #include "shardkv/store/write_buffer_iterator.h"
 
 #include "base/mutant.h"
+#include "shardkv/store/space/store_skips.h"
 #include <stdlib.h>
 
 struct store_iterator {
@@ -12,6 +13,10 @@ struct store_iterator {
     struct table_list tables;     /* keep the bytes of `rows` */
     struct row_piece_list pieces; /* the same */
     struct store_row_list rows;
+    /* For write_buffer_iterator_start: */
+    struct row_range range;
+    const struct store_view *below_view;
+    bool has_first; /* `rows` has those of tables[0], unsorted */
     size_t at;
     bool backward;  /* `under` and `rows` descend */
     bool in_memory; /* the present row is rows[at] */
@@ -111,15 +116,10 @@ static void reverse_rows(struct store_row_list *list)
     }
 }
 
-static void gather(struct store_iterator *iterator, struct store_row_list *first,
-                   const struct row_range *range)
+static void gather(struct store_iterator *iterator, const struct row_range *range)
 {
-    if (first != NULL) {
-        sort_rows(first);
-        iterator->rows = *first;
-        *first = (struct store_row_list){0};
-    }
-    for (size_t i = first != NULL ? 1 : 0; i < iterator->tables.count; i++) {
+    sort_rows(&iterator->rows);
+    for (size_t i = iterator->has_first ? 1 : 0; i < iterator->tables.count; i++) {
         struct store_row_list older = {0};
         recent_rows_gather(iterator->tables.tables[i], range->from, range->to, &older);
         sort_rows(&older);
@@ -199,15 +199,23 @@ static void find_row(struct store_iterator *iterator)
             iterator->valid = true;
             return;
         }
+        store_skips_add();
         iterator->at++;
     }
 }
 
 /* Everything but what is below. */
-static struct store_iterator *make(const struct table_list *tables, const struct row_range *range)
+static struct store_iterator *make(const struct table_list *tables, struct store_row_list *first,
+                                   const struct row_range *range)
 {
     struct store_iterator *iterator = mem_calloc(1, sizeof(*iterator));
     iterator->backward = range->backward;
+    iterator->range = *range;
+    iterator->has_first = first != NULL;
+    if (first != NULL) {
+        iterator->rows = *first;
+        *first = (struct store_row_list){0};
+    }
     for (size_t i = 0; i < tables->count; i++) {
         table_list_add(&iterator->tables, tables->tables[i]);
     }
@@ -220,13 +228,9 @@ struct store_iterator *write_buffer_iterator_create(const struct store *below,
                                                     struct store_row_list *first,
                                                     const struct row_range *range)
 {
-    struct store_iterator *iterator = make(tables, range);
+    struct store_iterator *iterator = make(tables, first, range);
     iterator->below = *below;
-    iterator->under =
-        (range->backward ? below->ops->iterator_create_backward : below->ops->iterator_create)(
-            below->store, below_view, range->from, range->to);
-    gather(iterator, first, range);
-    find_row(iterator);
+    iterator->below_view = below_view;
     return iterator;
 }
 
@@ -235,12 +239,22 @@ struct store_iterator *write_buffer_iterator_create_over(struct row_piece_list *
                                                          struct store_row_list *first,
                                                          const struct row_range *range)
 {
-    struct store_iterator *iterator = make(tables, range);
+    struct store_iterator *iterator = make(tables, first, range);
     iterator->pieces = *pieces;
     *pieces = (struct row_piece_list){0};
-    gather(iterator, first, range);
-    find_row(iterator);
     return iterator;
+}
+
+void write_buffer_iterator_start(struct store_iterator *iterator)
+{
+    const struct row_range *range = &iterator->range;
+    const struct store_ops *ops = iterator->below.ops;
+    if (ops != NULL) {
+        iterator->under = (range->backward ? ops->iterator_create_backward : ops->iterator_create)(
+            iterator->below.store, iterator->below_view, range->from, range->to);
+    }
+    gather(iterator, range);
+    find_row(iterator);
 }
 
 void write_buffer_iterator_own_view(struct store_iterator *iterator, struct store_view *below_view)

@@ -36,6 +36,8 @@ struct store_iterator *write_buffer_iterator_create_over(struct row_piece_list *
                                                          const struct table_list *tables,
                                                          struct store_row_list *first,
                                                          const struct row_range *range);
+/* Must follow either of the two, which borrow the bounds until then. Seeks the first row. */
+void write_buffer_iterator_start(struct store_iterator *iterator);
 /* `shorten` of store.h, for these tables. If tables[0] is still open, `first` is what
  * recent_rows_order_begin has made of it, or {0}, and is taken; otherwise it is NULL. */
 bool write_buffer_shorten(const struct table_list *tables, struct row_ordering *first,

@@ -148,6 +148,7 @@ static void chunk_put(struct kv_machine *machine, const struct kv_command *comma
         } else {
             file_end_of(machine, command->shard, key, value);
         }
+        key_gaps_put(machine->gaps, store_key_view(&store_key));
         machine->store.ops->batch_put(machine->batch, store_key_view(&store_key), value);
     }
     machine->batch_rows = true;

@@ -2,9 +2,12 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/mutant.h"
-#include <string.h>
+#include "shardkv/store/space/store_skips.h"
 
-enum { PIECE_ROWS_MIN = 64 }; /* an iterator costs as much as so many rows */
+enum {
+    PIECE_ROWS_MIN = 64,         /* an iterator costs as much as so many rows */
+    GROWN_PIECE_ROWS_MAX = 2048, /* buffered rows are collected under the apply lock */
+};
 
 /* The first key that sorts behind all that begin with `key`. There is one: a store key does not begin
  * with 255. */
@@ -46,50 +49,12 @@ static void find_bounds(uint32_t shard, const struct kv_range *range, struct sto
 
 /* Of the moment that an iterator shows. */
 struct scan_time {
-    bool known;
     uint64_t shard_ms;
     uint64_t ahead_ms; /* of log time */
     /* The next key that a transaction over several shards has locked: nothing is said of it, or of what is behind. */
     bool locked;
     struct buf locked_key;
 };
-
-/* Rows that expire are there or gone by the time of the very moment at which they are seen, so nothing may be applied
- * between the two looks. Where there are none, nobody waits. */
-static struct store_iterator *open_iterator(struct kv_machine *machine, uint32_t shard,
-                                            const struct kv_range *range,
-                                            const struct store_key *from,
-                                            const struct store_key *to, struct scan_time *time)
-{
-    const struct store_ops *ops = machine->store.ops;
-    kv__apply_lock(machine);
-    const struct shard_record *record = kv__shard(machine, shard);
-    *time = (struct scan_time){.known = record != NULL && record->first_end_ms != 0};
-    bool held = time->known || machine->txns.prepared_count > 0;
-    if (time->known) {
-        time->shard_ms = kv__shard_time(machine, shard);
-        time->ahead_ms = record->clock_ahead_ms;
-    }
-    struct bytes locked;
-    time->locked = txn_table_first_lock(&machine->txns, shard, store_key_view(from),
-                                        store_key_view(to), range->backward, &locked);
-    if (time->locked) {
-        buf_append_bytes(&time->locked_key, locked);
-    }
-    uint32_t changes = atomic_load(&machine->txn_changes);
-    if (!held) {
-        kv__apply_unlock(machine);
-    }
-    struct store_iterator *iterator =
-        (range->backward ? ops->iterator_create_backward : ops->iterator_create)(
-            machine->store.store, NULL, store_key_view(from), store_key_view(to));
-    if (held) {
-        kv__apply_unlock(machine);
-    } else if (atomic_load(&machine->txn_changes) != changes) {
-        time->locked = true; /* and no key is known: nothing is said at all */
-    }
-    return iterator;
-}
 
 /* Whether the row at `key` is the locked one, or behind it. */
 static bool is_behind_lock(const struct scan_time *time, const struct kv_range *range,
@@ -99,20 +64,7 @@ static bool is_behind_lock(const struct scan_time *time, const struct kv_range *
         return false;
     }
     int order = bytes_compare(key, buf_view(&time->locked_key));
-    return time->locked_key.size == 0 || (range->backward ? order <= 0 : order >= 0);
-}
-
-/* What a key had left at that moment is told, not when it ends. */
-static struct store_iterator *open_held(struct kv_machine *machine, const struct kv_range *range,
-                                        const struct kv_mark *held, const struct store_key *from,
-                                        const struct store_key *to, struct scan_time *time)
-{
-    const struct store_ops *ops = machine->store.ops;
-    *time =
-        (struct scan_time){.known = true, .shard_ms = held->shard_ms, .ahead_ms = held->shard_ms};
-    return (range->backward ? ops->iterator_create_backward : ops->iterator_create)(
-        machine->store.store, MUTANT(backup_reads_without_snapshot) ? NULL : held->view,
-        store_key_view(from), store_key_view(to));
+    return range->backward ? order <= 0 : order >= 0;
 }
 
 /* What is left to be read, and how far it has got. */
@@ -121,8 +73,8 @@ struct scan {
     uint32_t shard;
     const struct kv_range *range;
     struct kv_mark *held; /* NULL: the rows as they are now */
-    struct store_key from;
-    struct store_key to;
+    struct gap_walk walk; /* unless `held` */
+    struct key_span left;
     kv_row_fn take;
     void *context;
     bool any;   /* a row was offered to `take` */
@@ -130,6 +82,70 @@ struct scan {
     uint64_t until_ms;
     struct kv_read_count count;
 };
+
+static struct store_iterator *create_iterator(const struct scan *scan,
+                                              const struct store_view *view,
+                                              const struct key_span *span)
+{
+    const struct store *store = &scan->machine->store;
+    return (scan->range->backward ? store->ops->iterator_create_backward
+                                  : store->ops->iterator_create)(
+        store->store, view, store_key_view(&span->from), store_key_view(&span->to));
+}
+
+/* Gives `piece` the far end of `other`. */
+static void cut_at(const struct scan *scan, struct key_span *piece, const struct key_span *other)
+{
+    bool backward = scan->range->backward;
+    store_key_set(backward ? &piece->from : &piece->to,
+                  store_key_view(backward ? &other->from : &other->to));
+}
+
+/* The rows, the gaps, the shard's time and its locks must be of one point in time, so they are
+ * captured under the apply lock. The seek, which can take long, comes after it. May cut `piece`. */
+static struct store_iterator *open_current(struct scan *scan, struct key_span *piece,
+                                           struct scan_time *time)
+{
+    struct kv_machine *machine = scan->machine;
+    const struct store_ops *ops = machine->store.ops;
+    bool backward = scan->range->backward;
+    struct key_span read = *piece;
+    kv__apply_lock(machine);
+    gap_walk_narrow(&scan->walk, &read, scan->range->rows > 0);
+    cut_at(scan, piece, &read);
+    const struct shard_record *record = kv__shard(machine, scan->shard);
+    *time = (struct scan_time){0};
+    if (record != NULL) {
+        time->ahead_ms = record->clock_ahead_ms;
+        /* An arriving shard has no clock yet, and its rows must not be recorded as a gap. */
+        time->shard_ms = record->state != SHARD_PULLING ? kv__shard_time(machine, scan->shard) : 0;
+    }
+    struct bytes locked; /* it may be in a gap: the transaction can be about to create it */
+    time->locked = txn_table_first_lock(&machine->txns, scan->shard, store_key_view(&piece->from),
+                                        store_key_view(&piece->to), backward, &locked);
+    if (time->locked) {
+        buf_append_bytes(&time->locked_key, locked);
+    }
+    struct store_iterator *iterator =
+        ops->iterator_prepare != NULL
+            ? ops->iterator_prepare(machine->store.store, store_key_view(&read.from),
+                                    store_key_view(&read.to), backward)
+            : create_iterator(scan, NULL, &read);
+    kv__apply_unlock(machine);
+    if (ops->iterator_prepare != NULL) {
+        ops->iterator_start(iterator);
+    }
+    return iterator;
+}
+
+/* What a key had left at that moment is told, not when it ends. */
+static struct store_iterator *open_held(const struct scan *scan, const struct key_span *piece,
+                                        struct scan_time *time)
+{
+    const struct kv_mark *held = scan->held;
+    *time = (struct scan_time){.shard_ms = held->shard_ms, .ahead_ms = held->shard_ms};
+    return create_iterator(scan, MUTANT(backup_reads_without_snapshot) ? NULL : held->view, piece);
+}
 
 /* The iterator's rows, up to the first that is locked. */
 static int give_rows(struct scan *scan, struct store_iterator *iterator,
@@ -143,17 +159,19 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
         struct data_row row;
         if (is_behind_lock(time, scan->range,
                            bytes_of(key.data + KEY_PREFIX_BYTES, key.size - KEY_PREFIX_BYTES))) {
+            gap_walk_row(&scan->walk, key); /* so that each retry does not skip as much again */
             break;
         }
         error = data_row_decode(value, &row);
-        if (error == 0 && row.end_ms != 0 && !time->known) {
-            error = ERR_BUSY;
-        }
         if (error == 0 && row.end_ms != 0 && row.end_ms <= time->shard_ms &&
             !MUTANT(scan_returns_expired_key)) {
             error = kv__read_count_row(&scan->count, key, value);
+            store_skips_add();
             ops->iterator_next(iterator); /* gone, and not removed yet */
             continue;
+        }
+        if (scan->held == NULL) {
+            gap_walk_row(&scan->walk, key);
         }
         uint64_t end_ms = row.end_ms != 0 ? row.end_ms - time->ahead_ms : UINT64_MAX;
         scan->taken = error == 0 &&
@@ -170,16 +188,13 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
     return error != 0 ? error : ops->iterator_error(iterator);
 }
 
-/* As of one moment: the rows of [from, to). *end: no more of them are left. */
-static int scan_piece(struct scan *scan, const struct store_key *from, const struct store_key *to,
-                      bool *end)
+/* As of one moment: the rows of `piece`, which it may cut. *end: no more of them are left. */
+static int scan_piece(struct scan *scan, struct key_span *piece, bool *end)
 {
     const struct store_ops *ops = scan->machine->store.ops;
     struct scan_time time;
     struct store_iterator *iterator =
-        scan->held != NULL
-            ? open_held(scan->machine, scan->range, scan->held, from, to, &time)
-            : open_iterator(scan->machine, scan->shard, scan->range, from, to, &time);
+        scan->held != NULL ? open_held(scan, piece, &time) : open_current(scan, piece, &time);
     int error = give_rows(scan, iterator, &time);
     *end = error == 0 && !time.locked && !ops->iterator_valid(iterator);
     error = error == 0 && time.locked && !scan->any ? ERR_BUSY : error; /* wait for that key */
@@ -188,25 +203,35 @@ static int scan_piece(struct scan *scan, const struct store_key *from, const str
     return error;
 }
 
-/* Where the next piece ends, if that is before the range does. */
-static bool find_cut(const struct scan *scan, size_t rows, struct store_key *cut)
+void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct key_span *span,
+                 size_t rows, bool backward)
 {
-    const struct store *store = &scan->machine->store;
-    const struct store_piece piece = {.from = store_key_view(&scan->from),
-                                      .to = store_key_view(&scan->to),
+    const struct store *store = &machine->store;
+    const struct store_piece piece = {.from = store_key_view(&span->from),
+                                      .to = store_key_view(&span->to),
                                       .rows = rows,
-                                      .backward = scan->range->backward};
+                                      .backward = backward};
     struct buf bound = {0};
-    bool shorter = scan->range->rows > 0 && store->ops->shorten != NULL &&
-                   store->ops->shorten(store->store, scan->held != NULL ? scan->held->view : NULL,
-                                       &piece, &bound);
-    if (shorter) {
-        ASSERT_CMP(bound.size, <=, sizeof(cut->data));
-        memcpy(cut->data, bound.data, bound.size);
-        cut->size = bound.size;
+    if (store->ops->shorten != NULL && store->ops->shorten(store->store, view, &piece, &bound)) {
+        store_key_set(backward ? &span->from : &span->to, buf_view(&bound));
     }
     buf_deinit(&bound);
-    return shorter;
+}
+
+/* The next piece: up to a gap, or about `rows` rows. */
+static void plan_piece(const struct scan *scan, size_t rows, struct key_span *piece)
+{
+    *piece = scan->left;
+    if (scan->range->rows == 0) {
+        return;
+    }
+    struct key_span read = scan->left;
+    if (scan->held == NULL) {
+        gap_walk_preview(&scan->walk, &read);
+    }
+    kv__shorten(scan->machine, scan->held != NULL ? scan->held->view : NULL, &read, rows,
+                scan->range->backward);
+    cut_at(scan, piece, &read);
 }
 
 /* A piece in which all rows are deleted says nothing, so the next one is read, of a later moment: what is given is all
@@ -214,20 +239,22 @@ static bool find_cut(const struct scan *scan, size_t rows, struct store_key *cut
 static int scan_pieces(struct scan *scan, bool *end)
 {
     size_t rows = scan->range->rows > PIECE_ROWS_MIN ? scan->range->rows : PIECE_ROWS_MIN;
+    bool backward = scan->range->backward;
+    struct bytes last = store_key_view(backward ? &scan->left.from : &scan->left.to);
     for (;;) {
-        struct store_key cut;
-        if (!find_cut(scan, rows, &cut)) {
-            return scan_piece(scan, &scan->from, &scan->to, end);
-        }
-        bool backward = scan->range->backward;
-        int error =
-            scan_piece(scan, backward ? &cut : &scan->from, backward ? &scan->to : &cut, end);
-        if (error != 0 || scan->any || !*end) {
-            *end = false;
+        struct key_span piece;
+        plan_piece(scan, rows, &piece);
+        int error = scan_piece(scan, &piece, end);
+        struct bytes cut = store_key_view(backward ? &piece.from : &piece.to);
+        if (!*end || scan->any || bytes_equal(cut, last)) {
+            if (*end && scan->held == NULL) {
+                gap_walk_exhausted(&scan->walk, &piece);
+            }
+            *end = *end && bytes_equal(cut, last);
             return error;
         }
-        *(backward ? &scan->to : &scan->from) = cut;
-        rows *= 2;
+        store_key_set(backward ? &scan->left.to : &scan->left.from, cut);
+        rows = rows <= GROWN_PIECE_ROWS_MAX / 2 ? rows * 2 : rows;
     }
 }
 
@@ -251,16 +278,23 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
         kv__gate_leave(machine);
         return ERR_NOT_FOUND;
     }
-    find_bounds(shard, range, &scan.from, &scan.to);
+    find_bounds(shard, range, &scan.left.from, &scan.left.to);
     bool all = range->prefix.size == 0 && range->before_key.size == 0 && !range->backward;
     if (scan.held != NULL && all) {
-        kv__read_count_begin(machine, scan.held, store_key_view(&scan.from), &scan.count);
+        kv__read_count_begin(machine, scan.held, store_key_view(&scan.left.from), &scan.count);
+    }
+    if (scan.held == NULL) {
+        kv__apply_lock(machine);
+        gap_walk_begin(&scan.walk, machine->gaps, &scan.left, range->backward);
+        kv__apply_unlock(machine);
     }
     error = scan_pieces(&scan, end);
     *until_ms = scan.until_ms;
     kv__read_count_end(machine, &scan.count, error == 0, *end);
     if (scan.held != NULL) {
         kv__mark_unref(machine, scan.held);
+    } else {
+        gap_walk_end(&scan.walk);
     }
     kv__gate_leave(machine);
     return error;

@@ -40,7 +40,6 @@ bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op)
 static void changed(struct kv_machine *machine)
 {
     machine->batch_meta = true;
-    atomic_fetch_add(&machine->txn_changes, 1);
 }
 
 static void put_entry(struct kv_machine *machine, const struct txn_entry *entry)

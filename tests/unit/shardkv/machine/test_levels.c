@@ -59,6 +59,7 @@ static const struct {
     {KV_COMMAND_INSTALL_CLOCK, 0xdc},
     {KV_COMMAND_HISTORY, 0xdd},
     {KV_COMMAND_PRUNE_ENDS, 0xde},
+    {KV_COMMAND_DROP_STALE_ENDS, 0xdf},
 };
 
 static void test_levels_keep_their_numbers(void **state)
