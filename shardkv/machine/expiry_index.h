@@ -1,6 +1,6 @@
 /* Reads a shard's expiry index (`e` in keys.h), and removes its stale entries.
  *
- * A put does not read the row that it replaces, so the index keeps that row's entry. Such an entry
+ * A put without a TTL does not read the row that it replaces, so the index keeps that row's entry. Such an entry
  * is stale. The leader searches for stale entries in the background and proposes
  * KV_COMMAND_DROP_STALE_ENDS. Each replica checks the entries again when it applies the command. */
 #ifndef SHARDKV_MACHINE_EXPIRY_INDEX_H

@@ -258,7 +258,7 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
         out->noted_to = get_varint(&reader);
         out->until = get_varint(&reader);
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
-    } else if (kind == KV_COMMAND_JUDGE || kind == KV_COMMAND_HISTORY) {
+    } else if (has_only_rows(out->kind)) {
         out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
     }
     if (kind == KV_COMMAND_INSTALL_CLOCK) {

@@ -303,6 +303,12 @@ size_t recent_rows_count(const struct recent_rows *rows)
     return rows->count;
 }
 
+const struct store_row *recent_rows_at(const struct recent_rows *rows, size_t index)
+{
+    ASSERT_CMP(index, <, rows->count);
+    return &rows->rows[index].row;
+}
+
 size_t recent_rows_large_bytes(const struct recent_rows *rows)
 {
     return rows->large_bytes;

@@ -28,6 +28,8 @@ void recent_rows_delete(struct recent_rows *rows, struct bytes key);
 void recent_rows_expect(const struct recent_rows *rows, const struct bytes *keys, size_t count);
 
 size_t recent_rows_count(const struct recent_rows *rows);
+/* In the order of their first writes. Valid as long as a row of recent_rows_find. */
+const struct store_row *recent_rows_at(const struct recent_rows *rows, size_t index);
 /* All that it holds, but for the order of rows (below), which is 16 bytes for each. */
 size_t recent_rows_bytes(const struct recent_rows *rows);
 /* Of that, values from STORE_LARGE_VALUE_BYTES on. */

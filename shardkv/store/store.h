@@ -98,6 +98,10 @@ struct store_ops {
      * NULL: they never do. */
     bool (*write_waits)(void *store);
 
+    /* How many bytes of rows write_rows should get at most, given the free disk space. Quick; any
+     * thread. NULL: there is no limit. */
+    uint64_t (*write_bytes_max)(void *store);
+
     /* A hint from whoever stands in front of this store: programs use it just now, though it may see nothing of that.
      * Any thread. NULL in a store that would gain nothing. */
     void (*note_use)(void *store);
@@ -180,6 +184,11 @@ struct store_rocksdb_options { /* 0: the default */
      * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
     uint64_t table_bytes_min;
     bool statistics; /* RocksDB counts what it does, for store_rocksdb_metrics */
+    bool tracks_garbage; /* for space/store_space.h */
+    /* Not 0: the store fits its own writes into the free space. `reserve` then computes how much of
+     * this is kept free on a disk of a given size. */
+    uint64_t reserve_bytes;
+    uint64_t (*reserve)(uint64_t reserve_bytes, uint64_t disk_bytes);
     /* For tests, which need ingestion and MANIFEST rotation with little data. */
     uint64_t ingest_bytes_min;   /* replaces the 1 MiB above */
     uint64_t manifest_bytes_max; /* default 4 MiB */

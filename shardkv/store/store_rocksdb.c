@@ -30,14 +30,11 @@ enum {
     OPEN_FILES_MAX = 256,
     BLOCK_BYTES = 8 * 1024,
     METADATA_BLOCK_BYTES = 4 * 1024,
-    ARENA_BLOCK_BYTES = 1024 * 1024,
     BLOOM_BITS = 10,
     INFO_LOG_BYTES_MAX = 1024 * 1024,
     INFO_LOG_FILES_MAX = 2,
     MANIFEST_BYTES_MAX = 4 * 1024 * 1024,
     INGEST_BYTES_MIN = 1024 * 1024,
-    TABLE_BYTES = 32 * 1024 * 1024,
-    LEVEL1_BYTES = 128 * 1024 * 1024,
     CACHE_SHARD_BITS = 4,       /* many threads read */
     TABLE_CACHE_SHARD_BITS = 2, /* it holds some hundred files, and each shard its part of them */
     MERGE_READAHEAD_BYTES = 1024 * 1024, /* of each table that is merged */
@@ -175,6 +172,10 @@ static int db_flush(void *store)
 {
     struct store_rocksdb *db = store;
     char *message = NULL;
+    int error = store__await_space(db, 0);
+    if (error != 0) {
+        return error;
+    }
     rocksdb_flush(db->db, db->flush, &message);
     return store__failed(db, "flush", message);
 }
@@ -273,12 +274,14 @@ static int open_db(struct store_rocksdb *db, char *why, size_t why_size)
     char *message = NULL;
     atomic_store(&db->merge_rests_times, 0); /* nothing is known of these files yet */
     db->db = rocksdb_open(db->options, db->path, &message);
-    db->rewrites_values = false; /* as the options say */
+    db->space.ledger = (struct store__ledger){0};
+    db->space.tuning = (struct store__tuning){.paused = db->space.reserve_bytes > 0};
     if (message == NULL) {
         if (!MUTANT(sequence_number_zero)) {
             advance_sequence_number(db, &message);
         }
         if (message == NULL) {
+            (void)store__tune(db);
             return 0;
         }
         rocksdb_close(db->db);
@@ -332,9 +335,13 @@ static int replace_files(struct store_rocksdb *db, const char *dir)
 static int db_replace(void *store, const char *dir)
 {
     struct store_rocksdb *db = store;
+    atomic_store(&db->space.replacing, true); /* cancels a pass */
+    pthread_mutex_lock(&db->space.mutex);
     pthread_mutex_lock(&db->open_lock);
     int error = replace_files(db, dir);
     pthread_mutex_unlock(&db->open_lock);
+    atomic_store(&db->space.replacing, false);
+    pthread_mutex_unlock(&db->space.mutex);
     return error;
 }
 
@@ -377,6 +384,7 @@ static const struct store_ops rocksdb_ops = {
     .write_rows = store__write_rows,
     .table_make = store__table_make,
     .table_take = store__table_take,
+    .write_bytes_max = store__write_bytes_max,
     .note_use = store__note_use,
     .get = db_get,
     .value_release = value_release,
@@ -412,6 +420,18 @@ static rocksdb_cache_t *make_cache(uint64_t bytes)
     return cache;
 }
 
+/* Without preallocation, which takes a whole file's space for an output that may stay empty. */
+static rocksdb_options_t *create_options(void)
+{
+    rocksdb_options_t *defaults = rocksdb_options_create();
+    rocksdb_options_t *options = rocksdb_options_create();
+    char *message = NULL;
+    rocksdb_get_options_from_string(defaults, "allow_fallocate=false", options, &message);
+    ASSERT(message == NULL);
+    rocksdb_options_destroy(defaults);
+    return options;
+}
+
 static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t *blocks)
 {
     rocksdb_block_based_table_options_t *table = rocksdb_block_based_options_create();
@@ -431,7 +451,7 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_block_based_options_set_pin_top_level_index_and_filter(table, 1);
     rocksdb_block_based_options_set_format_version(table, 5);
 
-    rocksdb_options_t *options = rocksdb_options_create();
+    rocksdb_options_t *options = create_options();
     rocksdb_options_set_block_based_table_factory(options, table);
     rocksdb_block_based_options_destroy(table);
     rocksdb_options_set_create_if_missing(options, 1);
@@ -440,26 +460,29 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_max_write_buffer_number(options, MEMTABLES_MAX);
     /* RocksDB asserts that an empty memtable is not full, so a block may not exceed it. */
     rocksdb_options_set_arena_block_size(
-        options, memtable_bytes < ARENA_BLOCK_BYTES ? (size_t)memtable_bytes : ARENA_BLOCK_BYTES);
+        options, memtable_bytes < STORE__ARENA_BLOCK_BYTES ? (size_t)memtable_bytes
+                                                           : STORE__ARENA_BLOCK_BYTES);
     rocksdb_options_set_max_background_jobs(options, 2);
     rocksdb_options_set_max_open_files(options, OPEN_FILES_MAX);
     rocksdb_options_set_max_file_opening_threads(options, 1);
     rocksdb_options_set_table_cache_numshardbits(options, TABLE_CACHE_SHARD_BITS);
     rocksdb_options_set_stats_dump_period_sec(options, 0);
     rocksdb_options_set_stats_persist_period_sec(options, 0);
-    rocksdb_options_set_info_log_level(options, 2 /* warnings */);
+    /* A failed write to the info log is fatal in a RocksDB that was built with assertions. */
+    rocksdb_options_set_info_log_level(options, 5 /* only the header, at open */);
+    rocksdb_options_set_writable_file_max_buffer_size(options, STORE__FILE_BUFFER_BYTES);
     rocksdb_options_set_max_log_file_size(options, INFO_LOG_BYTES_MAX);
     rocksdb_options_set_keep_log_file_num(options, INFO_LOG_FILES_MAX);
     rocksdb_options_set_max_manifest_file_size(options, MANIFEST_BYTES_MAX);
-    rocksdb_options_set_target_file_size_base(options, TABLE_BYTES);
-    rocksdb_options_set_max_bytes_for_level_base(options, LEVEL1_BYTES);
+    rocksdb_options_set_target_file_size_base(options, STORE__TABLE_BYTES);
+    rocksdb_options_set_max_bytes_for_level_base(options, STORE__LEVEL1_BYTES);
     rocksdb_options_set_level0_file_num_compaction_trigger(options, STORE__MERGE_LEVEL0_TABLES);
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1);
     rocksdb_options_compaction_readahead_size(options, MERGE_READAHEAD_BYTES);
     rocksdb_options_set_bytes_per_sync(options, 1024 * 1024);
     rocksdb_options_set_compression(options, rocksdb_lz4_compression);
     /* Large values are written once, not with each merge. Whether their files are rewritten is for
-     * tend_values to say. */
+     * store__tune to say. */
     rocksdb_options_set_enable_blob_files(options, 1);
     rocksdb_options_set_min_blob_size(options, STORE_LARGE_VALUE_BYTES);
     rocksdb_options_set_blob_file_size(options, STORE__VALUES_FILE_BYTES);
@@ -504,6 +527,21 @@ static bool name_files(struct store_rocksdb *db, const char *dir)
     return fits;
 }
 
+static void init_space(struct store_rocksdb *db, const struct store_rocksdb_options *options,
+                       uint64_t memtable_bytes)
+{
+    db->space.memtable_bytes = memtable_bytes;
+    if (options != NULL) {
+        db->space.tracks_garbage = options->tracks_garbage;
+        db->space.reserve_bytes = options->reserve_bytes;
+        db->space.reserve = options->reserve;
+    }
+    /* Until store__tune has checked that they fit. */
+    rocksdb_options_set_disable_auto_compactions(db->options, db->space.reserve_bytes > 0);
+    pthread_mutex_init(&db->space.mutex, NULL);
+    pthread_mutex_init(&db->space.tuning_mutex, NULL);
+}
+
 int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *options,
                        struct store *out, char *why, size_t why_size)
 {
@@ -528,6 +566,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     if (options != NULL && options->manifest_bytes_max > 0) {
         rocksdb_options_set_max_manifest_file_size(db->options, options->manifest_bytes_max);
     }
+    init_space(db, options, memtable_bytes);
     store__let_merges_rest(db);
     if (options != NULL && options->statistics) {
         rocksdb_options_enable_statistics(db->options);
@@ -592,6 +631,8 @@ void store_rocksdb_close(struct store *store)
     rocksdb_options_destroy(db->options);
     rocksdb_cache_destroy(db->blocks);
     pthread_mutex_destroy(&db->open_lock);
+    pthread_mutex_destroy(&db->space.mutex);
+    pthread_mutex_destroy(&db->space.tuning_mutex);
     pthread_mutex_destroy(&db->aside.mutex);
     free(db);
     *store = (struct store){0};

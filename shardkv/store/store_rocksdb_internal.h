@@ -9,6 +9,10 @@
 #include <rocksdb/c.h>
 
 enum {
+    STORE__TABLE_BYTES = 32 * 1024 * 1024,
+    STORE__LEVEL1_BYTES = 128 * 1024 * 1024,
+    STORE__ARENA_BLOCK_BYTES = 1024 * 1024,
+    STORE__FILE_BUFFER_BYTES = 256 * 1024, /* RocksDB writes so much at once */
     STORE__VALUES_FILE_BYTES = 64 * 1024 * 1024, /* of a file of large values */
     /* Each merge of level 0 rewrites much of the level below, so it takes many tables at once; but
      * a get searches them all. */
@@ -34,6 +38,43 @@ struct store__aside {
     _Atomic uint64_t epoch; /* how often all were ended; one from before is not put here */
 };
 
+/* The options that change while the database is open. The sizes are 0 without a disk reserve. */
+struct store__tuning {
+    uint64_t memtable_bytes, base_level_bytes, table_bytes;
+    double blob_gc_share; /* of the blob files, oldest first, that compactions rewrite */
+    bool paused;          /* automatic compactions */
+};
+
+/* What is known about the garbage in the files. */
+struct store__ledger {
+    bool is_started;
+    bool bottom_has_garbage;
+    uint64_t garbage_bytes;
+    uint64_t file_bytes, sequence; /* at the last update */
+    uint64_t pinned_bytes;         /* garbage that a pass had to keep, */
+    uint64_t pinned_before;        /* for snapshots before this sequence number; 0: none */
+};
+
+struct store__space {
+    /* From store_rocksdb_options: */
+    bool tracks_garbage;
+    uint64_t memtable_bytes, reserve_bytes;
+    uint64_t (*reserve)(uint64_t reserve_bytes, uint64_t disk_bytes);
+
+    atomic_bool stopping, replacing;
+    atomic_bool is_cramped; /* a compaction of the whole store in one step might not fit */
+    _Atomic uint64_t write_bytes_max;
+    _Atomic uint64_t new_garbage_bytes; /* not in the ledger yet */
+    _Atomic uint64_t floor_bytes;       /* with less free space the pass is canceled; 0: no pass */
+
+    pthread_mutex_t mutex; /* taken before open_lock */
+    struct store__ledger ledger;
+
+    pthread_mutex_t tuning_mutex; /* taken last */
+    struct store__tuning tuning;
+    double pass_blob_gc_share;
+};
+
 struct store_rocksdb {
     char path[VFS_PATH_BYTES_MAX];
     char old_path[VFS_PATH_BYTES_MAX];
@@ -50,12 +91,12 @@ struct store_rocksdb {
     rocksdb_envoptions_t *ingest_env;
     rocksdb_ingestexternalfileoptions_t *ingest;
     rocksdb_writebatch_t *large_rows; /* kept from one table of such to the next; NULL: none came */
-    bool rewrites_values; /* merges take large values out of the oldest files: see tend_values */
     uint64_t table_bytes_min;
     uint64_t ingest_bytes_min;
     _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
     atomic_bool used;                   /* by programs, since a merge has looked */
     struct store__aside aside;
+    struct store__space space;
 };
 
 /* The error that `message` stands for, which is logged; 0 when there is none.
@@ -92,6 +133,30 @@ void store__iterator_destroy(struct store_iterator *iterator);
 void store__let_merges_rest(struct store_rocksdb *db);
 /* What that should be while so many tables wait to be merged. */
 uint32_t store__merge_rests_times(uint64_t level0_tables);
+
+uint64_t store__level0_tables(const struct store_rocksdb *db);
+
+/* space/store_rocksdb_budget.c */
+struct store__disk {
+    uint64_t size_bytes, free_bytes, reserve_bytes;
+};
+struct store__disk store__measure_disk(const struct store_rocksdb *db);
+/* Adapts the options to the free space and to the blob garbage. Returns store_space.backlogged. */
+bool store__tune(struct store_rocksdb *db);
+uint64_t store__write_bytes_max(void *store);
+/* Waits until the memtables and `bytes` more fit on the disk. ERR_NO_SPACE after store_space_stop. */
+int store__await_space(struct store_rocksdb *db, uint64_t bytes);
+/* *barely: the rows are known to fit only as an SST file. */
+int store__await_space_for_rows(struct store_rocksdb *db, const struct store_row *const *rows,
+                                size_t count, bool *barely);
+
+/* space/store_rocksdb_reclaim.c. Call the first before the rows are written. */
+void store__note_garbage(struct store_rocksdb *db, const struct store_row *const *rows,
+                         size_t count);
+/* Whether a pass could fill the disk between two checks of its watcher. Its compaction filter then
+ * calls store__hold_pass regularly, which waits for the cancellation if that is due. */
+bool store__pass_is_tight(const struct store_rocksdb *db);
+void store__hold_pass(const struct store_rocksdb *db);
 
 /* Before the database is opened and the staging files are removed: see store_rocksdb_recovery.c. */
 int store__restore_ingested_files(const struct store_rocksdb *db);

@@ -4,7 +4,8 @@
  * uses the store it is in nobody's way, and does not rest.
  *
  * RocksDB's C interface has a limiter of one fixed rate only. So the rests are taken in a filter, which is shown each
- * row on the merging thread, and keeps all. A store with files of large values gets none: they would be read for it. */
+ * row on the merging thread, and keeps all. A store with files of large values gets none: they would be read for it.
+ * The exception is a manual compaction on a nearly full disk, which the filter keeps from filling it. */
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/metrics.h"
@@ -23,6 +24,8 @@ enum { SLICE_BYTES = 256 * 1024 };
 
 struct merge {
     struct store_rocksdb *db;
+    bool is_manual;
+    bool is_tight; /* see store__pass_is_tight */
     uint64_t used_until_ns;
     uint64_t bytes;  /* since the last rest, */
     uint64_t cpu_ns; /* and the thread's time then */
@@ -61,7 +64,10 @@ static void end_slice(struct merge *merge)
         merge->used_until_ns = now_ns + USED_FOR_NS;
     }
     uint32_t times = atomic_load(&merge->db->merge_rests_times);
-    if (times > 0 && now_ns < merge->used_until_ns) {
+    times = merge->is_manual && times > 1 ? 1 : times; /* other compactions queue behind it */
+    if (merge->is_tight) {
+        store__hold_pass(merge->db);
+    } else if (times > 0 && now_ns < merge->used_until_ns) {
         metric_add(&store_merge_rests_count, 1);
         thread_rest(times * (thread_cpu_ns() - merge->cpu_ns), REST_MAX_NS);
     }
@@ -91,10 +97,13 @@ static const char *name_of(void *context)
 
 static rocksdb_compactionfilter_t *begin_merge(void *db, rocksdb_compactionfiltercontext_t *kind)
 {
-    (void)kind;
     thread_let_others_in();
-    const struct merge begun = {.db = db, .cpu_ns = thread_cpu_ns()};
-    if (atomic_load(&begun.db->merge_rests_times) == 0) {
+    bool is_manual = rocksdb_compactionfiltercontext_is_manual_compaction(kind) != 0;
+    const struct merge begun = {.db = db,
+                                .is_manual = is_manual,
+                                .is_tight = is_manual && store__pass_is_tight(db),
+                                .cpu_ns = thread_cpu_ns()};
+    if (atomic_load(&begun.db->merge_rests_times) == 0 && !begun.is_tight) {
         return NULL;
     }
     struct merge *merge = mem_alloc(sizeof(*merge));

@@ -1,12 +1,11 @@
 /* How many rows get into RocksDB at once: as tables made beside it (store_rocksdb_ingest.c), through a memtable
- * when their values are large or too much waits to be merged, and what becomes of the files of large values. */
+ * when their values are large or too much waits to be merged. */
 #include "base/assert.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <stdlib.h>
 
 enum {
-    VALUES_FILES_SPARE = 256,
     INGEST_ROWS_MIN = 4096, /* fewer are not worth a table of their own */
 };
 
@@ -44,30 +43,6 @@ static int write_large_rows(struct store_rocksdb *db, const struct store_row *co
     return error;
 }
 
-/* While it is told to, RocksDB moves the values out of the oldest quarter of their files with every
- * merge, however little garbage they hold: of a large store that would be far more than what is
- * written. So it is told only from half of them being garbage until a third is, or when many
- * flushes with few large values each have left too many small files. */
-static void tend_values(struct store_rocksdb *db)
-{
-    uint64_t bytes = store__property(db, "rocksdb.live-blob-file-size");
-    uint64_t garbage = store__property(db, "rocksdb.live-blob-file-garbage-size");
-    uint64_t files = store__property(db, "rocksdb.num-blob-files");
-    uint64_t needed = bytes / STORE__VALUES_FILE_BYTES;
-    bool wanted = db->rewrites_values
-                      ? garbage > bytes / 3 || files > needed + needed / 2 + VALUES_FILES_SPARE / 2
-                      : garbage > bytes / 2 || files > needed * 2 + VALUES_FILES_SPARE;
-    if (wanted != db->rewrites_values) {
-        const char *const names[] = {"enable_blob_garbage_collection"};
-        const char *const values[] = {wanted ? "true" : "false"};
-        char *message = NULL;
-        rocksdb_set_options(db->db, 1, names, values, &message);
-        if (store__failed(db, "set_options", message) == 0) {
-            db->rewrites_values = wanted;
-        }
-    }
-}
-
 /* Whether at least half of the bytes are large values', as far as a part of the rows tells. */
 static bool are_large(const struct store_rocksdb *db, const struct store_row *const *rows,
                       size_t count)
@@ -84,7 +59,7 @@ static bool are_large(const struct store_rocksdb *db, const struct store_row *co
 }
 
 /* RocksDB tells this one in words only. */
-static uint64_t level0_tables(const struct store_rocksdb *db)
+uint64_t store__level0_tables(const struct store_rocksdb *db)
 {
     char *text = rocksdb_property_value(db->db, "rocksdb.num-files-at-level0");
     ASSERT(text != NULL);
@@ -111,13 +86,23 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
 {
     struct store_rocksdb *db = store;
     store__end_aside(db);
-    tend_values(db);
+    bool barely_fit = false;
+    int error = store__await_space_for_rows(db, rows, count, &barely_fit);
+    if (error != 0) {
+        return error;
+    }
+    (void)store__tune(db);
+    store__note_garbage(db, rows, count);
+    if (barely_fit) {
+        return store__ingest(db, rows, count);
+    }
     bool large = are_large(db, rows, count);
     bool may_rest =
-        !large && store__property(db, "rocksdb.num-blob-files") == 0 &&
+        !large && store__write_bytes_max(db) == UINT64_MAX &&
+        store__property(db, "rocksdb.num-blob-files") == 0 &&
         store__property(db, "rocksdb.estimate-pending-compaction-bytes") < UNMERGED_BYTES_MAX;
     atomic_store(&db->merge_rests_times,
-                 may_rest ? store__merge_rests_times(level0_tables(db) + 1) : 0);
+                 may_rest ? store__merge_rests_times(store__level0_tables(db) + 1) : 0);
     if (large) {
         return write_large_rows(db, rows, count);
     }
@@ -125,11 +110,15 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
         rocksdb_writebatch_destroy(db->large_rows);
         db->large_rows = NULL;
     }
-    if (are_worth_a_table(db, rows, count) && level0_tables(db) <= STORE__INGEST_LEVEL0_MAX) {
+    /* With level 0 empty, an ingested file can land right above the last level and overlap all of
+     * it. Its compaction would need space for a second copy of the store. */
+    uint64_t level0 = store__level0_tables(db);
+    if (are_worth_a_table(db, rows, count) && level0 <= STORE__INGEST_LEVEL0_MAX &&
+        (level0 > 0 || !atomic_load(&db->space.is_cramped))) {
         return store__ingest(db, rows, count);
     }
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
-    int error = write_batch(db, batch, rows, count);
+    error = write_batch(db, batch, rows, count);
     rocksdb_writebatch_destroy(batch);
     return error;
 }

@@ -117,10 +117,15 @@ int store__table_take(void *store, const struct store_table *table)
     struct store_rocksdb *db = store;
     char *message = NULL;
     store__end_aside(db);
+    int error = store__await_space(db, table->bytes.size);
+    if (error != 0) {
+        return error;
+    }
+    (void)store__tune(db);
     if (!MUTANT(ingest_overtakes_memtable)) {
         rocksdb_flush(db->db, db->flush, &message);
     }
-    int error = store__failed(db, "flush", message);
+    error = store__failed(db, "flush", message);
     if (error != 0) {
         return error;
     }

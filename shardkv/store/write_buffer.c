@@ -19,6 +19,7 @@
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"
 #include "shardkv/store/row_pieces.h"
+#include "shardkv/store/space/store_space.h"
 #include "shardkv/store/write_buffer_batch.h"
 #include "shardkv/store/write_buffer_iterator.h"
 
@@ -190,7 +191,10 @@ static int settle(struct write_buffer *buffer)
 /* `part` of it is: 1 for all, 2 for half. */
 static bool is_full(const struct write_buffer *buffer, uint64_t part)
 {
-    uint64_t max = buffer->open_bytes_max / part;
+    const struct store *below = &buffer->below;
+    uint64_t max =
+        below->ops->write_bytes_max != NULL ? below->ops->write_bytes_max(below->store) : UINT64_MAX;
+    max = (max < buffer->open_bytes_max ? max : buffer->open_bytes_max) / part;
     return recent_rows_bytes(buffer->open) >= max ||
            recent_rows_large_bytes(buffer->open) >= max / LARGE_ROWS_PART;
 }
@@ -561,6 +565,18 @@ static void reclaim(void *store, struct bytes from, struct bytes to)
 {
     struct write_buffer *buffer = store;
     buffer->below.ops->reclaim(buffer->below.store, from, to);
+}
+
+void write_buffer_sample(const struct store *store, uint64_t seed, struct store_sample *out)
+{
+    struct write_buffer *buffer = store->store;
+    pthread_mutex_lock(&buffer->mutex);
+    size_t count = recent_rows_count(buffer->open);
+    out->population = count;
+    for (size_t i = 0; i < count && i < STORE_SAMPLE_ROWS; i++) {
+        store_sample_add(out, recent_rows_at(buffer->open, store_sample_pick(seed, i, count)));
+    }
+    pthread_mutex_unlock(&buffer->mutex);
 }
 
 static const struct store_ops buffer_ops = {

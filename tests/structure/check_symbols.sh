@@ -40,7 +40,7 @@ while read -r object; do
         if grep -q '^rocksdb_.*delete_range' <<<"$symbols"; then
             complain "$object deletes ranges of rows: scans of this store would go on showing them"
         fi
-        if grep -E '^rocksdb_.*(multi_get|merge|singledelete|delete_file|compact_range(_cf)?_opt|column_famil|transaction|backup_engine|async_io)' <<<"$symbols"; then
+        if grep -E '^rocksdb_.*(multi_get|merge|singledelete|delete_file|set_change_level|column_famil|transaction|backup_engine|async_io)' <<<"$symbols"; then
             complain "$object uses a RocksDB feature with known bugs: review docs/STORAGE.md first"
         fi
     fi

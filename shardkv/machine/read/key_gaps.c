@@ -247,7 +247,8 @@ static bool narrow(const struct gap_walk *walk, struct key_span *span, bool may_
             }
             break;
         }
-        store_key_set(near, comes_first(walk, end, store_key_view(far)) ? end : store_key_view(far));
+        store_key_set(near,
+                      comes_first(walk, end, store_key_view(far)) ? end : store_key_view(far));
         jumped = true;
     }
     pthread_mutex_unlock(&gaps->mutex);

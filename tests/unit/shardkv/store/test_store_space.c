@@ -1,0 +1,225 @@
+/* Garbage estimates, passes and writes on a small disk, with the real RocksDB. The disk is the
+ * store's directory with a capacity that the test sets. */
+#include "unit/base/vfs_test.h"
+
+#include "base/clock.h"
+#include "base/rng.h"
+#include "base/threads/thread.h"
+#include "shardkv/store/space/store_skips.h"
+#include "shardkv/store/space/store_space.h"
+
+#include <dirent.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+
+#define MB UINT64_C(1000000)
+enum { SMALL = 2000, LARGE = 20000, DELETED = 0 };
+
+static char dir[VFS_PATH_BYTES_MAX];
+static _Atomic uint64_t capacity_bytes;
+static _Atomic uint64_t check_count;
+static atomic_bool overflowed;
+
+static uint64_t used_bytes(void)
+{
+    uint64_t bytes = 0;
+    DIR *files = opendir(dir);
+    for (struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
+        struct stat status;
+        bytes +=
+            fstatat(dirfd(files), file->d_name, &status, 0) == 0 ? (uint64_t)status.st_size : 0;
+    }
+    if (files != NULL) {
+        closedir(files);
+    }
+    return bytes;
+}
+
+/* NOLINTNEXTLINE(readability-inconsistent-declaration-parameter-name): replaces libc's */
+int statvfs(const char *path, struct statvfs *out)
+{
+    (void)path;
+    uint64_t capacity = capacity_bytes;
+    uint64_t used = used_bytes();
+    if (used > capacity) {
+        overflowed = true;
+    }
+    *out = (struct statvfs){.f_bsize = 1,
+                            .f_frsize = 1,
+                            .f_blocks = capacity,
+                            .f_bavail = used < capacity ? capacity - used : 0};
+    check_count++;
+    return 0;
+}
+
+static uint64_t whole_reserve(uint64_t reserve_bytes, uint64_t disk_bytes)
+{
+    (void)disk_bytes;
+    return reserve_bytes;
+}
+
+static struct store open_store(const struct place *place)
+{
+    const struct store_rocksdb_options options = {
+        .tracks_garbage = true, .reserve_bytes = MB, .reserve = whole_reserve};
+    char why[256];
+    struct store store;
+    capacity_bytes = 1000000 * MB;
+    overflowed = false;
+    snprintf(dir, sizeof(dir), "%s", path_in(place, "state"));
+    assert_int_equal(store_rocksdb_open(dir, &options, &store, why, sizeof(why)), 0);
+    return store;
+}
+
+/* Writes or deletes every `step`-th of the first `count` keys, and flushes. */
+static int write_rows(const struct store *store, size_t count, size_t step, size_t value_bytes)
+{
+    enum { KEY_BYTES = 8 };
+    size_t row_bytes = KEY_BYTES + value_bytes;
+    count /= step;
+    uint8_t *bytes = mem_alloc(count * row_bytes);
+    struct store_row *rows = mem_calloc(count, sizeof(*rows));
+    const struct store_row **sorted = mem_calloc(count, sizeof(void *));
+    struct rng rng;
+    rng_init(&rng, 1);
+    for (size_t i = 0; i < count * row_bytes; i++) {
+        bytes[i] = (uint8_t)rng_next(&rng);
+    }
+    for (size_t i = 0; i < count; i++) {
+        uint8_t *key = bytes + i * row_bytes;
+        snprintf((char *)key, KEY_BYTES, "d%06zu", i * step % 1000000);
+        rows[i] =
+            (struct store_row){bytes_of(key, KEY_BYTES), bytes_of(key + KEY_BYTES, value_bytes),
+                               value_bytes == DELETED};
+        sorted[i] = &rows[i];
+    }
+    int error = store->ops->write_rows(store->store, sorted, count);
+    free(sorted);
+    free(rows);
+    free(bytes);
+    return error != 0 ? error : store->ops->flush(store->store);
+}
+
+static size_t count_rows(const struct store *store, const struct store_view *view)
+{
+    size_t count = 0;
+    struct store_iterator *iterator =
+        store->ops->iterator_create(store->store, view, BYTES_EMPTY, BYTES_EMPTY);
+    for (; store->ops->iterator_valid(iterator); store->ops->iterator_next(iterator)) {
+        count++;
+    }
+    assert_int_equal(store->ops->iterator_error(iterator), 0);
+    store->ops->iterator_destroy(iterator);
+    return count;
+}
+
+static struct store_space poll_space(const struct store *store)
+{
+    struct store_space space;
+    store_space_poll(store, &space);
+    return space;
+}
+
+static void test_inserts_are_no_garbage_but_overwrites_are_also_after_reopening(void **state)
+{
+    struct store store = open_store(*state);
+    (void)poll_space(&store);
+    assert_int_equal(write_rows(&store, 2000, 1, SMALL), 0);
+    assert_int_equal(poll_space(&store).garbage_bytes, 0);
+    assert_int_equal(write_rows(&store, 2000, 2, 1), 0);
+    assert_in_range(poll_space(&store).garbage_bytes, 2 * MB, 21 * MB / 10);
+    store_rocksdb_close(&store);
+    store = open_store(*state);
+    assert_in_range(poll_space(&store).garbage_bytes, 2 * MB, 5 * MB);
+    assert_int_equal(store_space_compact(&store, false), 0);
+    assert_in_range(poll_space(&store).file_bytes, 2 * MB, 22 * MB / 10);
+    assert_int_equal(poll_space(&store).garbage_bytes, 0);
+    store_rocksdb_close(&store);
+}
+
+static void test_pinned_garbage_counts_again_when_the_snapshot_ends(void **state)
+{
+    struct store store = open_store(*state);
+    assert_int_equal(write_rows(&store, 200, 1, LARGE), 0);
+    struct store_view *view = store.ops->view_open(store.store);
+    assert_int_equal(write_rows(&store, 200, 2, 1), 0);
+    assert_int_equal(store_space_compact(&store, false), 0);
+    assert_true(poll_space(&store).pinned);
+    assert_int_equal(poll_space(&store).garbage_bytes, 0);
+    assert_in_range(poll_space(&store).file_bytes, 4 * MB, 5 * MB);
+    assert_int_equal(count_rows(&store, view), 200);
+    store.ops->view_close(store.store, view);
+    assert_in_range(poll_space(&store).garbage_bytes, 2 * MB, 5 * MB);
+    assert_int_equal(store_space_compact(&store, false), 0);
+    assert_false(poll_space(&store).pinned);
+    assert_in_range(poll_space(&store).file_bytes, 2 * MB, 22 * MB / 10);
+    store_rocksdb_close(&store);
+}
+
+static void test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing(void **state)
+{
+    struct store store = open_store(*state);
+    assert_int_equal(write_rows(&store, 10000, 1, SMALL), 0);
+    uint64_t used = used_bytes();
+    capacity_bytes = used + 12 * MB;
+    for (int i = 0; i < 9; i++) { /* enough files for an automatic compaction */
+        assert_int_equal(write_rows(&store, 10000, 100, DELETED), 0);
+    }
+    assert_true(poll_space(&store).backlogged);
+    assert_int_equal(store_space_compact(&store, true), ERR_NO_SPACE);
+    assert_in_range(used_bytes(), used, used + MB);
+    assert_int_equal(count_rows(&store, NULL), 9900);
+
+    assert_int_equal(write_rows(&store, 9000, 1, DELETED), 0);
+    store_skips_begin();
+    assert_int_equal(count_rows(&store, NULL), 990);
+    assert_in_range(store_skips_take(), 9000, 30000);
+    store_skips_end();
+    assert_int_equal(store_space_compact(&store, false), 0);
+    assert_in_range(poll_space(&store).file_bytes, MB, 3 * MB);
+    assert_false(overflowed);
+    store_rocksdb_close(&store);
+}
+
+static void *enlarge_disk_later(void *context)
+{
+    for (int ms = 0; ms < 60000 && check_count < 6; ms++) {
+        thread_rest(NS_PER_MS, NS_PER_MS);
+    }
+    *(uint64_t *)context = used_bytes();
+    capacity_bytes = 6 * MB;
+    return NULL;
+}
+
+static void test_write_that_does_not_fit_waits_until_space_or_shutdown(void **state)
+{
+    struct store store = open_store(*state);
+    pthread_t thread;
+    uint64_t used_while_waiting = 0;
+    capacity_bytes = 2 * MB;
+    check_count = 0;
+    assert_int_equal(pthread_create(&thread, NULL, enlarge_disk_later, &used_while_waiting), 0);
+    assert_int_equal(write_rows(&store, 2000, 1, SMALL), 0);
+    pthread_join(thread, NULL);
+    assert_in_range(used_while_waiting, 0, MB);
+    store_space_stop(&store);
+    assert_int_equal(write_rows(&store, 2000, 1, SMALL), ERR_NO_SPACE);
+    assert_int_equal(store_space_compact(&store, true), ERR_SHUTDOWN);
+    assert_false(overflowed);
+    store_rocksdb_close(&store);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(test_inserts_are_no_garbage_but_overwrites_are_also_after_reopening),
+        TEST(test_pinned_garbage_counts_again_when_the_snapshot_ends),
+        TEST(test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing),
+        TEST(test_write_that_does_not_fit_waits_until_space_or_shutdown),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
