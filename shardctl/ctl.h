@@ -154,6 +154,7 @@ int ctl_balance(struct ctl *ctl, int argc, char **argv); /* balance.c */
 int ctl_status(struct ctl *ctl, int argc, char **argv);  /* status.c */
 int ctl_health(struct ctl *ctl, int argc, char **argv);  /* health.c */
 int ctl_scrub(struct ctl *ctl, int argc, char **argv);   /* scrub.c */
+int ctl_compact(struct ctl *ctl, int argc, char **argv); /* compact.c */
 int ctl_member(struct ctl *ctl, int argc, char **argv);  /* member.c */
 int ctl_transfer(struct ctl *ctl, int argc, char **argv);
 int ctl_auth(struct ctl *ctl, int argc, char **argv); /* roles.c */

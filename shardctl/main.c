@@ -36,6 +36,7 @@ static const struct ctl_command commands[] = {
     {"status", "show controllers, groups, replicas and moving shards", ctl_status},
     {"health", "judge all servers, or one", ctl_health},
     {"scrub", "compare the rows that replicas have on their disks", ctl_scrub},
+    {"compact", "free the disk space of deleted and overwritten rows now", ctl_compact},
     {"member", "list and change the replicas of a group, and where they are", ctl_member},
     {"upgrade", "see how far an upgrade is, and finish one", ctl_upgrade},
     {"transfer", "hand a group's leadership to another replica", ctl_transfer},

@@ -7,6 +7,7 @@
 #include "raft/replica/storage/damage.h"
 #include "server/recover_command.h"
 #include "server/server_main.h"
+#include "server/server_room.h"
 #include "interpose/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
@@ -14,6 +15,7 @@
 #include "shardkv/move/quota_exchange.h"
 #include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/service.h"
+#include "shardkv/service/space/reclaimer.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/write_buffer.h"
 
@@ -44,6 +46,7 @@ struct program {
     struct worker *move_worker;  /* of its own: a frozen shard must not wait behind scans, */
     struct worker *count_worker; /* nor behind the sums of others that are served */
     struct comparer *comparer;
+    struct reclaimer *reclaimer;
     /* Made after the threads that tell it what changes. */
     _Atomic(struct scrubber *) scrubber;
     struct mover_runtime *mover;
@@ -145,6 +148,9 @@ static enum server_exit open_machine(struct program *program)
     store_failure_guard(note_damage, program);
     server_unlink_gently(program->server.settings.disk_reserve_bytes);
     program->store_options.table_bytes_min = program->store_options.memtable_bytes / 8;
+    program->store_options.tracks_garbage = true;
+    program->store_options.reserve_bytes = program->server.settings.disk_reserve_bytes;
+    program->store_options.reserve = server_room_reserve;
     if (error == 0) {
         error =
             store_rocksdb_open(path, &program->store_options, &program->tables, why, sizeof(why));
@@ -255,6 +261,12 @@ static enum server_exit open_services(struct program *program)
     error = error != 0 ? error : worker_create(&program->watch_worker);
     error = error != 0 ? error : worker_create(&program->move_worker);
     error = error != 0 ? error : worker_create_background(&program->count_worker);
+    error = error != 0 ? error
+                       : reclaimer_create(&(struct reclaimer_options){.node = program->node,
+                                                                      .machine = program->machine,
+                                                                      .buffer = &program->store,
+                                                                      .rocksdb = &program->tables},
+                                          &program->reclaimer);
     if (error == 0) {
         program->comparer = comparer_create(&(struct comparer_options){
             .cluster_id = program->server.cluster_id,
@@ -271,6 +283,7 @@ static enum server_exit open_services(struct program *program)
             .worker = program->worker,
             .watch_worker = program->watch_worker,
             .comparer = program->comparer,
+            .reclaimer = program->reclaimer,
             .clock = clock_system(),
             .counts_always = program->server.settings.metrics != NULL,
             .slow_ns = program->server.settings.slow_ns,
@@ -340,6 +353,7 @@ static void stopping(void *context)
 {
     const struct program *program = context;
     comparer_stop(program->comparer);
+    reclaimer_stop(program->reclaimer);
 }
 
 static enum server_exit open_monitor(struct program *program)
@@ -358,6 +372,7 @@ static enum server_exit open_monitor(struct program *program)
 static void close_all(struct program *program)
 {
     monitor_close(program->monitor);
+    reclaimer_destroy(program->reclaimer);
     quota_exchange_destroy(program->quotas);
     mover_runtime_destroy(program->mover);
     founding_guard_destroy(program->guard);

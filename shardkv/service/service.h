@@ -29,6 +29,7 @@ struct kv_service_options {
     struct worker *watch_worker;
     uint32_t watches_max;      /* 0: WATCHES_MAX */
     struct comparer *comparer; /* destroyed after the worker, and before the service */
+    struct reclaimer *reclaimer; /* space/reclaimer.h; NULL: Admin.Compact is refused */
     /* NULL, for a simulator: no quotas, no metrics, changes without their time, and Status counts the sizes of all
      * shards, while otherwise it estimates those that it has not counted after STATUS_SIZES_NS. */
     const struct clock *clock;

@@ -112,6 +112,7 @@ int service__add_operations(struct kv_service *service, struct rpc_server *serve
 int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
 int service__add_scrub(struct kv_service *service, struct rpc_server *server);
+int service__add_compact(struct kv_service *service, struct rpc_server *server);
 void service__fill_samples(const struct kv_table *table, struct msg_scrub_status *out);
 /* The rows of a hold do not match the key sample. Records that in the log, so that the health check
  * fails too, and returns the error and the text for the reader. */

@@ -14,6 +14,7 @@
 #include "support/fake_vfs.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
+#include "proto/messages/messages_compact.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -233,6 +234,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(batch_response);
     } else if (strncmp(method, "/shardkv.v1.Kv/", 15) == 0) {
         CHECK_ANSWER(write_response);
+    } else if (IS(METHOD_ADMIN_COMPACT)) {
+        CHECK_ANSWER(compact_response);
     } else if (IS(METHOD_ADMIN_STATUS)) {
         CHECK_ANSWER_DEINIT(status_response);
     } else if (IS(METHOD_SHARD_MOVE_READ)) {

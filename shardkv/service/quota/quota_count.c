@@ -75,7 +75,8 @@ static bool count_slice(void *context, bool stopping)
         }
         const struct quota_keys *keys = &counting->count.keys[counting->keys];
         const struct kv_range range = {.prefix = bytes_of(keys->prefix, keys->size),
-                                       .after_key = buf_view(&counting->after_key)};
+                                       .after_key = buf_view(&counting->after_key),
+                                       .rows = SLICE_ROWS};
         bool end = false;
         uint64_t until_ms;
         error =
