@@ -597,6 +597,7 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     node_options_fill(server, group_id);
     server_notify_status("opens the data in %s", server->settings.data);
     enum server_exit code = server_data_open(server);
+    server_room_fit_log(server);
     code = code != SERVER_EXIT_OK ? code : rpc_open(server);
     code = code != SERVER_EXIT_OK ? code : auth_open(server);
     if (code != SERVER_EXIT_OK) {

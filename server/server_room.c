@@ -9,16 +9,27 @@
 #include <sys/statvfs.h>
 
 enum {
-    DISK_SHARE = 20, /* of a small disk no more than this part is kept free */
+    DISK_SHARE = 20, /* of a small disk this part is kept free, */
+    /* but a compaction needs this much on any disk, if that is at most a quarter of it */
+    RESERVE_BYTES_MIN = 16 * 1024 * 1024,
+    TINY_DISK_SHARE = 4,
     MARGIN_SHARE = 8,
+    FLUSH_LOG_SHARE = 64, /* of the disk; a lagging follower holds eight times as much */
+    SEGMENT_SHARE = 256,
+    LOG_BYTES_MIN = 256 * 1024,
 };
-#define LOOK_MIN_NS (100 * NS_PER_MS)
+#define LOOK_MIN_NS (10 * NS_PER_MS)
+#define LOOK_FULL_NS (100 * NS_PER_MS) /* below the reserve, unless half of it can fill sooner */
 #define LOOK_MAX_NS (5 * NS_PER_S)
 static_assert(NS_PER_S == 1000 * 1000 * 1000, "a byte a nanosecond is a gigabyte a second");
 
 uint64_t server_room_reserve(uint64_t asked_bytes, uint64_t disk_bytes)
 {
     uint64_t most = disk_bytes / DISK_SHARE;
+    if (most < RESERVE_BYTES_MIN && disk_bytes > RESERVE_BYTES_MIN) {
+        most = disk_bytes / TINY_DISK_SHARE;
+        most = most < RESERVE_BYTES_MIN ? most : RESERVE_BYTES_MIN;
+    }
     return asked_bytes < most ? asked_bytes : most;
 }
 
@@ -30,6 +41,25 @@ enum node_room server_room_judge(uint64_t free_bytes, uint64_t reserve_bytes, en
     return free_bytes >= enough ? NODE_ROOM_ENOUGH
            : free_bytes >= some ? NODE_ROOM_LITTLE
                                 : NODE_ROOM_NONE;
+}
+
+static void halve_to_fit(uint64_t *bytes, uint64_t limit)
+{
+    enum { BLOCK_BYTES = 4096 }; /* a segment is a multiple of it */
+    while (*bytes > limit && *bytes / 2 >= LOG_BYTES_MIN) {
+        *bytes = *bytes / 2 / BLOCK_BYTES * BLOCK_BYTES;
+    }
+}
+
+void server_room_fit_log(struct server *server)
+{
+    struct statvfs disk;
+    if (server->settings.disk_reserve_bytes > 0 && statvfs(server->settings.data, &disk) == 0 &&
+        disk.f_blocks > 0) {
+        uint64_t disk_bytes = (uint64_t)disk.f_blocks * disk.f_frsize;
+        halve_to_fit(&server->node.flush_log_bytes, disk_bytes / FLUSH_LOG_SHARE);
+        halve_to_fit(&server->node.segment_bytes, disk_bytes / SEGMENT_SHARE);
+    }
 }
 
 static const char *room_name(enum node_room room)
@@ -61,6 +91,11 @@ uint64_t server_room_tend(const struct server *server, struct node *node, enum n
                   "room=%s free_bytes=%" PRIu64 " reserve_bytes=%" PRIu64 " data=%s",
                   room_name(now), free_bytes, reserve_bytes, server->settings.data);
         node_set_room(node, now);
+    }
+    uint64_t kept_bytes = (free_bytes < reserve_bytes ? free_bytes : reserve_bytes) / 2;
+    node_set_snapshot_room(node, free_bytes - kept_bytes + 1);
+    if (now != NODE_ROOM_ENOUGH) {
+        return now == NODE_ROOM_LITTLE && reserve_bytes < LOOK_FULL_NS ? LOOK_MIN_NS : LOOK_FULL_NS;
     }
     /* At a gigabyte a second it takes at least as many nanoseconds as there are bytes left. */
     uint64_t left_ns = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;

@@ -178,6 +178,8 @@ void raft_core_applied(struct raft_core *core, uint64_t index);
 void raft_core_snapshot_made(struct raft_core *core, const struct raft_snapshot *snapshot);
 /* id of the snapshot offered or being sent to `any` follower; 0: none. */
 bool raft_core_snapshot_in_use(const struct raft_core *core, uint64_t snapshot_id);
+/* Stops offering and sending it. A follower that still needs a snapshot gets a new one. */
+void raft_core_snapshot_withdraw(struct raft_core *core, uint64_t snapshot_id);
 
 /* The log may forget entries up to `index`, because the state machine has flushed them: index <=
  * applied. Followers that need them are sent a snapshot. A live follower that is being sent one

@@ -76,6 +76,20 @@ bool raft_core_snapshot_in_use(const struct raft_core *core, uint64_t snapshot_i
     return false;
 }
 
+void raft_core_snapshot_withdraw(struct raft_core *core, uint64_t snapshot_id)
+{
+    if (core->offered != NULL && core->offered->snapshot.id == snapshot_id) {
+        core__snapshot_unref(core->offered);
+        core->offered = NULL;
+    }
+    for (size_t i = 0; i < core->progress_count; i++) {
+        const struct core_snapshot *snapshot = core->progress[i].snapshot;
+        if (snapshot != NULL && snapshot->snapshot.id == snapshot_id) {
+            core__progress_snapshot(&core->progress[i], NULL);
+        }
+    }
+}
+
 /* --- leader --- */
 
 static bool is_active(const struct raft_core *core, const struct core_progress *progress)

@@ -68,6 +68,8 @@ void node_status(struct node *node, struct node_status *out);
 bool node_is_leader(struct node *node);
 /* From whoever looks at the disk. Any thread. */
 void node_set_room(struct node *node, enum node_room room);
+/* How many more bytes of a Raft snapshot fit on the disk; 0: not known. Any thread. */
+void node_set_snapshot_room(struct node *node, uint64_t bytes);
 /* False: commands that store more than there is are to be refused with ERR_NO_SPACE, since this leader's disk, or those
  * of a majority, are nearly full. Any thread, no waiting. */
 bool node_stores_more(struct node *node);

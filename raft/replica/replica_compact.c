@@ -297,7 +297,7 @@ static void check_spares(struct replica *replica)
     }
     replica->spares_at_tick = replica->tick_count + SPARES_CHECK_TICKS;
     wal_stats(replica->persist.wal, &stats);
-    if (stats.spare_count < replica->spare_segments) {
+    if (stats.spare_count < replica->spare_segments && replica->room == NODE_ROOM_ENOUGH) {
         struct spares_job *job = mem_calloc(1, sizeof(*job));
         replica__job_init(&job->base, replica, REPLICA_BACKGROUND, "spares", &spares_ops);
         replica->spares_making = true;

@@ -106,6 +106,8 @@ struct outgoing_snapshot {
     struct sm_snapshot_reader *reader;
     uint8_t header[SNAPSHOT_HEADER_BYTES];
     uint32_t unused_ticks;
+    uint64_t last_offset;   /* of the chunk that was sent last */
+    uint64_t stalled_ticks; /* since that offset changed */
     uint64_t chunk_peers[RAFT_MEMBERS_MAX]; /* whose chunk is being read; 0: free place */
     uint32_t chunk_count;
 };
@@ -187,6 +189,8 @@ struct replica {
 
     /* replica_room.c */
     enum node_room room;         /* of this replica's disk */
+    uint64_t snapshot_room_bytes;
+    uint64_t snapshot_warn_tick; /* no warning about a snapshot that does not fit before it */
     bool stores_no_more;         /* it leads, and refuses what would store more */
     uint64_t room_handover_tick; /* when it last tried to hand over for want of room; 0: never */
 
@@ -323,7 +327,7 @@ void replica__heal_tick(struct replica *replica);
 /* replica_room.c */
 void replica__room_tick(struct replica *replica);
 /* False: there is no room for it here, and it is as good as lost on the way. */
-bool replica__takes(const struct replica *replica, const struct msg_frame *frame,
+bool replica__takes(struct replica *replica, const struct msg_frame *frame,
                     const struct raft_message *message);
 
 /* replica_commands.c */

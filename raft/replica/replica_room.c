@@ -3,8 +3,9 @@
  *
  *   a replica with little room   says so in every frame, and hands leadership to one that has room
  *   the leader                   lets nothing be stored while it has little itself, or fewer than a majority has room
- *   one with none                takes no commands and no snapshot from a leader who does let more be stored: to Raft
+ *   one with none                takes no commands from a leader who does let more be stored: to Raft
  *                                they are lost on the way, and come again until there is room
+ *   any replica                  takes a snapshot only if it fits
  *
  * So one full disk costs its group a replica, as a dead one would, and no writes; a majority of them costs writes, and
  * no reads. Nobody's process ends, and with room all goes on by itself. Loop thread. */
@@ -17,10 +18,16 @@
 
 /* Election timeouts between two attempts to hand over: who is to lead may not be able to. */
 enum { HANDOVER_PAUSE_ELECTIONS = 20 };
+enum { EARLY_FLUSH_SHARE = 8, WARNING_PAUSE_TICKS = 6000 };
 
 void replica_set_room(struct replica *replica, enum node_room room)
 {
     replica->room = room;
+}
+
+void replica_set_snapshot_room(struct replica *replica, uint64_t bytes)
+{
+    replica->snapshot_room_bytes = bytes;
 }
 
 bool replica_stores_more(const struct replica *replica)
@@ -70,6 +77,12 @@ static void handed_over(void *context, int error)
 void replica__room_tick(struct replica *replica)
 {
     bool has_little = replica->room != NODE_ROOM_ENOUGH;
+    /* Deletes grow the log too. Earlier flushes let it reuse its segments instead. */
+    struct compaction *log = &replica->compaction;
+    uint64_t soon = log->appended_bytes + replica->options.flush_log_bytes / EARLY_FLUSH_SHARE;
+    if (has_little && soon < log->flush_at_bytes) {
+        log->flush_at_bytes = soon;
+    }
     bool leads = replica_role(replica) == NODE_LEADER;
     struct voters_room room = {0};
     if (leads) {
@@ -106,8 +119,30 @@ static bool stores(const struct raft_message *message)
     return message->kind == RAFT_MSG_SNAPSHOT;
 }
 
-bool replica__takes(const struct replica *replica, const struct msg_frame *frame,
+/* A snapshot that fits is taken even on a full disk: it replaces the store, and may be far smaller. */
+static bool snapshot_fits(struct replica *replica, const struct raft_message *message)
+{
+    uint64_t size = message->snapshot->size_bytes;
+    if (message->chunk_offset >= size ||
+        size - message->chunk_offset <= replica->snapshot_room_bytes) {
+        return true;
+    }
+    if (replica->tick_count < replica->snapshot_warn_tick) {
+        return false;
+    }
+    replica->snapshot_warn_tick = replica->tick_count + WARNING_PAUSE_TICKS;
+    log_event(LOG_WARN, "snapshot.no_space",
+              "group=%" PRIu64 " replica=%" PRIu64 " bytes=%" PRIu64 " usable_bytes=%" PRIu64,
+              replica->options.group_id, replica->options.replica_id, size,
+              replica->snapshot_room_bytes);
+    return false;
+}
+
+bool replica__takes(struct replica *replica, const struct msg_frame *frame,
                     const struct raft_message *message)
 {
+    if (message->kind == RAFT_MSG_SNAPSHOT && replica->snapshot_room_bytes != 0) {
+        return snapshot_fits(replica, message);
+    }
     return replica->room != NODE_ROOM_NONE || frame->little_room || !stores(message);
 }

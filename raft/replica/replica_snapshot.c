@@ -286,6 +286,8 @@ void replica__chunk_submit(struct replica *replica, const struct raft_message *m
         return;
     }
     out->unused_ticks = 0;
+    out->stalled_ticks = message->chunk_offset == out->last_offset ? out->stalled_ticks : 0;
+    out->last_offset = message->chunk_offset;
     uint64_t *place = chunk_place(out, message->to);
     if (place == NULL) {
         return; /* asked again before the first was read: one is enough */
@@ -304,6 +306,16 @@ void replica__chunk_submit(struct replica *replica, const struct raft_message *m
 
 /* ---- policy ---------------------------------------------------------------------------------- */
 
+/* A snapshot pins the disk space of rows that were deleted since it was made. A follower that stalls
+ * causes a new one to be made, so it gets more time for a larger one. */
+static bool is_abandoned(const struct replica *replica, const struct outgoing_snapshot *out)
+{
+    enum { TICKS = 6000, FULL_DISK_TICKS = 1000, BYTES_PER_TICK = 256 * 1024 };
+    uint64_t ticks = replica->room == NODE_ROOM_ENOUGH ? TICKS : FULL_DISK_TICKS;
+    return out->unused_ticks >= ticks ||
+           out->stalled_ticks >= ticks + out->snapshot.size_bytes / BYTES_PER_TICK;
+}
+
 void replica__snapshots_tick(struct replica *replica)
 {
     if (replica->status.snapshot_wanted != 0 && !replica->snapshot_making &&
@@ -315,6 +327,10 @@ void replica__snapshots_tick(struct replica *replica)
     while (*link != NULL) {
         struct outgoing_snapshot *out = *link;
         out->unused_ticks++;
+        out->stalled_ticks++;
+        if (is_abandoned(replica, out)) {
+            raft_core_snapshot_withdraw(replica->core, out->snapshot.id);
+        }
         /* As long as the log goes on where it ends, the core may send it to anybody at any time. */
         bool wanted = raft_core_snapshot_in_use(replica->core, out->snapshot.id) &&
                       out->snapshot.position.index >= replica->status.log_start.index;

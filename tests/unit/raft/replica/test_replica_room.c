@@ -178,6 +178,8 @@ static void test_little_room_ends_with_a_margin(void **state)
     (void)state;
     assert_int_equal(server_room_reserve(2048, 1000000), 2048);
     assert_int_equal(server_room_reserve(2048, 20000), 1000); /* a twentieth */
+    assert_int_equal(server_room_reserve(1 << 30, 100 << 20), 16 << 20);
+    assert_int_equal(server_room_reserve(1 << 30, 40 << 20), 10 << 20);
     assert_int_equal(server_room_judge(800, 800, NODE_ROOM_ENOUGH), NODE_ROOM_ENOUGH);
     assert_int_equal(server_room_judge(799, 800, NODE_ROOM_ENOUGH), NODE_ROOM_LITTLE);
     assert_int_equal(server_room_judge(899, 800, NODE_ROOM_LITTLE), NODE_ROOM_LITTLE);

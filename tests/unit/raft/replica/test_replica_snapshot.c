@@ -61,6 +61,40 @@ static void test_snapshot_arrives_and_is_restored(void **state)
     harness_destroy(harness);
 }
 
+static uint64_t used_bytes(struct harness *harness, uint32_t slot)
+{
+    const uint64_t capacity = UINT32_MAX;
+    struct fake_vfs *disk = harness_disk(harness, slot);
+    const struct vfs *vfs = fake_vfs_vfs(disk);
+    uint64_t free_bytes = 0;
+    fake_vfs_set_space(disk, capacity);
+    assert_int_equal(vfs->free_bytes(vfs->context, "/", &free_bytes), 0);
+    return capacity - free_bytes;
+}
+
+static void test_snapshot_waits_until_it_fits_and_is_deleted_after_use(void **state)
+{
+    (void)state;
+    uint32_t away;
+    struct harness *harness = group_with_one_behind(1, &away);
+    uint32_t leader = (uint32_t)harness_leader(harness);
+    assert_int_equal(harness_start(harness, away), 0);
+    replica_set_snapshot_room(harness_replica(harness, away), KEYS * VALUE_BYTES / 2);
+    harness_run_for(harness, 100 * SIM_S); /* the leader replaces the stalled snapshot once */
+    assert_int_equal(harness_counters(harness)->restores, 0);
+
+    replica_set_room(harness_replica(harness, away), NODE_ROOM_NONE);
+    replica_set_snapshot_room(harness_replica(harness, away), KEYS * VALUE_BYTES * 2);
+    assert_true(harness_run_until(harness, has_restored, NULL, LIMIT_NS));
+    replica_set_room(harness_replica(harness, away), NODE_ROOM_ENOUGH);
+
+    uint64_t with_snapshot = used_bytes(harness, leader);
+    harness_run_for(harness, 100 * SIM_S);
+    assert_true(used_bytes(harness, leader) + KEYS * VALUE_BYTES <= with_snapshot);
+    assert_all_well(harness);
+    harness_destroy(harness);
+}
+
 /* How many steps the receiver's disk takes from its start until the snapshot is restored. */
 static uint64_t steps_of_install(uint64_t seed)
 {
@@ -294,6 +328,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_snapshot_arrives_and_is_restored),
+        cmocka_unit_test(test_snapshot_waits_until_it_fits_and_is_deleted_after_use),
         cmocka_unit_test(test_snapshot_crash_before_every_step_of_the_receiver_recovers),
         cmocka_unit_test(test_snapshot_leader_dies_half_way_another_sends_it),
         cmocka_unit_test(test_snapshot_over_a_bad_network_arrives),
