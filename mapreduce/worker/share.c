@@ -1,6 +1,7 @@
 /* See share.h. */
 #include "mapreduce/worker/share.h"
 
+#include "base/host.h"
 #include "base/clock.h"
 #include "base/codec.h"
 #include "base/threads/queue.h"
@@ -135,12 +136,15 @@ static void take_question(void *context, struct rpc_call *call, struct bytes req
 
 /* ---- the address ---- */
 
-/* From where this machine reaches the first of the controllers whose name it knows. Nothing is sent for that. */
+/* From where this machine reaches the first of the controllers whose name it knows. Nothing is sent for that.
+ * A name that resolves to loopback, as Debian's own host name does, is the last choice. */
 static int find_own_host(const char *controllers, char host[HOST_BYTES])
 {
     char *copy = mem_strdup(controllers), *rest = copy, *one;
     int error = ERR_UNAVAILABLE;
-    while (error != 0 && (one = strsep(&rest, ",")) != NULL) {
+    bool is_loopback = false;
+    while ((error != 0 || is_loopback) && (one = strsep(&rest, ",")) != NULL) {
+        enum host_scope scope = host_scope_of(one);
         char *colon = strrchr(one, ':');
         struct addrinfo *found = NULL;
         const struct addrinfo wanted = {.ai_socktype = SOCK_DGRAM};
@@ -164,6 +168,7 @@ static int find_own_host(const char *controllers, char host[HOST_BYTES])
             getnameinfo((struct sockaddr *)&own, own_size, host, HOST_BYTES, NULL, 0,
                         NI_NUMERICHOST) == 0) {
             error = 0;
+            is_loopback = scope == HOST_LOOPBACK_NAME;
         }
         if (fd >= 0) {
             (void)close(fd);

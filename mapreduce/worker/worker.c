@@ -1,6 +1,7 @@
 /* shardkv-worker: runs tasks of jobs (mapreduce/worker/slot.h). The program's own copies that run one task each begin here,
  * too (mapreduce/worker/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
 #include "base/flags/flags.h"
+#include "base/host.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
@@ -42,6 +43,10 @@ static int serve(const struct settings *settings, struct worker *worker, const s
     while (count < settings->slots &&
            thread_start(&threads[count], "slot", slot_run, worker) == 0) {
         count++;
+    }
+    if (settings->tls_ca == NULL && host_scope_of(worker->address) == HOST_LOCAL) {
+        log_event(LOG_WARN, "server.exposed", "listen=%s plaintext=accepted authorization=off",
+                  worker->address);
     }
     log_event(LOG_INFO, "worker.ready", "name=%s slots=%llu address=%s", worker->name,
               (unsigned long long)count, worker->address);
