@@ -6,10 +6,14 @@
  *   event     admin: a call that needs the admin right, once it has ended
  *             refused: any call, or operation of a batch, for want of a right
  *             write: of a key, where somebody asked for these
+ *             dropped: `count` records are missing at this point
  *   outcome   the error's name (base/error.h)
  *
- * Never a value, a token or a hash. Each line is one write, so that lines of several processes
- * may share a file, and a file that is moved away is opened anew. Thread-safe. */
+ * Never a value, a token or a hash. No line is split over writes, so that lines of several processes
+ * may share a file, and a file that is moved away is opened anew.
+ *
+ * Records are buffered, and failed writes are retried. When the buffer is full, new records are
+ * dropped and counted: audit_write never waits for I/O. Thread-safe. */
 #ifndef AUTH_AUDIT_H
 #define AUTH_AUDIT_H
 

@@ -1,8 +1,8 @@
-/* Structured log: `2026-11-21T10:00:00.123Z info event key=value ...`, one write(2) a line.
+/* Structured log: `2026-11-21T10:00:00.123Z info event key=value ...`.
  *
  * Thread: any. The level is one atomic; the context and the sink are copied out under `log_lock`,
- * and the sink is called outside it. This is the process's one log, hence the room's only mutable
- * file-scope state besides the metrics. errno is left as it was, so that a caller may log first and
+ * and the sink is called outside it. This is the process's one log, hence the mutable
+ * file-scope state. errno is left as it was, so that a caller may log first and
  * look at it after.
  *
  * A line holds no control character but its final newline: what a peer or a file name puts into a
@@ -11,8 +11,10 @@
 
 #include "base/clock.h"
 #include "base/log_format.h"
+#include "base/log_stderr.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
@@ -171,19 +173,24 @@ static void time_text(char text[64])
     }
 }
 
-static void line_write(const char *text, size_t size)
+size_t log__format_gap(uint64_t count, char out[LOG_QUEUE_NOTICE_BYTES])
 {
-    while (size > 0) {
-        ssize_t written = write(STDERR_FILENO, text, size);
-        if (written < 0) {
-            if (errno == EINTR) {
-                continue;
-            }
-            return; /* nowhere is left to say so */
-        }
-        text += written;
-        size -= (size_t)written;
+    char time[64];
+    char pairs[32];
+    char context[LOG_CONTEXT_BYTES_MAX];
+    time_text(time);
+    snprintf(pairs, sizeof(pairs), "lines=%" PRIu64, count);
+    pthread_mutex_lock(&log_lock);
+    memcpy(context, log_context, sizeof(context));
+    pthread_mutex_unlock(&log_lock);
+    const struct log_record record = {time, "warn", context, "log.dropped", pairs, LOG_WARN};
+    if (log_format_now == LOG_JSON) {
+        size_t size = log_format_json(&record, out, LOG_QUEUE_NOTICE_BYTES - 1);
+        out[size] = '\n';
+        return size + 1;
     }
+    return (size_t)snprintf(out, LOG_QUEUE_NOTICE_BYTES, "%s %s %s%s%s %s\n", time, record.level,
+                            context, context[0] == '\0' ? "" : " ", record.event, pairs);
 }
 
 /* False: it has to be written as text. */
@@ -193,7 +200,7 @@ static bool write_record(const struct log_record *record)
     if (log_format_now == LOG_JSON) {
         size_t size = log_format_json(record, text, LOG_LINE_BYTES_MAX - 1);
         text[size++] = '\n';
-        line_write(text, size);
+        log_stderr_write(bytes_of(text, size));
         return true;
     }
     size_t size = log_format_journal(record, text, sizeof(text));
@@ -248,7 +255,7 @@ void log_event(enum log_level level, const char *event, const char *format, ...)
         sink.call(sink.context, line.text);
     } else {
         line.text[line.size++] = '\n';
-        line_write(line.text, line.size);
+        log_stderr_write(bytes_of(line.text, line.size));
     }
     errno = errno_before;
 }

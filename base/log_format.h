@@ -3,6 +3,7 @@
 #define BASE_LOG_FORMAT_H
 
 #include "base/log.h"
+#include "base/log_queue.h"
 
 #include <stddef.h>
 
@@ -22,5 +23,8 @@ size_t log_format_json(const struct log_record *record, char *out, size_t size);
 /* The journal's own protocol (systemd.journal-fields(7)): MESSAGE as people read it, PRIORITY, EVENT, and
  * SHARDKV_<KEY> for each pair. */
 size_t log_format_journal(const struct log_record *record, char *out, size_t size);
+
+/* The `log.dropped` line for `count` lines, in the current format and with its newline. Returns its size. */
+size_t log__format_gap(uint64_t count, char out[LOG_QUEUE_NOTICE_BYTES]);
 
 #endif
