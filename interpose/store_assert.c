@@ -2,6 +2,7 @@
  * nor a stdio stream. */
 #include "interpose/store_assert.h"
 
+#include "base/log_stderr.h"
 #include "base/vfs/vfs.h"
 
 #undef NDEBUG /* otherwise assert.h does not declare __assert_fail */
@@ -36,6 +37,7 @@ __attribute__((visibility("default"))) void __assert_fail(const char *assertion,
     ssize_t written = write(STDERR_FILENO, message, (size_t)size);
     (void)written; /* a failure cannot be reported */
     if (write_failed) {
+        log_stderr_flush();
         _exit(STORE_ASSERT_EXIT);
     }
     abort();

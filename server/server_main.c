@@ -5,10 +5,11 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/log_stderr.h"
 #include "base/rng.h"
+#include "interpose/server_abseil.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
-#include "interpose/server_abseil.h"
 #include "server/server_data.h"
 #include "server/server_limits.h"
 #include "server/server_notify.h"
@@ -456,7 +457,7 @@ static int stop_wait(struct server *server, struct node *node)
     int number = 0;
     awaited_signals(&set);
     /* Whoever started it in a terminal, and closes that, wants it to end. */
-    bool is_service = isatty(STDERR_FILENO) == 0;
+    bool is_service = isatty(log_stderr_fd()) == 0;
     while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service)) {
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
@@ -594,6 +595,11 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     log_set_context(context);
     server_limits_set(server->settings.cpu_priority);
     signals_block();
+    if (log_stderr_start() != 0) {
+        server_main_complain("cannot start logging; check the limits on threads and open files");
+        server_main_close(server);
+        return SERVER_EXIT_FAILURE;
+    }
     node_options_fill(server, group_id);
     server_notify_status("opens the data in %s", server->settings.data);
     enum server_exit code = server_data_open(server);

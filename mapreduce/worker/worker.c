@@ -2,6 +2,7 @@
  * too (mapreduce/worker/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
 #include "base/flags/flags.h"
 #include "base/log.h"
+#include "base/log_stderr.h"
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
@@ -204,5 +205,10 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_set_level(level);
+    if (log_stderr_start() != 0) {
+        fprintf(stderr, "shardkv-worker: cannot start logging; check the limits on threads and "
+                        "open files\n");
+        return EXIT_FAILURE;
+    }
     return start(&settings);
 }

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/log_stderr.h"
 #include "base/vfs/vfs.h"
 #include "interpose/store_assert.h"
 
@@ -57,5 +58,6 @@ int store_failure_stop(int error, const char *where)
     log_event(LOG_ERROR, "store.fatal", "where=\"%s\" error=%s", where, err_name(error));
     fprintf(stderr, "error: the store %s cannot be read: %s (%s)\n", store_dir, err_text(error),
             where);
+    log_stderr_flush();
     _exit(STORE_FAILURE_EXIT); /* at once: nothing more may be answered from it */
 }
