@@ -123,6 +123,8 @@ int msg_compare_and_set_request_decode(struct bytes bytes,
 void msg_write_response_encode(const struct msg_write_response *message, struct buf *out);
 int msg_write_response_decode(struct bytes bytes, struct msg_write_response *out) MUST_USE;
 
+/* From this size on, the transfer time of a batch or of its answer counts toward timeouts. */
+enum { BATCH_LARGE_BYTES = 512 * 1024 };
 struct msg_batch_request {
     uint64_t batch_id;
     uint64_t cluster_id;
@@ -130,10 +132,12 @@ struct msg_batch_request {
     uint64_t config_number;
     bool reads;
     bool alone;              /* nothing follows before the answer */
+    bool wants_notices;      /* see next_bytes */
     struct bytes operations; /* a block: proto/command.h; its inside is not checked here */
 };
 struct msg_batch_response {
     uint64_t batch_id;
+    uint32_t next_bytes; /* not 0: only a notice that an answer of this size follows */
     struct msg_response_header header;
     struct bytes results;
     uint32_t route_count; /* up to BATCH_ROUTES_MAX */
@@ -677,6 +681,7 @@ struct msg_frame {
     uint64_t members_index;
     bool keeps_level;
     bool little_room;
+    bool apply_slow;
     uint64_t leader_term; /* 0: log_time_ms is not set */
     uint64_t log_time_ms;
     uint32_t message_count;

@@ -214,6 +214,7 @@ void msg_batch_request_encode(const struct msg_batch_request *message, struct bu
     pb.config_number = message->config_number;
     pb.reads = message->reads;
     pb.alone = message->alone;
+    pb.wants_notices = message->wants_notices;
     wire_put_bytes(&pb.operations, &message->operations);
     wire_encode(shardkv_v1_BatchRequest_fields, &pb, out);
 }
@@ -234,6 +235,7 @@ int msg_batch_request_decode(struct bytes bytes, struct msg_batch_request *out)
     out->config_number = pb.config_number;
     out->reads = pb.reads;
     out->alone = pb.alone;
+    out->wants_notices = pb.wants_notices;
     out->operations = operations.view;
     return 0;
 }
@@ -257,6 +259,7 @@ void msg_batch_response_encode(const struct msg_batch_response *message, struct 
     struct wire_parts routes;
     pb.batch_id = message->batch_id;
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
+    pb.next_bytes = message->next_bytes;
     wire_put_bytes(&pb.results, &message->results);
     wire_put_parts(&pb.routes, &routes, message->route_count, batch_put_route, message);
     wire_encode(shardkv_v1_BatchResponse_fields, &pb, out);
@@ -331,6 +334,7 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
     }
     out->batch_id = pb.batch_id;
     msg__load_response_header(&pb.header, &out->header);
+    out->next_bytes = pb.next_bytes;
     out->results = results.view;
     out->route_count = routes_in.count;
     out->routes = routes_in.items;
