@@ -190,6 +190,13 @@ int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel 
     return 0;
 }
 
+void rpc_channel_reset_backoff(struct rpc_channel *channel)
+{
+    pthread_mutex_lock(&channel->lock);
+    grpc_channel_reset_connect_backoff(channel->connection->channel);
+    pthread_mutex_unlock(&channel->lock);
+}
+
 void rpc_channel_destroy(struct rpc_channel *channel)
 {
     if (channel == NULL) {

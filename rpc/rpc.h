@@ -240,6 +240,8 @@ int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel 
 /* takes; does not wait: calls and streams under way are cancelled and end by themselves with
  * ERR_CANCELED. */
 void rpc_channel_destroy(struct rpc_channel *channel);
+/* The server is known to be back: skips the wait before the next connection attempt. */
+void rpc_channel_reset_backoff(struct rpc_channel *channel);
 
 struct rpc_result {
     int error;
@@ -258,6 +260,12 @@ struct rpc_request; /* a unary call under way, for cancelling */
 int rpc_call_start(struct rpc_channel *channel, const char *method, struct buf *request,
                    uint64_t deadline_ns, rpc_done_fn done, void *context,
                    struct rpc_request **handle) MUST_USE;
+/* As rpc_call_start, for replies that may be large. The call outlives `deadline_ns` while its reply,
+ * or that of another download on the channel, is arriving; by five minutes at most. Keepalive detects
+ * a server that dies meanwhile. */
+int rpc_download_start(struct rpc_channel *channel, const char *method, struct buf *request,
+                       uint64_t deadline_ns, rpc_done_fn done, void *context,
+                       struct rpc_request **handle) MUST_USE;
 void rpc_request_cancel(struct rpc_request *request); /* any thread, any time before unref */
 void rpc_request_unref(struct rpc_request *request);
 

@@ -214,7 +214,9 @@ struct rpc_channel {
     _Atomic uint32_t refs;
 
     pthread_mutex_t lock;
-    struct rpc__link requests; /* linked: its call is alive and may be cancelled */
+    struct rpc__link requests;   /* linked: its call is alive and may be cancelled */
+    uint32_t downloads_arriving; /* their headers are here, and their reply is not yet */
+    uint64_t downloaded_ns;      /* when the last large reply to a download was complete */
     struct rpc__link streams;
     struct rpc__connection *connection; /* a reference; NULL once destroyed */
     uint32_t tls_generation;            /* its certificates' */

@@ -1,4 +1,6 @@
-/* The client's unary calls: one batch of all six operations, one tag, one callback.
+/* The client's unary calls: one batch of all six operations, one tag, one callback. A download
+ * receives its headers in a second batch. Servers send them together with the reply, so they show that
+ * the reply is in transit.
  *
  * A request is linked in its channel's list from before its batch starts until its event; while it
  * is linked its core call is alive, so that is when it may be cancelled. Its memory lives as long
@@ -9,6 +11,10 @@
 
 METRIC(rpc_client_call_count, COUNTER, "unary calls started")
 METRIC(rpc_client_call_error_count, COUNTER, "unary calls that ended with an error")
+
+#define DOWNLOAD_EXTENSION_NS_MAX (300 * NS_PER_S)
+#define DOWNLOAD_CHECK_NS         NS_PER_S
+enum { DOWNLOAD_LARGE_BYTES = 32 * 1024 };
 
 struct rpc_request {
     _Atomic uint32_t refs; /* the batch's and the handle's */
@@ -24,6 +30,9 @@ struct rpc_request {
     grpc_byte_buffer *reply;
     grpc_status_code status;
     grpc_slice details;
+    struct rpc_timer *download_timer; /* NULL: not a download */
+    struct rpc__tag headers_tag;
+    bool has_one_event; /* of a download's two; the queue's thread */
     /* The channel's lock. */
     struct rpc__link link;
     bool linked;
@@ -84,6 +93,58 @@ static void request_run(struct rpc__tag *tag, bool ok)
     request_unref(request);
 }
 
+/* The two events come in either order. */
+static void download_event(struct rpc_request *request)
+{
+    struct rpc_channel *channel = request->channel;
+    bool is_complete = request->has_one_event;
+    request->has_one_event = true;
+    pthread_mutex_lock(&channel->lock);
+    if (is_complete) {
+        channel->downloads_arriving--;
+    } else {
+        channel->downloads_arriving++;
+    }
+    if (is_complete && request->reply != NULL &&
+        grpc_byte_buffer_length(request->reply) >= DOWNLOAD_LARGE_BYTES) {
+        channel->downloaded_ns = clock_now_ns(clock_system());
+    }
+    pthread_mutex_unlock(&channel->lock);
+    if (is_complete) {
+        rpc_timer_destroy(request->download_timer);
+        request_run(&request->tag, true);
+    }
+}
+
+static void download_headers_run(struct rpc__tag *tag, bool ok)
+{
+    (void)ok;
+    download_event(RPC_CONTAINER_OF(tag, struct rpc_request, headers_tag));
+}
+
+static void download_status_run(struct rpc__tag *tag, bool ok)
+{
+    (void)ok;
+    download_event(RPC_CONTAINER_OF(tag, struct rpc_request, tag));
+}
+
+static void download_overdue(void *context)
+{
+    struct rpc_request *request = context;
+    struct rpc_channel *channel = request->channel;
+    uint64_t now_ns = clock_now_ns(clock_system());
+    pthread_mutex_lock(&channel->lock);
+    bool is_arriving =
+        channel->downloads_arriving > 0 || now_ns < channel->downloaded_ns + DOWNLOAD_CHECK_NS;
+    pthread_mutex_unlock(&channel->lock);
+    if (is_arriving) {
+        rpc_timer_set(request->download_timer, now_ns + DOWNLOAD_CHECK_NS);
+    } else {
+        grpc_call_cancel_with_status(request->call, GRPC_STATUS_DEADLINE_EXCEEDED,
+                                     "Deadline Exceeded", NULL);
+    }
+}
+
 static void request_start(struct rpc_request *request)
 {
     grpc_op ops[6] = {0};
@@ -101,23 +162,23 @@ static void request_start(struct rpc_request *request)
     ops[5].data.recv_status_on_client.trailing_metadata = &request->trailing;
     ops[5].data.recv_status_on_client.status = &request->status;
     ops[5].data.recv_status_on_client.status_details = &request->details;
-    rpc__batch(request->call, ops, 6, &request->tag, request_run);
+    if (request->download_timer == NULL) {
+        rpc__batch(request->call, ops, 6, &request->tag, request_run);
+    } else {
+        rpc__batch(request->call, ops, 4, &request->headers_tag, download_headers_run);
+        rpc__batch(request->call, ops + 4, 2, &request->tag, download_status_run);
+    }
 }
 
-int rpc_call_start(struct rpc_channel *channel, const char *method, struct buf *request_bytes,
-                   uint64_t deadline_ns, rpc_done_fn done, void *context,
-                   struct rpc_request **handle)
+static struct rpc_request *request_create(struct rpc_channel *channel, const char *method,
+                                          struct buf *request_bytes, uint64_t deadline_ns,
+                                          struct rpc_request **handle)
 {
-    if (request_bytes->size > RPC_MESSAGE_BYTES_MAX) {
-        return ERR_TOO_LARGE;
-    }
     metric_add(&rpc_client_call_count, 1);
     struct rpc_request *request = mem_calloc(1, sizeof(*request));
     atomic_init(&request->refs, handle != NULL ? 2 : 1);
     request->channel = channel;
     rpc__channel_ref(channel);
-    request->done = done;
-    request->context = context;
     request->details = grpc_empty_slice();
     grpc_metadata_array_init(&request->initial);
     grpc_metadata_array_init(&request->trailing);
@@ -131,6 +192,39 @@ int rpc_call_start(struct rpc_channel *channel, const char *method, struct buf *
     if (handle != NULL) {
         *handle = request; /* before the batch: `done` may run before this function returns */
     }
+    return request;
+}
+
+int rpc_call_start(struct rpc_channel *channel, const char *method, struct buf *request_bytes,
+                   uint64_t deadline_ns, rpc_done_fn done, void *context,
+                   struct rpc_request **handle)
+{
+    if (request_bytes->size > RPC_MESSAGE_BYTES_MAX) {
+        return ERR_TOO_LARGE;
+    }
+    struct rpc_request *request =
+        request_create(channel, method, request_bytes, deadline_ns, handle);
+    request->done = done;
+    request->context = context;
+    request_start(request);
+    return 0;
+}
+
+int rpc_download_start(struct rpc_channel *channel, const char *method, struct buf *request_bytes,
+                       uint64_t deadline_ns, rpc_done_fn done, void *context,
+                       struct rpc_request **handle)
+{
+    if (request_bytes->size > RPC_MESSAGE_BYTES_MAX) {
+        return ERR_TOO_LARGE;
+    }
+    uint64_t limit_ns = deadline_ns > UINT64_MAX - DOWNLOAD_EXTENSION_NS_MAX
+                            ? UINT64_MAX
+                            : deadline_ns + DOWNLOAD_EXTENSION_NS_MAX;
+    struct rpc_request *request = request_create(channel, method, request_bytes, limit_ns, handle);
+    request->done = done;
+    request->context = context;
+    request->download_timer = rpc_timer_create(channel->rpc, download_overdue, request);
+    rpc_timer_set(request->download_timer, deadline_ns);
     request_start(request);
     return 0;
 }

@@ -234,6 +234,24 @@ static void test_deadline_passed_is_timeout_and_the_late_answer_harmless(void **
     outcome_deinit(&outcome);
 }
 
+static void test_download_without_a_reply_times_out(void **state)
+{
+    struct fixture *fixture = *state;
+    struct outcome outcome;
+    struct buf request;
+    outcome_init(&outcome);
+    buf_of_text(&request, "x");
+    assert_int_equal(rpc_download_start(fixture->world.channel, "/t.T/Hold", &request,
+                                        now_ns() + NS_PER_S, outcome_done, &outcome, NULL),
+                     0);
+    gate_wait(&fixture->holder.arrived, 1);
+    gate_wait(&outcome.done, 1);
+    assert_int_equal(outcome.error, ERR_TIMEOUT);
+    assert_false(outcome.not_sent);
+    holder_answer(&fixture->holder);
+    outcome_deinit(&outcome);
+}
+
 static void test_deadline_in_the_past_is_timeout(void **state)
 {
     struct fixture *fixture = *state;
@@ -475,6 +493,7 @@ int main(void)
         TEST(test_method_unknown_is_unsupported),
         TEST(test_peer_is_named),
         TEST(test_deadline_passed_is_timeout_and_the_late_answer_harmless),
+        TEST(test_download_without_a_reply_times_out),
         TEST(test_deadline_in_the_past_is_timeout),
         TEST(test_deadline_never_is_told_as_never),
         TEST(test_cancel_ends_the_call_once_and_the_late_answer_is_harmless),

@@ -383,6 +383,14 @@ int rpc_call_start(struct rpc_channel *channel, const char *method, struct buf *
     return 0;
 }
 
+/* A simulated reply arrives all at once, so there is nothing to extend the deadline for. */
+int rpc_download_start(struct rpc_channel *channel, const char *method, struct buf *request,
+                       uint64_t deadline_ns, rpc_done_fn done, void *context,
+                       struct rpc_request **handle)
+{
+    return rpc_call_start(channel, method, request, deadline_ns, done, context, handle);
+}
+
 void rpc_request_cancel(struct rpc_request *request)
 {
     if (!request->ended) {
