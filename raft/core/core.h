@@ -14,7 +14,7 @@
  *                raft_core_ready() -> struct raft_ready -> raft_core_accept()
  *
  * Order of work an owner must keep:
- *   1. send `messages` at once, in order per peer, in any order with respect to the write;
+ *   1. send `messages` at once, in order per peer unless urgent, before or after the write;
  *   2. make `write` durable, writes in ascending `seq`, one or many with one sync; then call
  *      raft_core_persisted(seq) and send the `held` messages of every write up to seq;
  *   3. apply the entries (applied, committed] in order, then call raft_core_applied(index).
@@ -157,6 +157,12 @@ void raft_core_belongs(struct raft_core *core, uint64_t foundation);
  * meanwhile; given up after an election timeout. ERR_NOT_LEADER, ERR_TRANSFER_FAILED (target
  * unknown, learner, or self). */
 int raft_core_transfer(struct raft_core *core, uint64_t target) MUST_USE;
+/* A leader becomes a follower in its term. Any other replica does nothing. */
+void raft_core_step_down(struct raft_core *core);
+/* While `avoid` is set, the replica votes and replicates, but refuses leadership transfers and lets
+ * several election timeouts pass before it campaigns. It must campaign eventually, because its log
+ * may be the only one that can win. */
+void raft_core_avoid_leadership(struct raft_core *core, bool avoid);
 
 /* A linearizable read: `context` comes back in ready.reads with the index to wait for. Many reads
  * asked for before the next ready share one round. ERR_NOT_LEADER; ERR_BUSY before the first commit

@@ -30,6 +30,9 @@ enum {
     /* unconfirmed rounds that reads may have started between two heartbeats */
     CORE_READ_ROUNDS_MAX = 4,
     CORE_ROUND_RING = 64, /* rounds whose send time is remembered, for the lease */
+    CORE_CAMPAIGNS_SKIPPED_MAX = 8,
+    /* With less than this in flight, a heartbeat shares the appends' frame, which saves a send. */
+    CORE_OVERTAKE_BYTES = 32 * 1024,
     CORE_ELECTION_TICKS_MAX = 10000,
     CORE_UNAPPLIED_CACHES = 8, /* cache_bytes_max so often: entries that wait to be applied */
 };
@@ -184,6 +187,7 @@ struct core_progress {
     struct core_snapshot *snapshot;
     uint64_t chunk_offset; /* next wanted by the follower */
     bool chunk_out;        /* sent, not answered */
+    bool chunk_overdue;    /* the chunk at chunk_offset was sent, and not acknowledged in time */
     uint32_t chunk_ticks;  /* since it was sent */
     bool catching_up;      /* from the end of a snapshot until it has all that is committed */
 };
@@ -278,6 +282,9 @@ struct raft_core {
     uint32_t heartbeat_elapsed;
     uint64_t uncommitted_bytes;
     struct core_reads reads;
+
+    bool avoids_leadership;
+    uint32_t campaigns_skipped; /* for that reason, since there last was a leader */
 
     uint64_t transfer_target;
     uint32_t transfer_elapsed;

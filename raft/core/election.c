@@ -77,6 +77,7 @@ void core__leader_heard(struct raft_core *core, uint64_t leader)
     }
     core->election_elapsed = 0;
     core->leader_silence = 0;
+    core->campaigns_skipped = 0;
     if (MUTANT(heartbeat_clears_vote)) {
         core->voted_for = 0;
     }
@@ -101,6 +102,7 @@ static void become_leader(struct raft_core *core)
     core->leader = core->options.id;
     core->leader_silence = core->options.election_ticks; /* once deposed it may vote at once */
     core->heartbeat_elapsed = 0;
+    core->campaigns_skipped = 0;
     core->vote_count = 0;
     core->lease_forfeited = false;
     core->uncommitted_bytes = 0;
@@ -166,6 +168,7 @@ static void ask_voters(struct raft_core *core, enum raft_message_kind kind, uint
         message->term = term;
         message->position = core->log.last;
         message->leader_transfer = core->campaign_transfer;
+        message->urgent = true; /* appends of an earlier term may still be in transit */
     }
 }
 
@@ -199,11 +202,28 @@ void core__campaign(struct raft_core *core, bool transfer)
     if (!core__may_campaign(core) || core->incoming.installing || core->term >= CORE_TERM_MAX) {
         return;
     }
+    if (core->avoids_leadership &&
+        (transfer || core->campaigns_skipped++ < CORE_CAMPAIGNS_SKIPPED_MAX)) {
+        TRACE(core, "campaign.skipped transfer=%d", transfer);
+        return;
+    }
     core->campaign_transfer = transfer;
     if (transfer || core__is_sole_voter(core)) {
         campaign_start(core);
     } else {
         precampaign_start(core);
+    }
+}
+
+void raft_core_avoid_leadership(struct raft_core *core, bool avoid)
+{
+    core->avoids_leadership = avoid;
+}
+
+void raft_core_step_down(struct raft_core *core)
+{
+    if (core->state == RAFT_LEADER) {
+        core__become_follower(core, core->term, 0);
     }
 }
 

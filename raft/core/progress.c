@@ -36,6 +36,7 @@ static void leave_mode(struct core_progress *progress)
     progress->load_index = 0;
     progress->load_alone = false;
     progress->chunk_out = false;
+    progress->chunk_overdue = false;
     progress->chunk_ticks = 0;
     progress->chunk_offset = 0;
     core__snapshot_unref(progress->snapshot);

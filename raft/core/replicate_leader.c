@@ -200,6 +200,8 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
                               ? core->commit
                               : progress->match;
         message->read_round = core->reads.round;
+        message->urgent =
+            progress->mode != RAFT_REPLICATE || progress->inflight_bytes >= CORE_OVERTAKE_BYTES;
         progress->heartbeat_due = false;
     }
 }
@@ -417,7 +419,7 @@ void core__on_heartbeat_reply(struct raft_core *core, const struct raft_message 
     core__on_round(core, progress, message->read_round);
     switch (progress->mode) {
     case RAFT_PROBE:
-        progress->probe_again = progress->paused;
+        progress->probe_again = progress->probe_again || progress->paused;
         progress->paused = false;
         break;
     case RAFT_REPLICATE:

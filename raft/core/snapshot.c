@@ -116,6 +116,7 @@ void core__snapshot_flush(struct raft_core *core, struct core_progress *progress
     struct raft_message *message = core__send(core, RAFT_MSG_SNAPSHOT, progress->id);
     message->snapshot = &progress->snapshot->snapshot;
     message->chunk_offset = progress->chunk_offset;
+    message->chunk_repeated = progress->chunk_overdue;
     progress->chunk_out = true;
     progress->chunk_ticks = 0;
 }
@@ -127,7 +128,8 @@ void core__snapshot_tick(struct raft_core *core, struct core_progress *progress)
     }
     progress->chunk_ticks++;
     if (progress->chunk_ticks >= core->options.election_ticks) {
-        progress->chunk_out = false; /* the chunk or its answer was lost */
+        progress->chunk_out = false; /* the chunk or its answer was lost, or the link is slow */
+        progress->chunk_overdue = true;
     }
 }
 
@@ -188,6 +190,7 @@ void core__on_snapshot_reply(struct raft_core *core, const struct raft_message *
     if (message->reject) {
         TRACE(core, "snapshot.refused peer=%llu", (unsigned long long)progress->id);
         progress->chunk_offset = 0;
+        progress->chunk_overdue = false;
         progress->chunk_out = false;
         /* until the next heartbeat is answered: no tight loop over a bad snapshot */
         progress->paused = true;
@@ -200,10 +203,12 @@ void core__on_snapshot_reply(struct raft_core *core, const struct raft_message *
         stream_done(core, progress);
         return;
     }
-    if (message->chunk_offset == progress->chunk_offset && progress->chunk_out) {
+    if (message->chunk_offset == progress->chunk_offset &&
+        (progress->chunk_out || progress->chunk_overdue)) {
         return; /* repeated: that chunk is under way */
     }
     progress->chunk_offset = message->chunk_offset;
+    progress->chunk_overdue = false;
     progress->chunk_out = false;
 }
 

@@ -144,6 +144,12 @@ struct raft_message {
     /* SNAPSHOT, filled by the node; empty only when size_bytes is 0 */
     struct bytes chunk;
     struct blob *chunk_owner;
+
+    /* Hints for the sending node. They are not transmitted. */
+    bool urgent; /* data may be in transit to the receiver, and this message should overtake it */
+    /* SNAPSHOT: this chunk was sent before and may still be in transit. Its first byte is enough to
+     * make the follower report its offset. */
+    bool chunk_repeated;
 };
 
 #endif

@@ -85,6 +85,10 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
                  "was replaced by another disk under the same id: stop it, and remove its data "
                  "directory");
         return;
+    case NODE_APPLY_STALLED:
+        snprintf(out, size,
+                 "has stopped applying its log: check its disk, and restart it if this persists");
+        return;
     case NODE_STRANGER:
         snprintf(out, size,
                  "belongs to another group of this name than replica %" PRIu64

@@ -4,6 +4,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/log_stderr.h"
 #include "base/rng.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -17,10 +18,10 @@
 
 /* ---- what the replica calls ------------------------------------------------------------------ */
 
-static void env_send(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void env_send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct node *node = context;
-    transport_send(node->transport, peer, frame, replies);
+    transport_send(node->transport, peer, frame, kind);
 }
 
 static void env_members_changed(void *context, const struct raft_membership *membership)
@@ -35,6 +36,7 @@ static void env_fatal(void *context, const char *what)
     log_event(LOG_ERROR, "node.fatal", "group=%" PRIu64 " replica=%" PRIu64 " what=\"%s\"",
               node->options.group_id, node->options.replica_id, what);
     fprintf(stderr, "error: %s\n", what);
+    log_stderr_flush();
     _exit(NODE_EXIT_FATAL); /* at once: nothing more may be acknowledged or written by anybody */
 }
 

@@ -54,6 +54,15 @@ static void mind_slowness(struct node *node, enum replica_worker kind, uint64_t 
     }
 }
 
+/* Large apply jobs are expected to be slow. A small one that is this slow must keep its successors
+ * off the RPC thread, where each would cause an election. */
+static bool would_miss_heartbeat(const struct node *node, const struct replica_job *job,
+                                 uint64_t begun_ns)
+{
+    uint64_t heartbeat_ns = node->options.heartbeat_ticks * node->options.tick_ns;
+    return job->is_small && clock_now_ns(node->options.clock) - begun_ns > heartbeat_ns;
+}
+
 static void *worker_main(void *context)
 {
     struct worker *worker = context;
@@ -66,7 +75,8 @@ static void *worker_main(void *context)
         }
         uint64_t begun_ns = clock_now_ns(worker->node->options.clock);
         replica_jobs_run(jobs, count);
-        if (worker->kind != REPLICA_APPLY) { /* that one is slow when there is much to apply */
+        if (worker->kind != REPLICA_APPLY ||
+            would_miss_heartbeat(worker->node, jobs[0], begun_ns)) {
             mind_slowness(worker->node, worker->kind, begun_ns);
         }
         for (size_t i = 0; i < count; i++) {

@@ -4,8 +4,8 @@
  * opening a stream and taking references, which call nobody back. A peer's struct lives as long as
  * the table or a stream that is not closed names it.
  *
- * Invariant: a peer has at most one stream open or connecting; open_count is the number of streams
- * whose `closed` has not run. */
+ * Invariant: a peer has at most one data stream and one control stream open or connecting;
+ * open_count is the number of streams whose `closed` has not run. */
 #include "raft/node/transport.h"
 
 #include "base/assert.h"
@@ -28,6 +28,12 @@ enum {
     BACKOFF_FIRST_MS = 20,
     BACKOFF_MAX_MS = 1000,
     STEADY_MS = 2000, /* a stream that lived this long was a good one: the back-off begins anew */
+    CONTROL_RETRY_MS = 100,
+    /* Without a reply on the control stream for this long, urgent frames take both streams. */
+    CONTROL_TRUSTED_MS = 250,
+    CONTROL_QUEUE_BYTES_MAX = 64 * 1024,
+    LARGE_FRAME_BYTES = 64 * 1024,
+    RETURN_GRACE_MS = 2000, /* for a peer that is back to answer at its known address */
 };
 
 struct peer {
@@ -39,6 +45,11 @@ struct peer {
     bool second_next;           /* whose turn it is */
     struct rpc_stream *ours;    /* a reference; NULL: none */
     struct rpc_stream *theirs;  /* where its newest frame came, if it opened that: a reference */
+    struct rpc_channel *control_channel;
+    struct rpc_stream *control; /* a reference; NULL: none */
+    uint64_t control_retry_at_ns;
+    _Atomic uint64_t control_trusted_until_ns; /* set without the lock */
+    uint64_t returned_at_ns; /* when it opened a stream to us while it was astray */
     uint64_t opened_at_ns;
     uint64_t retry_at_ns;
     uint32_t failures;
@@ -72,10 +83,14 @@ struct transport {
 
 static bool stream_message(void *context, struct rpc_stream *stream, struct bytes message,
                            struct blob *owner);
+static bool control_message(void *context, struct rpc_stream *stream, struct bytes message,
+                            struct blob *owner);
 static void stream_closed(void *context, struct rpc_stream *stream, int error, const char *text);
 
 static const struct rpc_stream_events stream_events = {.message = stream_message,
                                                        .closed = stream_closed};
+static const struct rpc_stream_events control_events = {.message = control_message,
+                                                        .closed = stream_closed};
 
 /* ---- life ------------------------------------------------------------------------------------ */
 
@@ -104,12 +119,17 @@ struct parting {
     struct rpc_channel *second;
     struct rpc_stream *ours;
     struct rpc_stream *theirs;
+    struct rpc_channel *control_channel;
+    struct rpc_stream *control;
 };
 
 static struct parting peer_remove(struct transport *transport, size_t place)
 {
     struct peer *peer = transport->peers[place];
-    struct parting parting = {peer->channel, peer->second, peer->ours, peer->theirs};
+    struct parting parting = {peer->channel, peer->second,          peer->ours,
+                              peer->theirs,  peer->control_channel, peer->control};
+    peer->control_channel = NULL;
+    peer->control = NULL;
     peer->channel = NULL;
     peer->second = NULL;
     peer->ours = NULL;
@@ -128,6 +148,8 @@ static void part(struct parting *parting)
     rpc_stream_unref(parting->theirs);
     rpc_channel_destroy(parting->channel); /* NULL is fine */
     rpc_channel_destroy(parting->second);
+    rpc_channel_destroy(parting->control_channel); /* cancels its stream */
+    rpc_stream_unref(parting->control);
 }
 
 void transport_stop(struct transport *transport)
@@ -217,9 +239,14 @@ static struct rpc_channel *second_channel(const struct transport *transport,
 
 static void add_member(struct transport *transport, const struct raft_member *member)
 {
-    struct rpc_channel *channel;
+    struct rpc_channel *channel = NULL;
+    struct rpc_channel *control_channel = NULL;
     int error = rpc_channel_create(transport->options.rpc, member->address, &channel);
+    if (error == 0) {
+        error = rpc_channel_create(transport->options.rpc, member->address, &control_channel);
+    }
     if (error != 0) {
+        rpc_channel_destroy(channel);
         log_event(LOG_ERROR, "peer.bad_address", "peer=%" PRIu64 " address=%s error=%s", member->id,
                   member->address, err_name(error));
         return;
@@ -232,11 +259,13 @@ static void add_member(struct transport *transport, const struct raft_member *me
         snprintf(peer->address, sizeof(peer->address), "%s", member->address);
         peer->channel = channel;
         peer->second = second;
+        peer->control_channel = control_channel;
     }
     pthread_mutex_unlock(&transport->lock);
     if (!fits) {
         rpc_channel_destroy(channel);
         rpc_channel_destroy(second);
+        rpc_channel_destroy(control_channel);
     }
 }
 
@@ -289,12 +318,24 @@ void transport_learn(struct transport *transport, uint64_t from, struct rpc_stre
     if (peer == NULL && !transport->stopped && transport->peer_count < TRANSPORT_PEERS_MAX) {
         peer = add_locked(transport, from);
     }
+    struct rpc_channel *reconnecting[2] = {NULL, NULL}; /* only this thread destroys them */
+    if (peer != NULL && peer->theirs == NULL && is_astray(peer)) {
+        peer->returned_at_ns = clock_now_ns(transport->options.clock);
+        peer->retry_at_ns = 0;
+        peer->failures = 0;
+        reconnecting[0] = peer->channel;
+        reconnecting[1] = peer->control_channel;
+    }
     if (peer != NULL && peer->theirs != stream) {
         former = peer->theirs;
         peer->theirs = rpc_stream_ref(stream);
     }
     pthread_mutex_unlock(&transport->lock);
     rpc_stream_unref(former);
+    if (reconnecting[0] != NULL) {
+        rpc_channel_reset_backoff(reconnecting[0]);
+        rpc_channel_reset_backoff(reconnecting[1]);
+    }
 }
 
 void transport_forget(struct transport *transport, struct rpc_stream *stream)
@@ -378,6 +419,24 @@ static void open_locked(struct peer *peer)
     transport->open_count++;
 }
 
+/* It is opened before it is needed: on a slow link, connecting takes longer than an election timeout. */
+static void open_control_locked(struct peer *peer)
+{
+    struct transport *transport = peer->transport;
+    uint64_t now_ns = clock_now_ns(transport->options.clock);
+    if (now_ns < peer->control_retry_at_ns) {
+        return;
+    }
+    peer->control_retry_at_ns = now_ns + CONTROL_RETRY_MS * NS_PER_MS;
+    if (rpc_stream_open(peer->control_channel, METHOD_PEER_MESSAGES, &control_events, peer,
+                        CONTROL_QUEUE_BYTES_MAX, &peer->control) != 0) {
+        peer->control = NULL;
+        return;
+    }
+    peer->refs++;
+    transport->open_count++;
+}
+
 static bool note_unreachable_locked(struct transport *transport, struct peer *peer)
 {
     peer->unreachable = true;
@@ -386,7 +445,8 @@ static bool note_unreachable_locked(struct transport *transport, struct peer *pe
 
 /* The stream that leads to it; NULL: none does now. `also`: a second one that may, NULL as a rule. What
  * arrives twice does no harm, and only what is sent there shows whether it is at its address again. */
-static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, struct rpc_stream **also)
+static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, bool is_large,
+                                        struct rpc_stream **also)
 {
     bool known = peer->address[0] != '\0';
     *also = NULL;
@@ -396,6 +456,15 @@ static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, struct 
     if (known && peer->ours == NULL) {
         open_locked(peer);
     }
+    if (peer->ours != NULL && peer->control == NULL) {
+        open_control_locked(peer);
+    }
+    if (peer->theirs != NULL && is_astray(peer) && is_large) {
+        /* Most likely it has only restarted. Data on its stream would hold up heartbeats, and be sent
+         * again once ours is connected. */
+        uint64_t now_ns = clock_now_ns(peer->transport->options.clock);
+        return now_ns - peer->returned_at_ns < RETURN_GRACE_MS * NS_PER_MS ? NULL : peer->theirs;
+    }
     if (peer->theirs != NULL && is_astray(peer)) {
         *also = peer->ours;
         return peer->theirs;
@@ -403,30 +472,54 @@ static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, struct 
     return peer->ours;
 }
 
-static void send_copy(struct rpc_stream *stream, const struct buf *frame)
+/* takes the reference to `stream`. Returns whether the stream accepted the frame. */
+static bool send_copy(struct rpc_stream *stream, const struct buf *frame)
 {
     struct buf copy = {0};
     buf_append_bytes(&copy, buf_view(frame));
-    if (rpc_stream_send(stream, &copy) != 0) {
-        buf_deinit(&copy);
-    }
+    int error = rpc_stream_send(stream, &copy);
+    buf_deinit(&copy);
     rpc_stream_unref(stream);
+    return error == 0;
 }
 
-void transport_send(struct transport *transport, uint64_t id, struct buf *frame, bool replies)
+/* Returns false if the frame must take the data stream as well. */
+static bool send_on_control(struct transport *transport, uint64_t id, const struct buf *frame)
 {
+    struct rpc_stream *control = NULL;
+    uint64_t trusted_until_ns = 0;
+    pthread_mutex_lock(&transport->lock);
+    size_t place = find_locked(transport, id);
+    if (place < transport->peer_count && transport->peers[place]->control != NULL) {
+        control = rpc_stream_ref(transport->peers[place]->control);
+        trusted_until_ns = transport->peers[place]->control_trusted_until_ns;
+    }
+    pthread_mutex_unlock(&transport->lock);
+    return control != NULL && send_copy(control, frame) &&
+           clock_now_ns(transport->options.clock) < trusted_until_ns;
+}
+
+void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
+                    enum frame_kind kind)
+{
+    if (kind == FRAME_URGENT && send_on_control(transport, id, frame)) {
+        metric_add(&peer_frames_sent_count, 1);
+        buf_deinit(frame);
+        return;
+    }
     struct rpc_stream *stream = NULL;
     struct rpc_stream *also = NULL;
     pthread_mutex_lock(&transport->lock);
     size_t place = find_locked(transport, id);
     if (place < transport->peer_count) {
-        stream = way_to_locked(transport->peers[place], replies, &also);
+        stream = way_to_locked(transport->peers[place], kind == FRAME_REPLIES,
+                               frame->size >= LARGE_FRAME_BYTES, &also);
         stream = stream == NULL ? NULL : rpc_stream_ref(stream);
         also = also == NULL ? NULL : rpc_stream_ref(also);
     }
     pthread_mutex_unlock(&transport->lock);
     if (also != NULL) {
-        send_copy(also, frame);
+        (void)send_copy(also, frame);
     }
 
     int error = stream == NULL ? ERR_UNAVAILABLE : rpc_stream_send(stream, frame);
@@ -496,6 +589,15 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
     return true;
 }
 
+static bool control_message(void *context, struct rpc_stream *stream, struct bytes message,
+                            struct blob *owner)
+{
+    struct peer *peer = context;
+    peer->control_trusted_until_ns =
+        clock_now_ns(peer->transport->options.clock) + CONTROL_TRUSTED_MS * NS_PER_MS;
+    return stream_message(context, stream, message, owner);
+}
+
 static void stream_closed(void *context, struct rpc_stream *stream, int error, const char *text)
 {
     struct peer *peer = context;
@@ -513,6 +615,9 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
         peer->astray = !atomic_load_explicit(&peer->answered, memory_order_relaxed);
         set_back_off_locked(peer);
         wake = !needless && note_unreachable_locked(transport, peer);
+    } else if (peer->control == stream) {
+        former = peer->control;
+        peer->control = NULL;
     }
     peer_unref(peer);
     pthread_mutex_unlock(&transport->lock);

@@ -15,6 +15,10 @@
  * answers as this member at the address that we know, everything for it leaves on the stream it
  * opened as well. It goes on as a full member, and its group can agree on its new address.
  *
+ * Urgent frames take a second connection, the control stream, so that they do not wait behind data.
+ * It uses the same method, so peers of every version accept it. A peer replies on the stream of the
+ * newest frame; that direction carries no data on either stream.
+ *
  * Threads: transport_send any; set_members, learn, losses: one at a time (the node's loop).
  * Callbacks `received` and `wake` run on rpc's threads and must not block. */
 #ifndef RAFT_NODE_TRANSPORT_H
@@ -22,6 +26,7 @@
 
 #include "base/clock.h"
 #include "raft/core/types.h"
+#include "raft/replica/outbox.h"
 #include "rpc/rpc.h"
 
 struct transport;
@@ -60,8 +65,9 @@ void transport_seek(struct transport *transport, bool has_no_leader);
 
 /* Who is to be reached where. Streams to members that are gone, or elsewhere, are cancelled. */
 void transport_set_members(struct transport *transport, const struct raft_membership *membership);
-/* takes `frame`'s memory, sent or not. `replies`: it holds nothing else. */
-void transport_send(struct transport *transport, uint64_t peer, struct buf *frame, bool replies);
+/* takes `frame`'s memory, sent or not. */
+void transport_send(struct transport *transport, uint64_t peer, struct buf *frame,
+                    enum frame_kind kind);
 /* `peer` owes us no reply: our stream to it is read on when we send again. */
 void transport_rest(struct transport *transport, uint64_t peer);
 struct transport_loss {

@@ -1,4 +1,5 @@
-/* Gathers messages into frames; see outbox.h. Order within a peer is kept. */
+/* Gathers messages into frames; see outbox.h. Order within a peer is kept, except that urgent
+ * messages have frames of their own. */
 #include "raft/replica/outbox.h"
 
 #include "base/assert.h"
@@ -42,7 +43,7 @@ static struct outbox_frame *open_frame(struct outbox *outbox, uint64_t peer)
     struct outbox_frame *frame = &outbox->frames[outbox->count++];
     frame->peer = peer;
     frame->count = 0;
-    frame->replies = true;
+    frame->kind = FRAME_ORDERED;
     return frame;
 }
 
@@ -50,7 +51,8 @@ static struct outbox_frame *frame_for(struct outbox *outbox, const struct raft_m
 {
     for (uint32_t i = outbox->count; i > 0; i--) {
         struct outbox_frame *frame = &outbox->frames[i - 1];
-        if (frame->peer != message->to) {
+        if (frame->peer != message->to ||
+            (frame->count > 0 && (frame->kind == FRAME_URGENT) != message->urgent)) {
             continue;
         }
         size_t more = message_bytes_max(message);
@@ -72,8 +74,10 @@ void outbox_add(struct outbox *outbox, const struct raft_message *message)
     struct msg_frame_place place = msg_frame_begin_message(&frame->bytes, size_max);
     message_encode(message, &frame->bytes);
     msg_frame_end_message(&frame->bytes, place);
+    bool only_replies =
+        raft_message_is_reply(message->kind) && (frame->count == 0 || frame->kind == FRAME_REPLIES);
+    frame->kind = message->urgent ? FRAME_URGENT : only_replies ? FRAME_REPLIES : FRAME_ORDERED;
     frame->count++;
-    frame->replies = frame->replies && raft_message_is_reply(message->kind);
 }
 
 void outbox_greet(struct outbox *outbox, uint64_t peer)
@@ -113,6 +117,7 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.empty = sender->empty;
         about.keeps_level = sender->keeps_level;
         about.little_room = sender->little_room;
+        about.apply_slow = sender->apply_slow;
         about.leader_term = sender->leader_term;
         about.log_time_ms = sender->log_time_ms;
         about.members_term = sender->members.term;
@@ -120,7 +125,7 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.to_incarnation = incarnation_of(sender, frame->peer);
         about.message_count = 0; /* they are there already */
         msg_frame_encode(&about, &frame->bytes);
-        send(context, frame->peer, &frame->bytes, frame->replies && frame->count > 0);
+        send(context, frame->peer, &frame->bytes, frame->kind);
         buf_deinit(&frame->bytes); /* empty when it was taken */
     }
     outbox->count = 0;

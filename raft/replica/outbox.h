@@ -6,6 +6,12 @@
 #include "proto/limits.h"
 #include "raft/core/types.h"
 
+enum frame_kind {
+    FRAME_ORDERED,
+    FRAME_REPLIES, /* nothing but replies to what the peer has sent */
+    FRAME_URGENT,  /* nothing but urgent messages: it may overtake other frames, or arrive twice */
+};
+
 struct outbox_peer {
     uint64_t id;
     uint64_t incarnation;
@@ -21,6 +27,7 @@ struct outbox_sender {
     bool empty;                   /* it has no log and no membership */
     bool keeps_level;             /* see node_options */
     bool little_room;             /* see replica_room.c */
+    bool apply_slow;              /* see replica_stall.c */
     struct raft_position members; /* where its newest membership stands */
     uint64_t leader_term;         /* 0: the frames carry no log time */
     uint64_t log_time_ms;
@@ -32,7 +39,7 @@ struct outbox_frame {
     uint64_t peer;
     struct buf bytes; /* encoded, but for what is said of the sender */
     uint32_t count;   /* of messages */
-    bool replies;     /* and nothing else */
+    enum frame_kind kind;
 };
 
 struct outbox {
@@ -50,8 +57,9 @@ void outbox_add(struct outbox *outbox, const struct raft_message *message);
 /* A frame without messages to `peer`, unless one with messages leaves anyway: says who we are. */
 void outbox_greet(struct outbox *outbox, uint64_t peer);
 
-/* takes `frame`'s memory. `replies`: it holds nothing but replies. */
-typedef void (*outbox_send_fn)(void *context, uint64_t peer, struct buf *frame, bool replies);
+/* takes `frame`'s memory. */
+typedef void (*outbox_send_fn)(void *context, uint64_t peer, struct buf *frame,
+                               enum frame_kind kind);
 /* Hands out every frame and is empty then. */
 void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, outbox_send_fn send,
                   void *context);

@@ -220,6 +220,7 @@ void replica__job_init(struct replica_job *job, struct replica *replica, enum re
 void replica__submit(struct replica *replica, struct replica_job *job)
 {
     replica->jobs_out++;
+    replica->stall.job_count += job->worker == REPLICA_APPLY;
     replica->env.submit(replica->env.context, job);
 }
 
@@ -242,6 +243,10 @@ void replica_job_done(struct replica_job *job)
     struct replica *replica = job->replica;
     ASSERT_CMP(replica->jobs_out, >, 0);
     replica->jobs_out--;
+    if (job->worker == REPLICA_APPLY) {
+        replica->stall.job_count--;
+        atomic_fetch_add_explicit(&replica->stall.progress, 1, memory_order_relaxed);
+    }
     if (!replica->dead) {
         job->ops->done(job);
     }
@@ -276,6 +281,7 @@ void replica_tick(struct replica *replica)
         replica__founding_tick(replica);
         replica__heal_tick(replica);
         replica__room_tick(replica);
+        replica__stall_tick(replica);
         replica__snapshots_tick(replica);
         replica__compaction_tick(replica);
     }
@@ -349,10 +355,10 @@ static void take_ready(struct replica *replica)
     raft_core_status(replica->core, &replica->status);
 }
 
-static void send_frame(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void send_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct replica *replica = context;
-    replica->env.send(replica->env.context, peer, frame, replies);
+    replica->env.send(replica->env.context, peer, frame, kind);
 }
 
 enum node_role replica_role(const struct replica *replica)
@@ -551,6 +557,9 @@ void replica_status(struct replica *replica, struct node_status *out)
     out->progress_count = raft_core_progress(replica->core, out->progress);
     out->foundation = replica->identity.foundation;
     out->attention = replica__attention(replica, &out->attention_peer);
+    if (out->attention == NODE_SOUND && replica->stall.is_stalled) {
+        out->attention = NODE_APPLY_STALLED;
+    }
 }
 
 bool replica_awaits(const struct replica *replica, uint64_t peer)

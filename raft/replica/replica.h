@@ -40,6 +40,7 @@
 
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
+#include "raft/replica/outbox.h"
 #include "raft/replica/replica_types.h"
 
 enum {
@@ -88,9 +89,8 @@ struct replica_env {
     void *context;
     const struct clock *clock; /* loop only */
     const struct vfs *vfs;
-    /* takes `frame`'s memory (left empty). `replies`: it holds nothing but replies to what `peer`
-     * has sent. Loop or any worker; must not block; may drop. */
-    void (*send)(void *context, uint64_t peer, struct buf *frame, bool replies);
+    /* takes `frame`'s memory (left empty). Loop or any worker; must not block; may drop. */
+    void (*send)(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind);
     /* Loop only. */
     void (*submit)(void *context, struct replica_job *job);
     /* The newest membership in the log, at create and whenever it changed. Loop only. May be NULL. */

@@ -217,6 +217,7 @@ static bool apply_batch(struct apply_job *job, const struct raft_entry *entries,
         return false;
     }
     worker->applied = last.index;
+    atomic_fetch_add_explicit(&replica->stall.progress, 1, memory_order_relaxed);
     answer(job, entries, count);
     trim_results(worker, filled);
     return true;

@@ -8,10 +8,10 @@
 #define RAFT_NODE_REPLICA_INTERNAL_H
 
 #include "base/rng.h"
-#include "raft/replica/storage/attachment.h"
-#include "raft/replica/storage/identity.h"
 #include "raft/replica/outbox.h"
 #include "raft/replica/replica.h"
+#include "raft/replica/storage/attachment.h"
+#include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/snapshot_store.h"
 #include "raft/wal/wal.h"
 #include <stdatomic.h>
@@ -97,6 +97,17 @@ struct apply_worker {
     size_t result_capacity;
 };
 
+/* See replica_stall.c. The loop owns all but `progress`. */
+struct apply_stall {
+    _Atomic uint64_t progress; /* batches and jobs that the apply worker has finished */
+    uint64_t progress_seen;    /* at the last tick */
+    uint32_t job_count;        /* of any kind that the apply worker holds */
+    uint64_t waited_ticks;     /* without progress */
+    uint64_t slow_until_tick;
+    uint64_t transfer_term; /* in which this stall started a leadership transfer; 0: none */
+    bool is_stalled;
+};
+
 /* A snapshot that can be sent. Loop: all but `reader`, which is the background worker's. `header`
  * is written by the loop before the first chunk is asked for. */
 struct outgoing_snapshot {
@@ -139,6 +150,7 @@ struct peer_seen {
     uint32_t reads;               /* enum node_level */
     bool keeps_level;
     bool little_room;
+    bool apply_slow;
     bool empty;
     bool knows_us; /* it was an answer to somebody who has heard this very disk */
     bool gone;     /* its connection has closed since */
@@ -229,6 +241,7 @@ struct replica {
     uint64_t commit;
     uint64_t handed; /* entries up to here were given to the apply worker */
     uint32_t apply_jobs;
+    struct apply_stall stall;
     /* an install is with the persist worker: nothing more is handed until it is done */
     bool install_pending;
     uint64_t restore_index; /* newest snapshot given to the apply worker */
@@ -352,6 +365,9 @@ void replica__waiting_fail_all(struct replica *replica);
 void replica__waiter_fail(struct entry_waiter *waiter, int error);   /* takes one */
 void replica__waiters_fail(struct entry_waiter *waiters, int error); /* takes the list */
 void replica__read_group_serve(struct read_group *group, int error); /* takes one */
+
+/* replica_stall.c */
+void replica__stall_tick(struct replica *replica);
 
 /* replica_slow.c */
 void replica__entries_stamp(struct replica *replica); /* after the core's status was refreshed */

@@ -130,6 +130,7 @@ static void see(struct replica *replica, const struct msg_frame *frame)
                                .reads = frame->reads,
                                .keeps_level = frame->keeps_level,
                                .little_room = frame->little_room,
+                               .apply_slow = frame->apply_slow,
                                .empty = frame->empty,
                                .knows_us = frame->to_incarnation == own};
     replica->sender_stale = replica->sender_stale || news || members_changed;

@@ -26,7 +26,7 @@ enum {
 struct held_frame {
     uint64_t peer;
     struct buf frame;
-    bool replies;
+    enum frame_kind kind;
 };
 
 enum persist_kind { PERSIST_WRITE, PERSIST_COMPACT, PERSIST_IDENTITY, PERSIST_FOUND };
@@ -73,17 +73,17 @@ static struct persist_job *job_create(struct replica *replica, enum persist_kind
     return job;
 }
 
-static void hold_frame(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void hold_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct persist_job *job = context;
     if (MUTANT(held_message_sent_early)) {
-        job->base.replica->env.send(job->base.replica->env.context, peer, frame, replies);
+        job->base.replica->env.send(job->base.replica->env.context, peer, frame, kind);
         return;
     }
     struct held_frame *held = &job->held[job->held_count++];
     held->peer = peer;
     held->frame = *frame;
-    held->replies = replies;
+    held->kind = kind;
     buf_init(frame);
 }
 
@@ -316,7 +316,7 @@ static bool settle(struct replica *replica, struct replica_job *const *jobs, siz
         struct persist_job *job = (struct persist_job *)jobs[i];
         for (size_t h = 0; h < job->held_count; h++) {
             replica->env.send(replica->env.context, job->held[h].peer, &job->held[h].frame,
-                              job->held[h].replies);
+                              job->held[h].kind);
         }
     }
     /* The mark is not synced, so nobody need wait for it. */

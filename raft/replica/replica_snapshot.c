@@ -208,10 +208,10 @@ static int read_stream(struct replica *replica, struct outgoing_snapshot *out, u
     return replica->sm.ops->snapshot_read(out->reader, offset - SNAPSHOT_HEADER_BYTES, data, size);
 }
 
-static void send_chunk(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void send_chunk(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct replica *replica = context;
-    replica->env.send(replica->env.context, peer, frame, replies);
+    replica->env.send(replica->env.context, peer, frame, kind);
 }
 
 static void chunk_run(struct replica_job *base)
@@ -219,8 +219,8 @@ static void chunk_run(struct replica_job *base)
     struct chunk_job *job = (struct chunk_job *)base;
     struct replica *replica = base->replica;
     uint64_t left = job->snapshot.size_bytes - job->message.chunk_offset;
-    size_t size =
-        left < replica->options.chunk_bytes_max ? (size_t)left : replica->options.chunk_bytes_max;
+    size_t size_max = job->message.chunk_repeated ? 1 : replica->options.chunk_bytes_max;
+    size_t size = left < size_max ? (size_t)left : size_max;
     uint8_t *data = mem_alloc(size);
     int error = read_stream(replica, job->out, job->message.chunk_offset, data, size);
     if (error != 0) { /* ours to serve, not ours to stop for: the follower is sent nothing */

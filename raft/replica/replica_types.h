@@ -98,6 +98,7 @@ enum node_attention {
     NODE_CATCHES_UP, /* its disk was replaced; it votes again once it has the data */
     NODE_REPLACED,   /* the group took another disk for this one */
     NODE_STRANGER,   /* attention_peer belongs to a group of another foundation */
+    NODE_APPLY_STALLED,
 };
 
 struct node_status {

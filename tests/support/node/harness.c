@@ -185,9 +185,9 @@ static void say_reads(struct buf *frame, uint32_t level)
     free(said);
 }
 
-static void env_send(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void env_send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
-    (void)replies; /* it has one way to everybody */
+    (void)kind; /* it has one way to everybody */
     struct slot *slot = context;
     if (slot->reads_only) {
         say_reads(frame, slot->reads);

@@ -349,9 +349,9 @@ static struct sim_host *peer_host(const struct node *node, uint64_t id)
     return NULL;
 }
 
-static void env_send(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void env_send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
-    (void)replies; /* a host has one way to another */
+    (void)kind; /* a host has one way to another */
     struct node *node = context;
     struct sim_host *host = peer_host(node, peer);
     if (host == NULL) {

@@ -39,6 +39,40 @@ static void test_each_entry_goes_to_each_follower_once(void **state)
     pump_destroy(pump);
 }
 
+static void test_heartbeat_is_urgent_only_behind_much_data(void **state)
+{
+    (void)state;
+    static char text[64 * 1024];
+    memset(text, 'x', sizeof(text) - 1);
+    struct pump *pump = pump_create(3, NULL);
+    pump_elect(pump, 1);
+    pump_propose(pump, 1, "small");
+    pump_tick(pump, 1);
+    assert_false(pump_find(pump, RAFT_MSG_HEARTBEAT, 2)->message.urgent);
+    pump_propose(pump, 1, text);
+    pump_tick(pump, 1);
+    assert_true(pump_find(pump, RAFT_MSG_HEARTBEAT, 2)->message.urgent);
+    pump_settle(pump);
+    pump_tick(pump, 1);
+    assert_false(pump_find(pump, RAFT_MSG_HEARTBEAT, 2)->message.urgent);
+    pump_destroy(pump);
+}
+
+static void test_two_heartbeat_replies_in_one_round_resend_no_entries(void **state)
+{
+    (void)state;
+    struct pump *pump = pump_create(3, NULL);
+    pump_elect(pump, 1);
+    struct raft_position position = pump_propose(pump, 1, "in transit");
+    raft_core_unreachable(pump->nodes[1].core, 2);
+    uint64_t before = pump->sent_entry_bytes;
+    struct raft_message reply = pump_message(RAFT_MSG_HEARTBEAT_REPLY, 2, 1, position.term);
+    raft_core_step(pump->nodes[1].core, &reply);
+    pump_step(pump, &reply);
+    assert_int_equal(pump->sent_entry_bytes, before);
+    pump_destroy(pump);
+}
+
 static void test_followers_learn_the_commit_index_with_the_next_heartbeat(void **state)
 {
     (void)state;
@@ -353,6 +387,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_proposals_before_a_ready_share_one_append),
         cmocka_unit_test(test_each_entry_goes_to_each_follower_once),
+        cmocka_unit_test(test_heartbeat_is_urgent_only_behind_much_data),
+        cmocka_unit_test(test_two_heartbeat_replies_in_one_round_resend_no_entries),
         cmocka_unit_test(test_followers_learn_the_commit_index_with_the_next_heartbeat),
         cmocka_unit_test(test_leader_awaits_whoever_owes_an_answer),
         cmocka_unit_test(test_quiet_ticks_reach_to_what_the_clock_does_next),

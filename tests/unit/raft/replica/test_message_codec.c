@@ -325,10 +325,11 @@ struct terms {
     size_t frames;
 };
 
-static void collect_terms(void *context, uint64_t peer, struct buf *frame_bytes, bool replies)
+static void collect_terms(void *context, uint64_t peer, struct buf *frame_bytes,
+                          enum frame_kind kind)
 {
     struct terms *terms = context;
-    assert_false(replies);
+    assert_int_equal(kind, FRAME_ORDERED);
     struct msg_frame frame;
     assert_int_equal(msg_frame_decode(buf_view(frame_bytes), &frame), 0);
     terms->frames++;

@@ -2,11 +2,11 @@
  * order of frames, polls and jobs can be had. What is here cannot be brought about with certainty
  * from outside. */
 #include "base/log.h"
-#include "support/node/kv_machine.h"
 #include "proto/messages/messages.h"
-#include "raft/replica/storage/identity.h"
 #include "raft/replica/message_codec.h"
+#include "raft/replica/storage/identity.h"
 #include "raft/wal/wal.h"
+#include "support/node/kv_machine.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -44,11 +44,11 @@ static void alone_submit(void *context, struct replica_job *job)
     alone->jobs[alone->job_count++] = job;
 }
 
-static void alone_send(void *context, uint64_t peer, struct buf *frame, bool replies)
+static void alone_send(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
 {
     struct alone *alone = context;
     (void)peer;
-    (void)replies;
+    (void)kind;
     alone->frames_sent++;
     alone->syncs_then = fake_vfs_count(alone->disk, FAKE_SYNC);
     buf_deinit(frame); /* the test knows what a peer would say to it */
