@@ -436,9 +436,11 @@ static void call_attempt(struct controller_call *call, uint64_t now_ns)
         }
         call->instance_id = client->instance_id;
         instance_id_append(&copy, call->instance_id);
-        error = rpc_call_start(channel, call->probing ? METHOD_ADMIN_STATUS : call->method, &copy,
-                               attempt_ns < call->deadline_ns ? attempt_ns : call->deadline_ns,
-                               attempt_done, call, &call->under_way);
+        const char *method = call->probing ? METHOD_ADMIN_STATUS : call->method;
+        bool returns_rows = strcmp(method, METHOD_KV_SCAN) == 0;
+        error = (returns_rows ? rpc_download_start : rpc_call_start)(
+            channel, method, &copy, attempt_ns < call->deadline_ns ? attempt_ns : call->deadline_ns,
+            attempt_done, call, &call->under_way);
         if (error != 0) {
             call->under_way = NULL;
             buf_deinit(&copy);

@@ -470,6 +470,21 @@ static uint64_t answer_deadline(const struct batch *batch, uint32_t timeouts, ui
     return deadline_ns;
 }
 
+void router__batch_transfers(struct router *router, struct batch *batch, size_t bytes,
+                             uint64_t now_ns)
+{
+    batch->large_bytes = bytes;
+    uint64_t deadline_ns = now_ns + batch->group->patience_ns;
+    for (const struct batch *at = batch->endpoint->batches; at != NULL; at = at->next) {
+        deadline_ns += at->large_bytes * ROUTER_TRANSFER_NS_PER_BYTE;
+    }
+    for (struct batch *at = batch->endpoint->batches; at != NULL; at = at->next) {
+        if (at->timer.at_ns < deadline_ns) {
+            timers_set(&router->timers, &at->timer, deadline_ns);
+        }
+    }
+}
+
 static struct batch *launch(struct router *router, struct group *group, uint32_t kind,
                             uint32_t count, uint64_t now_ns)
 {
@@ -527,12 +542,16 @@ static bool send_block(struct router *router, struct group *group, uint32_t kind
     }
     pack(router, kind, count, now_ns);
     struct batch *batch = launch(router, group, kind, count, now_ns);
+    if (router->block.size >= BATCH_LARGE_BYTES) {
+        router__batch_transfers(router, batch, router->block.size, now_ns);
+    }
     struct msg_batch_request request = {
         .batch_id = batch->id,
         .cluster_id = router->options.cluster_id,
         .instance_id = MUTANT(batch_without_instance_id) ? 0 : group->instance_id,
         .config_number = router->config_number,
         .reads = kind == ROUTER_READS,
+        .wants_notices = kind == ROUTER_READS,
         .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,
         .operations = buf_view(&router->block),
     };

@@ -39,6 +39,9 @@ enum {
 #define ROUTER_HOLD_MIN_NS                                                                         \
     (5 * NS_PER_MS) /* first wait of a command whose shard is moving: 5 .. 10 ms */
 #define ROUTER_BACKOFF_MAX_NS (200 * NS_PER_MS)
+/* Extra time for large batches and answers: 4 Mbit/s. A write crosses the client's link and then the
+ * leader's, once for each follower. */
+#define ROUTER_TRANSFER_NS_PER_BYTE 2000ull
 /* A batch without an answer for so long goes elsewhere. Slow is not silent: a group is given a
  * multiple of what its answers take, and a command twice as long after each time that was too
  * short, lest an overload feeds itself. */
@@ -103,6 +106,7 @@ struct batch {
     struct endpoint *endpoint;
     uint64_t leader_epoch; /* of the group when it was sent */
     uint64_t sent_ns;
+    size_t large_bytes; /* of the request or the announced answer; 0 below BATCH_LARGE_BYTES */
     uint32_t kind;
     uint32_t count;
     struct command *commands[]; /* NULL: expired meanwhile */
@@ -256,6 +260,9 @@ struct op router__command_op(const struct command *command);
 void router__endpoint_unref(struct router *router, struct endpoint *endpoint);
 struct batch *router__batch_find(struct router *router, uint64_t id);
 /* Takes the batch out of every table; its commands are the caller's to place. */
+/* A large request or answer is in transit: extends the deadlines of all batches on its connection. */
+void router__batch_transfers(struct router *router, struct batch *batch, size_t bytes,
+                             uint64_t now_ns);
 void router__batch_unlink(struct router *router, struct batch *batch);
 
 /* ---- router_reply.c ---- */

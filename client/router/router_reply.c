@@ -446,6 +446,11 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
         msg_batch_response_deinit(&response); /* not one of ours any more */
         return;
     }
+    if (response.next_bytes != 0) {
+        router__batch_transfers(router, batch, response.next_bytes, now_ns);
+        msg_batch_response_deinit(&response);
+        return;
+    }
     /* All reads answer in one form and all writes in the other: proto/operations.h. */
     enum op_kind kind = batch->kind == ROUTER_READS ? OP_GET : OP_PUT;
     uint32_t busy_count = 0;

@@ -19,6 +19,8 @@
 /* A stream that says nothing for so long is asked, and ended after as long again: a host that is gone, or a leader that
  * stands still, breaks no connection. */
 #define SILENCE_NS (3 * NS_PER_S)
+/* A large change on a slow link looks like silence, so each such stream doubles the wait for the answer. */
+enum { SILENCE_DOUBLINGS_MAX = 4 };
 enum {
     ID_SLOT_BITS = 24, /* = SLOT_BITS of watch_parts.c */
     FAILURES_DOUBT = 12,
@@ -83,6 +85,9 @@ static bool group_message(void *context, struct rpc_stream *stream, struct bytes
     int error = msg_watch_keys_response_decode(message, &response);
     pthread_mutex_lock(&room->mutex);
     group->heard_ns = clock_now_ns(room->client->clock);
+    if (group->asked && message.size < BATCH_LARGE_BYTES) {
+        group->silences = 0;
+    }
     group->asked = false;
     if (!group->ending && (error != 0 || watch__take(group, &response, &ready))) {
         group->ending = true;
@@ -209,13 +214,14 @@ static bool open_stream(struct watched_group *group)
 static void check_silence(struct watched_group *group, uint64_t now_ns)
 {
     struct watch_room *room = group->room;
-    uint64_t due_ns = group->heard_ns + SILENCE_NS;
+    uint64_t due_ns = group->heard_ns + (SILENCE_NS << (group->asked ? group->silences : 0));
     if (group->stream == NULL || group->ending || group->parts == NULL) {
         return;
     }
     if (now_ns >= due_ns && group->asked) {
         LOG_DBG("watch.silent", "group=%" PRIu64, group->id);
         group->ending = true;
+        group->silences += group->silences < SILENCE_DOUBLINGS_MAX;
         rpc_stream_cancel(group->stream);
         return;
     }

@@ -101,6 +101,7 @@ struct watched_group {
     bool ending;               /* it was cancelled, or is of no use any more */
     uint64_t heard_ns; /* when it last said something, or was asked whether it is still there */
     bool asked;        /* the latter */
+    uint32_t silences; /* streams ended for silence since a question was last answered in time */
     struct watch_part *parts;
 };
 

@@ -11,8 +11,8 @@
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/move/clock_tick.h"
 #include "shardkv/move/mover.h"
 #include "shardkv/move/txn_settler.h"
@@ -416,8 +416,8 @@ static void do_call(struct mover_runtime *runtime, const struct mover_action *ac
     struct rpc_channel *channel = channel_to(runtime, action->address);
     int error = channel == NULL
                     ? ERR_INVALID
-                    : rpc_call_start(channel, method, &request, now_ns + action->timeout_ns,
-                                     call_done, event, NULL);
+                    : rpc_download_start(channel, method, &request, now_ns + action->timeout_ns,
+                                         call_done, event, NULL);
     if (error != 0) {
         buf_deinit(&request);
         event->error = error;

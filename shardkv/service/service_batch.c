@@ -44,6 +44,7 @@ struct block_call {
     struct batch_stream *stream;
     uint64_t batch_id;
     bool reads;
+    bool wants_notices;
     bool time_passed; /* for its sake: see service__is_over */
     uint64_t begun_ns;
     struct bytes block;
@@ -190,11 +191,26 @@ static uint32_t first_shard(struct bytes block)
     return block_open(block, &reader) == 0 && block_next(&reader, &op) == 0 ? op.shard : 0;
 }
 
+/* Without it, the client cannot tell a long transfer from a silent server. */
+static void send_notice(const struct block_call *call, size_t answer_bytes)
+{
+    const struct msg_batch_response notice = {.batch_id = call->batch_id,
+                                              .next_bytes = (uint32_t)answer_bytes};
+    struct buf bytes = {0};
+    msg_batch_response_encode(&notice, &bytes);
+    if (rpc_stream_send(call->stream->stream, &bytes) != 0) {
+        buf_deinit(&bytes);
+    }
+}
+
 /* Takes `call` and the memory of `bytes`. */
 static void call_answer(struct block_call *call, struct buf *bytes)
 {
     struct batch_stream *stream = call->stream;
     size_t charged_bytes = call->charged_bytes;
+    if (call->wants_notices && bytes->size >= BATCH_LARGE_BYTES) {
+        send_notice(call, bytes->size);
+    }
     service__refusals_free(call->refusals);
     blob_unref(call->owner);
     free(call);
@@ -488,6 +504,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .stream = stream,
         .batch_id = request.batch_id,
         .reads = request.reads,
+        .wants_notices = request.wants_notices,
         .begun_ns = service__begun_ns(stream->service),
         .block = request.operations,
         .owner = blob_ref(owner),
