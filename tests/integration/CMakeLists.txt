@@ -36,6 +36,22 @@ skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin}
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
 
+# ---- Blocked logs, stuck apply loops and slow links
+function(liveness_tests tier file class)
+    foreach(name ${ARGN})
+        skv_test(liveness.${class}.${name} ${tier} TIMEOUT 420
+            COMMAND ${PYTHON3} ${here}/liveness/${file} ${SHARDKV_RELEASE_DIR} ${class}.test_${name})
+    endforeach()
+endfunction()
+liveness_tests(integration test_stalls.py BlockedLog pipe audit_overflow audit_write_error)
+liveness_tests(full test_stalls.py BlockedLog socket terminal hung_file)
+liveness_tests(integration test_stalls.py StuckApply worker)
+liveness_tests(full test_stalls.py StuckApply rpc_thread one_of_many_rpc_threads controllers)
+liveness_tests(integration test_slow_links.py SlowLinks put)
+liveness_tests(full test_slow_links.py SlowLinks reads catch_up snapshot migration)
+liveness_tests(full test_slow_links.py FastEthernet put)
+liveness_tests(full test_slow_links.py LongerThanKeepalive reads catch_up)
+
 # ---- shardctl
 skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
     INTEGRATION ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth

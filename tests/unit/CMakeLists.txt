@@ -2,7 +2,7 @@
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_scenarios_store test_client_scan test_ctl_health test_store_damage
-    test_store_disk_errors)
+    test_store_disk_errors test_log_stderr)
 # Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
 set(test_rpc_room_integration
     test_who_reads_nothing_for_long_is_ended_and_named)
@@ -10,6 +10,7 @@ set(test_rpc_foreign_integration
     test_slow_call_has_a_line_with_its_trace
     test_stream_over_a_silent_network_ends_on_both_sides)
 set(test_rpc_unary_integration
+    test_download_without_a_reply_times_out
     test_deadline_passed_is_timeout_and_the_late_answer_harmless)
 set(test_client_library_integration
     test_open_without_servers_says_so_in_time

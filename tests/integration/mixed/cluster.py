@@ -150,6 +150,7 @@ class Cluster:
         self.server_bin_dir = server_bin_dir  # of groups that are created from now on
         self.timeout_s = timeout_s  # of a client's calls
         self.groups: dict[int, Group] = {}
+        self.stall_library: Path | None = None  # preloaded into the servers
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self._lock = threading.RLock()
@@ -278,8 +279,9 @@ class Cluster:
         command = [*self.network.command_prefix(server.host), str(server.bin_dir / program[0]), *program[1:],
                    f"--id={server.id}", f"--peers={peers}", f"--data={server.data}", "--election-timeout=500ms",
                    *SMALL_LOG, *group.flags]
+        preload = {"LD_PRELOAD": str(self.stall_library), "STALL_PREFIX": str(server.data)} if self.stall_library else {}
         with open(server.log, "ab") as log:
-            server.process = spawn(command, self._environment_of("server"), log, log)
+            server.process = spawn(command, self._environment_of("server") | preload, log, log)
 
     def stop(self, server: Server, how: signal.Signals = signal.SIGTERM) -> None:
         with self._lock:
@@ -308,6 +310,16 @@ class Cluster:
         finally:
             for process in processes:
                 process.send_signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def stalled(self, servers: list[Server], part: str) -> Iterator[None]:
+        """Blocks a part of each server; see support/cluster/stall_server.c."""
+        with contextlib.ExitStack() as stack:
+            for server in servers:
+                path = server.data.with_suffix(f".stall-{part}")
+                path.touch()
+                stack.callback(path.unlink)
+            yield
 
     def start_worker(self) -> None:
         (self.directory / "worker").mkdir()

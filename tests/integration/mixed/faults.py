@@ -10,12 +10,13 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from cluster import Group, Server
+from cluster import CONTROLLERS, Group, Server
 from keys import SHARD_COUNT
 from network import HOST_COUNT
 from workload import Round, now
 
-NAMES = ["migration", "join", "leave", "kill", "pause", "partition", "wipe", "rolling-restart"]
+STALLS = ["blocked-log", "stuck-apply"]  # these need Cluster.stall_library
+NAMES = ["migration", "join", "leave", "kill", "pause", "partition", "wipe", "rolling-restart", *STALLS]
 GROUPS_MIN, GROUPS_MAX = 2, 4
 
 
@@ -99,6 +100,24 @@ class Faults:
     def pause(self, rng: random.Random) -> None:
         with self.victim(rng) as (_, server), self.injecting("pause", str(server)), self.cluster.paused([server]):
             time.sleep(rng.uniform(1, 4))
+
+    def blocked_log(self, rng: random.Random) -> None:
+        with self.victim(rng) as (group, _), self.injecting("blocked-log", f"group {group.name}"):
+            with self.cluster.stalled(group.servers, "log"):
+                self.ctl("transfer", group.name)  # makes every replica log
+                time.sleep(rng.uniform(1, 3))
+                self.await_reads()
+
+    def stuck_apply(self, rng: random.Random) -> None:
+        part = rng.choice(["worker", "store"])
+        with self.victim(rng) as (group, server), self.injecting("stuck-apply", f"{server}, {part}"):
+            with self.cluster.stalled([server], "worker" if group.id == CONTROLLERS else part):
+                time.sleep(rng.uniform(1, 3))
+                self.await_reads()
+
+    def await_reads(self) -> None:
+        """Returns once the controllers and every shard have served a read."""
+        self.ctl.until_done("ls", "no such prefix")
 
     def partition(self, rng: random.Random) -> None:
         with self.victim(rng) as (group, server):

@@ -84,6 +84,10 @@ def parse_arguments() -> argparse.Namespace:
         arguments.faults = quick.FAULTS
     arguments.build = arguments.build.resolve()
     needed = [arguments.build / name for name in PROGRAMS]
+    arguments.stall_library = None
+    if set(faults.STALLS) & set(arguments.faults):
+        arguments.stall_library = arguments.build / "tests/libstall-server.so"
+        needed.append(arguments.stall_library)
     if arguments.old:
         arguments.old = arguments.old.resolve()
         needed += [arguments.old / "bin" / name for name in ("shardkv", "shardctrler")]
@@ -106,6 +110,7 @@ def start_thread(round_: Round, name: str, target: object, *arguments: object, f
 
 def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: contextlib.ExitStack) -> None:
     cluster = round_.cluster
+    cluster.stall_library = arguments.stall_library
     cluster.start_controllers()
     cluster.join(cluster.start_group(buffer_mib=2))
     enable_authorization(cluster)
