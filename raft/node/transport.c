@@ -33,7 +33,8 @@ enum {
     CONTROL_TRUSTED_MS = 250,
     CONTROL_QUEUE_BYTES_MAX = 64 * 1024,
     LARGE_FRAME_BYTES = 64 * 1024,
-    RETURN_GRACE_MS = 2000, /* for a peer that is back to answer at its known address */
+    ECHO_INTERVAL_MS = 5000, /* half of the keepalive interval */
+    RETURN_GRACE_MS = 2000,  /* for a peer that is back to answer at its known address */
 };
 
 struct peer {
@@ -45,6 +46,8 @@ struct peer {
     bool second_next;           /* whose turn it is */
     struct rpc_stream *ours;    /* a reference; NULL: none */
     struct rpc_stream *theirs;  /* where its newest frame came, if it opened that: a reference */
+    struct rpc_stream *theirs_other; /* what `theirs` was before: a reference, or NULL */
+    uint64_t echo_at_ns;
     struct rpc_channel *control_channel;
     struct rpc_stream *control; /* a reference; NULL: none */
     uint64_t control_retry_at_ns;
@@ -121,13 +124,20 @@ struct parting {
     struct rpc_stream *theirs;
     struct rpc_channel *control_channel;
     struct rpc_stream *control;
+    struct rpc_stream *theirs_other;
 };
 
 static struct parting peer_remove(struct transport *transport, size_t place)
 {
     struct peer *peer = transport->peers[place];
-    struct parting parting = {peer->channel, peer->second,          peer->ours,
-                              peer->theirs,  peer->control_channel, peer->control};
+    struct parting parting = {.channel = peer->channel,
+                              .second = peer->second,
+                              .ours = peer->ours,
+                              .theirs = peer->theirs,
+                              .control_channel = peer->control_channel,
+                              .control = peer->control,
+                              .theirs_other = peer->theirs_other};
+    peer->theirs_other = NULL;
     peer->control_channel = NULL;
     peer->control = NULL;
     peer->channel = NULL;
@@ -146,6 +156,7 @@ static void part(struct parting *parting)
         rpc_stream_unref(parting->ours);
     }
     rpc_stream_unref(parting->theirs);
+    rpc_stream_unref(parting->theirs_other);
     rpc_channel_destroy(parting->channel); /* NULL is fine */
     rpc_channel_destroy(parting->second);
     rpc_channel_destroy(parting->control_channel); /* cancels its stream */
@@ -327,7 +338,8 @@ void transport_learn(struct transport *transport, uint64_t from, struct rpc_stre
         reconnecting[1] = peer->control_channel;
     }
     if (peer != NULL && peer->theirs != stream) {
-        former = peer->theirs;
+        former = peer->theirs_other;
+        peer->theirs_other = peer->theirs;
         peer->theirs = rpc_stream_ref(stream);
     }
     pthread_mutex_unlock(&transport->lock);
@@ -347,6 +359,10 @@ void transport_forget(struct transport *transport, struct rpc_stream *stream)
     pthread_mutex_lock(&transport->lock);
     for (size_t place = transport->peer_count; place > 0; place--) {
         struct peer *peer = transport->peers[place - 1];
+        if (peer->theirs_other == stream) {
+            peer->theirs_other = NULL;
+            references++;
+        }
         if (peer->theirs != stream) {
             continue;
         }
@@ -443,6 +459,18 @@ static bool note_unreachable_locked(struct transport *transport, struct peer *pe
     return note_loss_locked(transport);
 }
 
+/* The peer's other stream, if it is due for a copy of a reply. Otherwise the peer would receive nothing
+ * on its data connection during a long transfer, and its keepalive ping would time out behind the data. */
+static struct rpc_stream *echo_stream_locked(struct peer *peer)
+{
+    uint64_t now_ns = clock_now_ns(peer->transport->options.clock);
+    if (now_ns < peer->echo_at_ns) {
+        return NULL;
+    }
+    peer->echo_at_ns = now_ns + ECHO_INTERVAL_MS * NS_PER_MS;
+    return peer->theirs_other;
+}
+
 /* The stream that leads to it; NULL: none does now. `also`: a second one that may, NULL as a rule. What
  * arrives twice does no harm, and only what is sent there shows whether it is at its address again. */
 static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, bool is_large,
@@ -451,6 +479,7 @@ static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, bool is
     bool known = peer->address[0] != '\0';
     *also = NULL;
     if (peer->theirs != NULL && (replies || !known)) {
+        *also = replies ? echo_stream_locked(peer) : NULL;
         return peer->theirs;
     }
     if (known && peer->ours == NULL) {

@@ -50,7 +50,7 @@ liveness_tests(full test_stalls.py StuckApply rpc_thread one_of_many_rpc_threads
 liveness_tests(integration test_slow_links.py SlowLinks put)
 liveness_tests(full test_slow_links.py SlowLinks reads catch_up snapshot migration)
 liveness_tests(full test_slow_links.py FastEthernet put)
-liveness_tests(full test_slow_links.py LongerThanKeepalive reads catch_up)
+liveness_tests(full test_slow_links.py LongerThanKeepalive reads sudden_slowdown)
 
 # ---- shardctl
 skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats

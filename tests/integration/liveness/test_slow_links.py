@@ -111,6 +111,20 @@ class FastEthernet(SlowLinks):
 class LongerThanKeepalive(SlowLinks):
     mbit_per_s = 4
 
+    def test_sudden_slowdown(self) -> None:
+        """Fast transfers first widen the flow-control window, so that the followers send no window updates."""
+        group = self.start_group(1, 3, *self.flags, "--log-level=debug")
+        leader = self.leader(group)
+        followers = [server for server in group if server is not leader]
+        for server in followers:
+            server.link.delay_s = self.delay_s
+        for _ in range(6):
+            self.ctl("put", "large", "-", stdin=VALUE)
+        self.slow_down(followers)
+        log_size = len(leader.log())
+        self.ctl("put", "large", "-", stdin=VALUE)
+        self.assertNotIn("peer.stream_closed", leader.log()[log_size:])
+
 
 if __name__ == "__main__":
     main()
