@@ -102,16 +102,16 @@ class Faults:
             time.sleep(rng.uniform(1, 4))
 
     def blocked_log(self, rng: random.Random) -> None:
-        with self.victim(rng) as (group, _), self.injecting("blocked-log", f"group {group.name}"):
-            with self.cluster.stalled(group.servers, "log"):
-                self.ctl("transfer", group.name)  # makes every replica log
-                time.sleep(rng.uniform(1, 3))
-                self.await_reads()
+        with (self.victim(rng) as (group, _), self.injecting("blocked-log", f"group {group.name}"),
+              self.cluster.stalled(group.servers, "log")):
+            self.ctl("transfer", group.name)  # makes every replica log
+            time.sleep(rng.uniform(1, 3))
+            self.await_reads()
 
     def stuck_apply(self, rng: random.Random) -> None:
-        part = rng.choice(["worker", "store"])
-        with self.victim(rng) as (group, server), self.injecting("stuck-apply", f"{server}, {part}"):
-            with self.cluster.stalled([server], "worker" if group.id == CONTROLLERS else part):
+        with self.victim(rng) as (group, server):
+            part = "worker" if group.id == CONTROLLERS else rng.choice(["worker", "store"])
+            with self.injecting("stuck-apply", f"{server}, {part}"), self.cluster.stalled([server], part):
                 time.sleep(rng.uniform(1, 3))
                 self.await_reads()
 
