@@ -3,6 +3,7 @@
 #include "base/flags/flags.h"
 #include "base/host.h"
 #include "base/log.h"
+#include "base/log_stderr.h"
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
@@ -274,5 +275,10 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_set_level(level);
+    if (log_stderr_start() != 0) {
+        fprintf(stderr, "shardkv-worker: cannot start logging; check the limits on threads and "
+                        "open files\n");
+        return EXIT_FAILURE;
+    }
     return check_sandbox(&settings) ? start(&settings) : EXIT_USAGE;
 }
