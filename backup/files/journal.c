@@ -261,7 +261,8 @@ size_t journal_find_start(const struct journal *journal, size_t begin, size_t en
         size_t middle = low + (high - low) / 2;
         struct journal_reader reader;
         bool before = journal_reader_open(&reader, journal->place, journal->names[middle]) &&
-                      journal_continues(&reader.head, manifest);
+                      journal_continues(&reader.head, manifest) &&
+                      reader.head.whole_ms <= manifest_time_ms(manifest);
         journal_reader_close(&reader);
         low = before ? middle : low;
         high = before ? high : middle;

@@ -61,7 +61,8 @@ void journal_spans_find(const struct journal *journal, const struct catalog *cat
 void journal_spans_deinit(struct journal_spans *spans);
 /* Whether the chain has all changes since the backup; up to its end, if it is older than that. */
 bool journal_continues(const struct journal_head *head, const struct manifest *manifest);
-/* The last file, from `begin` on, that has all changes since the backup in it or behind it. */
+/* The last file, from `begin` on, that has all changes since the backup in it or behind it. That includes changes of
+ * the policy (saved_policy.h), which have no numbers, so the file must also have begun before the backup. */
 size_t journal_find_start(const struct journal *journal, size_t begin, size_t end,
                           const struct manifest *manifest);
 
