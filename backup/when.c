@@ -6,13 +6,13 @@
 #include <string.h>
 #include <time.h>
 
-/* "Z", "+01:00", "+0100", "+01"; false: something else. *seconds east of Greenwich. */
+/* "Z", "UTC", "+01:00", "+0100", "+01"; false: something else. *seconds east of Greenwich. */
 static bool take_offset(const char *text, long *seconds)
 {
     unsigned hours = 0;
     unsigned minutes = 0;
     int size = 0;
-    if (strcmp(text, "Z") == 0 || strcmp(text, "z") == 0) {
+    if (strcasecmp(text, "Z") == 0 || strcasecmp(text, "UTC") == 0) {
         *seconds = 0;
         return true;
     }
@@ -137,8 +137,43 @@ static bool take_ago(const char *text, uint64_t now_ms, uint64_t *out)
     return at != text && (at[0] == '\0' || strcmp(at, " ago") == 0) && ago_ms < now_ms;
 }
 
+static bool take_unix(const char *text, uint64_t *out)
+{
+    enum { SECONDS_DIGITS = 10, MS_DIGITS = 13 };
+    text += text[0] == '@';
+    size_t digits = strspn(text, "0123456789");
+    *out = strtoull(text, NULL, 10);
+    if (digits == SECONDS_DIGITS) {
+        uint64_t ms = 0;
+        const char *rest = take_fraction(text + digits, &ms);
+        *out = *out * 1000 + ms;
+        return rest[0] == '\0';
+    }
+    return digits == MS_DIGITS && text[digits] == '\0';
+}
+
+/* "20261219T140500Z", or a job ID, which ends with milliseconds and two random hexadecimal digits. */
+static bool take_compact(const char *text, uint64_t *out)
+{
+    struct tm tm = {0};
+    unsigned ms = 0;
+    const char *rest = strptime(text, "%Y%m%dT%H%M%SZ", &tm);
+    bool good = rest != NULL && rest[0] == '\0';
+    if (!good) {
+        rest = strptime(text, "%Y%m%d-%H%M%S-", &tm);
+        good = rest != NULL && strlen(rest) == 5 && strspn(rest, "0123456789") >= 3 &&
+               strspn(rest, "0123456789abcdef") == 5 && sscanf(rest, "%3u", &ms) == 1;
+    }
+    if (!good || (size_t)(rest - text) != strlen("20261219T140500Z") ||
+        !to_unix(&tm, &(long){0}, out)) {
+        return false;
+    }
+    *out += ms;
+    return true;
+}
+
 bool when_parse(const char *text, uint64_t now_ms, uint64_t *out)
 {
     return take_ago(text, now_ms, out) || take_iso(text, out) || take_date(text, out) ||
-           take_mail(text, out);
+           take_mail(text, out) || take_unix(text, out) || take_compact(text, out);
 }

@@ -6,11 +6,16 @@
 #include <stdint.h>
 
 #define WHEN_FORMS                                                                                 \
-    "2026-12-19T14:05, 2026-12-19T14:05:30.250Z, 2026-12-19 14:05+01:00, what `date` prints, or "  \
-    "10m ago"
+    "2026-12-19T14:05, 2026-12-19 14:05:30.250 UTC, 2026-12-19 14:05+01:00, Unix milliseconds, "   \
+    "what `date` prints, or 10m ago"
 
-/* ISO 8601 with a zone, or without one in the machine's; what `date` prints, in C or with -R; or so long before
- * `now_ms`: "10m", "1h30m ago". False: it is none of them, or no moment that there is. */
+/* Accepts every format in which shardkv prints a time, and some more:
+ *   - ISO 8601 with an offset, "Z" or "UTC", or without a zone for local time
+ *   - "20261219T140500Z", as in a backup's name, and a job ID such as "20261219-140500-250a7"
+ *   - Unix time in milliseconds (13 digits) or seconds (10 digits), also after "@"
+ *   - the output of `date`, in the C locale or with -R
+ *   - a duration before `now_ms`: "10m", "1h30m ago"
+ * Digits below a millisecond are dropped. Returns false for anything else, or a time that does not exist. */
 bool when_parse(const char *text, uint64_t now_ms, uint64_t *out);
 
 #endif

@@ -1,9 +1,10 @@
 /* See manifest.h. */
 #include "backup/files/manifest.h"
 
+#include "backup/files/shard_file.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
-#include "backup/files/shard_file.h"
+#include "proto/access.h"
 #include "proto/limits.h"
 #include <inttypes.h>
 #include <jansson.h>
@@ -15,13 +16,26 @@
 static const char moments[] = "each shard as of one moment";
 
 /* Of the largest manifest there can be: a file that is longer is none, and need not be read. */
-enum { LINE_BYTES_MAX = 1024, MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX };
+enum {
+    LINE_BYTES_MAX = 1024,
+    MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX
+};
 
 void manifest_deinit(struct manifest *manifest)
 {
     free(manifest->cluster);
     free(manifest->shards);
+    saved_policy_deinit(&manifest->policy);
     *manifest = (struct manifest){0};
+}
+
+uint64_t manifest_time_ms(const struct manifest *manifest)
+{
+    uint64_t time_ms = 0;
+    for (uint32_t i = 0; i < manifest->shard_count; i++) {
+        time_ms = manifest->shards[i].time_ms > time_ms ? manifest->shards[i].time_ms : time_ms;
+    }
+    return time_ms != 0 ? time_ms : manifest->ended_ms;
 }
 
 uint64_t manifest_file_bytes(const struct manifest *manifest)
@@ -84,6 +98,11 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     }
     if (manifest->consistent) {
         (void)json_object_set_new(header, "consistent", json_true());
+    }
+    if (manifest->policy.recorded) {
+        char *policy = saved_policy_to_text(&manifest->policy);
+        (void)json_object_set_new(header, "policy", json_string(policy));
+        free(policy);
     }
     put_line(out, header);
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
@@ -186,6 +205,7 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
 {
     uint64_t shards = 0;
     const json_t *cluster = json_object_get(object, "cluster");
+    const json_t *policy = json_object_get(object, "policy");
     out->parent = 0;
     bool good = take_hex(object, "id", &out->id) &&
                 (format == BACKUP_FORMAT ||
@@ -197,7 +217,8 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                 take_number(object, "shards", &shards) && shards > 0 && shards <= SHARD_COUNT_MAX &&
                 (json_is_null(cluster) || json_is_string(cluster)) &&
                 (json_object_get(object, "foundation") == NULL ||
-                 take_hex(object, "foundation", &out->foundation));
+                 take_hex(object, "foundation", &out->foundation)) &&
+                (policy == NULL || saved_policy_from_text(json_string_value(policy), &out->policy));
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;
         out->consistent = json_is_true(json_object_get(object, "consistent"));

@@ -12,6 +12,8 @@
  * Since 0.3 the first line has "consistent": true if all shards are of one cluster snapshot, so that no transaction is
  * split. Earlier versions ignore the field, and their backups count as not consistent.
  *
+ * Since 0.3 the first line also has "policy": the users, roles and quotas (saved_policy.h), complete in every backup.
+ *
  * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
  * the file; "rows", "bytes" and "sum" are always the shard's.
@@ -20,9 +22,10 @@
 #ifndef CLIENT_CTL_BACKUP_MANIFEST_H
 #define CLIENT_CTL_BACKUP_MANIFEST_H
 
+#include "backup/files/saved_policy.h"
+#include "backup/storage/place.h"
 #include "base/bytes.h"
 #include "base/error.h"
-#include "backup/storage/place.h"
 #include <stdbool.h>
 
 #define BACKUP_MANIFEST_NAME "manifest"
@@ -52,9 +55,12 @@ struct manifest {
     struct backup_sums total; /* its `sum` is not used */
     uint32_t shard_count;
     struct manifest_shard *shards;
+    struct saved_policy policy;
 };
 
 void manifest_deinit(struct manifest *manifest); /* also of a zeroed one */
+/* The time of its snapshot, or of the last one if each shard has its own. */
+uint64_t manifest_time_ms(const struct manifest *manifest);
 /* Of all its shards' files. */
 uint64_t manifest_file_bytes(const struct manifest *manifest);
 void manifest_encode(const struct manifest *manifest, struct buf *out);

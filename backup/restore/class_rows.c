@@ -16,7 +16,8 @@ static bool is_before(const void *left, const void *right)
 
 bool class_rows_open(struct class_rows *rows, const struct class_source *source, uint32_t class)
 {
-    *rows = (struct class_rows){.count = source->backup->manifest.shard_count / source->classes};
+    uint32_t shard_count = source->backup->manifest.shard_count;
+    *rows = (struct class_rows){.count = (shard_count - class - 1) / source->classes + 1};
     rows->shards = mem_calloc(rows->count, sizeof(*rows->shards));
     heap_init(&rows->heap, is_before, NULL);
     for (uint32_t i = 0; i < rows->count; i++) {

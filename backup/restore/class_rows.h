@@ -2,14 +2,14 @@
 #ifndef CLIENT_CTL_BACKUP_CLASS_ROWS_H
 #define CLIENT_CTL_BACKUP_CLASS_ROWS_H
 
-#include "base/containers/heap.h"
 #include "backup/restore/past.h"
+#include "base/containers/heap.h"
 
 struct class_source {        /* all borrowed */
     const struct past *past; /* as of past_rows_open, as the next two */
     const struct catalog *catalog;
     const struct catalog_entry *backup;
-    uint32_t classes; /* divides the number of its shards */
+    uint32_t classes; /* shard N is in class N % classes; at most the number of shards */
 };
 
 struct class_rows {

@@ -138,6 +138,7 @@ static void forget(struct past *past)
     past->sorted = 0;
     past->value_bytes = 0;
     past->completed = 0;
+    saved_policy_deinit(&past->policy);
 }
 
 void past_deinit(struct past *past)
@@ -173,6 +174,7 @@ struct reading {
     struct past *past;
     const struct manifest *manifest;
     struct txn_cut cut;
+    struct buf policy_record;
     uint32_t behind; /* shards whose changes are still those that the backup has */
     bool closed;     /* the closing point was read */
     /* Each [shard_count]: */
@@ -254,6 +256,12 @@ static enum found take_point(struct reading *reading, const struct journal_head 
 static enum found take_item(struct reading *reading, const struct journal_head *now,
                             struct journal_item *item, char *why, size_t why_size)
 {
+    struct saved_policy policy = {0};
+    if (saved_policy_read(item, &reading->policy_record, &policy) &&
+        policy.time_ms <= reading->past->at_ms) {
+        saved_policy_update(&reading->past->policy, &policy);
+    }
+    saved_policy_deinit(&policy);
     if (item->kind == JOURNAL_POINT) {
         return take_point(reading, now, item);
     }
@@ -297,20 +305,34 @@ static enum found walk_changes(struct reading *reading, struct journal_walk *wal
     return found;
 }
 
+bool past_walk_open(struct journal_walk *walk, const struct journal *journal, size_t begin,
+                    size_t end, const struct manifest *manifest)
+{
+    size_t start = journal_find_start(journal, begin, end, manifest);
+    /* Only this file: given more, the walk would skip an unreadable one and its changes. */
+    bool open = journal_walk_open(walk, journal, start, start + 1);
+    walk->end = end;
+    return open && journal_continues(&walk->now, manifest);
+}
+
 static enum found read_once(struct reading *reading, const struct journal *journal,
                             const struct journal_span *span, char *why, size_t why_size)
 {
     uint32_t shard_count = reading->manifest->shard_count;
-    size_t start = journal_find_start(journal, span->begin, span->end, reading->manifest);
     struct journal_walk walk;
     enum found found = FOUND;
     forget(reading->past);
+    saved_policy_update(&reading->past->policy, &reading->manifest->policy);
     txn_cut_init(&reading->cut, shard_count);
     reading->times = mem_calloc(shard_count, sizeof(*reading->times));
     reading->added = mem_calloc(shard_count, sizeof(*reading->added));
     reading->point = mem_calloc(shard_count, sizeof(*reading->point));
-    if (journal_walk_open(&walk, journal, start, span->end)) {
+    if (past_walk_open(&walk, journal, span->begin, span->end, reading->manifest)) {
         found = walk_changes(reading, &walk, why, why_size);
+    } else {
+        (void)snprintf(why, why_size, "cannot read the journal: %s",
+                       walk.why[0] != '\0' ? walk.why : "it changed meanwhile");
+        found = FOUND_GAP;
     }
     if (found == FOUND && walk.now.whole_ms < reading->past->at_ms) {
         char until[PAST_TIME_BYTES];
@@ -320,6 +342,7 @@ static enum found read_once(struct reading *reading, const struct journal *journ
         found = FOUND_GAP;
     }
     journal_walk_close(&walk);
+    buf_deinit(&reading->policy_record);
     free(reading->point);
     free(reading->added);
     free(reading->times);
@@ -358,7 +381,7 @@ static const struct catalog_entry *find_backup(const struct catalog *catalog,
     size_t i = than != NULL ? (size_t)(than - catalog->entries) : catalog->count;
     while (i-- > 0) {
         const struct catalog_entry *entry = &catalog->entries[i];
-        if (entry->error == 0 && entry->manifest.ended_ms <= at_ms &&
+        if (entry->error == 0 && manifest_time_ms(&entry->manifest) <= at_ms &&
             journal_continues(&span->head, &entry->manifest)) {
             return entry;
         }
@@ -411,10 +434,11 @@ static bool find(struct past *past, const struct journal *journal, const struct 
         }
     }
     if (found == FOUND_NEWER && newer != NULL) {
-        (void)snprintf(why, why_size,
-                       "backup %s ended before that by the clock of who took it, and after it by "
-                       "those of the servers: a later moment will do",
-                       newer->name);
+        (void)snprintf(
+            why, why_size,
+            "backup %s was taken before that by the clock of its machine, and after it by "
+            "those of the servers: a later moment will do",
+            newer->name);
     } else if (found == FOUND_NEWER) {
         tell_spans(&spans, past->at_ms, why, why_size);
     }

@@ -17,6 +17,7 @@ struct past {
     uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
     /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
     uint64_t undated;
+    struct saved_policy policy; /* at `at_ms` */
     size_t count;
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */
@@ -32,6 +33,11 @@ bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms,
 /* Says on standard error how transactions were handled. */
 void past_report(const struct past *past);
 void past_deinit(struct past *past); /* also of a zeroed one */
+
+/* Opens a walk through the chain of files [begin, end) that yields every change since the backup. False: walk->why names
+ * the unreadable file, or is "" if the chain does not continue the backup. In any case journal_walk_close. */
+bool past_walk_open(struct journal_walk *walk, const struct journal *journal, size_t begin,
+                    size_t end, const struct manifest *manifest);
 
 /* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */
 struct past_rows {

@@ -4,6 +4,7 @@
  *   recorder  takes all changes from a watch of all keys, and writes them; alone touches `watch`, `writer` and `now`
  *   marker    takes a mark every second (mark.h). When the recorder has reached it, the journal is complete up to the
  *             mark's time, and the recorder writes a consistent point (journal_file.h)
+ *   tracker   polls the users, roles and quotas (policy_fetch.h); the recorder writes their changes before each point
  *
  * A mark is a cluster snapshot only if a transaction is prepared, or was recorded since the last snapshot. Otherwise the
  * recorder's own position is consistent, so a cluster without transactions gets no log entries.
@@ -13,9 +14,10 @@
  * process: a backup that is under way is then one that was interrupted. */
 #include "shardctl/backup/commands.h"
 
-#include "base/rng.h"
-#include "backup/write/mark.h"
 #include "backup/restore/past.h"
+#include "backup/write/mark.h"
+#include "base/rng.h"
+#include "shardctl/backup/policy_fetch.h"
 #include <inttypes.h>
 #include <pthread.h>
 #include <signal.h>
@@ -43,6 +45,7 @@ struct follower {
     struct skv_client *client;
     struct place *lock;  /* the journal's folder, so that nobody else writes there */
     struct place *place; /* the recorder's */
+    struct policy_tracker *policy;
 
     struct skv_watch *watch;
     struct journal_writer writer;
@@ -50,6 +53,7 @@ struct follower {
     uint64_t number;         /* of the next file */
     uint64_t opened_ns, synced_ns;
     uint64_t changes; /* since the file was opened */
+    bool has_point;   /* likewise */
     bool broken;      /* changes are missing: `now` begins another chain */
     bool silent;      /* some group has not answered, and it was said */
     /* [now.shard_count]: the newest change that may belong to a transaction, unless a snapshot has it; 0: none */
@@ -117,6 +121,7 @@ static void open_file(struct follower *follower)
     journal_writer_open(&follower->writer, follower->place, name, &follower->now);
     follower->opened_ns = clock_now_ns(follower->ctl->clock);
     follower->changes = 0;
+    follower->has_point = false;
 }
 
 static void close_file(struct follower *follower)
@@ -281,6 +286,9 @@ static bool write_mark(struct follower *follower, const struct mark *mark)
         open_file(follower);
     }
     put_groups(follower);
+    policy_tracker_write(follower->policy, &follower->writer, follower->now.places[0].group,
+                         !follower->has_point);
+    follower->has_point = true;
     journal_writer_put(&follower->writer, &item);
     if (mark->time_ms > follower->now.whole_ms) {
         follower->now.whole_ms = mark->time_ms;
@@ -371,6 +379,7 @@ static void *take_marks(void *context)
         bool wants_snapshot = follower->wants_snapshot;
         pthread_mutex_unlock(&follower->mutex);
         bool taken = mark_take(&source, wants_snapshot, &follower->mark);
+        policy_tracker_sync(follower->policy);
         pthread_mutex_lock(&follower->mutex);
         follower->has_mark = taken;
         follower->mark_rejected = false;
@@ -578,11 +587,14 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
         if (follower.broken) {
             begin_chain(&follower);
         }
-        if (pthread_create(&recorder, NULL, record, &follower) == 0 &&
+        follower.policy = policy_tracker_start(ctl);
+        if (follower.policy != NULL && pthread_create(&recorder, NULL, record, &follower) == 0 &&
             pthread_create(&marker, NULL, take_marks, &follower) == 0) {
             keep_backups(&follower);
         }
         code = ctl_fail(ctl, CTL_NOT_DONE, "cannot start a thread");
+        (void)fflush(stdout);
+        _exit(code); /* the threads that did start use the connections */
     }
     skv_watch_close(follower.watch);
     skv_close(follower.client);

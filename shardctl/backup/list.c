@@ -2,11 +2,11 @@
 #include "shardctl/backup/commands.h"
 
 #include "backup/restore/past.h"
+#include "shardctl/backup/summary.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 static json_t *json_of(const struct catalog *catalog, const struct catalog_entry *entry)
 {
@@ -20,41 +20,41 @@ static json_t *json_of(const struct catalog *catalog, const struct catalog_entry
         return json_pack("{s:s, s:b, s:s}", "backup", entry->name, "complete", 0, "why",
                          entry->why);
     }
-    return json_pack("{s:s, s:b, s:s, s:s?, s:s?, s:s?, s:I, s:I, s:I, s:I, s:I, s:I, s:b}",
-                     "backup", entry->name, "complete", 1, "id", id, "parent",
-                     parent != NULL ? parent->name : (const char *)NULL, "parent_id",
-                     manifest->parent != 0 ? parent_id : (const char *)NULL, "cluster",
-                     manifest->cluster, "begun_unix_ms", (json_int_t)manifest->begun_ms,
-                     "ended_unix_ms", (json_int_t)manifest->ended_ms, "shards",
-                     (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
-                     "bytes", (json_int_t)manifest->total.bytes, "stored_bytes",
-                     (json_int_t)manifest_file_bytes(manifest), "consistent", manifest->consistent);
+    json_t *json =
+        json_pack("{s:s, s:b, s:s, s:s?, s:s?, s:s?, s:I, s:I, s:I, s:I, s:I, s:I, s:b}", "backup",
+                  entry->name, "complete", 1, "id", id, "parent",
+                  parent != NULL ? parent->name : (const char *)NULL, "parent_id",
+                  manifest->parent != 0 ? parent_id : (const char *)NULL, "cluster",
+                  manifest->cluster, "begun_unix_ms", (json_int_t)manifest->begun_ms,
+                  "ended_unix_ms", (json_int_t)manifest->ended_ms, "shards",
+                  (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
+                  "bytes", (json_int_t)manifest->total.bytes, "stored_bytes",
+                  (json_int_t)manifest_file_bytes(manifest), "consistent", manifest->consistent);
+    return backup_add_json(json, manifest);
 }
 
 static void print_entry(const struct catalog *catalog, const struct catalog_entry *entry)
 {
     const struct manifest *manifest = &entry->manifest;
     const struct catalog_entry *parent = catalog_parent(catalog, entry);
-    char moment[32];
+    char moment[PAST_TIME_BYTES];
     char bytes[32];
     char stored[32];
-    time_t seconds = (time_t)(manifest->ended_ms / 1000);
-    struct tm utc;
     if (entry->error != 0) {
         printf("%-25s  %s\n", entry->name[0] != '\0' ? entry->name : "(the first)",
                entry->error == ERR_NOT_FOUND ? "did not get to its end, or has lost its manifest"
                                              : entry->why);
         return;
     }
-    (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M:%S", gmtime_r(&seconds, &utc));
-    printf("%-25s  %-19s  %12" PRIu64 "  %10s  %10s  %s%s%s\n", entry->name, moment,
+    (void)past_time_text(manifest_time_ms(manifest), moment);
+    printf("%-25s  %-27s  %12" PRIu64 "  %10s  %10s  %s%s%s%s\n", entry->name, moment,
            manifest->total.rows, ctl_size_text(manifest->total.bytes, bytes),
            ctl_size_text(manifest_file_bytes(manifest), stored),
            manifest->parent == 0 ? "all rows"
            : parent != NULL      ? "changes since "
                                  : "changes since a backup that is missing",
-           parent != NULL ? parent->name : "",
-           manifest->consistent ? "" : " (per-shard snapshots)");
+           parent != NULL ? parent->name : "", manifest->consistent ? "" : " (per-shard snapshots)",
+           manifest->policy.data.size > 0 ? "" : " (without users)");
 }
 
 bool backup_journal_spans(const struct catalog *catalog, struct buf *text, json_t **json)
@@ -106,8 +106,8 @@ int backup_list(struct ctl *ctl, const struct place_address *address)
         ctl_print_json(json_pack("{s:s, s:s, s:o, s:O}", "outcome", "done", "folder", address->path,
                                  "backups", list, "journal", journal));
     } else if (code == CTL_DONE && catalog.count > 0) {
-        printf("%-25s  %-19s  %12s  %10s  %10s  %s\n", "BACKUP", "ENDED (UTC)", "ROWS", "SIZE",
-               "WRITTEN", "HAS");
+        printf("%-25s  %-27s  %12s  %10s  %10s  %s\n", "BACKUP", "TIME", "ROWS", "SIZE", "WRITTEN",
+               "HAS");
         for (size_t i = 0; i < catalog.count; i++) {
             print_entry(&catalog, &catalog.entries[i]);
         }

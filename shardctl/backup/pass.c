@@ -1,12 +1,13 @@
-/* See pass.h. */
+/* See pass.h. A row takes up to three commands: a get, a TTL query if the value is equal, and a put if something
+ * differs. Callbacks must not wait for a free slot, so the calling thread starts each of them. */
 #include "shardctl/backup/pass.h"
 
 #include "backup/restore/class_rows.h"
 #include "backup/restore/filler.h"
 #include "backup/restore/spread.h"
-#include "shardctl/progress.h"
 #include "proto/fill_rows.h"
 #include "proto/row_sum.h"
+#include "shardctl/progress.h"
 #include <errno.h>
 #include <inttypes.h>
 #include <pthread.h>
@@ -17,8 +18,9 @@
 enum {
     BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
     SCAN_AHEAD_BYTES = 512 * 1024 * 1024, /* at most; so 64 shards come in pieces of a megabyte */
-    ROWS_A_LOOK = 256,                    /* then it is another shard's turn, */
-    BYTES_A_LOOK = 1024 * 1024,           /* or sooner */
+    TTL_TOLERANCE_MS = 1000,
+    ROWS_A_LOOK = 256,          /* then it is another shard's turn, */
+    BYTES_A_LOOK = 1024 * 1024, /* or sooner */
 };
 
 struct runner {
@@ -34,20 +36,20 @@ struct runner {
     pthread_cond_t ended;
     uint64_t under_way;
     uint64_t bytes_under_way; /* of their keys and values, in the backup */
+    struct pass_row *ready;   /* rows under way whose next command has not been started */
     struct pass_counts counts;
     int failed; /* exit code of the first command that failed; 0: none */
     char why[256];
 };
 
-struct pass_row { /* a command under way */
+struct pass_row {
     struct runner *runner;
-    uint64_t sum; /* of key and value: what a get must give */
-    size_t bytes;
-    bool expires;
-    struct bytes key; /* behind this */
+    struct pass_row *next;  /* in runner->ready */
+    enum skv_op op;         /* in flight, or to be started */
+    struct shard_row saved; /* its key and value follow this struct */
 };
 
-static void show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX])
+void pass_show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX])
 {
     size_t at = 0;
     for (size_t i = 0; i < key.size && at + 8 < PASS_KEY_SHOWN_MAX; i++) {
@@ -67,36 +69,88 @@ static void count_failure(struct runner *runner, const struct pass_row *row, int
 {
     if (runner->failed == 0) {
         char key[PASS_KEY_SHOWN_MAX] = "";
-        show_key(row->key, key);
+        pass_show_key(row->saved.key, key);
         runner->failed = exit_code;
         (void)snprintf(runner->why, sizeof(runner->why), "key %s: %s", key, why);
     }
 }
 
-static void count_compared(struct runner *runner, const struct pass_row *row,
-                           const struct skv_result *result)
+static enum skv_op write_op(const struct pass *pass, const struct shard_row *row)
+{
+    return row->ttl_ms != 0 ? SKV_PUT_TTL : pass->kind == PASS_ADD ? SKV_CAS : SKV_PUT;
+}
+
+/* A TTL runs down, so it counts as equal if the key expires no earlier than it originally would have, and no later than
+ * if it were restored now. That includes rows that an interrupted restore has written. */
+static bool is_ttl_equal(const struct pass *pass, uint64_t saved_ms, int64_t left_ms)
+{
+    if (saved_ms == 0 || left_ms < 0) {
+        return saved_ms == 0 && left_ms == SKV_FOR_GOOD;
+    }
+    uint64_t expiry_ms = clock_wall_ns(pass->ctl->clock) / NS_PER_MS + (uint64_t)left_ms;
+    return expiry_ms + TTL_TOLERANCE_MS >= pass->point_ms + saved_ms &&
+           (uint64_t)left_ms <= saved_ms + TTL_TOLERANCE_MS;
+}
+
+enum match { MATCH_EQUAL, MATCH_ABSENT, MATCH_OTHER_VALUE, MATCH_OTHER_TTL, MATCH_TTL_UNKNOWN };
+
+static enum match match_of(const struct pass_row *row, const struct skv_result *result)
+{
+    const struct pass *pass = row->runner->pass;
+    if (result->code == SKV_NOT_FOUND) {
+        return row->saved.ttl_ms != 0 && pass->reads_back ? MATCH_EQUAL : MATCH_ABSENT;
+    }
+    if (row->op == SKV_TTL) {
+        int64_t left_ms =
+            result->code == SKV_UNSUPPORTED ? SKV_FOR_GOOD : skv_result_ttl_ms(result);
+        return is_ttl_equal(pass, row->saved.ttl_ms, left_ms) ? MATCH_EQUAL : MATCH_OTHER_TTL;
+    }
+    if (!bytes_equal(row->saved.value, bytes_of(result->value, result->value_size))) {
+        return MATCH_OTHER_VALUE;
+    }
+    /* Any change of a TTL changes the version too. */
+    bool untouched = pass->same_cluster && result->version == row->saved.version;
+    return untouched || pass->reads_back ? MATCH_EQUAL : MATCH_TTL_UNKNOWN;
+}
+
+/* Returns true if the row needs another command, row->op. */
+static bool count_match(struct runner *runner, struct pass_row *row, enum match match)
 {
     struct pass_counts *counts = &runner->counts;
-    if (result->code == SKV_NOT_FOUND && row->expires && runner->pass->expired_is_done) {
-        counts->done++;
-    } else if (result->code == SKV_NOT_FOUND) {
-        if (counts->absent++ == 0) {
-            show_key(row->key, counts->absent_key);
-        }
-    } else if (row_sum(row->key, 0, bytes_of(result->value, result->value_size)) == row->sum) {
-        counts->done++;
-    } else if (counts->other++ == 0) {
-        show_key(row->key, counts->other_key);
+    bool writes = runner->pass->kind != PASS_COMPARE;
+    if (match == MATCH_TTL_UNKNOWN || (writes && match != MATCH_EQUAL)) {
+        row->op = match == MATCH_TTL_UNKNOWN ? SKV_TTL : write_op(runner->pass, &row->saved);
+        return true;
     }
+    counts->there += writes;
+    counts->done += !writes && match == MATCH_EQUAL;
+    counts->other_ttl += match == MATCH_OTHER_TTL;
+    if (match == MATCH_ABSENT && counts->absent++ == 0) {
+        pass_show_key(row->saved.key, counts->absent_key);
+    }
+    if (match == MATCH_OTHER_VALUE && counts->other++ == 0) {
+        pass_show_key(row->saved.key, counts->other_key);
+    }
+    return false;
+}
+
+static void end_row(struct runner *runner, struct pass_row *row)
+{
+    runner->under_way--;
+    runner->bytes_under_way -= row->saved.key.size + row->saved.value.size;
+    free(row);
 }
 
 static void row_done(void *context, const struct skv_result *result)
 {
     struct pass_row *row = context;
     struct runner *runner = row->runner;
+    bool has_no_ttls = row->op == SKV_TTL && result->code == SKV_UNSUPPORTED; /* version 0.1 */
+    bool continues = false;
     pthread_mutex_lock(&runner->mutex);
-    if (result->outcome == SKV_DONE && runner->pass->kind == PASS_COMPARE) {
-        count_compared(runner, row, result);
+    if (has_no_ttls ||
+        (result->outcome == SKV_DONE && (row->op == SKV_GET || row->op == SKV_TTL))) {
+        continues = count_match(runner, row, match_of(row, result));
     } else if (result->outcome == SKV_DONE) {
         runner->counts.done++;
     } else if (result->code == SKV_VERSION_MISMATCH) {
@@ -105,11 +159,14 @@ static void row_done(void *context, const struct skv_result *result)
         count_failure(runner, row, ctl_exit_of_result(result->outcome, result->code),
                       skv_code_text(result->code));
     }
-    runner->under_way--;
-    runner->bytes_under_way -= row->bytes;
+    if (continues) {
+        row->next = runner->ready;
+        runner->ready = row;
+    } else {
+        end_row(runner, row);
+    }
     pthread_cond_signal(&runner->ended);
     pthread_mutex_unlock(&runner->mutex);
-    free(row);
 }
 
 /* ---- starting rows ---- */
@@ -119,7 +176,8 @@ static void show(struct runner *runner)
     const struct pass *pass = runner->pass;
     pthread_mutex_lock(&runner->mutex);
     const struct pass_counts *counts = &runner->counts;
-    uint64_t ended = counts->done + counts->there + counts->absent + counts->other;
+    uint64_t ended =
+        counts->done + counts->there + counts->absent + counts->other + counts->other_ttl;
     pthread_mutex_unlock(&runner->mutex);
     if (runner->filler != NULL) {
         ended += filler_counts(runner->filler).put + filler_counts(runner->filler).there;
@@ -139,64 +197,84 @@ static void wait_a_moment(struct runner *runner)
     (void)pthread_cond_timedwait(&runner->ended, &runner->mutex, &until);
 }
 
-static uint32_t timeout_ms_of(const struct pass *pass)
+uint32_t pass_timeout_ms(const struct pass *pass)
 {
     uint64_t timeout_ms = pass->ctl->timeout_ns / NS_PER_MS;
     return timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
 }
 
-static struct skv_command command_for(const struct pass *pass, const struct shard_row *row)
+static struct skv_command command_for(const struct pass *pass, const struct pass_row *row)
 {
     struct skv_command command = {
-        .op = pass->kind == PASS_COMPARE ? SKV_GET
-              : pass->kind == PASS_ADD   ? SKV_CAS
-                                         : SKV_PUT,
-        .key = row->key.data,
-        .key_size = row->key.size,
-        .timeout_ms = timeout_ms_of(pass),
+        .op = row->op,
+        .key = row->saved.key.data,
+        .key_size = row->saved.key.size,
+        .timeout_ms = pass_timeout_ms(pass),
     };
-    if (pass->kind != PASS_COMPARE &&
-        row->ttl_ms != 0) { /* no command does that only where a key is absent */
-        command.op = SKV_PUT_TTL;
-        command.expected = row->ttl_ms;
-    }
-    if (pass->kind != PASS_COMPARE) {
-        command.value = row->value.data;
-        command.value_size = row->value.size;
+    if (row->op != SKV_GET && row->op != SKV_TTL) {
+        command.expected = row->saved.ttl_ms; /* of a CAS it is 0: the key is absent */
+        command.value = row->saved.value.data;
+        command.value_size = row->saved.value.size;
     }
     return command;
 }
 
-static void start_row(struct runner *runner, const struct shard_row *row)
+/* Mutex held, but released meanwhile. After a failure the row is dropped, as it would only wait for its deadline. */
+static void start_command(struct runner *runner, struct pass_row *row)
 {
     const struct skv_command command = command_for(runner->pass, row);
-    struct pass_row *context = mem_alloc(sizeof(*context) + row->key.size);
-    *context = (struct pass_row){
-        .runner = runner, .bytes = row->key.size + row->value.size, .expires = row->ttl_ms != 0};
-    memcpy(context + 1, row->key.data, row->key.size);
-    context->key = bytes_of(context + 1, row->key.size);
-    context->sum = runner->pass->kind == PASS_COMPARE ? row_sum(row->key, 0, row->value) : 0;
-    pthread_mutex_lock(&runner->mutex);
-    while (runner->under_way > 0 &&
-           runner->bytes_under_way + context->bytes > BYTES_UNDER_WAY_MAX) {
+    while (runner->failed == 0) {
+        pthread_mutex_unlock(&runner->mutex);
+        int error = skv_start(runner->pass->client, &command, row_done, row);
+        if (error == SKV_BUSY) {
+            show(runner);
+        } else if (error != SKV_OK) { /* `row_done` never runs */
+            row_done(row, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = error});
+        }
+        pthread_mutex_lock(&runner->mutex);
+        if (error != SKV_BUSY) {
+            return;
+        }
         wait_a_moment(runner);
+    }
+    end_row(runner, row);
+}
+
+/* Starts the next command of a row that is ready, or waits for an answer; mutex held. */
+static void advance(struct runner *runner)
+{
+    struct pass_row *row = runner->ready;
+    if (row != NULL) {
+        runner->ready = row->next;
+        start_command(runner, row);
+    } else {
+        wait_a_moment(runner);
+    }
+}
+
+static void start_row(struct runner *runner, const struct shard_row *saved)
+{
+    const struct pass *pass = runner->pass;
+    size_t bytes = saved->key.size + saved->value.size;
+    enum skv_op write = write_op(pass, saved);
+    bool compares = pass->kind == PASS_COMPARE || (!pass->was_empty && write != SKV_CAS);
+    struct pass_row *row = mem_alloc(sizeof(*row) + bytes);
+    uint8_t *data = (uint8_t *)(row + 1);
+    *row = (struct pass_row){.runner = runner, .op = compares ? SKV_GET : write, .saved = *saved};
+    row->saved.key.data = memcpy(data, saved->key.data, saved->key.size);
+    if (saved->value.size > 0) {
+        row->saved.value.data =
+            memcpy(data + saved->key.size, saved->value.data, saved->value.size);
+    }
+    pthread_mutex_lock(&runner->mutex);
+    while (runner->ready != NULL ||
+           (runner->under_way > 0 && runner->bytes_under_way + bytes > BYTES_UNDER_WAY_MAX)) {
+        advance(runner);
     }
     runner->under_way++;
-    runner->bytes_under_way += context->bytes;
-    int error;
-    for (;;) {
-        pthread_mutex_unlock(&runner->mutex);
-        error = skv_start(runner->pass->client, &command, row_done, context);
-        if (error != SKV_BUSY) {
-            break;
-        }
-        show(runner);
-        pthread_mutex_lock(&runner->mutex);
-        wait_a_moment(runner);
-    }
-    if (error != SKV_OK) { /* `row_done` never runs */
-        row_done(context, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = error});
-    }
+    runner->bytes_under_way += bytes;
+    start_command(runner, row);
+    pthread_mutex_unlock(&runner->mutex);
 }
 
 static bool has_failed(struct runner *runner)
@@ -213,7 +291,7 @@ static void wait_for_rows(void *context)
     struct runner *runner = context;
     pthread_mutex_lock(&runner->mutex);
     while (runner->under_way > 0) {
-        wait_a_moment(runner);
+        advance(runner);
     }
     pthread_mutex_unlock(&runner->mutex);
 }
@@ -328,12 +406,14 @@ static void runner_init(struct runner *runner, const struct pass *pass)
     (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
     (void)pthread_cond_init(&runner->ended, &attributes);
     (void)pthread_condattr_destroy(&attributes);
+    /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
+    bool fills = pass->kind == PASS_ADD ||
+                 (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));
     const struct spread_plan plan = spread_plan(&(struct spread_task){
         .backup_shards = pass->backup->manifest.shard_count,
         .cluster_shards = pass->config->shard_count,
         .chain = pass->chain,
-        .bytes =
-            pass->kind == PASS_COMPARE ? 0 : total->bytes + total->rows * FILL_ROW_OVERHEAD_BYTES,
+        .bytes = fills ? total->bytes + total->rows * FILL_ROW_OVERHEAD_BYTES : 0,
         .bytes_a_second = pass->rate.bytes_a_second});
     spread_init(&runner->spread, &plan, pass->config->owners);
     if (plan.piece_bytes > 0) {
@@ -412,7 +492,7 @@ int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
     uint64_t rows = 0;
     uint64_t sum = 0;
     const struct skv_row *row;
-    while ((row = skv_scan_next(scan, timeout_ms_of(pass)))->code == SKV_OK) {
+    while ((row = skv_scan_next(scan, pass_timeout_ms(pass)))->code == SKV_OK) {
         sum += row_sum(bytes_of(row->key, row->key_size), 0, bytes_of(row->value, row->value_size));
         rate_wait(&rate, row->key_size + row->value_size, ctl->clock);
         if (++rows % ROWS_A_LOOK == 0) {

@@ -9,8 +9,8 @@
 
 enum pass_kind {
     PASS_COMPARE = 1, /* look whether the cluster has the row */
-    PASS_ADD, /* put it where its key is absent; one that expires in any case, with the time it had left */
-    PASS_OVERWRITE, /* put it, whatever is there */
+    PASS_ADD,         /* put it where its key is absent; one that expires also where it differs */
+    PASS_OVERWRITE,   /* put it where its key is absent, or has another value or TTL */
 };
 
 enum { PASS_KEY_SHOWN_MAX = 80 };
@@ -20,7 +20,8 @@ struct pass_counts {
     uint64_t sum;           /* of these: row_sum of each, with version 0 */
     uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
     uint64_t absent, other; /* COMPARE */
-    uint64_t there;         /* ADD: the key exists, so nothing was done */
+    uint64_t other_ttl;     /* COMPARE: the value is equal, but the TTL is not */
+    uint64_t there;         /* ADD, OVERWRITE: nothing had to be written */
     /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
     bool confirmed;
     char other_key[PASS_KEY_SHOWN_MAX]; /* one of those with another value, for people */
@@ -37,9 +38,11 @@ struct pass {
     const struct config *config; /* the cluster's */
     uint32_t chain;              /* files of one shard of the backup, at most */
     struct rate rate;
-    bool was_empty;       /* the cluster had no key with the prefix */
-    bool expired_is_done; /* COMPARE: a key with a time to live may be gone again */
-    const char *what;     /* for the progress: "rows compared" */
+    bool was_empty;    /* the cluster had no key with the prefix */
+    bool same_cluster; /* the cluster is the one that was backed up */
+    uint64_t point_ms; /* the Unix time from which the rows' TTLs count */
+    bool reads_back;   /* COMPARE: only values count, and a key with a TTL may be gone again */
+    const char *what;  /* for the progress: "rows compared" */
     enum pass_kind kind;
 };
 
@@ -50,5 +53,9 @@ int pass_run(const struct pass *pass, struct pass_counts *out);
 /* Goes through the cluster's rows with the prefix instead, which costs a part of what a get for each does. *same: they
  * are those that `of` counted, and no others. `kind` is not looked at. */
 int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same);
+
+uint32_t pass_timeout_ms(const struct pass *pass);
+/* Printable, and cut to fit. */
+void pass_show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX]);
 
 #endif

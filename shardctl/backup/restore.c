@@ -7,23 +7,33 @@
  *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none; not once
  *              more, if each came in a table that was read back, and nothing else was written
  *
+ * A rollback always compares first, and deletes the extra keys before it adds (rollback.h). Users come before the rows,
+ * and quotas after them (restore_policy.h).
+ *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
  * Thread: main. */
 #include "shardctl/ctl.h"
 
-#include "shardctl/backup/commands.h"
 #include "backup/files/folder_check.h"
+#include "backup/restore/point.h"
+#include "backup/when.h"
+#include "shardctl/backup/commands.h"
 #include "shardctl/backup/pass.h"
 #include "shardctl/backup/restore_floor.h"
-#include "backup/when.h"
+#include "shardctl/backup/restore_policy.h"
+#include "shardctl/backup/rollback.h"
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 
 struct restore_flags {
     const char *prefix;
-    const char *backup; /* "": the newest */
-    const char *until;  /* NULL: as the backup has them */
+    const char *backup; /* "": `until` selects the point */
+    const char *until;  /* NULL: the newest point */
+    enum policy_mode users;
     bool overwrite;
+    bool rollback;
+    bool yes;
     bool dry_run;
     struct rate rate;
 };
@@ -32,6 +42,11 @@ struct restorer {
     struct ctl *ctl;
     struct pass pass;
     const struct restore_flags *flags;
+    char point[PAST_TIME_BYTES];
+    const char *warning; /* about the point */
+    struct policy_plan policy;
+    struct extra_keys extra; /* as last counted */
+    uint64_t deleted;
     uint64_t start_ns;
 };
 
@@ -40,7 +55,6 @@ static int run(struct restorer *restorer, enum pass_kind kind, const char *what,
 {
     restorer->pass.kind = kind;
     restorer->pass.what = what;
-    restorer->pass.rate = restorer->flags->rate;
     return pass_run(&restorer->pass, out);
 }
 
@@ -78,11 +92,26 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
 {
     double seconds =
         (double)(clock_now_ns(restorer->ctl->clock) - restorer->start_ns) / (double)NS_PER_S;
-    json_t *json = json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:f}", "outcome", outcome,
-                             "folder", restorer->pass.catalog->place->path, "rows",
-                             (json_int_t)compared->rows, "put", (json_int_t)added->done, "equal",
-                             (json_int_t)compared->done, "absent", (json_int_t)compared->absent,
-                             "different", (json_int_t)compared->other, "seconds", seconds);
+    json_t *json =
+        json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:f}", "outcome", outcome, "folder",
+                  restorer->pass.catalog->place->path, "rows", (json_int_t)compared->rows, "put",
+                  (json_int_t)added->done, "equal", (json_int_t)compared->done, "absent",
+                  (json_int_t)compared->absent, "different",
+                  (json_int_t)(compared->other + compared->other_ttl), "seconds", seconds);
+    const struct pass *pass = &restorer->pass;
+    (void)json_object_update_new(
+        json, json_pack("{s:s, s:I, s:s, s:b, s:s}", "point", restorer->point, "point_unix_ms",
+                        (json_int_t)pass->point_ms, "backup", pass->backup->name, "journal",
+                        pass->past != NULL, "users",
+                        policy_action_name(restorer->policy.action, restorer->flags->dry_run)));
+    if (restorer->warning[0] != '\0') {
+        (void)json_object_set_new(json, "warning", json_string(restorer->warning));
+    }
+    if (restorer->flags->rollback) {
+        (void)json_object_update_new(json, json_pack("{s:I, s:I}", "extra",
+                                                     (json_int_t)restorer->extra.count, "deleted",
+                                                     (json_int_t)restorer->deleted));
+    }
     if (message != NULL) {
         (void)json_object_set_new(json, "message", json_string(message));
     }
@@ -100,26 +129,47 @@ static int fail_with_counts(const struct restorer *restorer, const struct pass_c
     return CTL_NOT_DONE;
 }
 
+static void print_plan(const struct restorer *restorer, const struct pass_counts *compared,
+                       FILE *out)
+{
+    fprintf(out,
+            "%" PRIu64 " rows as of %s: the cluster has %" PRIu64 " of them, %" PRIu64
+            " are absent, %" PRIu64 " have another TTL, and %" PRIu64
+            " keys have another value%s%s\n",
+            compared->rows, restorer->point, compared->done, compared->absent, compared->other_ttl,
+            compared->other, compared->other > 0 ? ", one is " : "", compared->other_key);
+    if (restorer->flags->rollback) {
+        fprintf(out, "would delete %" PRIu64 " keys that did not exist then%s%s\n",
+                restorer->extra.count, restorer->extra.count > 0 ? ", such as " : "",
+                restorer->extra.example);
+        if (!restorer->pass.same_cluster) {
+            fprintf(out, "this is not the cluster that was backed up\n");
+        }
+    }
+    policy_plan_print(&restorer->policy, "would restore", out);
+}
+
 static int tell_dry_run(const struct restorer *restorer, const struct pass_counts *compared)
 {
     if (restorer->ctl->json) {
         print_counts(restorer, "done", &(struct pass_counts){0}, compared, NULL);
         return CTL_DONE;
     }
-    printf("%" PRIu64 " rows: the cluster has %" PRIu64 " of them, %" PRIu64
-           " are absent, and %" PRIu64 " keys have another value%s%s. Nothing was written\n",
-           compared->rows, compared->done, compared->absent, compared->other,
-           compared->other > 0 ? ", one is " : "", compared->other_key);
+    print_plan(restorer, compared, stdout);
+    printf("Nothing was written\n");
     return CTL_DONE;
 }
 
-static int refuse(const struct restorer *restorer, const struct pass_counts *compared)
+static int refuse(struct restorer *restorer, const struct pass_counts *compared)
 {
     char why[512];
     (void)snprintf(why, sizeof(why),
                    "%" PRIu64 " of %" PRIu64 " keys have another value in the cluster, one is %s. "
                    "Nothing was written; --overwrite replaces what they have",
                    compared->other, compared->rows, compared->other_key);
+    if (restorer->policy.action == POLICY_RESTORE) {
+        restorer->policy.action = POLICY_KEEP;
+    }
     return fail_with_counts(restorer, &(struct pass_counts){0}, compared, why);
 }
 
@@ -136,15 +186,27 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        compared->other > 0 ? compared->other_key : compared->absent_key);
         return fail_with_counts(restorer, added, compared, why);
     }
+    if (restorer->extra.count > 0) {
+        char why[512];
+        (void)snprintf(why, sizeof(why),
+                       "%" PRIu64 " keys were created during the rollback, such as %s; stop the "
+                       "applications and run it again with --until='%s'",
+                       restorer->extra.count, restorer->extra.example, restorer->point);
+        return fail_with_counts(restorer, added, compared, why);
+    }
     if (restorer->ctl->json) {
         print_counts(restorer, "done", added, compared, NULL);
         return CTL_DONE;
     }
     double seconds =
         (double)(clock_now_ns(restorer->ctl->clock) - restorer->start_ns) / (double)NS_PER_S;
+    policy_plan_print(&restorer->policy, "restored", stdout);
+    if (restorer->flags->rollback) {
+        printf("%" PRIu64 " keys deleted\n", restorer->deleted);
+    }
     printf("%" PRIu64 " rows put, %" PRIu64 " were there; all %" PRIu64
-           " were read back and are those of the backup (%.1f s)\n",
-           added->done, compared->rows - added->done, compared->rows, seconds);
+           " were read back and are those of %s (%.1f s)\n",
+           added->done, compared->rows - added->done, compared->rows, restorer->point, seconds);
     return CTL_DONE;
 }
 
@@ -162,40 +224,78 @@ static int read_back(struct restorer *restorer, const struct pass_counts *added,
         *out = (struct pass_counts){.rows = added->rows, .done = added->rows};
         return code;
     }
-    restorer->pass.expired_is_done = true;
+    restorer->pass.reads_back = true;
     return run(restorer, PASS_COMPARE, alone ? "rows read back by key" : "rows read back", out);
+}
+
+/* Deletes come first: the extra keys may have filled a quota or a disk. */
+static int write_rows(struct restorer *restorer, struct pass_counts *added)
+{
+    int code = restore_raise_floor(&restorer->pass);
+    if (code == CTL_DONE && restorer->extra.count > 0) {
+        code = rollback_delete(&restorer->pass, &restorer->extra);
+        restorer->deleted = restorer->extra.deleted;
+    }
+    enum pass_kind kind = restorer->flags->overwrite ? PASS_OVERWRITE : PASS_ADD;
+    return code == CTL_DONE ? run(restorer, kind, "rows put", added) : code;
+}
+
+static int apply(struct restorer *restorer)
+{
+    struct pass_counts compared = {0};
+    struct pass_counts added = {0};
+    int code = policy_restore_users(&restorer->policy, restorer->ctl);
+    code = code == CTL_DONE ? write_rows(restorer, &added) : code;
+    code = code == CTL_DONE ? read_back(restorer, &added, &compared) : code;
+    if (code == CTL_DONE && restorer->flags->rollback) {
+        code = rollback_count(&restorer->pass, &restorer->extra);
+    }
+    code = code == CTL_DONE ? policy_restore_quotas(&restorer->policy, restorer->ctl) : code;
+    if (code != CTL_DONE) {
+        fprintf(stderr,
+                "the restore is incomplete: at least %" PRIu64 " rows were put and %" PRIu64
+                " deleted. To resume, run it again with --until='%s'\n",
+                added.done, restorer->deleted, restorer->point);
+        return code;
+    }
+    return tell_restored(restorer, &added, &compared);
 }
 
 static int restore_rows(struct restorer *restorer)
 {
     const struct restore_flags *flags = restorer->flags;
     struct pass_counts compared = {0};
-    struct pass_counts added = {0};
     bool found = false;
     int code = look_for_rows(restorer, &found);
     restorer->pass.was_empty = !found;
-    if (code == CTL_DONE && (flags->dry_run || (found && !flags->overwrite))) {
+    /* This reads and checks every file of the backup, whatever the prefix. */
+    if (code == CTL_DONE && (flags->dry_run || flags->rollback || (found && !flags->overwrite))) {
         code = run(restorer, PASS_COMPARE, "rows compared", &compared);
-        if (code == CTL_DONE && flags->dry_run) {
-            return tell_dry_run(restorer, &compared);
-        }
-        if (code == CTL_DONE && compared.other > 0) {
-            return refuse(restorer, &compared);
-        }
     }
-    if (code == CTL_DONE) {
-        code = restore_raise_floor(&restorer->pass);
+    if (code == CTL_DONE && flags->rollback) {
+        code = rollback_count(&restorer->pass, &restorer->extra);
     }
-    if (code == CTL_DONE) {
-        code = run(restorer, flags->overwrite ? PASS_OVERWRITE : PASS_ADD, "rows put", &added);
-        if (code != CTL_DONE) {
-            fprintf(stderr, "%" PRIu64 " rows were put; the same command goes on\n", added.done);
-        }
+    if (code != CTL_DONE) {
+        return code;
     }
-    if (code == CTL_DONE) {
-        code = read_back(restorer, &added, &compared);
+    if (flags->dry_run) {
+        return tell_dry_run(restorer, &compared);
     }
-    return code == CTL_DONE ? tell_restored(restorer, &added, &compared) : code;
+    if (!flags->overwrite && compared.other > 0) {
+        return refuse(restorer, &compared);
+    }
+    if (!flags->overwrite && compared.other_ttl > 0) {
+        fprintf(stderr,
+                "warning: %" PRIu64
+                " keys have another TTL in the cluster. Those that have none in "
+                "the backup keep it, unless you add --overwrite\n",
+                compared.other_ttl);
+    }
+    if (flags->rollback) {
+        print_plan(restorer, &compared, stderr);
+        code = flags->yes ? CTL_DONE : rollback_confirm(restorer->ctl);
+    }
+    return code == CTL_DONE ? apply(restorer) : code;
 }
 
 static void tell_fault(void *context, const char *file, const char *what)
@@ -232,15 +332,29 @@ static int look_at_files(struct ctl *ctl, const struct catalog *catalog,
 }
 
 static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
-                          const struct catalog_entry *backup, const struct past *past,
-                          const struct restore_flags *flags)
+                          const struct restore_point *point, const struct restore_flags *flags)
 {
-    struct restorer restorer = {.ctl = ctl, .flags = flags, .start_ns = clock_now_ns(ctl->clock)};
+    const struct catalog_entry *backup = point->backup;
+    struct restorer restorer = {.ctl = ctl,
+                                .flags = flags,
+                                .warning = point->warning,
+                                .start_ns = clock_now_ns(ctl->clock)};
     restorer.pass = (struct pass){.ctl = ctl,
                                   .catalog = catalog,
                                   .backup = backup,
-                                  .past = past,
+                                  .past = point->uses_journal ? &point->past : NULL,
+                                  .point_ms = point->time_ms,
+                                  .rate = flags->rate,
                                   .prefix = bytes_of_string(flags->prefix)};
+    fprintf(stderr, "restore point: %s (backup %s%s)\n",
+            past_time_text(point->time_ms, restorer.point), backup->name,
+            point->uses_journal ? " and the journal" : "");
+    if (point->warning[0] != '\0') {
+        fprintf(stderr, "warning: %s\n", point->warning);
+    }
+    if (point->uses_journal) {
+        past_report(&point->past);
+    }
     struct config *config = NULL;
     int code = look_at_files(ctl, catalog, backup, &restorer.pass.chain);
     if (code == CTL_DONE) {
@@ -251,8 +365,18 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
     }
     if (code == CTL_DONE) {
         restorer.pass.config = config;
-        code = restore_rows(&restorer);
+        restorer.pass.same_cluster = config->foundation != 0 &&
+                                     config->foundation == backup->manifest.foundation &&
+                                     config->shard_count == backup->manifest.shard_count;
+        const struct policy_request request = {.saved = point_policy(point),
+                                               .mode = flags->users,
+                                               .has_prefix = flags->prefix[0] != '\0',
+                                               .same_cluster = restorer.pass.same_cluster,
+                                               .dry_run = flags->dry_run};
+        code = policy_plan_init(&restorer.policy, ctl, &request);
     }
+    code = code == CTL_DONE ? restore_rows(&restorer) : code;
+    policy_plan_deinit(&restorer.policy);
     config_free(config);
     skv_close(restorer.pass.client);
     return code;
@@ -270,29 +394,39 @@ static void tell_unfinished(const struct catalog *catalog)
     }
 }
 
-/* All rows as they were then. */
-static int restore_past(struct ctl *ctl, const struct catalog *catalog,
-                        const struct restore_flags *flags)
+/* Whether `text` is a backup's name, or the time with which one begins. That time is rounded down to a second, so it
+ * would select a point before the backup. */
+static bool names_backup(const struct catalog *catalog, const char *text)
 {
-    struct past past;
-    char why[2 * BACKUP_WHY_BYTES];
-    char moment[PAST_TIME_BYTES];
+    size_t size = strlen(text);
+    bool found = backup_is_folder_name(text);
+    for (size_t i = 0; i < catalog->count && !found; i++) {
+        const char *name = catalog->entries[i].name;
+        found = strncmp(name, text, size) == 0 && name[size] == '-';
+    }
+    return found;
+}
+
+static int find_point(struct ctl *ctl, const struct catalog *catalog,
+                      const struct restore_flags *flags, struct restore_point *point)
+{
     uint64_t at_ms = 0;
-    int code;
-    if (!when_parse(flags->until, clock_wall_ns(ctl->clock) / NS_PER_MS, &at_ms)) {
-        return ctl_usage(ctl, "--until=%s: want a moment, as " WHEN_FORMS, flags->until);
-    }
-    if (past_read(&past, catalog, at_ms, why, sizeof(why))) {
-        fprintf(stderr, "rows as they were at %s: those of backup %s, and what was changed since\n",
-                past_time_text(at_ms, moment), past.backup->name);
-        past_report(&past);
-        code = restore_backup(ctl, catalog, past.backup, &past, flags);
+    bool found;
+    if (flags->backup[0] != '\0') {
+        found = point_find_backup(point, catalog, flags->backup);
+    } else if (flags->until == NULL || strcmp(flags->until, POINT_LATEST) == 0) {
+        found = point_find_latest(point, catalog);
+    } else if (names_backup(catalog, flags->until)) {
+        found = point_find_backup(point, catalog, flags->until);
+    } else if (when_parse(flags->until, clock_wall_ns(ctl->clock) / NS_PER_MS, &at_ms)) {
+        found = point_find_at(point, catalog, at_ms);
     } else {
-        code =
-            ctl_fail(ctl, CTL_NOT_DONE, "%s: %s. Nothing was written", catalog->place->path, why);
+        return ctl_usage(ctl, "--until=%s: want a moment, as latest, a backup's name, " WHEN_FORMS,
+                         flags->until);
     }
-    past_deinit(&past);
-    return code;
+    return found ? CTL_DONE
+                 : ctl_fail(ctl, CTL_NOT_DONE, "%s: %s. Nothing was written", catalog->place->path,
+                            point->why);
 }
 
 static int restore_from(struct ctl *ctl, const struct place_address *address,
@@ -300,31 +434,42 @@ static int restore_from(struct ctl *ctl, const struct place_address *address,
 {
     const char *path = address->path;
     struct catalog catalog = {0};
-    char why[BACKUP_WHY_BYTES];
+    struct restore_point point = {0};
     int code;
     struct place *place = backup_open_place(ctl, address, &code);
     if (place != NULL && !catalog_read(place, &catalog)) {
         code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", path, place->why);
     }
-    if (code == CTL_DONE && flags->until != NULL) {
-        code = restore_past(ctl, &catalog, flags);
-    } else if (code == CTL_DONE) {
-        const struct catalog_entry *backup =
-            catalog_find(&catalog, flags->backup, why, sizeof(why));
-        if (backup == NULL) {
-            code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", path, why);
-        } else {
-            tell_unfinished(&catalog);
-            code = restore_backup(ctl, &catalog, backup, NULL, flags);
-        }
+    code = code == CTL_DONE ? find_point(ctl, &catalog, flags, &point) : code;
+    if (code == CTL_DONE) {
+        tell_unfinished(&catalog);
+        code = restore_backup(ctl, &catalog, &point, flags);
     }
+    point_deinit(&point);
     catalog_deinit(&catalog);
     place_close(place);
     return code;
 }
 
+static bool parse_users(const char *text, enum policy_mode *out)
+{
+    *out = strcmp(text, "replace") == 0 ? POLICY_REPLACE
+           : strcmp(text, "skip") == 0  ? POLICY_SKIP
+                                        : POLICY_AUTO;
+    return *out != POLICY_AUTO || strcmp(text, "auto") == 0;
+}
+
+static const char details[] =
+    "Restores the newest point: the last backup and what backup --follow has recorded since. The "
+    "cluster may have\nother groups and another number of shards. If a key has another value "
+    "there, nothing is written without\n--overwrite or --rollback. Exit code 0 means that all rows "
+    "were read back and match. To resume after an\ninterruption, run the command again with the "
+    "point that it printed as --until.\n\nA restore is fastest while the cluster has no writers, "
+    "watches or quotas.";
+
 int ctl_restore(struct ctl *ctl, int argc, char **argv)
 {
+    const char *users = "auto";
     const char *rate = NULL;
     const char *endpoint = NULL;
     struct restore_flags flags = {.prefix = "", .backup = ""};
@@ -332,14 +477,19 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         {"prefix", FLAG_STRING, &flags.prefix, 0, 0, false, NULL, "TEXT",
          "Only keys that begin with it."},
         {"backup", FLAG_STRING, &flags.backup, 0, 0, false, NULL, "NAME",
-         "Which one, as shardctl backup ls names it, or the beginning of that. Without it the "
-         "newest."},
+         "Restore this backup without the journal: its name, the beginning of that, its time, or "
+         "latest."},
         {"until", FLAG_STRING, &flags.until, 0, 0, false, NULL, "TIME",
-         "The rows as they were then, if shardctl backup --follow was running: " WHEN_FORMS "."},
+         "The point to restore: latest (the default), a backup's name, " WHEN_FORMS "."},
         {"endpoint", FLAG_STRING, &endpoint, 0, 0, false, NULL, "URL",
          "Of the server that has the bucket, when DIR is s3://bucket/prefix."},
         {"overwrite", FLAG_BOOL, &flags.overwrite, 0, 0, false, NULL, NULL,
-         "Replace the values that keys of the backup have in the cluster."},
+         "Replace the rows whose value or TTL differs from the backup."},
+        {"rollback", FLAG_BOOL, &flags.rollback, 0, 0, false, NULL, NULL,
+         "Overwrite, and delete the keys that did not exist then. Shows a dry run and asks first."},
+        {"yes", FLAG_BOOL, &flags.yes, 0, 0, false, NULL, NULL, "Confirm a rollback in advance."},
+        {"users", FLAG_STRING, &users, 0, 0, false, NULL, "MODE",
+         "Users, roles and quotas: auto (restore them into a new cluster), replace or skip."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "Only compare the backup with the cluster."},
         {"rate", FLAG_STRING, &rate, 0, 0, false, NULL, "50MB/s",
@@ -349,13 +499,7 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         .name = "restore",
         .summary = "put the rows of a backup into the cluster",
         .usage = "DIR",
-        .details =
-            "The cluster may have other groups and another number of shards than the one that was "
-            "saved. When a key of\nthe backup has another value there, nothing is written; what "
-            "else the cluster has stays as it is. All\nrows are read back and compared: "
-            "exit code 0 only when the cluster has each. After an interruption the same\ncommand "
-            "goes on.\n\nIt is several times as fast while nobody writes or watches and no quota "
-            "is set: then rows go as whole tables.",
+        .details = details,
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
@@ -366,7 +510,12 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
     int code = CTL_DONE;
     ctl->timeout_ns = 60 * NS_PER_S; /* a row may wait for a leader */
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
-        if (rate != NULL && rate_parse(rate, &flags.rate) != 0) {
+        flags.overwrite = flags.overwrite || flags.rollback;
+        if (!parse_users(users, &flags.users)) {
+            code = ctl_usage(ctl, "invalid --users=%s: use auto, replace or skip", users);
+        } else if (flags.yes && !flags.rollback) {
+            code = ctl_usage(ctl, "--yes applies only to --rollback");
+        } else if (rate != NULL && rate_parse(rate, &flags.rate) != 0) {
             code = ctl_usage(ctl, "--rate=%s: want bytes a second, as 50MB/s or 64MiB/s", rate);
         } else if (flags.until != NULL && flags.backup[0] != '\0') {
             code = ctl_usage(ctl, "--until finds the backup by itself: leave out --backup");

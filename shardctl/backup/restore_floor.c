@@ -39,7 +39,7 @@ static void warn(int refusal)
 {
     fprintf(stderr,
             "warning: restored keys may get lower versions than they had, and old watch tokens may "
-            "skip changes; to prevent that, %s and restore again with --overwrite\n",
+            "skip changes; to prevent that, %s and restore again into an empty cluster\n",
             refusal == ERR_DENIED ? "log in as a user who may read and write all keys"
                                   : "upgrade all servers, run 'shardctl upgrade finish'");
 }
@@ -48,14 +48,12 @@ int restore_raise_floor(const struct pass *pass)
 {
     const struct manifest *manifest = &pass->backup->manifest;
     const struct config *config = pass->config;
-    bool same_cluster = manifest->foundation != 0 && manifest->foundation == config->foundation &&
-                        manifest->shard_count == config->shard_count;
     uint64_t floor = choose_floor(pass);
     const struct floor_target target = {pass->ctl, pass->client, config->shard_count};
     int refusal = 0;
     for (uint32_t shard = 0; shard < config->shard_count && refusal != ERR_DENIED; shard++) {
         char text[RPC_ERROR_TEXT_BYTES_MAX];
-        uint64_t wanted = same_cluster ? manifest->shards[shard].change : floor;
+        uint64_t wanted = pass->same_cluster ? manifest->shards[shard].change : floor;
         /* A shard without an owner gets its floor when it is assigned. */
         int error = wanted != 0 && config->owners[shard] != 0
                         ? shard_floor_raise(&target, shard, wanted, text)
@@ -69,7 +67,7 @@ int restore_raise_floor(const struct pass *pass)
                             (unsigned)shard, text[0] != '\0' ? text : err_text(error));
         }
     }
-    if (refusal != 0 && !same_cluster) {
+    if (refusal != 0 && !pass->same_cluster) {
         warn(refusal);
     }
     return CTL_DONE;

@@ -1,15 +1,16 @@
 /* See summary.h. */
 #include "shardctl/backup/summary.h"
 
+#include "backup/restore/past.h"
 #include "shardctl/ctl.h"
 #include <inttypes.h>
-#include <time.h>
 
-static void time_text(uint64_t ms, char out[32])
+json_t *backup_add_json(json_t *object, const struct manifest *manifest)
 {
-    time_t seconds = (time_t)(ms / 1000);
-    struct tm utc;
-    (void)strftime(out, 32, "%Y-%m-%d %H:%M:%S UTC", gmtime_r(&seconds, &utc));
+    (void)json_object_set_new(object, "point_unix_ms",
+                              json_integer((json_int_t)manifest_time_ms(manifest)));
+    (void)json_object_set_new(object, "has_users", json_boolean(manifest->policy.data.size > 0));
+    return object;
 }
 
 static void print_whole(const struct backup_summary *summary)
@@ -43,7 +44,7 @@ void backup_summary_print(const struct backup_summary *summary, bool as_json)
     const struct manifest *manifest = summary->manifest;
     char size[32];
     char written[32];
-    char moment[32];
+    char moment[PAST_TIME_BYTES];
     char name[BACKUP_NAME_BYTES_MAX];
     backup_name(manifest->begun_ms, manifest->id, name);
     if (as_json) {
@@ -57,7 +58,7 @@ void backup_summary_print(const struct backup_summary *summary, bool as_json)
             manifest->parent != 0 ? summary->parent->name : (const char *)NULL, "written_bytes",
             (json_int_t)manifest_file_bytes(manifest), "saved_whole_again", json_of_whole(summary),
             "consistent", manifest->consistent);
-        ctl_print_json(json);
+        ctl_print_json(backup_add_json(json, manifest));
         return;
     }
     printf("%" PRIu64 " rows of %" PRIu32 " shards, %s, in %s: %s, and counted by its "
@@ -66,7 +67,7 @@ void backup_summary_print(const struct backup_summary *summary, bool as_json)
            summary->path,
            manifest->consistent ? "one consistent snapshot" : "each shard as of one moment");
     if (manifest->parent != 0) {
-        time_text(summary->parent->manifest.ended_ms, moment);
+        (void)past_time_text(manifest_time_ms(&summary->parent->manifest), moment);
         printf("%s were written: what changed since the backup of %s\n",
                ctl_size_text(manifest_file_bytes(manifest), written), moment);
     }

@@ -3,6 +3,7 @@
 #define CLIENT_CTL_BACKUP_SUMMARY_H
 
 #include "backup/files/catalog.h"
+#include <jansson.h>
 
 struct backup_summary {
     const char *path; /* the destination, as it was given */
@@ -14,5 +15,8 @@ struct backup_summary {
 };
 
 void backup_summary_print(const struct backup_summary *summary, bool as_json);
+
+/* Adds the fields that `backup`, `backup ls` and `backup verify` share to `object`, and returns it. */
+json_t *backup_add_json(json_t *object, const struct manifest *manifest);
 
 #endif

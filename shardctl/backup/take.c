@@ -11,15 +11,16 @@
  * count, is read again whole. Thread: main. */
 #include "shardctl/ctl.h"
 
-#include "base/assert.h"
-#include "base/rng.h"
-#include "shardctl/backup/commands.h"
 #include "backup/write/moment.h"
 #include "backup/write/pin.h"
 #include "backup/write/rate.h"
 #include "backup/write/shard_copy.h"
-#include "shardctl/backup/summary.h"
 #include "backup/write/turns.h"
+#include "base/assert.h"
+#include "base/rng.h"
+#include "shardctl/backup/commands.h"
+#include "shardctl/backup/policy_fetch.h"
+#include "shardctl/backup/summary.h"
 #include "shardctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -487,6 +488,8 @@ static int take_snapshots(struct taker *taker)
         if (code == CTL_DONE && taken > 0) {
             fprintf(stderr, "note: the snapshot was lost (%s); starting over\n", taker->lost_why);
         }
+        /* After the snapshot, so that the policy is no older than the rows that it protects. */
+        code = code == CTL_DONE ? policy_fetch(taker->ctl, &taker->manifest.policy) : code;
         code = code == CTL_DONE ? take_shards(taker) : code;
         progress_end(&taker->progress);
         pin_release(&taker->pin);
@@ -590,6 +593,7 @@ static int take_all(struct taker *taker, bool whole)
         return code;
     }
     double seconds = (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S;
+    policy_warn_if_denied(&manifest->policy);
     backup_summary_print(
         &(struct backup_summary){taker->path, manifest, taker->parent, taker->whole_why, seconds},
         ctl->json);

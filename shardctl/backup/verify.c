@@ -3,11 +3,13 @@
 
 #include "backup/files/folder_check.h"
 #include "backup/files/journal.h"
+#include "backup/restore/past.h"
+#include "policy/roles.h"
+#include "shardctl/backup/summary.h"
 #include "shardctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 static const char no_manifest[] =
     "the file is missing: the backup did not get to its end, or has lost it";
@@ -55,6 +57,17 @@ static bool has_first(const struct catalog *catalog)
     return found;
 }
 
+static void check_policy(struct verifier *verifier, const char *file,
+                         const struct saved_policy *policy)
+{
+    struct roles roles;
+    roles_init(&roles);
+    if (policy->data.size > 0 && roles_decode(buf_view(&policy->data), &roles) != 0) {
+        tell_fault(verifier, file, "its users, roles and quotas have an unknown format");
+    }
+    roles_deinit(&roles);
+}
+
 /* Which shards of which backups are right: a row of bytes for each backup. */
 static void check_backup(struct verifier *verifier, const struct catalog_entry *entry, bool *right)
 {
@@ -62,8 +75,9 @@ static void check_backup(struct verifier *verifier, const struct catalog_entry *
     const struct backup_watcher watcher = {
         .fault = tell_fault, .read = count_read, .context = verifier};
     char path[BACKUP_PATH_BYTES_MAX];
+    place_name(entry->folder, BACKUP_MANIFEST_NAME, path);
+    check_policy(verifier, path, &entry->manifest.policy);
     if (entry->error != 0) {
-        place_name(entry->folder, BACKUP_MANIFEST_NAME, path);
         tell_fault(verifier, path, entry->error == ERR_NOT_FOUND ? no_manifest : entry->why);
         return;
     }
@@ -120,9 +134,16 @@ static void check_chain(struct verifier *verifier, const struct journal *journal
     for (size_t start = begin; start < end;) {
         struct journal_walk walk;
         struct journal_item item;
+        struct saved_policy policy = {0};
+        struct buf record = {0};
         bool open = journal_walk_open(&walk, journal, start, end);
         while (open && journal_walk_next(&walk, &item)) {
+            if (saved_policy_read(&item, &record, &policy)) {
+                check_policy(verifier, journal->names[walk.at], &policy);
+            }
         }
+        saved_policy_deinit(&policy);
+        buf_deinit(&record);
         char *what = strchr(walk.why, ':');
         if (walk.at < end && what != NULL) {
             *what = '\0';
@@ -185,10 +206,8 @@ static void check_all(struct verifier *verifier, const struct catalog_entry *new
 static void tell_whole(const struct verifier *verifier, const struct manifest *manifest)
 {
     char size[32];
-    char moment[32];
-    time_t seconds = (time_t)(manifest->ended_ms / 1000);
-    struct tm utc;
-    (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M UTC", gmtime_r(&seconds, &utc));
+    char moment[PAST_TIME_BYTES];
+    (void)past_time_text(manifest_time_ms(manifest), moment);
     printf("%s is whole: %" PRIu64 " rows of %" PRIu32 " shards, %s, saved %s%s%s", verifier->path,
            manifest->total.rows, manifest->shard_count, ctl_size_text(manifest->total.bytes, size),
            moment, manifest->cluster != NULL ? " from cluster " : "",
@@ -200,6 +219,8 @@ static void tell_whole(const struct verifier *verifier, const struct manifest *m
         printf("; and each change%s", (const char *)verifier->spans.data);
     }
     printf("\n");
+    printf("the newest backup %s users, roles and quotas\n",
+           manifest->policy.data.size > 0 ? "includes the" : "does not include");
     if (!manifest->consistent) {
         printf("its shards are of separate snapshots, so it may contain part of a transaction\n");
     }
@@ -209,14 +230,15 @@ static int report(struct verifier *verifier, const struct manifest *manifest)
 {
     size_t faults = json_array_size(verifier->faults);
     if (verifier->ctl->json) {
-        ctl_print_json(json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:O, s:I, s:O, s:b}", "outcome",
-                                 faults == 0 ? "done" : "not_done", "folder", verifier->path,
-                                 "shards", (json_int_t)manifest->shard_count, "rows",
-                                 (json_int_t)manifest->total.rows, "rows_right",
-                                 (json_int_t)verifier->rows, "ended_unix_ms",
-                                 (json_int_t)manifest->ended_ms, "faults", verifier->faults,
-                                 "backups", (json_int_t)verifier->catalog.count, "journal",
-                                 verifier->journal, "consistent", manifest->consistent));
+        json_t *json =
+            json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:O, s:I, s:O, s:b}", "outcome",
+                      faults == 0 ? "done" : "not_done", "folder", verifier->path, "shards",
+                      (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
+                      "rows_right", (json_int_t)verifier->rows, "ended_unix_ms",
+                      (json_int_t)manifest->ended_ms, "faults", verifier->faults, "backups",
+                      (json_int_t)verifier->catalog.count, "journal", verifier->journal,
+                      "consistent", manifest->consistent);
+        ctl_print_json(backup_add_json(json, manifest));
     } else if (faults == 0) {
         tell_whole(verifier, manifest);
     }

@@ -1,0 +1,244 @@
+/* See point.h. */
+#include "backup/restore/point.h"
+
+#include "backup/when.h"
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+
+enum { SECOND_MS = 1000 };
+
+__attribute__((format(printf, 2, 3))) static void add_sentence(char text[POINT_TEXT_BYTES],
+                                                               const char *format, ...)
+{
+    char sentence[POINT_TEXT_BYTES];
+    va_list arguments;
+    va_start(arguments, format);
+    (void)vsnprintf(sentence, sizeof(sentence), format, arguments);
+    va_end(arguments);
+    strncat(text, text[0] != '\0' ? ". " : "", POINT_TEXT_BYTES - 1 - strlen(text));
+    strncat(text, sentence, POINT_TEXT_BYTES - 1 - strlen(text));
+}
+
+static bool use_backup(struct restore_point *point, const struct catalog_entry *backup)
+{
+    point->backup = backup;
+    point->time_ms = backup != NULL ? manifest_time_ms(&backup->manifest) : 0;
+    return backup != NULL;
+}
+
+static bool use_journal(struct restore_point *point, const struct catalog *catalog, uint64_t at_ms)
+{
+    point->uses_journal = past_read(&point->past, catalog, at_ms, point->why, sizeof(point->why));
+    point->backup = point->past.backup;
+    point->time_ms = at_ms;
+    return point->uses_journal;
+}
+
+static void suggest_backup(struct restore_point *point, const struct catalog_entry *backup)
+{
+    char time[PAST_TIME_BYTES];
+    add_sentence(point->why, "To restore the backup of %s without the journal, use --backup=%s",
+                 past_time_text(manifest_time_ms(&backup->manifest), time), backup->name);
+}
+
+void point_deinit(struct restore_point *point)
+{
+    past_deinit(&point->past);
+}
+
+/* ---- the newest point ---- */
+
+/* What one chain of the journal adds to a backup. */
+struct chain_tail {
+    bool continues;    /* it starts no later than the backup */
+    uint64_t end_ms;   /* of what is readable */
+    uint64_t point_ms; /* its last point that is newer than the backup; 0: none */
+    uint64_t left_out; /* changes after both the backup and that point */
+    bool torn;         /* the fault is an incomplete block at the end of the last file */
+    char fault[BACKUP_WHY_BYTES + BACKUP_PATH_BYTES_MAX];
+};
+
+static bool is_point_after(const struct journal_item *item, const struct journal_head *now,
+                           const struct manifest *manifest)
+{
+    bool after = (item->kind == JOURNAL_POINT || item->kind == JOURNAL_WHOLE) &&
+                 item->time_ms > manifest_time_ms(manifest);
+    for (uint32_t i = 0; after && i < now->shard_count; i++) {
+        uint64_t ahead = item->ahead != NULL ? item->ahead[i] : 0;
+        after = now->places[i].after >= manifest->shards[i].change + ahead;
+    }
+    return after;
+}
+
+static struct chain_tail read_tail(const struct journal *journal, size_t begin, size_t end,
+                                   const struct manifest *manifest)
+{
+    struct chain_tail tail = {0};
+    struct journal_walk walk;
+    struct journal_item item;
+    bool open = past_walk_open(&walk, journal, begin, end, manifest);
+    tail.continues = open;
+    if (!open) { /* only its end matters */
+        memcpy(tail.fault, walk.why, sizeof(tail.fault));
+        journal_walk_close(&walk);
+        open = journal_walk_open(&walk, journal, end - begin > 1 ? end - 2 : begin, end);
+    }
+    while (open && journal_walk_next(&walk, &item)) {
+        if (tail.continues && journal_is_change(item.kind)) {
+            tail.left_out += item.number > manifest->shards[item.shard].change;
+        } else if (tail.continues && is_point_after(&item, &walk.now, manifest)) {
+            tail.point_ms = walk.now.whole_ms;
+            tail.left_out = 0;
+        }
+    }
+    tail.end_ms = walk.now.whole_ms;
+    if (tail.fault[0] == '\0') {
+        memcpy(tail.fault, walk.why, sizeof(tail.fault));
+    }
+    tail.torn = strstr(tail.fault, journal->names[end - 1]) != NULL &&
+                strstr(tail.fault, "the file ends at") != NULL;
+    journal_walk_close(&walk);
+    return tail;
+}
+
+/* Returns the time of the journal's newest point after the backup, or 0. Sets point->why if the
+ * journal has, or may have, later changes that cannot be reached. */
+static uint64_t find_journal_end(struct restore_point *point, const struct journal *journal,
+                                 const struct manifest *manifest)
+{
+    struct chain_tail best = {0};
+    uint64_t end_ms = 0;
+    for (size_t i = 0; i < journal->count; i = journal_chain_end(journal, i)) {
+        const struct chain_tail tail =
+            read_tail(journal, i, journal_chain_end(journal, i), manifest);
+        if (tail.continues && tail.point_ms >= best.point_ms) {
+            if (point->why[0] != '\0') { /* this chain supersedes the faulty one */
+                add_sentence(point->warning, "an older part of %s", point->why);
+                point->why[0] = '\0';
+            }
+            best = tail;
+        }
+        if (tail.fault[0] != '\0' && !tail.torn) {
+            add_sentence(point->why, "the journal cannot be read to its end: %s", tail.fault);
+        } else if (tail.torn && journal_chain_end(journal, i) == journal->count) {
+            add_sentence(point->warning,
+                         "the journal ends with an incomplete block, which is expected only if "
+                         "the follower is running or has crashed (%s)",
+                         tail.fault);
+        }
+        end_ms = !tail.continues && tail.end_ms > end_ms ? tail.end_ms : end_ms;
+    }
+    if (point->why[0] == '\0' && end_ms > best.point_ms && end_ms > manifest_time_ms(manifest)) {
+        add_sentence(point->why, "the journal has a gap, and no backup was completed after it");
+    }
+    if (best.left_out > 0) {
+        add_sentence(point->warning,
+                     "%" PRIu64 " later changes in the journal are left out, because no consistent "
+                     "point follows them",
+                     best.left_out);
+    }
+    return best.point_ms;
+}
+
+bool point_find_latest(struct restore_point *point, const struct catalog *catalog)
+{
+    *point = (struct restore_point){0};
+    const struct catalog_entry *newest = catalog_find(catalog, "", point->why, sizeof(point->why));
+    if (newest == NULL) {
+        return false;
+    }
+    struct journal journal;
+    uint64_t at_ms = 0;
+    if (journal_list(catalog->place, &journal)) {
+        at_ms = find_journal_end(point, &journal, &newest->manifest);
+    } else {
+        add_sentence(point->why, "cannot list the journal: %s", catalog->place->why);
+    }
+    journal_deinit(&journal);
+    if (point->why[0] != '\0' && at_ms != 0) {
+        char time[PAST_TIME_BYTES];
+        add_sentence(point->why, "To restore without the later changes, use --until='%s'",
+                     past_time_text(at_ms, time));
+        return false;
+    }
+    if (point->why[0] != '\0' || (at_ms != 0 && !use_journal(point, catalog, at_ms))) {
+        suggest_backup(point, newest);
+        return false;
+    }
+    return at_ms != 0 || use_backup(point, newest);
+}
+
+/* ---- a given time or backup ---- */
+
+typedef bool backup_match_fn(const struct manifest *manifest, uint64_t at_ms);
+
+static bool began_at(const struct manifest *manifest, uint64_t at_ms)
+{
+    return at_ms == manifest->begun_ms || at_ms == manifest_time_ms(manifest);
+}
+
+/* Version 0.2 prints the end in whole seconds. */
+static bool ended_at(const struct manifest *manifest, uint64_t at_ms)
+{
+    return at_ms == manifest->ended_ms || at_ms == manifest->ended_ms / SECOND_MS * SECOND_MS;
+}
+
+static bool is_before(const struct manifest *manifest, uint64_t at_ms)
+{
+    return manifest_time_ms(manifest) <= at_ms;
+}
+
+static const struct catalog_entry *find_newest(const struct catalog *catalog,
+                                               backup_match_fn *matches, uint64_t at_ms)
+{
+    for (size_t i = catalog->count; i-- > 0;) {
+        if (catalog->entries[i].error == 0 && matches(&catalog->entries[i].manifest, at_ms)) {
+            return &catalog->entries[i];
+        }
+    }
+    return NULL;
+}
+
+static void warn_of_journal(struct restore_point *point, const struct catalog *catalog)
+{
+    struct journal journal;
+    if (!journal_list(catalog->place, &journal) || journal.count > 0) {
+        add_sentence(point->warning, "the journal is not applied to this backup; "
+                                     "--until=" POINT_LATEST " restores the newest point");
+    }
+    journal_deinit(&journal);
+}
+
+bool point_find_at(struct restore_point *point, const struct catalog *catalog, uint64_t at_ms)
+{
+    *point = (struct restore_point){0};
+    if (use_backup(point, find_newest(catalog, began_at, at_ms)) ||
+        use_journal(point, catalog, at_ms)) {
+        return true;
+    }
+    if (use_backup(point, find_newest(catalog, ended_at, at_ms))) {
+        warn_of_journal(point, catalog);
+        return true;
+    }
+    const struct catalog_entry *earlier = find_newest(catalog, is_before, at_ms);
+    if (earlier != NULL) {
+        suggest_backup(point, earlier);
+    }
+    return false;
+}
+
+bool point_find_backup(struct restore_point *point, const struct catalog *catalog, const char *name)
+{
+    uint64_t at_ms = 0;
+    *point = (struct restore_point){0};
+    const struct catalog_entry *backup = catalog_find(
+        catalog, strcmp(name, POINT_LATEST) == 0 ? "" : name, point->why, sizeof(point->why));
+    if (backup == NULL && when_parse(name, 0, &at_ms)) {
+        backup = find_newest(catalog, began_at, at_ms);
+        backup = backup != NULL ? backup : find_newest(catalog, ended_at, at_ms);
+    }
+    warn_of_journal(point, catalog);
+    return use_backup(point, backup);
+}

@@ -1,0 +1,154 @@
+/* See policy_fetch.h. */
+#include "shardctl/backup/policy_fetch.h"
+
+#include "base/containers/array.h"
+#include "proto/methods.h"
+#include <pthread.h>
+#include <stdatomic.h>
+#include <time.h>
+
+#define POLL_EVERY_NS   (100 * NS_PER_MS)
+#define POLL_TIMEOUT_NS (2 * NS_PER_S)
+
+/* Appends the encoded policy to `out`. */
+static int query_roles(struct ctl *ctl, struct buf *out, char text[RPC_ERROR_TEXT_BYTES_MAX])
+{
+    const struct msg_query_roles_request message = {.header = {.cluster_id = ctl->cluster_id},
+                                                    .with_quotas = true};
+    struct msg_query_roles_response response = {0};
+    struct buf request = {0};
+    struct buf reply = {0};
+    msg_query_roles_request_encode(&message, &request);
+    int error = ctl_call(ctl, METHOD_CONTROLLER_QUERY_ROLES, &request, &reply, text,
+                         RPC_ERROR_TEXT_BYTES_MAX);
+    error = error != 0 ? error : msg_query_roles_response_decode(buf_view(&reply), &response);
+    if (error == 0) {
+        buf_append_bytes(out, response.roles);
+    }
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    return error;
+}
+
+int policy_fetch(struct ctl *ctl, struct saved_policy *policy)
+{
+    /* The version comes first: any user may ask for it, and it adds nothing to the audit log. */
+    struct msg_query_response response;
+    int code = ctl_query_more(ctl, (struct msg_query_request){.latest = true}, &response);
+    struct saved_policy fetched = {.recorded = true, .version = response.roles_version};
+    msg_query_response_deinit(&response);
+    if (code != CTL_DONE || (policy->recorded && policy->version >= fetched.version)) {
+        return code;
+    }
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    int error = query_roles(ctl, &fetched.data, text);
+    if (error == 0 || error == ERR_DENIED) {
+        uint64_t now_ms = clock_wall_ns(ctl->clock) / NS_PER_MS;
+        fetched.version = error == 0 ? roles_version_of(buf_view(&fetched.data)) : fetched.version;
+        /* A version is the time of the change, by the clock of the controllers' leader. */
+        fetched.time_ms = fetched.version < now_ms ? fetched.version : now_ms;
+        saved_policy_update(policy, &fetched);
+    } else if (error != ERR_UNSUPPORTED || fetched.version != 0) {
+        code = ctl_fail_error(ctl, error, true, text);
+    }
+    saved_policy_deinit(&fetched);
+    return code;
+}
+
+void policy_warn_if_denied(const struct saved_policy *policy)
+{
+    if (saved_policy_is_denied(policy)) {
+        (void)fprintf(stderr, "warning: users, roles and quotas are not saved; to include them, "
+                              "run the backup as a user with the role 'admin'\n");
+    }
+}
+
+/* ---- the tracker ---- */
+
+struct policy_changes {
+    ARRAY(struct saved_policy) list;
+};
+
+struct policy_tracker {
+    atomic_bool unreachable;
+    struct saved_policy written; /* used by policy_tracker_write alone */
+
+    pthread_mutex_t poll_mutex; /* guards the next two; taken before `mutex` */
+    struct ctl ctl;
+    struct saved_policy newest;
+
+    pthread_mutex_t mutex; /* guards the rest */
+    struct policy_changes unwritten;
+};
+
+static void poll_once(struct policy_tracker *tracker)
+{
+    pthread_mutex_lock(&tracker->poll_mutex);
+    struct saved_policy *newest = &tracker->newest;
+    bool was_recorded = newest->recorded;
+    uint64_t version = newest->version;
+    bool failed = policy_fetch(&tracker->ctl, newest) != CTL_DONE;
+    if (!atomic_exchange(&tracker->unreachable, failed) && failed) {
+        (void)fprintf(stderr, "note: cannot query the controllers; changes to users, roles and "
+                              "quotas are recorded when they answer again\n");
+    }
+    if (newest->recorded != was_recorded || newest->version != version) {
+        struct saved_policy copy = {0};
+        saved_policy_update(&copy, newest);
+        policy_warn_if_denied(newest);
+        pthread_mutex_lock(&tracker->mutex);
+        ARRAY_PUSH(&tracker->unwritten.list, copy);
+        pthread_mutex_unlock(&tracker->mutex);
+    }
+    pthread_mutex_unlock(&tracker->poll_mutex);
+}
+
+static void *poll_until_exit(void *context)
+{
+    for (;;) {
+        poll_once(context);
+        (void)nanosleep(&(struct timespec){.tv_nsec = (long)POLL_EVERY_NS}, NULL);
+    }
+    return NULL;
+}
+
+struct policy_tracker *policy_tracker_start(const struct ctl *ctl)
+{
+    struct policy_tracker *tracker = mem_calloc(1, sizeof(*tracker));
+    pthread_t thread;
+    tracker->ctl = *ctl;
+    tracker->ctl.quiet = true;
+    tracker->ctl.timeout_ns = POLL_TIMEOUT_NS;
+    (void)pthread_mutex_init(&tracker->poll_mutex, NULL);
+    (void)pthread_mutex_init(&tracker->mutex, NULL);
+    if (pthread_create(&thread, NULL, poll_until_exit, tracker) != 0) {
+        free(tracker);
+        return NULL;
+    }
+    return tracker;
+}
+
+void policy_tracker_sync(struct policy_tracker *tracker)
+{
+    if (!atomic_load(&tracker->unreachable)) {
+        poll_once(tracker);
+    }
+}
+
+void policy_tracker_write(struct policy_tracker *tracker, struct journal_writer *writer,
+                          uint64_t group, bool new_file)
+{
+    pthread_mutex_lock(&tracker->mutex);
+    struct policy_changes changes = tracker->unwritten;
+    tracker->unwritten = (struct policy_changes){0};
+    pthread_mutex_unlock(&tracker->mutex);
+    if (new_file && tracker->written.recorded) {
+        saved_policy_write(&tracker->written, writer, group);
+    }
+    for (size_t i = 0; i < changes.list.count; i++) {
+        saved_policy_deinit(&tracker->written);
+        tracker->written = changes.list.items[i];
+        saved_policy_write(&tracker->written, writer, group);
+    }
+    ARRAY_DEINIT(&changes.list);
+}

@@ -1,0 +1,324 @@
+/* See restore_policy.h. */
+#include "shardctl/backup/restore_policy.h"
+
+#include "shardctl/access/roles.h"
+#include "shardctl/backup/operator.h"
+#include "shardctl/backup/policy_fetch.h"
+#include "shardctl/view.h"
+#include <inttypes.h>
+#include <string.h>
+#include <time.h>
+
+#define STATUS_TIMEOUT_NS (2 * NS_PER_S)
+#define STATUS_EVERY_NS   (50 * NS_PER_MS)
+
+/* ---- comparing ---- */
+
+/* Shares the memory of `roles`. */
+static struct roles without_quotas(const struct roles *roles)
+{
+    struct roles view = *roles;
+    view.quotas = (struct quotas){0};
+    return view;
+}
+
+static void encode_content(const struct roles *roles, struct buf *out)
+{
+    struct roles view = *roles;
+    view.version = view.foundation = view.inherited_version = 0;
+    roles_encode(&view, out);
+}
+
+static bool same_content(const struct roles *a, const struct roles *b)
+{
+    struct buf left = {0};
+    struct buf right = {0};
+    encode_content(a, &left);
+    encode_content(b, &right);
+    bool same = bytes_equal(buf_view(&left), buf_view(&right));
+    buf_deinit(&left);
+    buf_deinit(&right);
+    return same;
+}
+
+/* Adds the target's users that have the role `node`, which its servers may depend on. */
+static bool keep_server_users(struct roles *wanted, const struct roles *present)
+{
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+    bool enabled = wanted->enabled;
+    int error = 0;
+    wanted->enabled = false; /* or roles_change requires an administrator */
+    for (uint32_t i = 0; i < present->user_count && (error == 0 || error == ERR_EXISTS); i++) {
+        if ((roles_rights(present, &present->users[i]) & RIGHT_NODE) == 0) {
+            continue;
+        }
+        struct roles_change change = {.kind = ROLES_USER_ADD, .role = ROLES_NODE};
+        memcpy(change.user, present->users[i].name, sizeof(change.user));
+        error = roles_change(wanted, &change, why, sizeof(why));
+        if (error == 0 || error == ERR_EXISTS) {
+            change.kind = ROLES_USER_GRANT;
+            error = roles_change(wanted, &change, why, sizeof(why));
+        }
+    }
+    wanted->enabled = enabled;
+    return error == 0 || error == ERR_EXISTS;
+}
+
+/* Whether replacing the target's policy discards nothing. */
+static bool is_replaceable(const struct roles *present, const struct roles *wanted)
+{
+    const struct roles interrupted = without_quotas(wanted);
+    struct roles servers;
+    roles_init(&servers);
+    bool empty = keep_server_users(&servers, present) && same_content(present, &servers);
+    roles_deinit(&servers);
+    return empty || same_content(present, &interrupted);
+}
+
+/* ---- deciding ---- */
+
+struct decision {
+    enum policy_action action;
+    const char *message; /* the reason for a refusal, or a note; NULL: none */
+};
+
+#define OR_SKIP "or add --users=skip to restore only the rows"
+
+/* In these functions, `present` is NULL if the target has authorization on and the operator is no
+ * administrator. */
+static struct decision decide_without_users(const struct policy_request *request,
+                                            const struct roles *present)
+{
+    bool open = present != NULL && !present->enabled;
+    if (request->mode == POLICY_REPLACE) {
+        return (struct decision){POLICY_REFUSE, "the backup has no users, roles or quotas for this "
+                                                "point; leave out --users=replace"};
+    }
+    if (!request->saved->recorded) {
+        return (struct decision){POLICY_NOT_SAVED,
+                                 "users, roles and quotas are not restored, because the backup is "
+                                 "from a version before 0.3; check 'shardctl auth status'"};
+    }
+    if (open && !request->same_cluster) {
+        return (struct decision){
+            POLICY_REFUSE,
+            "the rows were protected by authorization, which is off in this cluster, and the "
+            "backup has no users because it was not made by an administrator. Create the users "
+            "and run 'shardctl auth enable', " OR_SKIP};
+    }
+    return (struct decision){POLICY_NOT_SAVED, "users, roles and quotas are not restored, because "
+                                               "the backup was not made by an administrator"};
+}
+
+static struct decision decide(const struct ctl *ctl, const struct policy_request *request,
+                              const struct roles *present, struct roles *wanted)
+{
+    bool forced = request->mode == POLICY_REPLACE;
+    if (roles_decode(buf_view(&request->saved->data), wanted) != 0) {
+        return (struct decision){POLICY_REFUSE, "the backup's users and roles have an unknown "
+                                                "format. Use a newer shardctl, " OR_SKIP};
+    }
+    if (present == NULL) {
+        return (struct decision){forced ? POLICY_REFUSE : POLICY_KEEP,
+                                 "users, roles and quotas are not restored, because that needs "
+                                 "the role 'admin'"};
+    }
+    if (!keep_server_users(wanted, present)) {
+        return (struct decision){POLICY_REFUSE,
+                                 "the backup's users and this cluster's users with the role 'node' "
+                                 "exceed a limit together. Delete some of the latter, " OR_SKIP};
+    }
+    if (same_content(present, wanted)) {
+        return (struct decision){POLICY_EQUAL, NULL};
+    }
+    if (wanted->enabled && ctl->tls_certificate == NULL && (forced || !request->same_cluster)) {
+        return (struct decision){POLICY_REFUSE,
+                                 "the rows were protected by authorization, which needs TLS. Use "
+                                 "TLS for this cluster, " OR_SKIP ", readable by every client"};
+    }
+    if (!forced &&
+        (request->same_cluster || request->has_prefix || !is_replaceable(present, wanted))) {
+        if (wanted->enabled && !present->enabled && !request->same_cluster) {
+            return (struct decision){
+                POLICY_REFUSE,
+                "the rows were protected by authorization, which is off in this cluster. Add "
+                "--users=replace to replace all users, roles and quotas with the "
+                "backup's, " OR_SKIP};
+        }
+        return (struct decision){POLICY_KEEP,
+                                 "the cluster keeps its users, roles and quotas, which differ from "
+                                 "the backup's; --users=replace restores them"};
+    }
+    if (wanted->enabled && !operator_is_admin(ctl, wanted)) {
+        return (struct decision){POLICY_REFUSE,
+                                 "the backup's users would lock you out. Use a valid certificate "
+                                 "or token of one of its administrators, " OR_SKIP};
+    }
+    return (struct decision){POLICY_RESTORE,
+                             present->enabled && !wanted->enabled
+                                 ? "this switches authorization off, as it is in the backup"
+                                 : NULL};
+}
+
+static void print_admins(const struct roles *roles)
+{
+    for (uint32_t i = 0; i < roles->user_count; i++) {
+        if ((roles_rights(roles, &roles->users[i]) & RIGHT_ADMIN) != 0) {
+            (void)fprintf(stderr, "administrator in the backup: %s\n", roles->users[i].name);
+        }
+    }
+}
+
+static int report(struct ctl *ctl, const struct policy_plan *plan, const char *message,
+                  bool dry_run)
+{
+    if (plan->action == POLICY_REFUSE) {
+        print_admins(&plan->wanted);
+        if (!dry_run) {
+            return ctl_fail(ctl, CTL_NOT_DONE, "%s. Nothing was written", message);
+        }
+        (void)fprintf(stderr, "warning: the restore would be refused: %s\n", message);
+    } else if (message != NULL) {
+        (void)fprintf(stderr, "warning: %s\n", message);
+    }
+    return CTL_DONE;
+}
+
+int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
+                     const struct policy_request *request)
+{
+    *plan = (struct policy_plan){.action = POLICY_KEEP};
+    if (request->mode == POLICY_SKIP) {
+        return CTL_DONE;
+    }
+    struct saved_policy target = {0};
+    struct roles roles;
+    roles_init(&roles);
+    int code = policy_fetch(ctl, &target);
+    if (target.data.size > 0 && roles_decode(buf_view(&target.data), &roles) != 0) {
+        code = ctl_fail(ctl, CTL_NOT_DONE,
+                        "the cluster's users have an unknown format; use a newer shardctl");
+    }
+    if (code == CTL_DONE) {
+        const struct roles *present = saved_policy_is_denied(&target) ? NULL : &roles;
+        const struct decision decision = request->saved->data.size > 0
+                                             ? decide(ctl, request, present, &plan->wanted)
+                                             : decide_without_users(request, present);
+        plan->action = decision.action;
+        code = report(ctl, plan, decision.message, request->dry_run);
+    }
+    roles_deinit(&roles);
+    saved_policy_deinit(&target);
+    return code;
+}
+
+void policy_plan_deinit(struct policy_plan *plan)
+{
+    roles_deinit(&plan->wanted);
+}
+
+/* ---- applying ---- */
+
+static int replace(struct ctl *ctl, const struct roles *roles)
+{
+    struct buf state = {0};
+    roles_encode(roles, &state);
+    int code = ctl_change_roles(
+        ctl, &(struct roles_change){.kind = ROLES_RESTORE, .state = buf_view(&state)});
+    buf_deinit(&state);
+    return code;
+}
+
+/* Returns a group that owns shards and may still serve by an older policy, or 0. */
+static uint64_t find_lagging_group(const struct view *view, uint64_t version)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        bool lags = replica->error == 0 ? replica->status->roles_version < version
+                                        : view_leader(view, replica->group_id) == NULL;
+        for (uint32_t shard = 0; lags && shard < view->config->shard_count; shard++) {
+            if (replica->group_id != 0 && view->config->owners[shard] == replica->group_id) {
+                return replica->group_id;
+            }
+        }
+    }
+    return 0;
+}
+
+static int await_enforcement(struct ctl *ctl)
+{
+    struct saved_policy policy = {0};
+    uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    int code = policy_fetch(ctl, &policy);
+    while (code == CTL_DONE) {
+        struct view view;
+        code = view_take(ctl, STATUS_TIMEOUT_NS, VIEW_PLAIN, &view);
+        uint64_t group = code == CTL_DONE ? find_lagging_group(&view, policy.version) : 0;
+        view_deinit(&view);
+        if (group == 0) {
+            break;
+        }
+        if (clock_now_ns(ctl->clock) >= deadline_ns) {
+            code = ctl_fail(ctl, CTL_UNREACHABLE,
+                            "group %" PRIu64 " does not enforce the backup's users yet, so no rows "
+                            "were written. Check 'shardctl auth status' and run the command again",
+                            group);
+        }
+        (void)nanosleep(&(struct timespec){.tv_nsec = (long)STATUS_EVERY_NS}, NULL);
+    }
+    saved_policy_deinit(&policy);
+    return code;
+}
+
+int policy_restore_users(const struct policy_plan *plan, struct ctl *ctl)
+{
+    if (plan->action == POLICY_RESTORE) {
+        const struct roles users = without_quotas(&plan->wanted);
+        int code = replace(ctl, &users);
+        return code == CTL_DONE ? await_enforcement(ctl) : code;
+    }
+    /* An earlier run may have been interrupted while it waited. */
+    return plan->action == POLICY_EQUAL && plan->wanted.enabled ? await_enforcement(ctl) : CTL_DONE;
+}
+
+int policy_restore_quotas(const struct policy_plan *plan, struct ctl *ctl)
+{
+    if (plan->action != POLICY_RESTORE || plan->wanted.quotas.count == 0) {
+        return CTL_DONE;
+    }
+    /* Writing the rows may have taken hours. Keep what administrators have changed meanwhile. */
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    for (uint32_t i = 0; code == CTL_DONE && i < plan->wanted.quotas.count; i++) {
+        const struct quota *quota = &plan->wanted.quotas.all[i];
+        char why[RPC_ERROR_TEXT_BYTES_MAX];
+        bool applies = (quota->user[0] == '\0' || roles_find_user(&roles, quota->user) != NULL) &&
+                       quotas_find(&roles.quotas, quota->user, quota_prefix(quota)) == NULL;
+        if (applies && quotas_set(&roles.quotas, quota->user, quota_prefix(quota),
+                                  quota->operations, quota->bytes, why, sizeof(why)) != 0) {
+            code = ctl_fail(ctl, CTL_NOT_DONE, "cannot restore the quotas: %s", why);
+        }
+    }
+    code = code == CTL_DONE ? replace(ctl, &roles) : code;
+    roles_deinit(&roles);
+    return code;
+}
+
+const char *policy_action_name(enum policy_action action, bool dry_run)
+{
+    static const char *const names[] = {
+        [POLICY_NOT_SAVED] = "not_saved", [POLICY_KEEP] = "kept",      [POLICY_EQUAL] = "equal",
+        [POLICY_RESTORE] = "restored",    [POLICY_REFUSE] = "refused",
+    };
+    return dry_run && action == POLICY_RESTORE ? "would_restore" : names[action];
+}
+
+void policy_plan_print(const struct policy_plan *plan, const char *verb, FILE *out)
+{
+    if (plan->action == POLICY_RESTORE) {
+        (void)fprintf(out, "%s %u users, %u roles and %u quotas, with authorization %s\n", verb,
+                      plan->wanted.user_count, plan->wanted.role_count, plan->wanted.quotas.count,
+                      plan->wanted.enabled ? "on" : "off");
+    }
+}
