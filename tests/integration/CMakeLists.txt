@@ -51,6 +51,8 @@ skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh $
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
 skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
+skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_test.sh ${bin})
+skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
 skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)

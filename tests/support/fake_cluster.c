@@ -349,7 +349,7 @@ static void run(struct fake_cluster *cluster, const struct op *op, struct op_res
             result->error = ERR_NOT_FOUND;
         } else {
             result->version = row->version;
-            result->value = buf_view(&row->value);
+            result->value = op->kind == OP_TTL ? BYTES_EMPTY : buf_view(&row->value);
         }
         return;
     }

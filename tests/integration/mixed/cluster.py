@@ -176,6 +176,7 @@ class Cluster:
         make("ca")
         signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"]
         hosts = sorted({f"IP:{self.network.ip(host)}" for host in range(HOST_COUNT)})
+        make("scratch", *signed, "-addext", "subjectAltName=IP:127.0.0.1")
         make("server", *signed, "-addext", "subjectAltName=" + ",".join(hosts))
         for user in USERS:
             make(user, *signed, *(["-addext", "subjectAltName=IP:127.0.0.1"] if user == "worker" else []))
@@ -353,8 +354,8 @@ class Cluster:
 def scratch_cluster(source: Cluster, directory: Path) -> Iterator[Shardctl]:
     """An empty cluster of one controller and one replica, with another number of shards than `source`."""
     controller, replica = source.network.new_address(None), source.network.new_address(None)
-    environment = plain_environment("scratch", controller)
-    ctl = Shardctl(source.bin_dir, environment)
+    environment = source._environment_of("scratch") | plain_environment("scratch", controller)
+    ctl = Shardctl(source.bin_dir, source.ctl.environment | plain_environment("scratch", controller))
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     with contextlib.ExitStack() as stack:
