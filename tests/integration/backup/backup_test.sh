@@ -257,7 +257,7 @@ expect 1 "another value & row1. & Nothing & written" "$ctl" restore "$work/backu
 expect 4 "" "$ctl" get row2
 json 'o["different"] == 1 and o["absent"] == 1 and o["put"] == 0' "$ctl" restore "$work/backup" --dry-run
 expect 0 "all 1  & read back" "$ctl" restore "$work/backup" --prefix=largest
-json 'o["put"] == o["rows"] == o["equal"]' "$ctl" restore "$work/backup" --prefix=row --overwrite
+json 'o["put"] == 2 and o["rows"] == o["equal"]' "$ctl" restore "$work/backup" --prefix=row --overwrite
 
 # An earlier moment is there, too: it had the rows that were deleted since.
 first=$("$ctl" backup ls "$work/backup" --json | python3 -c 'import json, sys

@@ -84,7 +84,7 @@ for shards in 3 4; do
     has_the_rows "$shards shards"
 done
 expect 0 "" "$ctl" put a/1 another
-json "$all_put" "$ctl" restore "$work/backup" --overwrite
+json "o['put'] == 1 and o['equal'] == $rows" "$ctl" restore "$work/backup" --overwrite
 has_the_rows "overwritten"
 
 # ---- in the middle the leader dies, or a program deletes a row that was read back already

@@ -1,11 +1,13 @@
 """Backups that finish, crawl or are interrupted, and point-in-time recovery.
 
-Each one is restored into an empty cluster, and the writers' models check the restored rows.
+Each one is restored into an empty cluster, and the writers' models check the restored rows. That cluster must also
+have the users, and a rollback must undo later writes to it.
 """
 from __future__ import annotations
 
 import datetime
 import json
+import math
 import random
 import shutil
 import signal
@@ -17,6 +19,7 @@ from typing import Any
 from bank import Bank
 from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
 from readers import image_of_export
+from tenants import Quotas, is_denied
 from workload import Round, Workload, now
 
 import shardkv
@@ -29,13 +32,47 @@ def listed(ctl: Shardctl, place: Path, field: str) -> list[dict[str, Any]]:
     return entries
 
 
+def connect(ctl: Shardctl, user: str) -> shardkv.Client:
+    ca = Path(ctl.environment["SHARDKV_TLS_CA"])
+    return shardkv.connect(ctl.environment["SHARDKV_CONTROLLERS"], timeout=PATIENCE_S, open_timeout=PATIENCE_S,
+                           tls_ca_file=str(ca), tls_certificate_file=str(ca.with_name(f"{user}.pem")),
+                           tls_key_file=str(ca.with_name(f"{user}.key")))
+
+
+def check_users(round_: Round, ctl: Shardctl) -> None:
+    with connect(ctl, "tenant") as tenant:
+        expect(is_denied(lambda: tenant.get("secret/")) is True, "after a restore the tenant may read secret/")
+        expect(is_denied(lambda: tenant.get("tenant/")) is False, "after a restore the tenant may not read tenant/")
+    if Quotas.name in round_.workloads:
+        expect(Quotas.prefix in ctl.until_done("quota", "list").out, "the quotas were not restored")
+
+
+def lasting_rows(db: shardkv.Client) -> dict[bytes, tuple[bytes, int]]:
+    return {row.key: (row.value, row.version) for row in db.scan() if row.ttl == math.inf}
+
+
+def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str) -> None:
+    """A rollback to the printed point undoes later writes, and writes no other row."""
+    before = lasting_rows(db)
+    changed, deleted = [key for key in before if not key.startswith(Quotas.prefix.encode())][:2]
+    db.txn(shardkv.then_append(changed, "later"), shardkv.then_delete(deleted), shardkv.then_put("later", ""))
+    result = ctl("restore", place, f"--until={point}", "--rollback", "--yes")
+    expect(result.code == 0, f"the rollback to {point} of {place} failed: {result}")
+    after = lasting_rows(db)
+    written = {key for key in before | after if before.get(key) != after.get(key)}
+    expect(written == {changed, deleted}, f"after the rollback to {point} these rows differ: {sorted(written)[:5]}")
+    expect(all(key in after and after[key][0] == before[key][0] for key in written), f"the rollback did not restore {written}")
+
+
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
         restore_began = now()
-        result = ctl("restore", place, *flags)
+        result = ctl("restore", place, "--json", *flags)
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
         export = ctl.until_done("export", "--confirm=never").out
-        with shardkv.connect(ctl.environment["SHARDKV_CONTROLLERS"], timeout=PATIENCE_S, open_timeout=PATIENCE_S) as db:
+        check_users(round_, ctl)
+        with connect(ctl, "root") as db:
+            check_rollback(ctl, db, place, json.loads(result.out)["point"])
             for workload in list(round_.workloads.values()):
                 workload.check_restored(db, restore_began)
     round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
@@ -183,9 +220,21 @@ class PointInTime(Workload):
         for moment_ms in self.choose_moments(rng, *rng.choice(spans), offset_s):
             moment = moment_ms / 1000 - offset_s
             self.check_until(moment_ms, moment - self.CLOCK_S, moment + self.CLOCK_S)
+        self.check_latest()
         if rng.random() < 0.5:  # otherwise the next follower resumes this journal
             shutil.rmtree(self.place)
         return True
+
+    def check_latest(self) -> None:
+        """The default point is the end of the journal, however the follower exited."""
+        end_ms = listed(self.ctl, self.place, "journal")[-1]["to_unix_ms"]
+        with self.round.restore_lock, scratch_cluster(self.cluster, self.round.directory / "scratch") as ctl:
+            result = ctl("restore", self.place, "--json", "--dry-run", "--prefix=none/")
+        chains = {path.stem.split("-")[1] for path in self.place.glob("journal/*.log")}
+        if result.code == 1 and len(chains) > 1 and "no backup was completed after it" in result.err:
+            return  # the follower lost changes, and was stopped during its next backup
+        expect(result.code == 0 and json.loads(result.out)["point_unix_ms"] >= end_ms,
+               f"the journal in {self.place} ends at {end_ms}, but restore reports {result.out} {result}")
 
     def check_until(self, moment_ms: int, began: float, ended: float) -> None:
         until = datetime.datetime.fromtimestamp(moment_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
@@ -226,6 +275,7 @@ class PointInTime(Workload):
             return False
         moment_ms = self.choose_moments(rng, listed_ms, last["to_unix_ms"], offset_s)[0]
         self.check_until(moment_ms, first["to_unix_ms"] / 1000 - offset_s - self.CLOCK_S, now())
+        self.check_latest()
         return True
 
     def close(self) -> None:

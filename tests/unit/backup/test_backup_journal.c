@@ -6,10 +6,10 @@
 
 #include <cmocka.h>
 
-#include "base/rng.h"
-#include "backup/restore/past.h"
-#include "backup/write/shard_copy.h"
+#include "backup/restore/point.h"
 #include "backup/when.h"
+#include "backup/write/shard_copy.h"
+#include "base/rng.h"
 #include "proto/shard_hash.h"
 
 #include <inttypes.h>
@@ -481,6 +481,111 @@ static void test_backup_journal_cut_in_the_middle_is_told(void **state)
     free(model);
 }
 
+static struct {
+    const struct place_ops *real;
+    uint64_t calls, failing;
+} flaky;
+
+static bool fails_now(struct place *place)
+{
+    return ++flaky.calls == flaky.failing && !place_fail(place, "injected failure");
+}
+
+static struct place_source *flaky_open(struct place *place, const char *name)
+{
+    return fails_now(place) ? NULL : flaky.real->read_open(place, name);
+}
+
+static int64_t flaky_read(struct place_source *source, void *out, size_t size)
+{
+    return fails_now(source->place) ? -1 : flaky.real->read(source, out, size);
+}
+
+/* Each read fails once. The result is the newest point with all its rows, or an error. */
+static void test_backup_latest_point_with_a_failed_read_is_exact_or_refused(void **state)
+{
+    struct place *place = ((struct scene *)*state)->place;
+    struct model *model = mem_calloc(1, sizeof(*model));
+    struct rng rng;
+    struct catalog catalog;
+    struct place_ops ops = *place->ops;
+    uint64_t refused = 0;
+    rng_init(&rng, 7);
+    run_model(model, place, &rng);
+    for (int i = 0; i < 3; i++) { /* several files follow the newest backup */
+        open_file(model, place);
+        model->head.whole_ms = ++model->now.time_ms;
+        change(model, &rng);
+        put_item(model,
+                 &(struct journal_item){.kind = JOURNAL_WHOLE, .time_ms = model->now.time_ms});
+        assert_true(journal_writer_close(&model->writer));
+    }
+    assert_true(catalog_read(place, &catalog));
+    flaky.real = place->ops;
+    ops.read_open = flaky_open;
+    ops.read = flaky_read;
+    do {
+        struct restore_point point;
+        flaky.calls = 0;
+        flaky.failing++;
+        place->ops = &ops;
+        bool found = point_find_latest(&point, &catalog);
+        place->ops = flaky.real;
+        assert_true(found || flaky.calls >= flaky.failing);
+        if (found) {
+            assert_int_equal(point.time_ms, model->now.time_ms);
+            check_rows(&model->now, &point.past, &catalog);
+        }
+        refused += !found;
+        point_deinit(&point);
+    } while (flaky.calls >= flaky.failing);
+    assert_true(refused > 0);
+    catalog_deinit(&catalog);
+    free(model->head.places);
+    free(model);
+}
+
+/* Covers every padding, and a record that spans blocks. A record that was cut is dropped. */
+static void test_backup_policy_of_any_size_is_read_back(void **state)
+{
+    struct place *place = ((struct scene *)*state)->place;
+    const struct journal_head head = {.shard_count = 1, .places = &(struct watch_place){0}};
+    const size_t sizes[] = {0, 1, 2, 3, 4, 5, 6, 7, JOURNAL_BLOCK_BYTES};
+    char name[BACKUP_PATH_BYTES_MAX];
+    journal_file_name(1, 0, name);
+    for (size_t i = 0; i < sizeof(sizes) / sizeof(sizes[0]); i++) {
+        struct saved_policy policy = {.recorded = true, .version = 5, .time_ms = 9};
+        struct saved_policy copies[2] = {0};
+        struct journal_writer writer;
+        struct journal_reader reader;
+        struct journal_item item;
+        struct buf partial = {0};
+        while (policy.data.size < sizes[i]) {
+            buf_append(&policy.data, &(uint8_t){(uint8_t)(policy.data.size * 255)}, 1);
+        }
+        char *text = saved_policy_to_text(&policy);
+        assert_true(saved_policy_from_text(text, &copies[0]));
+        journal_writer_open(&writer, place, name, &head);
+        saved_policy_write(&policy, &writer, 1);
+        assert_true(journal_writer_close(&writer));
+        assert_true(journal_reader_open(&reader, place, name));
+        buf_printf(&partial, "the start of a record");
+        do {
+            assert_int_equal(journal_reader_next(&reader, &item), JOURNAL_ITEM);
+        } while (!saved_policy_read(&item, &partial, &copies[1]));
+        for (size_t j = 0; j < 2; j++) {
+            assert_int_equal(copies[j].version, 5);
+            assert_int_equal(copies[j].time_ms, 9);
+            assert_true(bytes_equal(buf_view(&copies[j].data), buf_view(&policy.data)));
+            saved_policy_deinit(&copies[j]);
+        }
+        journal_reader_close(&reader);
+        buf_deinit(&partial);
+        saved_policy_deinit(&policy);
+        free(text);
+    }
+}
+
 /* ---- moments --------------------------------------------------------------------------------- */
 
 static void test_backup_when_reads_what_people_write(void **state)
@@ -501,6 +606,18 @@ static void test_backup_when_reads_what_people_write(void **state)
         {"Sat Dec 19 14:05:00 UTC 2026", 0},
         {"Sat Dec 19 15:05:00 XST 2026", 0},
         {"Sat, 19 Dec 2026 14:05:00 +0000", 0},
+        {"2026-12-19 14:04:59.750 UTC", 250},
+        {"2026-12-19 14:05:00 UTC", 0},
+        {"2026-12-19 14:05 UTC", 0},
+        {"2026-12-19T14:04:59.750999Z", 250},
+        {"20261219T140500Z", 0},
+        {"20261219-140459-75012", 250},
+        {"1797689099750", 250},
+        {"1797689100", 0},
+        {"@1797689099.75", 250},
+        {"17976891000", -1},
+        {"20261219", -1},
+        {"20261219T1405Z", -1},
         {"10m", 600000},
         {"10m ago", 600000},
         {"1h30m", 5400000},
@@ -536,6 +653,10 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_backup_journal_gives_rows_of_any_moment, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(test_backup_journal_cut_in_the_middle_is_told, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_backup_latest_point_with_a_failed_read_is_exact_or_refused, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_backup_policy_of_any_size_is_read_back, set_up,
                                         tear_down),
         cmocka_unit_test(test_backup_when_reads_what_people_write),
     };
