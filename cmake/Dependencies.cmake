@@ -1,4 +1,8 @@
-# Third-party libraries, each from a Debian package (deploy/install-packages.sh installs them).
+# Third-party libraries, from Debian's packages (deploy/install-packages.sh installs them) or from CMAKE_PREFIX_PATH.
+include(${CMAKE_CURRENT_LIST_DIR}/Versions.cmake)
+if(NOT DEFINED CMAKE_INSTALL_RPATH_USE_LINK_PATH)
+    set(CMAKE_INSTALL_RPATH_USE_LINK_PATH ON)  # installed programs load the libraries that they were built with
+endif()
 find_package(Threads REQUIRED)
 find_package(nanopb CONFIG REQUIRED)    # libnanopb-dev, nanopb
 find_package(PkgConfig REQUIRED)
@@ -7,6 +11,9 @@ find_package(PkgConfig REQUIRED)
 find_path(GRPC_INCLUDE_DIR grpc/grpc.h REQUIRED)
 find_library(GRPC_LIBRARY grpc REQUIRED)
 find_library(GPR_LIBRARY gpr REQUIRED)
+skv_grpc_version(${GRPC_LIBRARY} GRPC_VERSION)
+skv_check_version(gRPC ${GRPC_VERSION} ${GRPC_LIBRARY})
+skv_abseil_namespace(${GRPC_INCLUDE_DIR} ABSEIL_NAMESPACE)
 if(NOT TARGET gRPC::grpc)  # a parent project may have it
     add_library(gRPC::grpc INTERFACE IMPORTED)
     target_include_directories(gRPC::grpc INTERFACE ${GRPC_INCLUDE_DIR})
@@ -19,9 +26,10 @@ find_program(PROTOC_GEN_NANOPB protoc-gen-nanopb REQUIRED)
 find_program(PYTHON3 python3 PATHS /usr/bin NO_DEFAULT_PATH REQUIRED)
 if(SHARDKV_PROGRAMS)
     find_package(RocksDB CONFIG REQUIRED)                         # librocksdb-dev
-    pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev
+    skv_check_version(RocksDB "${RocksDB_VERSION}" ${RocksDB_DIR})
     pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)   # libjansson-dev
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
+    skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")
     pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev
     pkg_check_modules(MICROHTTPD REQUIRED IMPORTED_TARGET libmicrohttpd)  # libmicrohttpd-dev
     pkg_check_modules(GNUTLS REQUIRED IMPORTED_TARGET gnutls)  # that one's TLS, and installed with it

@@ -8,10 +8,9 @@
 void server_abseil_disable_deadlock_detection(void)
 {
     enum { IGNORE = 0 }; /* absl::OnDeadlockCycle::kIgnore */
-    /* absl::SetMutexDeadlockDetectionMode. The mangled name contains the version of Abseil, so
-     * linking it directly would break the build with any other version. */
-    void *symbol = dlsym(RTLD_DEFAULT,
-                         "_ZN4absl7debian329SetMutexDeadlockDetectionModeENS0_15OnDeadlockCycleE");
+    /* absl::SetMutexDeadlockDetectionMode. It is looked up because gRPC may not export its Abseil. */
+    void *symbol = dlsym(RTLD_DEFAULT, "_ZN" ABSEIL_NAMESPACE
+                                       "29SetMutexDeadlockDetectionModeENS0_15OnDeadlockCycleE");
     void (*set_mode)(int mode);
     static_assert(sizeof(set_mode) == sizeof(symbol), "POSIX requires it for dlsym");
     memcpy(&set_mode, &symbol, sizeof(set_mode));

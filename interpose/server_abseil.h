@@ -4,7 +4,7 @@
 #define RAFT_NODE_SERVER_ABSEIL_H
 
 /* Call it before rpc_create. It affects the whole process, so the client library must not call it.
- * It does nothing unless the process has loaded Debian 12's build of Abseil. */
+ * It does nothing unless the process has loaded Abseil as a shared library. */
 void server_abseil_disable_deadlock_detection(void);
 
 #endif

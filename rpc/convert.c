@@ -215,30 +215,30 @@ grpc_byte_buffer *rpc__buffer_of_buf(struct buf *buf)
     return buffer;
 }
 
+/* gRPC's monotonic clock has its own origin, so deadlines are converted by the time that remains.
+ * Both functions read the target's clock last: a delay between the reads never shortens a call. */
 gpr_timespec rpc__deadline_to_core(uint64_t deadline_ns)
 {
     if (deadline_ns >= (uint64_t)INT64_MAX) {
         return gpr_inf_future(GPR_CLOCK_MONOTONIC);
     }
-    gpr_timespec time;
-    time.tv_sec = (int64_t)(deadline_ns / NS_PER_S);
-    time.tv_nsec = (int32_t)(deadline_ns % NS_PER_S);
-    time.clock_type = GPR_CLOCK_MONOTONIC;
-    return time;
+    int64_t left_ns = (int64_t)deadline_ns - (int64_t)clock_now_ns(clock_system());
+    return gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC), gpr_time_from_nanos(left_ns, GPR_TIMESPAN));
 }
 
 uint64_t rpc__deadline_of_core(gpr_timespec deadline)
 {
-    gpr_timespec time = gpr_convert_clock_type(deadline, GPR_CLOCK_MONOTONIC);
-    if (gpr_time_cmp(time, gpr_inf_future(GPR_CLOCK_MONOTONIC)) == 0 ||
-        time.tv_sec > INT64_MAX / (int64_t)NS_PER_S - 1) {
+    const int64_t seconds_max = INT64_MAX / (int64_t)NS_PER_S / 2; /* 146 years */
+    gpr_timespec left = gpr_convert_clock_type(deadline, GPR_TIMESPAN);
+    if (left.tv_sec > seconds_max) {
         return UINT64_MAX;
     }
-    if (time.tv_sec < 0) {
+    if (left.tv_sec < -seconds_max) {
         return 0;
     }
-    uint64_t seconds_ns = (uint64_t)time.tv_sec * (uint64_t)NS_PER_S;
-    return seconds_ns + (uint64_t)(uint32_t)time.tv_nsec;
+    int64_t deadline_ns =
+        (int64_t)clock_now_ns(clock_system()) + left.tv_sec * (int64_t)NS_PER_S + left.tv_nsec;
+    return deadline_ns < 0 ? 0 : (uint64_t)deadline_ns;
 }
 
 void rpc__text_of_slice(grpc_slice slice, char text[RPC_ERROR_TEXT_BYTES_MAX])

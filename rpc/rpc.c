@@ -7,10 +7,8 @@
  * Going down: servers and channels first (their users do that), then the last calls of the
  * channels, then the queues, the threads, the core. Nothing may be started on a queue that was shut
  * down, and nothing can be: whoever starts something holds a server or a channel. */
-#include "base/log.h"
 #include "base/threads/thread.h"
 #include "rpc/rpc_internal.h"
-#include <grpc/support/log.h>
 #include <string.h>
 
 void rpc__batch(grpc_call *call, const grpc_op *ops, size_t count, struct rpc__tag *tag,
@@ -157,31 +155,6 @@ void rpc_set_turn_end(struct rpc *rpc, rpc_turn_fn turn_end, void *context)
         atomic_store_explicit(&queue->turns, turn_end != NULL, memory_order_relaxed);
         pthread_mutex_unlock(&queue->turn_lock);
     }
-}
-
-static void core_log(gpr_log_func_args *arguments)
-{
-    enum log_level level = LOG_DEBUG;
-    if (arguments->severity == GPR_LOG_SEVERITY_ERROR) {
-        level = LOG_WARN;
-    }
-    if (!log_enabled(level)) {
-        return;
-    }
-    char message[512];
-    size_t size = strnlen(arguments->message, sizeof(message) - 1);
-    for (size_t i = 0; i < size; i++) {
-        char letter = arguments->message[i];
-        message[i] = letter == '"' ? '\'' : letter == '\n' ? ' ' : letter;
-    }
-    message[size] = '\0';
-    log_event(level, "grpc", "message=\"%s\"", message);
-}
-
-void rpc_take_core_log(void)
-{
-    gpr_set_log_function(core_log);
-    gpr_set_log_verbosity(GPR_LOG_SEVERITY_ERROR);
 }
 
 struct rpc_options rpc_options_default(void)

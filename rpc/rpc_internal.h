@@ -25,6 +25,10 @@
 #include <stddef.h>
 #include <stdlib.h>
 
+#if __has_include(<grpc/credentials.h>) /* newer gRPC declares credentials only here */
+#include <grpc/credentials.h>
+#endif
+
 enum {
     RPC_QUEUES_MAX = 16,
     RPC__TAGS_A_TURN = 64, /* so that a turn ends however much arrives */

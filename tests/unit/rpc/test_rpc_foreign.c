@@ -8,6 +8,9 @@
 #include <grpc/compression.h>
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
+#if __has_include(<grpc/credentials.h>)
+#include <grpc/credentials.h>
+#endif
 #include <netinet/in.h>
 #include <poll.h>
 #include <stdatomic.h>
