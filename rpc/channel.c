@@ -52,6 +52,7 @@ bool rpc__channel_call_not_sent(const struct rpc_channel *channel, grpc_call *ca
      * prove it (a deadline that passes while it still connects does not tell), so only these words
      * count. */
     if (strncmp(text, "failed to connect to all addresses", 34) != 0 &&
+        strncmp(text, "errors resolving ", 17) != 0 &&
         strncmp(text, "DNS resolution failed", 21) != 0) {
         return false;
     }
@@ -106,6 +107,7 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
         {GRPC_ARG_MAX_RECEIVE_MESSAGE_LENGTH, RPC_MESSAGE_BYTES_MAX},
         {GRPC_ARG_MAX_SEND_MESSAGE_LENGTH, RPC_MESSAGE_BYTES_MAX},
         {GRPC_ARG_MAX_METADATA_SIZE, RPC_METADATA_BYTES_MAX},
+        {RPC__ARG_METADATA_HARD_LIMIT, RPC_METADATA_BYTES_MAX},
         {GRPC_ARG_ENABLE_RETRIES, 0}, /* a retry below the sessions would blur what is unknown */
         {GRPC_ARG_ENABLE_CHANNELZ, 0},
         /* Messages travel as they are: unpacking would make a small one as large as it likes. */
@@ -122,6 +124,7 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
          rpc->tls != NULL ? CONNECT_TLS_TIMEOUT_MS : CONNECT_TIMEOUT_MS},
         {GRPC_ARG_KEEPALIVE_TIME_MS, (int)(rpc->keepalive_ns / NS_PER_MS)},
         {GRPC_ARG_KEEPALIVE_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
+        {RPC__ARG_PING_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
         {GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1},
         {GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0},
     };

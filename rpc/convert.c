@@ -12,6 +12,8 @@
 #include <string.h>
 
 static const char error_key[] = "skv-error";
+/* A stream can fail under the status OK, whose text newer versions of gRPC discard. */
+static const char text_key[] = "skv-error-text-bin";
 
 grpc_status_code rpc__status_of_error(int error)
 {
@@ -129,22 +131,37 @@ int rpc__error_of_status(grpc_status_code status, const grpc_metadata_array *tra
     return ERR_UNAVAILABLE; /* a number gRPC does not define: outcome unknown */
 }
 
+grpc_slice rpc__status_details(const grpc_metadata_array *trailing, grpc_slice details)
+{
+    for (size_t i = 0; i < trailing->count; i++) {
+        if (grpc_slice_str_cmp(trailing->metadata[i].key, text_key) == 0) {
+            return trailing->metadata[i].value;
+        }
+    }
+    int error = error_of_trailing(trailing); /* servers before 0.3.0 do not send `text_key` */
+    return error != 0 && GRPC_SLICE_IS_EMPTY(details)
+               ? grpc_slice_from_static_string(err_text(error))
+               : details;
+}
+
 void rpc__failure_init(struct rpc__failure *failure, int error, const char *text)
 {
     char code[16];
     int size = snprintf(code, sizeof(code), "%u", err_to_wire(error));
     ASSERT_CMP(size, <, sizeof(code));
     memset(failure, 0, sizeof(*failure));
-    failure->metadata.key = grpc_slice_from_static_string(error_key);
-    failure->metadata.value = grpc_slice_from_copied_buffer(code, (size_t)size);
+    failure->metadata[0].key = grpc_slice_from_static_string(error_key);
+    failure->metadata[0].value = grpc_slice_from_copied_buffer(code, (size_t)size);
     const char *details = text != NULL && text[0] != '\0' ? text : err_text(error);
     failure->details =
         grpc_slice_from_copied_buffer(details, strnlen(details, RPC_ERROR_TEXT_BYTES_MAX - 1));
+    failure->metadata[1].key = grpc_slice_from_static_string(text_key);
+    failure->metadata[1].value = failure->details;
 }
 
 void rpc__failure_deinit(struct rpc__failure *failure)
 {
-    grpc_slice_unref(failure->metadata.value);
+    grpc_slice_unref(failure->metadata[0].value);
     grpc_slice_unref(failure->details);
 }
 
@@ -153,8 +170,8 @@ void rpc__status_op(grpc_op *op, grpc_status_code status, struct rpc__failure *f
     op->op = GRPC_OP_SEND_STATUS_FROM_SERVER;
     op->data.send_status_from_server.status = status;
     if (failure != NULL) {
-        op->data.send_status_from_server.trailing_metadata_count = 1;
-        op->data.send_status_from_server.trailing_metadata = &failure->metadata;
+        op->data.send_status_from_server.trailing_metadata_count = status == GRPC_STATUS_OK ? 2 : 1;
+        op->data.send_status_from_server.trailing_metadata = failure->metadata;
         op->data.send_status_from_server.status_details = &failure->details;
     }
 }

@@ -29,6 +29,13 @@
 #include <grpc/credentials.h>
 #endif
 
+/* Channel arguments that gRPC 1.51 ignores. Without them, later versions take a minute to notice a
+ * dead peer, and reject calls at random above 8 KiB of metadata or 1,000 pending calls. */
+#define RPC__ARG_PING_TIMEOUT_MS "grpc.http2.ping_timeout_ms"
+#define RPC__ARG_METADATA_HARD_LIMIT "grpc.absolute_max_metadata_size"
+#define RPC__ARG_PENDING_SOFT_LIMIT "grpc.server.max_pending_requests"
+#define RPC__ARG_PENDING_HARD_LIMIT "grpc.server.max_pending_requests_hard_limit"
+
 enum {
     RPC_QUEUES_MAX = 16,
     RPC__TAGS_A_TURN = 64, /* so that a turn ends however much arrives */
@@ -182,7 +189,7 @@ static inline void rpc__list_remove(struct rpc__link *link)
 /* What a failed call carries besides its gRPC status: the exact error, as trailing metadata, and
  * the text. */
 struct rpc__failure {
-    grpc_metadata metadata;
+    grpc_metadata metadata[2]; /* the error, and a view of `details` */
     grpc_slice details;
 };
 
@@ -191,6 +198,8 @@ grpc_status_code rpc__status_of_error(int error);
  * asked for the end. */
 int rpc__error_of_status(grpc_status_code status, const grpc_metadata_array *trailing,
                          grpc_slice details, bool cancelled_here);
+/* The text of a stream's status: a view of `details`, or of a value in `trailing`. */
+grpc_slice rpc__status_details(const grpc_metadata_array *trailing, grpc_slice details);
 void rpc__failure_init(struct rpc__failure *failure, int error, const char *text);
 void rpc__failure_deinit(struct rpc__failure *failure);
 /* Fills one SEND_STATUS operation; `failure` (or NULL) must live until the batch's event. */

@@ -66,7 +66,10 @@ static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_
         {GRPC_ARG_MAX_RECEIVE_MESSAGE_LENGTH, RPC_MESSAGE_BYTES_MAX},
         {GRPC_ARG_MAX_SEND_MESSAGE_LENGTH, RPC_MESSAGE_BYTES_MAX},
         {GRPC_ARG_MAX_METADATA_SIZE, RPC_METADATA_BYTES_MAX},
+        {RPC__ARG_METADATA_HARD_LIMIT, RPC_METADATA_BYTES_MAX},
         {GRPC_ARG_MAX_CONCURRENT_STREAMS, (int)options->connection_calls_max},
+        {RPC__ARG_PENDING_SOFT_LIMIT, (int)(options->calls_max + options->streams_max)},
+        {RPC__ARG_PENDING_HARD_LIMIT, (int)(options->calls_max + options->streams_max)},
         {GRPC_ARG_ENABLE_CHANNELZ, 0},
         {GRPC_ARG_ENABLE_PER_MESSAGE_COMPRESSION, 0}, /* as for channels */
         {GRPC_ARG_ENABLE_PER_MESSAGE_DECOMPRESSION, 0},
@@ -77,6 +80,7 @@ static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_
          rpc->tls != NULL ? RPC_HANDSHAKE_TLS_TIMEOUT_MS : HANDSHAKE_TIMEOUT_MS},
         {GRPC_ARG_KEEPALIVE_TIME_MS, keepalive_ms},
         {GRPC_ARG_KEEPALIVE_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
+        {RPC__ARG_PING_TIMEOUT_MS, rpc__keepalive_timeout_ms(rpc)},
         {GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1},
         {GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS, keepalive_ms / 2},
         {GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0},

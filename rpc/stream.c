@@ -109,7 +109,7 @@ static int closed_error(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTE
 {
     text[0] = '\0';
     if (stream->channel != NULL) {
-        rpc__text_of_slice(stream->details, text);
+        rpc__text_of_slice(rpc__status_details(&stream->trailing, stream->details), text);
         return rpc__error_of_status(stream->status, &stream->trailing, stream->details,
                                     stream->cancelled_here);
     }
