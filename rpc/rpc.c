@@ -8,6 +8,7 @@
  * channels, then the queues, the threads, the core. Nothing may be started on a queue that was shut
  * down, and nothing can be: whoever starts something holds a server or a channel. */
 #include "base/threads/thread.h"
+#include "rpc/grpc_lifetime.h"
 #include "rpc/rpc_internal.h"
 #include <string.h>
 
@@ -171,12 +172,12 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
         (options->token != NULL && options->tls == NULL)) {
         return ERR_INVALID;
     }
-    grpc_init();
+    rpc__grpc_acquire();
     struct rpc *rpc = mem_calloc(1, sizeof(*rpc));
     int error = options->tls == NULL ? 0 : rpc__tls_create(options, &rpc->tls);
     if (error != 0) {
         free(rpc);
-        grpc_shutdown();
+        rpc__grpc_release();
         return error;
     }
     rpc->keepalive_ns = options->keepalive_ns;
@@ -236,5 +237,5 @@ void rpc_destroy(struct rpc *rpc)
     pthread_cond_destroy(&rpc->idle);
     pthread_mutex_destroy(&rpc->lock);
     free(rpc);
-    grpc_shutdown();
+    rpc__grpc_release();
 }

@@ -1,0 +1,110 @@
+/* Behavior that differs between versions of gRPC: its clock, its log, and its state after fork. */
+#include "base/log.h"
+#include "rpc/rpc_internal.h"
+#include "support/rpc/world.h"
+
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+static void test_deadline_to_grpc_keeps_the_remaining_time(void **state)
+{
+    (void)state;
+    const gpr_timespec second = gpr_time_from_seconds(1, GPR_TIMESPAN);
+    gpr_timespec earliest = gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC), second);
+    gpr_timespec deadline = rpc__deadline_to_core(now_ns() + NS_PER_S);
+    gpr_timespec latest = gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC), second);
+    assert_true(gpr_time_cmp(earliest, deadline) <= 0);
+    assert_true(gpr_time_cmp(deadline, latest) <= 0);
+}
+
+static void test_deadline_from_grpc_keeps_the_remaining_time(void **state)
+{
+    (void)state;
+    uint64_t earliest_ns = now_ns() + NS_PER_S;
+    uint64_t deadline_ns = rpc__deadline_of_core(
+        gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC), gpr_time_from_seconds(1, GPR_TIMESPAN)));
+    assert_in_range(deadline_ns, earliest_ns, now_ns() + NS_PER_S);
+}
+
+static void test_deadline_extremes_do_not_overflow(void **state)
+{
+    (void)state;
+    assert_int_equal(rpc__deadline_of_core(rpc__deadline_to_core(UINT64_MAX)), UINT64_MAX);
+    assert_int_equal(rpc__deadline_of_core(rpc__deadline_to_core(INT64_MAX - 1)), UINT64_MAX);
+    assert_int_equal(rpc__deadline_of_core(gpr_inf_future(GPR_CLOCK_REALTIME)), UINT64_MAX);
+    assert_int_equal(rpc__deadline_of_core(gpr_inf_past(GPR_CLOCK_MONOTONIC)), 0);
+    assert_int_equal(rpc__deadline_of_core(gpr_time_0(GPR_CLOCK_REALTIME)), 0);
+    gpr_timespec expired = rpc__deadline_to_core(0);
+    assert_true(gpr_time_cmp(expired, gpr_now(GPR_CLOCK_MONOTONIC)) < 0);
+}
+
+static void call_own_server(void)
+{
+    struct world world;
+    world_init(&world, 1, NULL);
+    world_server(&world);
+    assert_int_equal(rpc_server_add_unary(world.server, "/t.T/Echo", handle_echo, NULL), 0);
+    world_start(&world);
+    call_pattern(world.channel, 100);
+    world_deinit(&world);
+}
+
+/* Parent and child take turns: with gRPC 1.51, they still share an epoll instance. */
+static void test_fork_after_the_last_destroy_leaves_grpc_usable(void **state)
+{
+    (void)state;
+    for (int round = 0; round < 10; round++) {
+        call_own_server();
+        pid_t child = fork();
+        assert_true(child >= 0);
+        if (child == 0) {
+            (void)setenv("CMOCKA_TEST_ABORT", "1", 1);
+            (void)alarm(WORLD_WAIT_S);
+            call_own_server();
+            _exit(0);
+        }
+        int status = 0;
+        assert_int_equal(waitpid(child, &status, 0), child);
+        assert_int_equal(status, 0);
+    }
+}
+
+static void count_key_errors(void *context, const char *line)
+{
+    if (strstr(line, "grpc") != NULL && strstr(line, "Invalid cert chain") != NULL) {
+        gate_pass(context);
+    }
+}
+
+static void test_grpc_error_reaches_the_log(void **state)
+{
+    (void)state;
+    static struct gate lines;
+    gate_init(&lines);
+    log_set_level(LOG_WARN);
+    log_set_sink(count_key_errors, &lines);
+    rpc_take_core_log();
+    grpc_init();
+    grpc_ssl_pem_key_cert_pair pair = {"not a key", "not a certificate"};
+    grpc_server_credentials *credentials = grpc_ssl_server_credentials_create_ex(
+        NULL, &pair, 1, GRPC_SSL_DONT_REQUEST_CLIENT_CERTIFICATE, NULL);
+    grpc_server *server = grpc_server_create(NULL, NULL);
+    assert_int_equal(grpc_server_add_http2_port(server, "127.0.0.1:0", credentials), 0);
+    gate_wait(&lines, 1);
+    grpc_server_destroy(server);
+    grpc_server_credentials_release(credentials);
+    grpc_shutdown();
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_deadline_to_grpc_keeps_the_remaining_time),
+        cmocka_unit_test(test_deadline_from_grpc_keeps_the_remaining_time),
+        cmocka_unit_test(test_deadline_extremes_do_not_overflow),
+        cmocka_unit_test(test_fork_after_the_last_destroy_leaves_grpc_usable),
+        cmocka_unit_test(test_grpc_error_reaches_the_log),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
