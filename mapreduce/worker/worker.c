@@ -5,6 +5,7 @@
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
+#include "rpc/rpc.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -204,5 +205,6 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_set_level(level);
+    rpc_take_core_log();
     return start(&settings);
 }
