@@ -1,8 +1,5 @@
 # Third-party libraries, from Debian's packages (deploy/install-packages.sh installs them) or from CMAKE_PREFIX_PATH.
 include(${CMAKE_CURRENT_LIST_DIR}/Versions.cmake)
-if(NOT DEFINED CMAKE_INSTALL_RPATH_USE_LINK_PATH)
-    set(CMAKE_INSTALL_RPATH_USE_LINK_PATH ON)  # installed programs load the libraries that they were built with
-endif()
 find_package(Threads REQUIRED)
 find_package(nanopb CONFIG REQUIRED)    # libnanopb-dev, nanopb
 find_package(PkgConfig REQUIRED)
@@ -37,3 +34,14 @@ endif()
 if(BUILD_TESTING)
     pkg_check_modules(CMOCKA REQUIRED IMPORTED_TARGET cmocka)  # libcmocka-dev
 endif()
+
+# Installed programs load the libraries that they were built with.
+get_filename_component(GRPC_LIBRARY_DIR ${GRPC_LIBRARY} DIRECTORY)
+set(library_dirs ${GRPC_LIBRARY_DIR})
+if(SHARDKV_PROGRAMS)
+    get_filename_component(rocksdb_dir ${RocksDB_DIR}/../.. ABSOLUTE)
+    list(APPEND library_dirs ${rocksdb_dir} ${CURL_LIBDIR} ${CRYPTO_LIBDIR})
+endif()
+list(REMOVE_DUPLICATES library_dirs)
+list(REMOVE_ITEM library_dirs ${CMAKE_C_IMPLICIT_LINK_DIRECTORIES})
+list(APPEND CMAKE_INSTALL_RPATH ${library_dirs})

@@ -13,6 +13,12 @@ foreach(room client rpc proto base)
 endforeach()
 set(library_needs nanopb::protobuf-nanopb-static gRPC::grpc
     PkgConfig::XXHASH Threads::Threads)
+# The archive must be linked with the gRPC that it was compiled for, also if that is not the system's.
+set(ARCHIVE_GRPC -lgrpc -lgpr)
+if(NOT GRPC_LIBRARY_DIR IN_LIST CMAKE_C_IMPLICIT_LINK_DIRECTORIES)
+    list(PREPEND ARCHIVE_GRPC -L${GRPC_LIBRARY_DIR} -Wl,-rpath,${GRPC_LIBRARY_DIR})
+endif()
+list(JOIN ARCHIVE_GRPC " " PC_ARCHIVE_GRPC)
 set(version_script ${CMAKE_CURRENT_SOURCE_DIR}/install/shardkv.map)
 set(library_include ${PROJECT_BINARY_DIR}/include)  # the public headers and no other
 file(MAKE_DIRECTORY ${library_include})
@@ -51,7 +57,7 @@ add_custom_command(
 add_custom_target(libshardkv-static ALL DEPENDS ${archive})
 add_library(shardkv::static STATIC IMPORTED GLOBAL)
 set_target_properties(shardkv::static PROPERTIES IMPORTED_LOCATION ${archive}
-    INTERFACE_INCLUDE_DIRECTORIES ${library_include} INTERFACE_LINK_LIBRARIES "grpc;gpr;xxhash;pthread")
+    INTERFACE_INCLUDE_DIRECTORIES ${library_include} INTERFACE_LINK_LIBRARIES "${ARCHIVE_GRPC};xxhash;pthread")
 add_dependencies(shardkv::static libshardkv-static)
 install(FILES ${archive} DESTINATION ${CMAKE_INSTALL_LIBDIR} COMPONENT library)
 
