@@ -12,6 +12,8 @@ enum {
     ANSWER_SECONDS = 5,
     CALLS_DURING_BYTES = 64 * 1024 * 1024,
     ANY = -2, /* answered with any status, a reset or a close; but answered */
+    /* Too long and truncated. The version of gRPC decides which of the two is reported. */
+    BAD_LENGTH = -3,
 };
 
 static const char *const methods[] = {
@@ -33,8 +35,9 @@ struct wrong_call {
     int status;          /* that must come, or ANY */
 };
 
-#define GRPC_INVALID_ARGUMENT 3
-#define GRPC_UNIMPLEMENTED    12
+#define GRPC_INVALID_ARGUMENT   3
+#define GRPC_RESOURCE_EXHAUSTED 8
+#define GRPC_UNIMPLEMENTED      12
 static char long_value[9000];
 
 static const struct wrong_call wrong_calls[] = {
@@ -64,12 +67,12 @@ static const struct wrong_call wrong_calls[] = {
      {.path = METHOD_KV_PUT},
      .claimed = 20 * 1024 * 1024 + 1,
      .body_bytes = 10,
-     .status = GRPC_INVALID_ARGUMENT},
+     .status = BAD_LENGTH},
     {"the longest length there is",
      {.path = METHOD_KV_PUT},
      .claimed = UINT32_MAX,
      .body_bytes = 10,
-     .status = GRPC_INVALID_ARGUMENT},
+     .status = BAD_LENGTH},
     {"a length over the limit on a stream",
      {.path = METHOD_KV_BATCH},
      .claimed = UINT32_MAX,
@@ -127,6 +130,10 @@ static void check_answer(const char *what, int status, const struct http_answer 
                     answer->reset_error >= 0 || answer->goaway_error >= 0 || answer->closed;
     if (!answered) {
         FAIL("%s: no answer in %d s", what, ANSWER_SECONDS);
+    }
+    if (status == BAD_LENGTH) {
+        status = answer->grpc_status == GRPC_RESOURCE_EXHAUSTED ? GRPC_RESOURCE_EXHAUSTED
+                                                                : GRPC_INVALID_ARGUMENT;
     }
     if (status != ANY && answer->grpc_status != status) {
         FAIL("%s: status %d (reset %d, goaway %d) instead of %d", what, answer->grpc_status,
