@@ -12,6 +12,15 @@ add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
 add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared application-wc)
 
+# These tests also get the label `dependencies`: they run against current gRPC, RocksDB and libcurl as well.
+set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|store|write_buffer|backup_s3|install)"
+    "^(rpc_torture|store.Stress|mixed.Quick|mixed.Short|cluster.RocksDbVersions)$" "Bucket"
+    "^abuse.(WrongCalls|Resets|MoreConnectionsThanFiles)$")
+list(JOIN dependency_pattern "|" dependency_pattern)
+add_custom_target(dependency_tests)
+add_dependencies(dependency_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared
+    libshardkv-static application-wc lincheck)
+
 # A change in base/ relinks 200 test programs, which gold does three times as fast as the default linker.
 include(CheckLinkerFlag)
 check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
@@ -35,6 +44,15 @@ function(skv_test name tier)
     if(T_THREADED)
         list(APPEND labels threaded)
         add_dependencies(threaded_tests ${program})
+    endif()
+    if(name MATCHES "${dependency_pattern}")
+        list(APPEND labels dependencies)
+        if(TARGET ${program})
+            add_dependencies(dependency_tests ${program})
+        endif()
+    endif()
+    if(name MATCHES "^mixed[.]")
+        list(APPEND labels mixed)
     endif()
     if(NOT T_TIMEOUT)
         set(T_TIMEOUT 300)

@@ -4,6 +4,7 @@
 #   tests/run.sh                  the default tier: deterministic, one build, a few minutes
 #   tests/run.sh --integration    also long searches, the thread sanitizer, real processes, faults and compatibility
 #   tests/run.sh --full           everything: also the address sanitizer, long runs, mutants, packages and containers
+#   tests/run.sh --dependencies   one stage of --full: conda-forge's gRPC, RocksDB and libcurl, or those in SHARDKV_DEPS_PREFIX
 #
 #   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
 #   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'
@@ -19,10 +20,10 @@ ctest_options=()
 for argument; do
     case $argument in
     -h | --help)
-        sed -n '2,9s/^# \{0,1\}//p' "$0"
+        sed -n '2,10s/^# \{0,1\}//p' "$0"
         exit 0
         ;;
-    --integration | --full) tier=${argument#--} ;;
+    --integration | --full | --dependencies) tier=${argument#--} ;;
     --strict-skips) report_options=(--expected tests/expected_skips.txt) ;;
     *) ctest_options+=("$argument") ;;
     esac
@@ -40,13 +41,46 @@ run_tests() {
         -j "$2" "${@:3}" "${ctest_options[@]}" || status=1
 }
 
+test_dependencies() {
+    if ! fetch_dependencies; then
+        echo "error: '$SHARDKV_DEPS_PREFIX' has no gRPC, RocksDB or libcurl to test;" \
+            "install micromamba, or set SHARDKV_DEPS_PREFIX to a prefix that has them" >&2
+        status=1
+        return
+    fi
+    build release shardkv-bin # for cluster.RocksDbVersions
+    if ! build current dependency_tests; then
+        status=1
+        return
+    fi
+    grep '^-- Using' build/current.configure.log
+    run_tests current $((cores + 1)) -L dependencies -L 'default|long|threaded' -LE mixed
+    run_tests current "$cores" -L dependencies -LE 'default|long|threaded|mixed'
+    # Python may load the system's OpenSSL before libshardkv, whose gRPC needs the newer one.
+    LD_PRELOAD=$(compgen -G "$SHARDKV_DEPS_PREFIX/lib/libssl.so" || true) run_tests current 1 -L dependencies -L mixed
+}
+
+summarize() {
+    echo "== summary ($SECONDS s)"
+    python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || status=1
+    exit $status
+}
+
 case $tier in
+dependencies) deploy/install-packages.sh build test ;;
 default) deploy/install-packages.sh build unit ;;
 integration) deploy/install-packages.sh build test lint ;;
 full) deploy/install-packages.sh build test lint package ;;
 esac
 
 cores=$(nproc)
+if [ $tier = dependencies ]; then
+    fetch_minio
+    test_dependencies
+    [ ${#results[@]} -gt 0 ] || exit 1
+    summarize
+fi
+
 build release default_tests
 # Some tests wait for the disk or for timers, so more tests than cores run at once.
 run_tests release $((cores + 1)) -L default
@@ -67,8 +101,6 @@ elif [ $tier = full ]; then
     build asan all
     run_tests asan $((cores + 1)) -L 'default|long|threaded'
     run_tests asan $((cores * 2)) -L 'integration|full' -LE threaded
+    test_dependencies
 fi
-
-echo "== summary ($SECONDS s)"
-python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || status=1
-exit $status
+summarize

@@ -429,6 +429,7 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_block_based_options_set_partition_filters(table, 1);
     rocksdb_block_based_options_set_metadata_block_size(table, METADATA_BLOCK_BYTES);
     rocksdb_block_based_options_set_pin_top_level_index_and_filter(table, 1);
+    /* Replicas exchange SST files, and RocksDB 7.8 cannot read any later format. */
     rocksdb_block_based_options_set_format_version(table, 5);
 
     rocksdb_options_t *options = rocksdb_options_create();

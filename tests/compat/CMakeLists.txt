@@ -18,6 +18,10 @@ skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh 
 skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 
+if(SHARDKV_OTHER_BIN_DIR)  # programs of this version that were built with other libraries
+    skv_test(cluster.RocksDbVersions full TIMEOUT 600 COMMAND ${here}/rocksdb_versions_test.sh ${bin} ${SHARDKV_OTHER_BIN_DIR})
+endif()
+
 # released_library_test.sh compiles these applications itself. The target gives the linters their compile commands.
 add_library(released-applications OBJECT EXCLUDE_FROM_ALL released/0.1.0/client.c released/0.2.0/client.c)
 

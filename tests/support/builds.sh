@@ -1,13 +1,18 @@
 # shellcheck shell=bash
 # The builds and tools of tests/run.sh and .ci/run. Source it in the project's root.
 
-# configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants) or tsan (clang).
+# configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants), tsan (clang)
+# or current (as release, with the libraries in SHARDKV_DEPS_PREFIX).
 configure() {
     local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release")
     case $1 in
     release) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
     asan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON) ;;
     tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=thread) ;;
+    current) # --fresh, because the cache would keep the libraries of an earlier prefix
+        options=(--fresh -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc -DCMAKE_PREFIX_PATH="$SHARDKV_DEPS_PREFIX"
+            -DSHARDKV_OTHER_BIN_DIR="$PWD/build/release/bin")
+        ;;
     esac
     if command -v ccache >/dev/null; then
         options+=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
@@ -22,7 +27,7 @@ configure() {
 # build NAME TARGET
 build() {
     echo "== build $1: $2 ($SECONDS s)"
-    configure "$1"
+    configure "$1" || return
     ninja --quiet -C "build/$1" "$2"
 }
 
@@ -47,4 +52,18 @@ fetch_minio() {
     else
         echo "MinIO could not be installed; cluster.BackupBucketMinio will be skipped"
     fi
+}
+
+# Sets SHARDKV_DEPS_PREFIX to a prefix with conda-forge's gRPC, RocksDB and libcurl, unless it already names a prefix.
+fetch_dependencies() {
+    if [ -z "${SHARDKV_DEPS_PREFIX:-}" ]; then
+        SHARDKV_DEPS_PREFIX=$PWD/build/deps
+        if [ ! -e "$SHARDKV_DEPS_PREFIX/.complete" ]; then
+            timeout 900 micromamba create --yes --quiet --prefix "$SHARDKV_DEPS_PREFIX" --override-channels \
+                --channel conda-forge libgrpc rocksdb libcurl >/dev/null || return
+            touch "$SHARDKV_DEPS_PREFIX/.complete"
+        fi
+    fi
+    SHARDKV_DEPS_PREFIX=$(realpath "$SHARDKV_DEPS_PREFIX") &&
+        [[ -d $SHARDKV_DEPS_PREFIX/include/grpc || -d $SHARDKV_DEPS_PREFIX/include/rocksdb || -d $SHARDKV_DEPS_PREFIX/include/curl ]]
 }
