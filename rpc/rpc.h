@@ -228,7 +228,8 @@ void rpc_call_explain(struct rpc_call *call, const char *pairs);
 void rpc_call_fail(struct rpc_call *call, int error, const char *text);
 /* Nanoseconds (monotonic) by which the caller wants the answer; UINT64_MAX if never said. */
 uint64_t rpc_call_deadline_ns(const struct rpc_call *call);
-/* "ipv4:127.0.0.1:4242", for logs. Good until the call is answered. */
+/* "ipv4:127.0.0.1:4242", for logs. Good until the call is answered. With newer gRPC, it is empty
+ * if the call was cancelled before it reached its handler. */
 const char *rpc_call_peer(const struct rpc_call *call);
 
 /* --- client --- */

@@ -277,6 +277,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         return;
     }
     call->begun_ns = clock_now_ns(clock_system());
+    (void)rpc_call_peer(call); /* newer gRPC forgets it when the call is cancelled or expires */
     if (!atomic_load(&server->stopping)) {
         rpc__slot_renew(server, call->method, call->queue);
     }
@@ -332,7 +333,7 @@ uint64_t rpc_call_deadline_ns(const struct rpc_call *call)
 
 const char *rpc_call_peer(const struct rpc_call *call)
 {
-    /* Asked for seldom, so made when asked for; the field is a cache, not state. */
+    /* The field is a cache, not state. */
     struct rpc_call *cache = (struct rpc_call *)(uintptr_t)call;
     char *peer = atomic_load_explicit(&cache->peer, memory_order_acquire);
     if (peer != NULL) {

@@ -64,7 +64,9 @@ static void request_run(struct rpc__tag *tag, bool ok)
         snprintf(text, sizeof(text), "the server's answer is missing or compressed");
     }
     if (result.error != 0) {
-        result.not_sent = rpc__channel_call_not_sent(request->channel, request->call, text);
+        /* Trailing metadata proves an answer even if gRPC has forgotten the call's peer. */
+        result.not_sent = request->trailing.count == 0 &&
+                          rpc__channel_call_not_sent(request->channel, request->call, text);
         metric_add(&rpc_client_call_error_count, 1);
     } else {
         result.owner = rpc__blob_of_buffer(request->reply);

@@ -9,6 +9,8 @@ set(test_rpc_room_integration
 set(test_rpc_foreign_integration
     test_slow_call_has_a_line_with_its_trace
     test_stream_over_a_silent_network_ends_on_both_sides)
+set(test_rpc_grpc_integration
+    test_call_that_has_expired_keeps_its_peer)
 set(test_rpc_unary_integration
     test_deadline_passed_is_timeout_and_the_late_answer_harmless)
 set(test_client_library_integration

@@ -1,4 +1,4 @@
-/* Behavior that differs between versions of gRPC: its clock, its log, and its state after fork. */
+/* Behavior that differs between versions of gRPC: clocks, peer names, fork and logging. */
 #include "base/log.h"
 #include "rpc/rpc_internal.h"
 #include "support/rpc/world.h"
@@ -37,6 +37,45 @@ static void test_deadline_extremes_do_not_overflow(void **state)
     assert_int_equal(rpc__deadline_of_core(gpr_time_0(GPR_CLOCK_REALTIME)), 0);
     gpr_timespec expired = rpc__deadline_to_core(0);
     assert_true(gpr_time_cmp(expired, gpr_now(GPR_CLOCK_MONOTONIC)) < 0);
+}
+
+struct held_call {
+    struct gate arrived;
+    struct rpc_call *call;
+};
+
+static void hold_call(void *context, struct rpc_call *call, struct bytes request,
+                      struct blob *owner)
+{
+    (void)request;
+    (void)owner;
+    struct held_call *held = context;
+    held->call = call;
+    gate_pass(&held->arrived);
+}
+
+static void test_call_that_has_expired_keeps_its_peer(void **state)
+{
+    (void)state;
+    struct world world;
+    struct held_call held = {0};
+    struct outcome outcome;
+    gate_init(&held.arrived);
+    outcome_init(&outcome);
+    world_init(&world, 1, NULL);
+    world_server(&world);
+    assert_int_equal(rpc_server_add_unary(world.server, "/t.T/Hold", hold_call, &held), 0);
+    world_start(&world);
+    call_start(world.channel, "/t.T/Hold", now_ns() + 3 * NS_PER_S, &outcome);
+    gate_wait(&held.arrived, 1);
+    gate_wait(&outcome.done, 1);
+    assert_int_equal(outcome.error, ERR_TIMEOUT);
+    (void)usleep(300 * 1000); /* nothing reports the expiry on the server's side */
+    assert_non_null(strstr(rpc_call_peer(held.call), "ipv4:127.0.0.1:"));
+    rpc_call_fail(held.call, ERR_TIMEOUT, NULL);
+    world_deinit(&world);
+    outcome_deinit(&outcome);
+    gate_deinit(&held.arrived);
 }
 
 static void call_own_server(void)
@@ -103,6 +142,7 @@ int main(void)
         cmocka_unit_test(test_deadline_to_grpc_keeps_the_remaining_time),
         cmocka_unit_test(test_deadline_from_grpc_keeps_the_remaining_time),
         cmocka_unit_test(test_deadline_extremes_do_not_overflow),
+        cmocka_unit_test(test_call_that_has_expired_keeps_its_peer),
         cmocka_unit_test(test_fork_after_the_last_destroy_leaves_grpc_usable),
         cmocka_unit_test(test_grpc_error_reaches_the_log),
     };

@@ -97,7 +97,7 @@ static bool worker_answer(struct rng *rng)
     if (call == NULL) {
         return false;
     }
-    CHECK(strncmp(rpc_call_peer(call), "ipv4:", 5) == 0);
+    CHECK(strncmp(rpc_call_peer(call), "ipv4:", 5) == 0 || rpc_call_peer(call)[0] == '\0');
     if (rng_chance(rng, 1, 4)) {
         rpc_call_fail(call, ERR_NOT_LEADER, "elsewhere");
     } else {
