@@ -2,6 +2,7 @@
 #include "rpc/grpc_lifetime.h"
 
 #include "base/clock.h"
+#include "base/threads/thread.h"
 
 #include <dirent.h>
 #include <fcntl.h>
@@ -73,6 +74,29 @@ static void register_fork_handler(void)
     (void)pthread_atfork(before_fork, NULL, NULL);
 }
 
+static void *shutdown_main(void *unused)
+{
+    (void)unused;
+    grpc_shutdown();
+    return NULL;
+}
+
+/* After a large write, grpc_shutdown can block for ten seconds (seen with 1.62 and 1.65). */
+static void shut_down(void)
+{
+    pthread_t thread;
+    if (thread_start(&thread, "grpc_shutdown", shutdown_main, NULL) != 0) {
+        grpc_shutdown();
+        return;
+    }
+    struct timespec deadline;
+    (void)clock_gettime(CLOCK_REALTIME, &deadline); /* the clock of pthread_timedjoin_np */
+    deadline.tv_sec += 1;
+    if (pthread_timedjoin_np(thread, NULL, &deadline) != 0) {
+        (void)pthread_detach(thread);
+    }
+}
+
 void rpc__grpc_acquire(void)
 {
     atomic_fetch_add(&user_count, 1);
@@ -84,7 +108,7 @@ void rpc__grpc_release(void)
     /* Registered after gRPC's own fork handlers, so that it runs before them. */
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     (void)pthread_once(&once, register_fork_handler);
-    grpc_shutdown();
+    shut_down();
     atomic_store(&may_be_stopping, true);
     atomic_fetch_sub(&user_count, 1);
 }

@@ -8,6 +8,7 @@
 #define RPC_GRPC_LIFETIME_H
 
 void rpc__grpc_acquire(void);
-void rpc__grpc_release(void); /* once for each acquire */
+/* Once for each acquire. A shutdown that takes over a second continues in the background. */
+void rpc__grpc_release(void);
 
 #endif

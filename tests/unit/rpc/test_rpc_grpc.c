@@ -1,8 +1,9 @@
-/* Behavior that differs between versions of gRPC: clocks, peer names, fork and logging. */
+/* Behavior that differs between versions of gRPC: clocks, peer names, fork, shutdown, logging. */
 #include "base/log.h"
 #include "rpc/rpc_internal.h"
 #include "support/rpc/world.h"
 
+#include <dlfcn.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -109,6 +110,38 @@ static void test_fork_after_the_last_destroy_leaves_grpc_usable(void **state)
     }
 }
 
+static _Atomic(struct gate *) shutdown_gate;
+
+/* Replaces gRPC's function, and delays it while `shutdown_gate` is set and closed. */
+void grpc_shutdown(void)
+{
+    struct gate *gate = atomic_exchange(&shutdown_gate, NULL);
+    if (gate != NULL) {
+        gate_wait(gate, 1);
+    }
+    void (*real)(void);
+    void *symbol = dlsym(RTLD_NEXT, "grpc_shutdown");
+    memcpy((void *)&real, (const void *)&symbol, sizeof(real));
+    real();
+    if (gate != NULL) {
+        gate_pass(gate);
+    }
+}
+
+static void test_destroy_returns_while_grpc_shutdown_blocks(void **state)
+{
+    (void)state;
+    static struct gate gate;
+    struct rpc_options options = rpc_options_default();
+    struct rpc *rpc = NULL;
+    gate_init(&gate);
+    assert_int_equal(rpc_create(&options, &rpc), 0);
+    atomic_store(&shutdown_gate, &gate);
+    rpc_destroy(rpc);
+    gate_pass(&gate);
+    gate_wait(&gate, 2);
+}
+
 static void count_key_errors(void *context, const char *line)
 {
     if (strstr(line, "grpc") != NULL && strstr(line, "Invalid cert chain") != NULL) {
@@ -144,6 +177,7 @@ int main(void)
         cmocka_unit_test(test_deadline_extremes_do_not_overflow),
         cmocka_unit_test(test_call_that_has_expired_keeps_its_peer),
         cmocka_unit_test(test_fork_after_the_last_destroy_leaves_grpc_usable),
+        cmocka_unit_test(test_destroy_returns_while_grpc_shutdown_blocks),
         cmocka_unit_test(test_grpc_error_reaches_the_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
