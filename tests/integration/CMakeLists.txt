@@ -43,6 +43,8 @@ skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
 skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
+skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
+skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
@@ -71,7 +73,7 @@ skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 
 # ---- MapReduce, with applications that are built as users build theirs
-foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient)
+foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)
     skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)
 endforeach()
 function(mapreduce_tests tier file class)
@@ -87,6 +89,8 @@ mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPr
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
+mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
+mapreduce_tests(full test_security.py Security LimitedWorkerWithToken)
 mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)
