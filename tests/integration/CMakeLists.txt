@@ -31,6 +31,13 @@ skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_serv
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
 skv_test(cluster.LostDisks integration COMMAND ${here}/cluster/lost_disks_test.sh ${bin})
+set(disk_space ${PYTHON3} ${here}/cluster/disk_space_test.py ${bin} ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
+foreach(case Compact FullDisk)
+    skv_test(space.${case} integration COMMAND ${disk_space} ${case})
+endforeach()
+foreach(case FullDiskBlobs Idle Restart Queue)
+    skv_test(space.${case} full TIMEOUT 900 COMMAND ${disk_space} ${case})
+endforeach()
 skv_test(cluster.EncryptedDisk full COMMAND ${here}/cluster/encrypted_test.sh ${bin})
 skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin})
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
@@ -55,6 +62,9 @@ skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_te
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
+foreach(name Requests Credentials Encryption Prune)
+    skv_test(cluster.BackupStorage${name} integration COMMAND ${PYTHON3} ${here}/backup/test_storage.py ${bin} ${name})
+endforeach()
 skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)
 
 # ---- The library in Python, C++ and the C examples
