@@ -54,10 +54,8 @@ test_dependencies() {
         return
     fi
     grep '^-- Using' build/current.configure.log
-    run_tests current $((cores + 1)) -L dependencies -L 'default|long|threaded' -LE mixed
-    run_tests current "$cores" -L dependencies -LE 'default|long|threaded|mixed'
-    # Python may load the system's OpenSSL before libshardkv, whose gRPC needs the newer one.
-    LD_PRELOAD=$(compgen -G "$SHARDKV_DEPS_PREFIX/lib/libssl.so" || true) run_tests current 1 -L dependencies -L mixed
+    run_tests current $((cores + 1)) -L dependencies -L 'default|long|threaded'
+    run_tests current "$cores" -L dependencies -LE 'default|long|threaded'
 }
 
 summarize() {
