@@ -7,6 +7,7 @@
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
+#include "rpc/rpc.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -274,6 +275,7 @@ int main(int argc, char **argv)
         fprintf(stderr, "shardkv-worker: %s\n", message);
         return EXIT_USAGE;
     }
+    rpc_take_core_log();
     log_set_level(level);
     if (log_stderr_start() != 0) {
         fprintf(stderr, "shardkv-worker: cannot start logging; check the limits on threads and "
