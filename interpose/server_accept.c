@@ -33,8 +33,15 @@ enum {
     LOG_INTERVAL_S = 10,
 };
 
+static _Atomic(const struct server_accept_hooks *) installed_hooks;
+
 void server_accept_link(void)
 {
+}
+
+void server_accept_set_hooks(const struct server_accept_hooks *hooks)
+{
+    atomic_store(&installed_hooks, hooks);
 }
 
 static int files_limit(void)
@@ -73,15 +80,14 @@ static bool is_resource_shortage(int error)
     return error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM;
 }
 
-/* True for the connection of rearm_listener, and for a client that has timed out. */
+/* True for the connection of server_accept_rearm, and for a client that has timed out. */
 static bool peer_has_closed(int connection)
 {
     struct pollfd look = {.fd = connection, .events = POLLRDHUP};
     return poll(&look, 1, 0) == 1;
 }
 
-/* Triggers a new epoll event. Returns false on failure: the backlog must then be drained now. */
-static bool rearm_listener(int listener)
+bool server_accept_rearm(int listener)
 {
     struct sockaddr_storage address = {0};
     socklen_t size = sizeof(address);
@@ -105,16 +111,26 @@ __attribute__((visibility("default"))) int accept4(int listener, struct sockaddr
 {
     static _Thread_local int turn_count; /* connections returned since the last EAGAIN */
     socklen_t address_capacity = address_size != NULL ? *address_size : 0;
-    if (turn_count >= SERVER_ACCEPTS_A_TURN && rearm_listener(listener)) {
+    if (turn_count >= SERVER_ACCEPTS_A_TURN && server_accept_rearm(listener)) {
         turn_count = 0;
         errno = EAGAIN;
         return -1;
     }
+    const struct server_accept_hooks *hooks = atomic_load(&installed_hooks);
     for (;;) {
         if (address_size != NULL) {
             *address_size = address_capacity;
         }
-        int got = (int)syscall(SYS_accept4, listener, address, address_size, flags);
+        int got = hooks != NULL ? hooks->reclaim(listener) : -1;
+        if (got >= 0 && address != NULL && getpeername(got, address, address_size) != 0) {
+            (void)close(got);
+            continue;
+        }
+        if (got >= 0) {
+            turn_count++;
+            return got;
+        }
+        got = (int)syscall(SYS_accept4, listener, address, address_size, flags);
         if (got < 0 && is_connection_error(errno)) {
             continue;
         }
@@ -126,11 +142,11 @@ __attribute__((visibility("default"))) int accept4(int listener, struct sockaddr
         int limit = files_limit();
         if (peer_has_closed(got)) {
             (void)close(got);
-        } else if (got < limit) {
+        } else if (got >= limit) {
+            refuse(got, limit);
+        } else if (hooks == NULL || !hooks->divert(listener, got)) {
             turn_count++;
             return got;
-        } else {
-            refuse(got, limit);
         }
     }
 }

@@ -3,6 +3,8 @@
 #ifndef RAFT_NODE_SERVER_ACCEPT_H
 #define RAFT_NODE_SERVER_ACCEPT_H
 
+#include <stdbool.h>
+
 enum {
     /* Connections that a thread accepts before it serves its other sockets again. */
     SERVER_ACCEPTS_A_TURN = 32,
@@ -10,5 +12,17 @@ enum {
 
 /* Does nothing at run time. The call makes the linker take the override from the static library. */
 void server_accept_link(void);
+
+/* Called by accept4 for every listener of the process, on any thread. They must not block. */
+struct server_accept_hooks {
+    /* Returns true if it takes the new socket, which accept4 then does not return. */
+    bool (*divert)(int listener, int socket);
+    /* gives a diverted socket for accept4 to return now, or -1. */
+    int (*reclaim)(int listener);
+};
+/* `hooks` must stay valid until the process exits. */
+void server_accept_set_hooks(const struct server_accept_hooks *hooks);
+/* Triggers a new epoll event on the listener, so that gRPC calls accept4. False on failure. */
+bool server_accept_rearm(int listener);
 
 #endif

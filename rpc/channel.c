@@ -6,9 +6,11 @@
  * guards the list, and waits for nobody.
  *
  * A connection is the core's channel. When the process has new certificates, the channel's next
- * call makes a new one; who is under way holds the former one, which closes behind the last. */
+ * call makes a new one; who is under way holds the former one, which closes behind the last.
+ * The same happens when the channel's route (routes.h) changes between TLS and plaintext. */
 #include "base/flags/flags.h"
 #include "base/mutant.h"
+#include "rpc/routes.h"
 #include "rpc/rpc_internal.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -84,20 +86,61 @@ static bool target_of_address(const char *address, char *target, size_t size)
     return written > 0 && (size_t)written < size;
 }
 
+/* How a channel of a process with TLS connects. A connection is replaced when this changes. */
+struct plan {
+    struct rpc__route *route; /* NULL: a failure does not change the protocol */
+    uint32_t epoch;           /* of the route */
+    uint32_t end_count;       /* rpc__routes_end_count */
+    bool plaintext;
+};
+
+static struct plan plan_of(const struct rpc_channel *channel)
+{
+    struct plan plan = {.plaintext = channel->protocol == RPC_PROTOCOL_PLAINTEXT};
+    if (channel->route != NULL && channel->protocol == RPC_PROTOCOL_UNKNOWN) {
+        const struct rpc__routes *routes = rpc__tls_routes(channel->rpc);
+        plan.end_count = rpc__routes_end_count(routes);
+        if (rpc__routes_allow_plaintext(routes)) {
+            plan.route = channel->route;
+            plan.epoch = atomic_load(&plan.route->epoch);
+            plan.plaintext = rpc__epoch_is_plaintext(plan.epoch);
+        }
+    }
+    return plan;
+}
+
+static bool plans_equal(const struct plan *a, const struct plan *b)
+{
+    return a->route == b->route && a->epoch == b->epoch && a->end_count == b->end_count;
+}
+
 struct rpc__connection {
     _Atomic uint32_t refs;
     grpc_channel *channel;
+    struct plan plan;
 };
+
+/* Makes later calls try the other protocol, if this connection has failed and that is allowed. */
+static void connection_report(const struct rpc__connection *connection)
+{
+    if (connection->plan.route != NULL &&
+        grpc_channel_check_connectivity_state(connection->channel, 0) ==
+            GRPC_CHANNEL_TRANSIENT_FAILURE) {
+        rpc__route_switch(connection->plan.route, connection->plan.epoch);
+    }
+}
 
 void rpc__connection_unref(struct rpc__connection *connection)
 {
+    connection_report(connection);
     if (atomic_fetch_sub_explicit(&connection->refs, 1, memory_order_acq_rel) == 1) {
         grpc_channel_destroy(connection->channel);
         free(connection);
     }
 }
 
-static struct rpc__connection *connection_create(struct rpc *rpc, const char *target)
+static struct rpc__connection *connection_create(struct rpc *rpc, const char *target,
+                                                 struct plan plan)
 {
     const struct {
         const char *key;
@@ -135,7 +178,8 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     }
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
-    connection->channel = rpc__tls_channel_create(rpc, target, &arguments);
+    connection->channel = rpc__tls_channel_create(rpc, target, plan.plaintext, &arguments);
+    connection->plan = plan;
     return connection;
 }
 
@@ -144,10 +188,13 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
 {
     struct rpc__connection *former = NULL;
     pthread_mutex_lock(&channel->lock);
+    connection_report(channel->connection);
+    struct plan plan = plan_of(channel);
     uint32_t generation = rpc__tls_generation(channel->rpc);
-    if (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate)) {
+    if (!plans_equal(&plan, &channel->connection->plan) ||
+        (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate))) {
         former = channel->connection;
-        channel->connection = connection_create(channel->rpc, channel->target);
+        channel->connection = connection_create(channel->rpc, channel->target, plan);
         channel->tls_generation = generation;
     }
     struct rpc__connection *connection = channel->connection;
@@ -166,7 +213,36 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     return call;
 }
 
+void rpc__channel_end_streams(struct rpc_channel *channel, bool plaintext_only, const char *reason)
+{
+    pthread_mutex_lock(&channel->lock);
+    for (struct rpc__link *link = channel->streams.next; link != &channel->streams;
+         link = link->next) {
+        struct rpc_stream *stream = RPC_CONTAINER_OF(link, struct rpc_stream, link);
+        pthread_mutex_lock(&stream->lock);
+        if (stream->call != NULL && (!plaintext_only || stream->connection->plan.plaintext)) {
+            grpc_call_cancel_with_status(stream->call, GRPC_STATUS_UNAVAILABLE, reason, NULL);
+        }
+        pthread_mutex_unlock(&stream->lock);
+    }
+    pthread_mutex_unlock(&channel->lock);
+}
+
+void rpc__channel_check_stream_locked(struct rpc_stream *stream)
+{
+    if (stream->connection->plan.end_count != plan_of(stream->channel).end_count) {
+        grpc_call_cancel_with_status(stream->call, GRPC_STATUS_UNAVAILABLE,
+                                     "the TLS settings have changed", NULL);
+    }
+}
+
 int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel **out)
+{
+    return rpc__channel_create(rpc, address, RPC_PROTOCOL_UNKNOWN, out);
+}
+
+int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
+                        struct rpc_channel **out)
 {
     char target[300];
     if (!target_of_address(address, target, sizeof(target))) {
@@ -177,11 +253,15 @@ int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel 
     channel->queue = rpc__queue_pick(rpc);
     channel->target = mem_strdup(target);
     channel->tls_generation = rpc__tls_generation(rpc);
-    channel->connection = connection_create(rpc, target);
+    channel->protocol = protocol;
     atomic_init(&channel->refs, 1);
     pthread_mutex_init(&channel->lock, NULL);
     rpc__list_init(&channel->requests);
     rpc__list_init(&channel->streams);
+    if (rpc->tls != NULL) {
+        rpc__routes_add(rpc__tls_routes(rpc), channel);
+    }
+    channel->connection = connection_create(rpc, target, plan_of(channel));
     pthread_mutex_lock(&rpc->lock);
     rpc->channels_open++;
     rpc->channels_live++;
@@ -194,6 +274,9 @@ void rpc_channel_destroy(struct rpc_channel *channel)
 {
     if (channel == NULL) {
         return;
+    }
+    if (channel->route != NULL) {
+        rpc__routes_remove(rpc__tls_routes(channel->rpc), channel);
     }
     pthread_mutex_lock(&channel->lock);
     for (struct rpc__link *link = channel->requests.next; link != &channel->requests;

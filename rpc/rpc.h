@@ -50,6 +50,9 @@ struct rpc_options {
      * be used is refused with a line in the log, and the former ones go on. */
     const struct rpc_tls_files *tls_files;
     uint64_t tls_look_ns;
+    /* Called after a changed CA file has been loaded, with both PEM texts; or NULL. If it returns
+     * true, outgoing streams end with ERR_UNAVAILABLE, so that their peers are verified again. */
+    bool (*ca_reloaded)(const char *before, const char *after);
     /* Sent with every call and stream, as `authorization: Bearer TOKEN`, or NULL. Copied. Over
      * TLS only: without `tls` it is ERR_INVALID. */
     const char *token;
@@ -154,6 +157,8 @@ int rpc_server_add_stream(struct rpc_server *server, const char *method,
 int rpc_server_start(struct rpc_server *server) MUST_USE;
 /* 0 until it has started. Any thread. */
 uint16_t rpc_server_port(const struct rpc_server *server);
+/* True without TLS, and while plaintext is allowed beside it (plaintext.h). Any thread. */
+bool rpc_server_accepts_plaintext(const struct rpc_server *server);
 /* Appends what the server has to tell of its methods, as metrics. Any thread. */
 void rpc_server_metrics(struct rpc_server *server, struct buf *out);
 /* Waits: refuses new calls (ERR_SHUTDOWN), ends streams after what they have queued (their clients

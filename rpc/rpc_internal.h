@@ -16,6 +16,7 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/outcomes.h"
+#include "rpc/plaintext.h"
 #include "rpc/rpc.h"
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
@@ -128,8 +129,12 @@ void rpc__tls_destroy(struct rpc__tls *tls);
 grpc_server_credentials *rpc__tls_server_credentials(struct rpc_server *server);
 /* Changes when channels are to connect with other certificates. */
 uint32_t rpc__tls_generation(const struct rpc *rpc);
-grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target,
+grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool plaintext,
                                       const grpc_channel_args *arguments);
+
+/* gives; free it with gpr_free. Like grpc_call_get_peer, but it also has the address of a socket
+ * from rpc_plaintext_serve, which gRPC names "fd:N". */
+char *rpc__peer_of_call(grpc_call *call);
 
 /* --- who calls (caller.c) --- */
 
@@ -211,6 +216,9 @@ struct rpc_channel {
     struct rpc *rpc;
     struct rpc__queue *queue;
     char *target; /* what the core was given; its peers' names never look like it */
+    struct rpc__route *route;    /* NULL without TLS */
+    struct rpc__link route_link; /* under the lock of the routes */
+    enum rpc_protocol protocol;  /* of a probe; RPC_PROTOCOL_UNKNOWN: the route decides */
     _Atomic uint32_t refs;
 
     pthread_mutex_t lock;
@@ -226,6 +234,13 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
                              struct rpc__connection **out);
 void rpc__connection_unref(struct rpc__connection *connection);
 
+int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
+                        struct rpc_channel **out); /* gives */
+/* See rpc__routes_end_streams. */
+void rpc__channel_end_streams(struct rpc_channel *channel, bool plaintext_only, const char *reason);
+/* Ends a stream that rpc__routes_end_streams missed while it was being opened. The stream is
+ * listed and started, and its lock is held. */
+void rpc__channel_check_stream_locked(struct rpc_stream *stream);
 void rpc__channel_ref(struct rpc_channel *channel);
 void rpc__channel_unref(struct rpc_channel *channel);
 /* True when the call, which failed with `text`, surely never reached a connection. */

@@ -338,7 +338,7 @@ const char *rpc_call_peer(const struct rpc_call *call)
     if (peer != NULL) {
         return peer;
     }
-    char *made = grpc_call_get_peer(cache->call);
+    char *made = rpc__peer_of_call(cache->call);
     if (atomic_compare_exchange_strong(&cache->peer, &peer, made)) {
         return made;
     }

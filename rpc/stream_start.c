@@ -40,6 +40,7 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
     stream->started = true;
     rpc__batch(call, ops, 3, &stream->end, rpc__stream_end_run);
     rpc__stream_receive_locked(stream);
+    rpc__channel_check_stream_locked(stream);
     pthread_mutex_unlock(&stream->lock);
     return 0;
 }
@@ -134,7 +135,7 @@ static void accept_run(struct rpc__tag *tag, bool ok)
     if (!atomic_load(&server->stopping)) {
         rpc__slot_renew(server, stream->method, stream->queue);
     }
-    char *peer = grpc_call_get_peer(stream->call);
+    char *peer = rpc__peer_of_call(stream->call);
     stream->peer = mem_strdup(peer);
     gpr_free(peer);
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";

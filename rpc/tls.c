@@ -3,7 +3,8 @@
  * A process that says where they lie (rpc_options.tls_files) has a thread that reads the files
  * again every few seconds: contents, not times, so that a file that was replaced, a link that was
  * switched and a volume that was mounted anew are all the same. What differs from what is in use is
- * tried, and if the core can use it, taken for new connections; the old ones go on as they are.
+ * tried, and if the core can use it, taken for new connections; the old ones go on as they are,
+ * unless rpc_options.ca_reloaded ends them.
  * What it cannot use is refused, with a line in the log once it was seen twice: a renewal replaces
  * one file after the other.
  *
@@ -16,6 +17,7 @@
 #include "base/mutant.h"
 #include "base/threads/thread.h"
 #include "base/vfs/vfs.h"
+#include "rpc/routes.h"
 #include "rpc/rpc_internal.h"
 #include <assert.h>
 #include <dlfcn.h>
@@ -37,7 +39,9 @@ struct rpc__tls {
     struct texts texts;
     grpc_channel_credentials *channel_credentials;
     _Atomic uint32_t generation; /* from 1 on */
+    struct rpc__routes *routes;
     /* The thread's. */
+    bool (*ca_reloaded)(const char *before, const char *after);
     bool has_thread;
     pthread_t thread;
     pthread_cond_t wake;
@@ -141,10 +145,16 @@ uint32_t rpc__tls_generation(const struct rpc *rpc)
     return rpc->tls == NULL ? 0 : atomic_load_explicit(&rpc->tls->generation, memory_order_acquire);
 }
 
-grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target,
+struct rpc__routes *rpc__tls_routes(const struct rpc *rpc)
+{
+    ASSERT(rpc->tls != NULL);
+    return rpc->tls->routes;
+}
+
+grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool plaintext,
                                       const grpc_channel_args *arguments)
 {
-    if (rpc->tls == NULL) {
+    if (rpc->tls == NULL || plaintext) {
         grpc_channel_credentials *credentials = grpc_insecure_credentials_create();
         grpc_channel *channel = grpc_channel_create(target, credentials, arguments);
         grpc_channel_credentials_release(credentials);
@@ -215,6 +225,17 @@ static bool has_expired(const struct texts *texts)
     return expired;
 }
 
+/* gRPC ignores a bundle's incomplete last certificate, which would silently remove that CA. */
+static bool is_truncated(const char *pem)
+{
+    /* The BEGIN and END lines of a block each have two runs of five dashes. */
+    size_t count = 0;
+    for (const char *at = strstr(pem, "-----BEGIN"); at != NULL; at = strstr(at + 5, "-----")) {
+        count = strncmp(at, "-----BEGIN", 10) == 0 ? 1 : count + 1;
+    }
+    return count > 0 && count < 4;
+}
+
 /* ---- the thread ---- */
 
 static bool file_read(const char *path, struct buf *out, char why[WHY_BYTES])
@@ -239,6 +260,10 @@ static void texts_take(struct rpc__tls *tls, struct texts *texts)
     atomic_fetch_add_explicit(&tls->generation, 1, memory_order_release);
     pthread_mutex_unlock(&tls->lock);
     *texts = (struct texts){0};
+    if (tls->ca_reloaded != NULL && !text_equal(&former.ca, &tls->texts.ca) &&
+        tls->ca_reloaded(text_of(&former.ca), text_of(&tls->texts.ca))) {
+        rpc__routes_end_streams(tls->routes, false, "a CA is no longer trusted");
+    }
     texts_free(&former);
     grpc_channel_credentials_release(former_credentials);
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
@@ -262,6 +287,8 @@ static void look(struct rpc__tls *tls, bool asked)
         tls->complained = false;
     } else if (read && has_expired(&found) && !MUTANT(expired_certificate_loaded)) {
         snprintf(why, sizeof(why), "%.150s: the certificate has expired", tls->certificate_file);
+    } else if (read && is_truncated(text_of(&found.ca))) {
+        snprintf(why, sizeof(why), "%.150s: the last certificate is incomplete", tls->ca_file);
     } else if (read && core_can_use(&found)) {
         texts_take(tls, &found);
         texts_free(&tls->refused);
@@ -356,6 +383,8 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&tls->lock, NULL);
     atomic_init(&tls->generation, 1);
+    tls->routes = rpc__routes_create();
+    tls->ca_reloaded = options->ca_reloaded;
     tls->texts = (struct texts){.ca = text_copy(texts->ca_pem),
                                 .certificate = text_copy(texts->certificate_pem),
                                 .key = text_copy(texts->key_pem)};
@@ -382,6 +411,7 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     grpc_channel_credentials_release(tls->channel_credentials);
     texts_free(&tls->texts);
     texts_free(&tls->refused);
+    rpc__routes_destroy(tls->routes);
     free(tls->ca_file);
     free(tls->certificate_file);
     free(tls->key_file);

@@ -1,1 +1,1 @@
-skv_room(NAME server USES base interpose proto rpc auth raft/node)
+skv_room(NAME server USES base interpose proto rpc auth raft/node LIBRARIES PkgConfig::CRYPTO)

@@ -14,6 +14,7 @@
 #include "server/server_notify.h"
 #include "server/server_reload.h"
 #include "server/server_room.h"
+#include "server/tls/trust.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -221,6 +222,9 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "on SIGHUP"},
         {"tls-key", FLAG_STRING, &s->tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
          "PEM key of this process"},
+        {"tls-mode", FLAG_STRING, &s->tls_mode, 0, 0, false, "SHARDKV_TLS_MODE", "WORD",
+         "optional: also use plaintext, while a cluster switches to TLS; required: never. By "
+         "default, a server that last ran without TLS uses plaintext until all servers have TLS"},
         {"audit-log", FLAG_STRING, &s->audit_log, 0, 0, false, "SHARDKV_AUDIT_LOG", "FILE",
          "a JSON line for each administrative call and each refusal; -: standard error, where they "
          "go anyway once `shardctl auth enable` was given"},
@@ -262,6 +266,22 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
     static_assert(sizeof(common) / sizeof(common[0]) == SERVER_FLAG_COUNT,
                   "server_main.h counts them");
     memcpy(rows, common, sizeof(common));
+}
+
+static int tls_mode_check(const struct server_settings *s, char *why, size_t why_size)
+{
+    if (s->tls_mode == NULL) {
+        return 0;
+    }
+    if (strcmp(s->tls_mode, "optional") != 0 && strcmp(s->tls_mode, "required") != 0) {
+        snprintf(why, why_size, "--tls-mode=%s: use optional or required", s->tls_mode);
+        return ERR_INVALID;
+    }
+    if (s->tls_ca == NULL) {
+        snprintf(why, why_size, "--tls-mode needs --tls-ca, --tls-cert and --tls-key");
+        return ERR_INVALID;
+    }
+    return 0;
 }
 
 /* What one flag cannot see alone. */
@@ -332,7 +352,7 @@ static int settings_check(struct server *server, char *why, size_t why_size)
                  WHOLE_SECONDS(s->tick_ns), (int)ELECTION_TICKS_MIN);
         return ERR_INVALID;
     }
-    return 0;
+    return tls_mode_check(s, why, why_size);
 }
 
 /* All rows that the program's command line may have; their values are the server's. */
@@ -508,6 +528,7 @@ static enum server_exit rpc_open(struct server *server)
         tls = (struct rpc_tls){ca, certificate, key};
         options.tls = &tls;
         options.tls_files = &files;
+        options.ca_reloaded = tls_trust_reloaded;
     }
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
@@ -601,6 +622,8 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     code = code != SERVER_EXIT_OK ? code : auth_open(server);
     if (code != SERVER_EXIT_OK) {
         server_main_close(server);
+    } else {
+        server->tls_transition = tls_transition_create(server);
     }
     return code;
 }
@@ -615,8 +638,15 @@ static int check_instance(void *node, struct bytes request)
 enum server_exit server_main_run(struct server *server, struct node *node)
 {
     rpc_server_set_filter(server->rpc_server, check_instance, node);
-    int error = rpc_server_start(server->rpc_server);
+    int error = tls_transition_start(server->tls_transition, node);
     if (error != 0) {
+        tls_transition_stop(server->tls_transition);
+        server_main_complain("cannot start: %s", err_text(error));
+        return SERVER_EXIT_FAILURE;
+    }
+    error = rpc_server_start(server->rpc_server);
+    if (error != 0) {
+        tls_transition_stop(server->tls_transition);
         server_main_complain("cannot listen on %s: %s", server->listen,
                              error == ERR_EXISTS    ? "the address is in use"
                              : error == ERR_INVALID ? "it is not an address of this machine"
@@ -626,6 +656,7 @@ enum server_exit server_main_run(struct server *server, struct node *node)
     error = node_start(node);
     if (error != 0) {
         server_main_complain("cannot start: %s", err_text(error));
+        tls_transition_stop(server->tls_transition);
         rpc_server_shutdown(server->rpc_server, 0);
         return SERVER_EXIT_FAILURE;
     }
@@ -641,6 +672,7 @@ enum server_exit server_main_run(struct server *server, struct node *node)
         server->stopping(server->stopping_context);
     }
     node_stop(node);
+    tls_transition_stop(server->tls_transition);
     rpc_server_shutdown(server->rpc_server, server->settings.stop_grace_ns);
     log_event(LOG_INFO, "stopped", "listen=%s", server->listen);
     return SERVER_EXIT_OK;
@@ -658,5 +690,7 @@ void server_main_close(struct server *server)
         rpc_destroy(server->rpc);
         server->rpc = NULL;
     }
+    tls_transition_destroy(server->tls_transition);
+    server->tls_transition = NULL;
     flag_file_deinit(&server->config);
 }

@@ -17,6 +17,7 @@
 #include "base/flags/flags.h"
 #include "raft/node/node.h"
 #include "rpc/rpc.h"
+#include "server/tls/transition.h"
 
 /* Exit codes; the same table stands in --help (server_main_exit_help). */
 enum server_exit {
@@ -61,6 +62,7 @@ struct server_settings {
     const char *tls_ca;  /* paths; all three or none */
     const char *tls_certificate;
     const char *tls_key;
+    const char *tls_mode;  /* "optional", "required" or NULL */
     const char *audit_log; /* NULL: nobody asked for it */
     bool audit_writes;
     uint64_t tick_ns;
@@ -79,7 +81,7 @@ struct server_settings {
     uint64_t cpu_priority;       /* the nice value is this much below 0 */
 };
 
-enum { SERVER_FLAG_COUNT = 30, SERVER_FLAGS_MAX = 40 };
+enum { SERVER_FLAG_COUNT = 31, SERVER_FLAGS_MAX = 48 };
 
 struct server_program {
     const char *name; /* "shardkv" */
@@ -102,11 +104,13 @@ struct server {
     struct server_peers peers;
     uint64_t cluster_id;
     const char *listen;
+    const char *controllers; /* a group's --controllers, set before server_main_open; or NULL */
     /* damaged data waits in --data until the replica has all of its group's again */
     bool data_aside;
     struct rpc *rpc;
     struct rpc_server *rpc_server;
     struct auth *auth; /* stands before the server's methods */
+    struct tls_transition *tls_transition;
     /* Called once when the process was told to stop, before anything else is; NULL: nobody cares. */
     void (*stopping)(void *context);
     void *stopping_context;

@@ -1,0 +1,292 @@
+/* See sockets.h.
+ *
+ * gRPC's accepting thread must not wait for a first byte. A socket that is not known to use TLS is
+ * therefore diverted to this module's thread:
+ *
+ *   waiting --TLS record--> returning --reclaim--> gRPC's listener
+ *           --other byte--> rpc_plaintext_serve
+ *           --end of file or timeout--> closed
+ *
+ * gRPC closes its sockets without notice, and the kernel reuses their numbers. The socket cookie,
+ * which is never reused, shows whether a record still describes its file descriptor. */
+#include "server/tls/sockets.h"
+
+#include "base/clock.h"
+#include "base/containers/array.h"
+#include "base/threads/thread.h"
+#include "interpose/server_accept.h"
+
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+enum {
+    TLS_RECORD_HANDSHAKE = 22, /* RFC 8446, 5.1; HTTP/2 starts with 'P' */
+    FIRST_BYTE_TIMEOUT_S = 10,
+    POLL_MS = 250,
+};
+
+struct diverted {
+    int socket;
+    int listener;
+    uint64_t deadline_ns;
+};
+
+struct record {
+    uint64_t cookie;
+    enum rpc_protocol protocol;
+};
+
+static struct {
+    pthread_t thread;
+    int wake; /* an eventfd */
+
+    pthread_mutex_t lock;
+    struct rpc_server *server;      /* NULL: stopped */
+    ARRAY(struct diverted) arrived; /* not yet taken by the thread */
+    ARRAY(struct diverted) returning;
+    ARRAY(struct record) records; /* by file descriptor */
+} sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+/* ---- records ---- */
+
+/* Returns 0 if `file` is not a socket. */
+static uint64_t cookie_of(int file)
+{
+    uint64_t cookie = 0;
+    socklen_t size = sizeof(cookie);
+    return getsockopt(file, SOL_SOCKET, SO_COOKIE, &cookie, &size) == 0 ? cookie : 0;
+}
+
+static void record_locked(int socket, enum rpc_protocol protocol)
+{
+    if ((size_t)socket >= sockets.records.count) {
+        ARRAY_RESIZE(&sockets.records, (size_t)socket + 1);
+    }
+    sockets.records.items[socket] = (struct record){cookie_of(socket), protocol};
+}
+
+static bool disconnect(int file, uint64_t cookie)
+{
+    if (cookie == 0 || cookie_of(file) != cookie) {
+        return false;
+    }
+    /* gRPC may close `file` at any time, but not the copy. */
+    int copy = fcntl(file, F_DUPFD_CLOEXEC, 0);
+    int socket = copy >= 0 ? copy : file;
+    bool done = cookie_of(socket) == cookie && shutdown(socket, SHUT_RDWR) == 0;
+    if (copy >= 0) {
+        (void)close(copy);
+    }
+    return done;
+}
+
+size_t tls_sockets_disconnect(enum rpc_protocol protocol)
+{
+    size_t count = 0;
+    pthread_mutex_lock(&sockets.lock);
+    for (size_t file = 0; file < sockets.records.count; file++) {
+        struct record *record = &sockets.records.items[file];
+        if (record->protocol == protocol) {
+            count += disconnect((int)file, record->cookie) ? 1 : 0;
+            *record = (struct record){0};
+        }
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    return count;
+}
+
+/* ---- on the threads that accept ---- */
+
+/* The metrics listener may have the same port on another address. Only gRPC sets TCP_NODELAY. */
+static bool is_rpc_listener(const struct rpc_server *server, int listener)
+{
+    union {
+        struct sockaddr any;
+        struct sockaddr_in v4;
+        struct sockaddr_in6 v6;
+    } address = {.v6 = {0}};
+    socklen_t address_size = sizeof(address);
+    int no_delay = 0;
+    socklen_t option_size = sizeof(no_delay);
+    if (getsockopt(listener, IPPROTO_TCP, TCP_NODELAY, &no_delay, &option_size) != 0 ||
+        no_delay == 0 || getsockname(listener, &address.any, &address_size) != 0) {
+        return false;
+    }
+    in_port_t port = address.any.sa_family == AF_INET ? address.v4.sin_port : address.v6.sin6_port;
+    return ntohs(port) == rpc_server_port(server);
+}
+
+static enum rpc_protocol peek_protocol(int socket)
+{
+    uint8_t byte = 0;
+    if (recv(socket, &byte, 1, MSG_PEEK | MSG_DONTWAIT) != 1) {
+        return RPC_PROTOCOL_UNKNOWN;
+    }
+    return byte == TLS_RECORD_HANDSHAKE ? RPC_PROTOCOL_TLS : RPC_PROTOCOL_PLAINTEXT;
+}
+
+static bool divert(int listener, int socket)
+{
+    pthread_mutex_lock(&sockets.lock);
+    bool is_rpc = sockets.server != NULL && is_rpc_listener(sockets.server, listener);
+    bool taken = is_rpc && rpc_server_accepts_plaintext(sockets.server) &&
+                 peek_protocol(socket) != RPC_PROTOCOL_TLS;
+    if (taken) {
+        uint64_t deadline_ns = clock_now_ns(clock_system()) + FIRST_BYTE_TIMEOUT_S * NS_PER_S;
+        ARRAY_PUSH(&sockets.arrived, (struct diverted){socket, listener, deadline_ns});
+        (void)eventfd_write(sockets.wake, 1);
+    } else if (is_rpc) {
+        record_locked(socket, RPC_PROTOCOL_TLS);
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    return taken;
+}
+
+static int reclaim(int listener)
+{
+    int socket = -1;
+    pthread_mutex_lock(&sockets.lock);
+    for (size_t i = 0; i < sockets.returning.count && socket < 0; i++) {
+        if (sockets.returning.items[i].listener == listener) {
+            socket = sockets.returning.items[i].socket;
+            sockets.returning.items[i] = sockets.returning.items[--sockets.returning.count];
+            record_locked(socket, RPC_PROTOCOL_TLS);
+        }
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    return socket;
+}
+
+/* ---- the thread ---- */
+
+/* takes the socket, which is readable or has timed out. */
+static void dispatch(struct rpc_server *server, struct diverted diverted)
+{
+    enum rpc_protocol protocol = peek_protocol(diverted.socket);
+    /* One critical section checks and records, so tls_sockets_disconnect misses no socket. */
+    pthread_mutex_lock(&sockets.lock);
+    bool serves = protocol == RPC_PROTOCOL_PLAINTEXT && rpc_server_accepts_plaintext(server);
+    if (serves) {
+        record_locked(diverted.socket, protocol);
+    } else if (protocol == RPC_PROTOCOL_TLS) {
+        ARRAY_PUSH(&sockets.returning, diverted);
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    if (serves) {
+        rpc_plaintext_serve(server, diverted.socket);
+    } else if (protocol == RPC_PROTOCOL_TLS) {
+        /* If this fails, the next connection has the same effect. */
+        (void)server_accept_rearm(diverted.listener);
+    } else {
+        (void)close(diverted.socket);
+    }
+}
+
+struct waiting {
+    ARRAY(struct diverted) list;
+    ARRAY(struct pollfd) polls;
+};
+
+/* Returns false if the thread must exit. */
+static bool take_arrivals(struct waiting *waiting)
+{
+    eventfd_t wake_count = 0;
+    (void)eventfd_read(sockets.wake, &wake_count);
+    pthread_mutex_lock(&sockets.lock);
+    for (size_t i = 0; i < sockets.arrived.count; i++) {
+        ARRAY_PUSH(&waiting->list, sockets.arrived.items[i]);
+    }
+    sockets.arrived.count = 0;
+    bool running = sockets.server != NULL;
+    pthread_mutex_unlock(&sockets.lock);
+    return running;
+}
+
+static void poll_and_dispatch(struct rpc_server *server, struct waiting *waiting)
+{
+    size_t count = waiting->list.count;
+    ARRAY_RESIZE(&waiting->polls, count + 1);
+    struct pollfd *polls = waiting->polls.items;
+    for (size_t i = 0; i < count; i++) {
+        polls[i] = (struct pollfd){.fd = waiting->list.items[i].socket, .events = POLLIN};
+    }
+    polls[count] = (struct pollfd){.fd = sockets.wake, .events = POLLIN};
+    (void)poll(polls, count + 1, count > 0 ? POLL_MS : -1);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    waiting->list.count = 0;
+    for (size_t i = 0; i < count; i++) {
+        struct diverted diverted = waiting->list.items[i];
+        if (polls[i].revents != 0 || now_ns >= diverted.deadline_ns) {
+            dispatch(server, diverted);
+        } else {
+            waiting->list.items[waiting->list.count++] = diverted;
+        }
+    }
+}
+
+static void *thread_main(void *server)
+{
+    struct waiting waiting = {0};
+    while (take_arrivals(&waiting)) {
+        poll_and_dispatch(server, &waiting);
+    }
+    for (size_t i = 0; i < waiting.list.count; i++) {
+        (void)close(waiting.list.items[i].socket);
+    }
+    ARRAY_DEINIT(&waiting.list);
+    ARRAY_DEINIT(&waiting.polls);
+    return NULL;
+}
+
+/* ---- starting and stopping ---- */
+
+/* Returns the previous one. */
+static struct rpc_server *exchange_server(struct rpc_server *server)
+{
+    pthread_mutex_lock(&sockets.lock);
+    struct rpc_server *previous = sockets.server;
+    sockets.server = server;
+    pthread_mutex_unlock(&sockets.lock);
+    return previous;
+}
+
+int tls_sockets_start(struct rpc_server *server)
+{
+    static const struct server_accept_hooks hooks = {.divert = divert, .reclaim = reclaim};
+    sockets.wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    if (sockets.wake < 0) {
+        return ERR_IO;
+    }
+    exchange_server(server);
+    int error = thread_start(&sockets.thread, "tls-sockets", thread_main, server);
+    if (error != 0) {
+        exchange_server(NULL);
+        (void)close(sockets.wake);
+        return error;
+    }
+    server_accept_set_hooks(&hooks);
+    return 0;
+}
+
+void tls_sockets_stop(void)
+{
+    if (exchange_server(NULL) == NULL) {
+        return;
+    }
+    (void)eventfd_write(sockets.wake, 1);
+    pthread_join(sockets.thread, NULL);
+    (void)close(sockets.wake);
+    pthread_mutex_lock(&sockets.lock);
+    for (size_t i = 0; i < sockets.returning.count; i++) {
+        (void)close(sockets.returning.items[i].socket);
+    }
+    ARRAY_DEINIT(&sockets.arrived);
+    ARRAY_DEINIT(&sockets.returning);
+    ARRAY_DEINIT(&sockets.records);
+    pthread_mutex_unlock(&sockets.lock);
+}
