@@ -121,6 +121,8 @@ int main(int argc, char **argv)
         struct service *service =
             service_create(&(struct service_options){.cluster_id = server.cluster_id,
                                                      .shard_count = (uint32_t)shards,
+                                                     .config_applied = tls_transition_set_config,
+                                                     .context = server.tls_transition,
                                                      .auth = server.auth},
                            machine);
         exit_code = run(&server, machine, service);

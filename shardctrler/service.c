@@ -24,6 +24,7 @@ struct service {
     struct watch_hub *hub;
     struct quota_sums *quotas;
     struct node *node;
+    const struct rpc_server *server;
 };
 
 /* ---- shared ---------------------------------------------------------------------------------- */
@@ -280,6 +281,10 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
         reply_change(service, call, ERR_UNSUPPORTED,
                      "without certificates nobody can be told from anybody: start all servers with "
                      "--tls-ca, --tls-cert and --tls-key");
+    } else if (switches_on(&message->change) && rpc_server_accepts_plaintext(service->server)) {
+        reply_change(service, call, ERR_UNSUPPORTED,
+                     "the cluster still accepts plaintext: restart all servers with TLS and "
+                     "without --tls-mode=optional first");
     } else {
         struct timespec now;
         struct buf stamped = {0};
@@ -647,6 +652,9 @@ static void tell_auth(struct service *service)
     }
     if (config_machine_latest(service->machine, &config) == 0) {
         auth_know_config(service->options.auth, config);
+        if (service->options.config_applied != NULL) {
+            service->options.config_applied(service->options.context, config);
+        }
         config_free(config);
     }
 }
@@ -682,6 +690,7 @@ struct node_observer service_observer(struct service *service)
 int service_attach(struct service *service, struct node *node, struct rpc_server *server)
 {
     service->node = node;
+    service->server = server;
     watch_hub_set_node(service->hub, node);
     config_machine_stamp(service->machine, foundation, service);
     int error = 0;

@@ -15,6 +15,9 @@ struct service_options {
     uint64_t cluster_id;
     uint32_t shard_count; /* proposed when this replica leads a cluster that is not created yet */
     struct auth *auth;    /* is told of users, roles and groups; NULL: there are no rights here */
+    /* Receives each new shard map, if `auth` is set. It must not block. May be NULL. */
+    void (*config_applied)(void *context, const struct config *config);
+    void *context;
 };
 
 struct service *service_create(const struct service_options *options,

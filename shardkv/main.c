@@ -112,6 +112,7 @@ static void config_heard(void *context, const struct config *config)
 {
     struct program *program = context;
     auth_know_config(program->server.auth, config);
+    tls_transition_set_config(program->server.tls_transition, config);
 }
 
 static void roles_heard(void *context, struct bytes roles)
@@ -458,6 +459,7 @@ int main(int argc, char **argv)
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
         return (int)code;
     }
+    program.server.controllers = program.controllers;
     code = server_main_open(&program.server, program.group_id);
     if (code != SERVER_EXIT_OK) {
         return (int)code;

@@ -111,6 +111,12 @@ int rpc_server_start(struct rpc_server *server)
     return 0;
 }
 
+bool rpc_server_accepts_plaintext(const struct rpc_server *server)
+{
+    (void)server;
+    return true; /* the simulated network has no TLS */
+}
+
 uint16_t rpc_server_port(const struct rpc_server *server)
 {
     const char *colon = strrchr(server->address, ':');
