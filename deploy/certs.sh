@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # Makes and renews the certificates of a cluster, each as NAME.pem with its secret NAME.key, in one folder.
 #
-#   certs.sh authority               once: ca.pem, which all trust, and ca.key, which signs and is never overwritten
+#   certs.sh authority               once: ca.pem, which all trust, and ca.key, which signs; only `rotate` replaces it
 #   certs.sh server NAME HOST...     for a machine: each DNS name (or '*.a.b'), IPv4 or IPv6 address it is reached by
 #   certs.sh client USER             for a person or a program: USER as in `shardctl user add`
 #   certs.sh renew NAME...           the same names and key for longer; the NAME of the authority is ca
 #   certs.sh renew --all             all servers and clients
 #   certs.sh list                    what there is, and when it expires
+#   certs.sh rotate begin            replace the CA, step 1: add a new CA to ca.pem
+#   certs.sh rotate reissue          step 2: sign all certificates with the new CA; their keys stay the same
+#   certs.sh rotate finish           step 3: remove the old CA. Distribute the changed files after each step
 #
 #   --dir DIR        the folder (certs)
 #   --days N         how long from now a certificate holds (365; the authority 3650)
@@ -139,6 +142,12 @@ sign() { # NAME, more options of openssl x509...
         -set_serial "0x$(openssl rand -hex 16)" -out "$work/$1.pem"
 }
 
+make_authority() { # ca.pem and ca.key in $work
+    printf '%s\n' basicConstraints=critical,CA:TRUE keyUsage=critical,keyCertSign subjectKeyIdentifier=hash >"$work/extensions"
+    request ca "shardkv authority $(openssl rand -hex 4)" # two that are trusted side by side need different names
+    dir=$work sign ca -extfile "$work/extensions"
+}
+
 check_authority_key() {
     local public
     public=$(show ca -pubkey) || refuse "$dir/ca.pem is no certificate"
@@ -178,10 +187,8 @@ do_authority() {
     if exists "$dir/ca.key" || exists "$dir/ca.pem"; then
         refuse "$dir has an authority, which is never overwritten: 'renew ca' gives it more time, --dir names another folder"
     fi
-    printf '%s\n' basicConstraints=critical,CA:TRUE keyUsage=critical,keyCertSign subjectKeyIdentifier=hash >"$work/extensions"
-    request ca "shardkv authority $(openssl rand -hex 4)" # two that are trusted side by side need different names
+    make_authority
     publish ca.key 600
-    sign ca -extfile "$work/extensions"
     publish ca.pem 644
     echo "made $dir/ca.pem and ca.key, until $(end_of ca %F)"
 }
@@ -225,22 +232,94 @@ do_renew() {
     check_authority_key
     holders=("$@")
     [ -z "$all" ] || find_holders
+    check_holders
+    renew_holders
+}
+
+check_holders() {
+    local name
     for name in "${holders[@]}"; do
         show "$name" || refuse "$dir/$name.pem is missing or no certificate, so nothing is renewed; 'list' shows the names"
         is_ours "$name" || refuse "$dir/$name.pem is of another authority, so nothing is renewed; move it away"
         [ "$(grep -c -e '-----BEGIN ' "$dir/$name.pem")" -eq 1 ] ||
             refuse "$dir/$name.pem has more than one certificate in it, which would be lost, so nothing is renewed"
     done
+}
+
+renew_holders() {
+    local name
+    echo authorityKeyIdentifier=keyid >"$work/extensions" # the copied one may name the previous CA
     for name in "${holders[@]}"; do
         if [ -n "$within" ] && holds_for "$name" "$within"; then continue; fi
         # The holder's key need not be here: the request is made with the authority's, and the public one is put back.
         show "$name" -pubkey >"$work/public"
         ssl x509 -in "$dir/$name.pem" -signkey "$dir/ca.key" -out "$work/draft"
         ssl x509 -in "$work/draft" -signkey "$dir/ca.key" -x509toreq -copy_extensions copy -out "$work/request"
-        sign "$name" -copy_extensions copy -force_pubkey "$work/public"
+        sign "$name" -copy_extensions copy -force_pubkey "$work/public" -extfile "$work/extensions"
         publish "$name.pem" 644
         echo "renewed $dir/$name.pem, until $(end_of "$name" %F)"
     done
+}
+
+# During a rotation, $dir/rotation holds both CAs, so an interrupted step can be repeated. The first CA in ca.pem signs.
+publish_bundle() { # FILE...
+    awk 1 "$@" >"$work/ca.pem"
+    publish ca.pem 644
+}
+
+is_reissuing() { cmp -s "$dir/ca.key" "$dir/rotation/new.key"; }
+
+rotate_begin() {
+    ! is_reissuing || refuse "a rotation is in progress: complete it with 'rotate reissue' and 'rotate finish'"
+    if [ ! -d "$dir/rotation" ]; then
+        check_authority_key
+        [ "$(grep -c -e '-----BEGIN ' "$dir/ca.pem")" -eq 1 ] ||
+            refuse "$dir/ca.pem has several certificates, which a rotation would remove; keep only the one for ca.key"
+        make_authority
+        mkdir "$work/rotation"
+        cp "$dir/ca.pem" "$work/rotation/old.pem"
+        cp "$dir/ca.key" "$work/rotation/old.key"
+        mv "$work/ca.pem" "$work/rotation/new.pem"
+        mv "$work/ca.key" "$work/rotation/new.key"
+        sync "$work"/rotation/* "$work/rotation"
+        mv -T "$work/rotation" "$dir/rotation"
+    fi
+    publish_bundle "$dir"/rotation/{old,new}.pem
+    echo "added a new CA to $dir/ca.pem. Copy it to all servers and clients, then run 'rotate reissue'"
+}
+
+rotate_reissue() {
+    is_ours rotation/new || refuse "$dir/ca.pem lacks the new CA: run 'rotate begin' again"
+    check_holders
+    cp "$dir/rotation/new.key" "$work/ca.key"
+    publish ca.key 600
+    publish_bundle "$dir"/rotation/{new,old}.pem
+    renew_holders
+    echo "signed all certificates with the new CA. Copy each to its server or client, then run 'rotate finish'"
+}
+
+rotate_finish() {
+    local name
+    is_reissuing || refuse "the old CA still signs: run 'rotate reissue' first"
+    for name in "${holders[@]}"; do
+        openssl verify -no_check_time -trusted "$dir/rotation/new.pem" "$dir/$name.pem" &>/dev/null ||
+            refuse "$dir/$name.pem is not signed by the new CA: run 'rotate reissue' again, or remove the file"
+    done
+    publish_bundle "$dir/rotation/new.pem"
+    mv "$dir/rotation" "$work"
+    echo "removed the old CA from $dir/ca.pem, and deleted its key. Copy ca.pem to all servers and clients"
+}
+
+do_rotate() {
+    case "$*" in
+    begin | reissue) takes --days ;;
+    finish) takes ;;
+    *) usage "'rotate' takes one step: begin, reissue or finish" ;;
+    esac
+    begin_signing
+    [ "$1" = begin ] || [ -d "$dir/rotation" ] || refuse "no rotation is in progress: start one with 'rotate begin'"
+    find_holders
+    "rotate_$1"
 }
 
 do_list() {
@@ -296,6 +375,6 @@ while [ $# -gt 0 ]; do
 done
 command -v openssl >/dev/null || refuse "openssl is not in the PATH: apt install openssl"
 case "${words[0]:-}" in
-authority | server | client | renew | list) "do_${words[0]}" "${words[@]:1}" ;;
-*) usage "${words[0]:+unknown command ${words[0]@Q}; }say authority, server, client, renew or list" ;;
+authority | server | client | renew | rotate | list) "do_${words[0]}" "${words[@]:1}" ;;
+*) usage "${words[0]:+unknown command ${words[0]@Q}; }say authority, server, client, renew, rotate or list" ;;
 esac

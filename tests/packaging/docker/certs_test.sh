@@ -36,6 +36,31 @@ process[writer]=$!
 expect 0 "renewed $live/ca.pem" "$certs" --dir "$live" renew ca
 expect 0 "renewed $live/a.pem" "$certs" --dir "$live" renew --all
 
+# ---- replacing the CA
+
+rotating=("$certs" --dir rotating)
+cp -r former rotating
+expect 2 "begin, reissue or finish" "${rotating[@]}" rotate
+expect 1 "'rotate begin'" "${rotating[@]}" rotate reissue
+expect 0 "" "${rotating[@]}" rotate begin
+cp rotating/ca.pem bundle.pem
+expect 0 "" "${rotating[@]}" rotate begin
+expect 0 "" cmp bundle.pem rotating/ca.pem
+expect 1 "'rotate reissue' first" "${rotating[@]}" rotate finish
+expect 0 "" "${rotating[@]}" client late
+expect 0 "" openssl verify -trusted former/ca.pem rotating/late.pem
+expect 0 "" "${rotating[@]}" rotate reissue
+expect 1 "in progress" "${rotating[@]}" rotate begin
+cp former/root.pem rotating/ # as after an interrupted step
+expect 1 "root.pem & not signed by the new CA" "${rotating[@]}" rotate finish
+expect 0 "" "${rotating[@]}" rotate reissue
+expect 0 "" "${rotating[@]}" rotate finish
+expect 0 "" openssl verify -x509_strict -trusted rotating/ca.pem rotating/{a,root,late}.pem
+expect 2 "" openssl verify -trusted rotating/ca.pem former/root.pem
+expect 0 "localhost 127.0.0.1" "${rotating[@]}" list
+expect 0 "" "${rotating[@]}" renew ca
+[ "$(stat -c %a rotating/ca.{key,pem} | xargs)" = "600 644" ] || fail "modes: $(ls -l rotating)"
+
 # ---- making
 
 expect 0 "Exit codes:" "$certs" --help
