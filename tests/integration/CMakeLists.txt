@@ -3,7 +3,10 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 
 # ---- Every feature at once, under faults
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --quick)
-skv_test(mixed.Short integration TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1)
+skv_test(mixed.Short integration TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1
+    --skip ca-rotation)
+skv_test(mixed.CaRotation full TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1
+    --faults ca-rotation)
 
 # ---- The cluster
 skv_suite(ctrler SOURCES cluster/ctrler_suite.c
@@ -27,6 +30,13 @@ skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
 
 skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES policy rpc)
 skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
+set(tls_test ${PYTHON3} ${here}/tls/test_tls.py ${SHARDKV_RELEASE_DIR})
+foreach(name EnableWithoutMode PlaintextStaysRefused OptionalMode InvalidMode ReloadCa)
+    skv_test(tls.${name} integration COMMAND ${tls_test} Tls.test_${name})
+endforeach()
+foreach(name EnableUnderLoad ReplaceCaUnderLoad)
+    skv_test(tls.${name} full TIMEOUT 900 COMMAND ${tls_test} Tls.test_${name})
+endforeach()
 skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import bank
+import ca_rotation
 from backups import PointInTime, check_restore
 from bulk import Bulk
 from cluster import PATIENCE_S, expect, wait_until
@@ -20,7 +21,7 @@ from workload import Round, Write, now
 
 import shardkv
 
-NAMES = ["unwatched-join", "txn-migration", "group-crash", "no-owner", "lull"]
+NAMES = ["unwatched-join", "txn-migration", "group-crash", "no-owner", "lull", "ca-rotation"]
 YOUNG_BACKUP = "young-backup"  # runs once, at the start of a round
 QUIET_S = 7
 
@@ -69,6 +70,10 @@ class Scenarios:
         if self.cluster.owners()[shard] != group:
             self.faults.move(shard, group)
             self.cluster.await_migrations()
+
+    def ca_rotation(self, _rng: random.Random) -> None:
+        with self.faults.injecting("ca-rotation", "all certificates"):
+            ca_rotation.rotate(self.cluster)
 
     def unwatched_join(self, rng: random.Random) -> None:
         """Shards migrate to a new group while every watcher is disconnected. Their changes must not be lost."""

@@ -11,7 +11,7 @@ from workload import Round, now
 
 # Ordered so that the cluster has enough groups for each step.
 TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
-        ["kill", "migration"], ["wipe", "partition"], ["rolling-restart", "leave"]]
+        ["kill", "migration"], ["wipe", "partition"], ["rolling-restart", "leave"], ["ca-rotation"]]
 
 
 class Schedule:
