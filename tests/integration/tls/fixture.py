@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 from ports import free_ports
 
@@ -175,7 +176,7 @@ class Load:
         if self.error:
             raise self.error
 
-    def __enter__(self) -> Load:
+    def __enter__(self) -> Self:
         self.thread.start()
         self.await_progress()
         return self
