@@ -9,7 +9,7 @@ from pathlib import Path
 from cluster import PATIENCE_S, Cluster, Shardctl, expect, wait_until
 
 CERTS_SH = Path(__file__).resolve().parents[3] / "deploy" / "certs.sh"
-CLIENT_RELOAD_S = 11  # the library reads its files every ten seconds, and does not report it
+CLIENT_RELOAD_S = 11  # the library reads its files every ten seconds
 
 
 def run_step(cluster: Cluster, step: str) -> None:

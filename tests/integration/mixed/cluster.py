@@ -152,6 +152,7 @@ class Cluster:
         self.groups: dict[int, Group] = {}
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
+        self.ca_lock = threading.Lock()  # held during a CA rotation, and while a workload needs the CA unchanged
         self._lock = threading.RLock()
         self._free_hosts = list(range(HOST_COUNT))
         self._next_group = CONTROLLERS

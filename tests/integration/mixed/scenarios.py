@@ -72,7 +72,7 @@ class Scenarios:
             self.cluster.await_migrations()
 
     def ca_rotation(self, _rng: random.Random) -> None:
-        with self.faults.injecting("ca-rotation", "all certificates"):
+        with self.faults.injecting("ca-rotation", "all certificates"), self.cluster.ca_lock:
             ca_rotation.rotate(self.cluster)
 
     def unwatched_join(self, rng: random.Random) -> None:
