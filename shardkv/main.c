@@ -115,6 +115,7 @@ static void config_heard(void *context, const struct config *config)
 {
     struct program *program = context;
     auth_know_config(program->server.auth, config);
+    tls_transition_set_config(program->server.tls_transition, config);
 }
 
 static void roles_heard(void *context, struct bytes roles)
