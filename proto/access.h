@@ -23,7 +23,12 @@ struct roles_range {
 };
 
 /* The first byte of encoded roles; roles_encode() describes each format. */
-enum { ROLES_FORMAT_FIRST = 1, ROLES_FORMAT_QUOTAS = 2, ROLES_FORMAT_FOUNDATION = 3 };
+enum roles_format {
+    ROLES_FORMAT_FIRST = 1,
+    ROLES_FORMAT_QUOTAS = 2,
+    ROLES_FORMAT_FOUNDATION = 3,
+    ROLES_FORMAT_CREDENTIALS = 4,
+};
 
 /* Returns the version of encoded roles without decoding the rest; 0 if they are unreadable. */
 uint64_t roles_version_of(struct bytes bytes);
@@ -44,6 +49,11 @@ enum roles_change_kind {
     ROLES_QUOTA_SET = 12,    /* user or prefix, operations, bytes */
     ROLES_QUOTA_REMOVE = 13, /* user or prefix */
     ROLES_RESTORE = 14,      /* state: replaces everything */
+    /* The following need NODE_LEVEL_V0_3. */
+    ROLES_USER_TOKEN_TTL = 20,       /* user, token, ttl_ms */
+    ROLES_CERTIFICATE_REVOKE = 21,   /* certificate */
+    ROLES_CERTIFICATE_UNREVOKE = 22, /* certificate */
+    ROLES_SET_HOSTS = 23,            /* hosts; only the leading controller proposes it */
 };
 struct roles_change {
     enum roles_change_kind kind;
@@ -55,6 +65,10 @@ struct roles_change {
     uint64_t operations; /* of a quota, as quotas_set takes them */
     uint64_t bytes;
     struct bytes state; /* roles_encode's */
+    uint64_t ttl_ms;
+    struct bytes certificate; /* certificate_id_encode's */
+    struct bytes hosts;       /* hosts_encode's, set by the controller; empty: unchanged */
+    uint64_t secret;          /* random, set with `hosts`: see roles_follow */
     /* The caller, as authenticated by the server that received the request; "" if unknown. */
     char by[ROLES_NAME_BYTES_MAX];
     uint64_t at_ms;      /* when, by the clock of that server */

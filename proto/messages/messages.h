@@ -401,6 +401,7 @@ struct msg_watch_request {
     bool latest_only;
     bool with_roles;
     bool with_quotas;
+    bool with_credentials;
 };
 struct msg_watch_response {
     struct msg_response_header header;
@@ -415,10 +416,11 @@ struct msg_change_roles_request {
 struct msg_query_roles_request {
     struct msg_request_header header;
     bool with_quotas;
+    bool with_credentials;
 };
 struct msg_query_roles_response {
     struct msg_response_header header;
-    struct bytes roles;      /* roles_encode's, or roles_encode_first's */
+    struct bytes roles;      /* roles_encode_for's */
     struct bytes quota_uses; /* quota_uses_encode's */
     uint32_t silent_groups;
 };

@@ -495,6 +495,7 @@ void msg_watch_request_encode(const struct msg_watch_request *message, struct bu
     pb.latest_only = message->latest_only;
     pb.with_roles = message->with_roles;
     pb.with_quotas = message->with_quotas;
+    pb.with_credentials = message->with_credentials;
     wire_encode(shardkv_v1_WatchRequest_fields, &pb, out);
 }
 
@@ -512,6 +513,7 @@ int msg_watch_request_decode(struct bytes bytes, struct msg_watch_request *out)
     out->latest_only = pb.latest_only;
     out->with_roles = pb.with_roles;
     out->with_quotas = pb.with_quotas;
+    out->with_credentials = pb.with_credentials;
     return 0;
 }
 

@@ -30,6 +30,10 @@ void msg_change_roles_request_encode(const struct msg_change_roles_request *mess
     wire_put_bytes(&pb.token, &change->token);
     wire_put_bytes(&pb.by, &by);
     wire_put_bytes(&pb.state, &change->state);
+    wire_put_bytes(&pb.certificate, &change->certificate);
+    wire_put_bytes(&pb.hosts, &change->hosts);
+    pb.secret = change->secret;
+    pb.ttl_ms = change->ttl_ms;
     wire_encode(shardkv_v1_ChangeRolesRequest_fields, &pb, out);
 }
 
@@ -44,6 +48,8 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     struct wire_bytes prefix;
     struct wire_bytes token;
     struct wire_bytes state;
+    struct wire_bytes certificate;
+    struct wire_bytes hosts;
     *out = (struct msg_change_roles_request){0};
     wire_bind_text(&pb.user, &user, &decoder, WIRE_TEXT, change->user, sizeof(change->user));
     wire_bind_text(&pb.role, &role, &decoder, WIRE_TEXT, change->role, sizeof(change->role));
@@ -51,6 +57,8 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     wire_bind_bytes(&pb.prefix, &prefix, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.token, &token, &decoder, ROLES_TOKEN_BYTES);
     wire_bind_bytes(&pb.state, &state, &decoder, ROLES_BYTES_MAX);
+    wire_bind_bytes(&pb.certificate, &certificate, &decoder, KEY_BYTES_MAX);
+    wire_bind_bytes(&pb.hosts, &hosts, &decoder, ROLES_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_ChangeRolesRequest_fields, &pb);
     if (error != 0) {
         return error;
@@ -64,6 +72,10 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     change->prefix = prefix.view;
     change->token = token.view;
     change->state = state.view;
+    change->certificate = certificate.view;
+    change->hosts = hosts.view;
+    change->secret = pb.secret;
+    change->ttl_ms = pb.ttl_ms;
     change->foundation = pb.foundation;
     return 0;
 }
@@ -73,6 +85,7 @@ void msg_query_roles_request_encode(const struct msg_query_roles_request *messag
     shardkv_v1_QueryRolesRequest pb = shardkv_v1_QueryRolesRequest_init_zero;
     msg__put_request_header(&pb.has_header, &pb.header, &message->header);
     pb.with_quotas = message->with_quotas;
+    pb.with_credentials = message->with_credentials;
     wire_encode(shardkv_v1_QueryRolesRequest_fields, &pb, out);
 }
 
@@ -84,6 +97,7 @@ int msg_query_roles_request_decode(struct bytes bytes, struct msg_query_roles_re
     if (error == 0) {
         msg__load_request_header(&pb.header, &out->header);
         out->with_quotas = pb.with_quotas;
+        out->with_credentials = pb.with_credentials;
     }
     return error;
 }

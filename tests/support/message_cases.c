@@ -501,6 +501,7 @@ static void fill_watch_request(void *message, struct rng *rng)
     request->latest_only = flag(rng);
     request->with_roles = flag(rng);
     request->with_quotas = flag(rng);
+    request->with_credentials = flag(rng);
 }
 
 static void fill_watch_response(void *message, struct rng *rng)
@@ -534,6 +535,10 @@ static void fill_change_roles_request(void *message, struct rng *rng)
     request->change.bytes = number(rng);
     request->change.state = some_bytes(rng, 0);
     request->change.foundation = number(rng);
+    request->change.ttl_ms = number(rng);
+    request->change.certificate = some_bytes(rng, 0);
+    request->change.hosts = some_bytes(rng, 0);
+    request->change.secret = number(rng);
 }
 
 static void fill_query_roles_request(void *message, struct rng *rng)
@@ -541,6 +546,7 @@ static void fill_query_roles_request(void *message, struct rng *rng)
     struct msg_query_roles_request *request = message;
     fill_request_header(&request->header, rng);
     request->with_quotas = flag(rng);
+    request->with_credentials = flag(rng);
 }
 
 static void fill_query_roles_response(void *message, struct rng *rng)
