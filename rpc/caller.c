@@ -49,6 +49,7 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
     size_t peer_at = keep(caller, peer, strlen(peer));
     size_t token = keep_token(caller, metadata);
     size_t common_name = keep(caller, "", 0);
+    size_t certificate = common_name;
     grpc_auth_context *context = grpc_call_auth_context(call);
     if (context != NULL) {
         grpc_auth_property_iterator all = grpc_auth_context_property_iterator(context);
@@ -60,6 +61,8 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
             if (strcmp(property->name, GRPC_X509_CN_PROPERTY_NAME) == 0) {
                 common_name = keep(caller, property->value, property->value_length);
                 caller->known.is_certified = true;
+            } else if (strcmp(property->name, GRPC_X509_PEM_CERT_PROPERTY_NAME) == 0) {
+                certificate = keep(caller, property->value, property->value_length);
             } else if (strcmp(property->name, GRPC_X509_SAN_PROPERTY_NAME) == 0 &&
                        caller->known.name_count < NAMES_MAX) {
                 names[caller->known.name_count++] =
@@ -77,6 +80,7 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
     caller->known.peer = texts + peer_at;
     caller->known.token = texts + token;
     caller->known.common_name = texts + common_name;
+    caller->known.certificate = texts + certificate;
     return caller;
 }
 
@@ -98,6 +102,65 @@ void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard)
 {
     ASSERT(!server->started);
     server->guard = guard;
+}
+
+void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, void *context)
+{
+    size_t count = 0;
+    pthread_mutex_lock(&server->lock);
+    struct rpc_stream **streams = mem_calloc(server->stream_count + 1, sizeof(*streams));
+    for (struct rpc__link *at = server->streams.next; at != &server->streams; at = at->next) {
+        streams[count++] = rpc_stream_ref(RPC_CONTAINER_OF(at, struct rpc_stream, link));
+    }
+    pthread_mutex_unlock(&server->lock);
+    for (size_t i = 0; i < count; i++) {
+        struct rpc_stream *stream = streams[i];
+        char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
+        pthread_mutex_lock(&stream->lock);
+        bool open = stream->started && !stream->finishing; /* the guard has created `caller` */
+        pthread_mutex_unlock(&stream->lock);
+        int error = open ? review(context, stream->method->name, &stream->caller->known, text) : 0;
+        if (error == ERR_CANCELED) {
+            rpc_stream_cancel(stream);
+        } else if (error != 0) {
+            rpc__stream_end_by_server(stream, error, text);
+        }
+        rpc_stream_unref(stream);
+    }
+    free(streams);
+}
+
+void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard)
+{
+    atomic_store(&rpc->server_check, guard);
+}
+
+bool rpc__stream_check_server(struct rpc_stream *stream)
+{
+    struct rpc_channel *channel = stream->channel;
+    struct rpc_guard *guard = atomic_load(&channel->rpc->server_check);
+    uint32_t rules = rpc__guard_rules(guard);
+    if (stream->turned_away || rules == 0 || rules == stream->rules) {
+        return !stream->turned_away;
+    }
+    stream->rules = rules;
+    if (stream->caller == NULL) {
+        stream->caller = rpc__caller_create(stream->call, &(grpc_metadata_array){0}, stream->peer);
+    }
+    stream->turned_away = !guard->accepts_server(guard->context, &stream->caller->known);
+    if (stream->turned_away) {
+        /* The server may have a new certificate by now. An outdated generation forces a handshake. */
+        pthread_mutex_lock(&channel->lock);
+        channel->tls_generation--;
+        pthread_mutex_unlock(&channel->lock);
+        rpc_stream_cancel(stream);
+    }
+    return !stream->turned_away;
+}
+
+bool rpc_stream_has_old_certificate(const struct rpc_stream *stream)
+{
+    return stream->tls_generation != rpc__tls_generation(stream->queue->rpc);
 }
 
 void rpc_server_set_filter(struct rpc_server *server, rpc_filter_fn filter, void *context)

@@ -173,6 +173,7 @@ struct rpc_caller {
     const char *const *names; /* its subject's alternative names: hosts, addresses, URIs, mail */
     size_t name_count;
     const char *token; /* of the metadata `authorization: Bearer TOKEN` */
+    const char *certificate; /* PEM */
 };
 /* Asked from a handler, `opened` or `message`. What it gave may be used on any thread, until the
  * call is answered, or as long as there is a reference to the stream. */
@@ -192,10 +193,23 @@ struct rpc_guard {
                  struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX]);
     /* takes `note`; `error`: what the call came to. Any thread, must not block. */
     void (*answered)(void *context, void *note, int error);
+    bool (*accepts_server)(void *context, const struct rpc_caller *server);
     void *context;
 };
 /* Before start; it must outlive the server. */
 void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard);
+/* Returns 0 if the other end of a stream may continue, or an error with `text`. Must not block. */
+typedef int (*rpc_review_fn)(void *context, const char *method, const struct rpc_caller *caller,
+                             char text[RPC_ERROR_TEXT_BYTES_MAX]);
+/* Closes each open stream, idle or not, for which `review` returns an error; ERR_CANCELED cancels it.
+ * Only for a server whose guard's `rules` have never been 0. Any thread. */
+void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, void *context);
+/* Checks the servers that this process opens streams to: `guard->accepts_server` is called before the
+ * first message and after the rules change. A rejected stream is cancelled, and its channel
+ * reconnects. The guard must outlive those streams; NULL removes it. */
+void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard);
+/* Client side: this process has loaded another certificate since it opened the stream. */
+bool rpc_stream_has_old_certificate(const struct rpc_stream *stream);
 /* Sees each unary request before the guard does. Returns 0, or the error that the call fails with.
  * Must not block. Set it before start. */
 typedef int (*rpc_filter_fn)(void *context, struct bytes request);

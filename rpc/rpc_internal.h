@@ -103,6 +103,7 @@ struct rpc {
     grpc_metadata token;  /* of every call */
     size_t token_count;   /* 1, or 0: there is none */
     struct rpc__timers *timers;
+    _Atomic(struct rpc_guard *) server_check; /* or NULL */
 
     pthread_mutex_t lock;
     pthread_cond_t idle;
@@ -138,6 +139,8 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
                                        const char *peer); /* gives */
 void rpc__caller_destroy(struct rpc__caller *caller);     /* NULL is fine */
 const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller);
+/* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */
+bool rpc__stream_check_server(struct rpc_stream *stream);
 /* 0: nobody needs to be asked. */
 static inline uint32_t rpc__guard_rules(const struct rpc_guard *guard)
 {
@@ -381,6 +384,7 @@ struct rpc_stream {
     _Atomic uint32_t refs;       /* the room's own until `closed` has returned, and the users' */
     struct rpc_channel *channel; /* client side */
     struct rpc__connection *connection; /* client side */
+    uint32_t tls_generation;            /* client side */
     struct rpc_server *server;          /* server side */
     struct rpc__method *method;
     struct rpc__queue *queue;

@@ -409,9 +409,11 @@ static bool judge_again(struct rpc_stream *stream)
 
 static inline bool may_go_on(struct rpc_stream *stream)
 {
-    return stream->server == NULL ||
-           (!stream->turned_away &&
-            (rpc__guard_rules(stream->server->guard) == stream->rules || judge_again(stream)));
+    if (stream->server == NULL) {
+        return rpc__stream_check_server(stream);
+    }
+    return !stream->turned_away &&
+           (rpc__guard_rules(stream->server->guard) == stream->rules || judge_again(stream));
 }
 
 static void receive_run(struct rpc__tag *tag, bool ok)

@@ -17,6 +17,7 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
     stream->context = context;
     stream->send_bytes_max = send_bytes_max;
     stream->peer = mem_strdup(channel->target);
+    stream->tls_generation = rpc__tls_generation(channel->rpc);
     grpc_call *call = rpc__channel_call(channel, method, gpr_inf_future(GPR_CLOCK_MONOTONIC),
                                         &stream->connection);
     pthread_mutex_lock(&channel->lock);

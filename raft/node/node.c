@@ -20,6 +20,9 @@
 static void env_send(void *context, uint64_t peer, struct buf *frame, bool replies)
 {
     struct node *node = context;
+    if (node->hooks.sending != NULL) {
+        node->hooks.sending(node->hooks.context, peer, frame);
+    }
     transport_send(node->transport, peer, frame, replies);
 }
 
@@ -301,6 +304,11 @@ int node_create(const struct node_options *options, const struct state_machine *
     node__publish(node);
     *out = node;
     return 0;
+}
+
+void node_set_frame_hooks(struct node *node, struct node_frame_hooks hooks)
+{
+    node->hooks = hooks;
 }
 
 int node_start(struct node *node)

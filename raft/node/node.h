@@ -32,6 +32,14 @@ int node_create(const struct node_options *options, const struct state_machine *
 /* Adds the Peer and Admin.Transfer/ChangeMember methods. Before rpc_server_start. The node must
  * outlive the server: the server is shut down after node_stop and before node_destroy. */
 int node_add_methods(struct node *node, struct rpc_server *server) MUST_USE;
+/* Lets the program add fields to the frames between replicas. Called on the node's loop; must not block. */
+struct node_frame_hooks {
+    void (*sending)(void *context, uint64_t peer, struct buf *frame);
+    bool (*received)(void *context, struct bytes frame); /* false: the frame is dropped */
+    void *context;
+};
+void node_set_frame_hooks(struct node *node,
+                          struct node_frame_hooks hooks); /* before the server starts */
 /* Starts the threads. After rpc_server_start, so that peers can answer. */
 int node_start(struct node *node) MUST_USE;
 /* Waits: hands leadership over if it has it (bounded by an election timeout), fails what waits with

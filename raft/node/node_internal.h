@@ -104,6 +104,7 @@ struct node {
     struct rpc *rpc;
     struct replica *replica;
     struct transport *transport;
+    struct node_frame_hooks hooks;
     bool seeks; /* under turn: what the transport was told last */
     struct queue *mailbox;
     struct worker workers[REPLICA_WORKER_COUNT];

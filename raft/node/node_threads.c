@@ -198,6 +198,10 @@ static void rest_streams(struct node *node)
 static void frame_event(struct node *node, struct node_event *event)
 {
     struct blob *bytes = event->as.frame.bytes;
+    if (node->hooks.received != NULL &&
+        !node->hooks.received(node->hooks.context, blob_view(bytes))) {
+        return;
+    }
     uint64_t from = replica_receive(node->replica, bytes);
     if (from != 0 && event->as.frame.stream != NULL) {
         transport_learn(node->transport, from, event->as.frame.stream);
