@@ -1,9 +1,5 @@
-/* See auth.h.
- *
- * A judgement is made with one `struct rules`, which never changes: who judges takes a reference
- * under the mutex, and whoever learns something puts another one in its place. `guard.rules` is
- * 0, or a number that grows with each. */
-#include "auth/auth.h"
+/* Authorizes calls: see auth.h and auth_internal.h. */
+#include "auth/auth_internal.h"
 
 #include "auth/audit.h"
 #include "auth/request.h"
@@ -18,197 +14,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define ROLES_FILE "roles"
-
-struct rules {
-    atomic_uint references;
-    struct roles roles;
-    struct servers servers;
-};
-
-struct auth {
-    struct rpc_guard guard;
-    _Atomic uint32_t quotas; /* as guard.rules, for auth_quotas_number */
-    const struct vfs *vfs;
-    char dir[VFS_PATH_BYTES_MAX];
-    struct audit *audit;
-    bool audit_always;
-    bool audit_writes;
-
-    pthread_mutex_t save_mutex; /* one who takes roles at a time; held while the file is written */
-    pthread_mutex_t take_mutex; /* one who learns at a time; taken before `mutex` */
-    struct servers known[AUTH_SOURCES];
-    uint32_t number;
-
-    pthread_mutex_t mutex; /* guards the pointer */
-    struct rules *rules;
-};
-
-static struct rules *rules_ref(struct auth *auth)
-{
-    pthread_mutex_lock(&auth->mutex);
-    struct rules *rules = auth->rules;
-    atomic_fetch_add_explicit(&rules->references, 1, memory_order_relaxed);
-    pthread_mutex_unlock(&auth->mutex);
-    return rules;
-}
-
-static void rules_unref(struct rules *rules)
-{
-    if (atomic_fetch_sub_explicit(&rules->references, 1, memory_order_acq_rel) == 1) {
-        roles_deinit(&rules->roles);
-        servers_deinit(&rules->servers);
-        free(rules);
-    }
-}
-
-/* ---- learning ---- */
-
-static struct rules *rules_create(void)
-{
-    struct rules *rules = mem_calloc(1, sizeof(*rules));
-    atomic_init(&rules->references, 1);
-    roles_init(&rules->roles);
-    return rules;
-}
-
-/* takes `next`. With take_mutex held. */
-static void rules_set(struct auth *auth, struct rules *next)
-{
-    pthread_mutex_lock(&auth->mutex);
-    struct rules *former = auth->rules;
-    auth->rules = next;
-    pthread_mutex_unlock(&auth->mutex);
-    bool asked = next->roles.enabled || auth->audit_always;
-    auth->number = auth->number == UINT32_MAX ? 1 : auth->number + 1;
-    atomic_store_explicit(&auth->guard.rules, asked ? auth->number : 0, memory_order_release);
-    atomic_store_explicit(&auth->quotas, next->roles.quotas.count > 0 ? auth->number : 0,
-                          memory_order_release);
-    if (former != NULL) {
-        rules_unref(former);
-    }
-}
-
-static void servers_copy(struct servers *to, const struct servers *from)
-{
-    for (size_t i = 0; i < from->count; i++) {
-        char address[300];
-        snprintf(address, sizeof(address), "[%s]:0", from->hosts[i]);
-        servers_add(to, address);
-    }
-}
-
-/* With take_mutex held: only who learns changes auth->rules. */
-static struct rules *rules_next(struct auth *auth, struct bytes roles)
-{
-    struct rules *next = rules_create();
-    if (roles.size > 0) {
-        if (roles_decode(roles, &next->roles) != 0) {
-            rules_unref(next);
-            return NULL;
-        }
-    } else if (auth->rules != NULL) {
-        struct buf bytes = {0};
-        roles_encode(&auth->rules->roles, &bytes);
-        int error = roles_decode(buf_view(&bytes), &next->roles);
-        ASSERT(error == 0);
-        buf_deinit(&bytes);
-    }
-    for (size_t i = 0; i < AUTH_SOURCES; i++) {
-        servers_copy(&next->servers, &auth->known[i]);
-    }
-    return next;
-}
-
-void auth_take_roles(struct auth *auth, struct bytes bytes)
-{
-    struct roles roles;
-    roles_init(&roles);
-    pthread_mutex_lock(&auth->save_mutex);
-    struct rules *rules = rules_ref(auth);
-    uint64_t known = rules->roles.version;
-    if (roles_decode(bytes, &roles) != 0) {
-        log_event(LOG_ERROR, "roles.unreadable", "bytes=%zu goes_on_with=%llu", bytes.size,
-                  (unsigned long long)known);
-    } else if (roles_follow(&roles, &rules->roles)) {
-        /* First what a restart goes by, so that nothing is open that was closed. */
-        int error = vfs_write_atomic(auth->vfs, auth->dir, ROLES_FILE, bytes);
-        if (error != 0) {
-            log_event(LOG_ERROR, "roles.not_saved", "error=%s", err_name(error));
-        }
-        log_event(LOG_INFO, "roles.taken", "version=%llu enabled=%d users=%u roles=%u quotas=%u",
-                  (unsigned long long)roles.version, roles.enabled, roles.user_count,
-                  roles.role_count, roles.quotas.count);
-        pthread_mutex_lock(&auth->take_mutex);
-        rules_set(auth, rules_next(auth, bytes));
-        pthread_mutex_unlock(&auth->take_mutex);
-    } else if (roles.version > known) {
-        log_event(LOG_WARN, "roles.not_followed",
-                  "version=%llu goes_on_with=%llu text=\"the controllers have lost these: shardctl "
-                  "auth restore\"",
-                  (unsigned long long)roles.version, (unsigned long long)known);
-    }
-    rules_unref(rules);
-    pthread_mutex_unlock(&auth->save_mutex);
-    roles_deinit(&roles);
-}
-
-uint64_t auth_roles_version(struct auth *auth)
-{
-    struct rules *rules = rules_ref(auth);
-    uint64_t version = rules->roles.version;
-    rules_unref(rules);
-    return version;
-}
-
-void auth_read_roles(struct auth *auth, void (*read)(void *context, const struct roles *roles),
-                     void *context)
-{
-    struct rules *rules = rules_ref(auth);
-    read(context, &rules->roles);
-    rules_unref(rules);
-}
-
-const _Atomic uint32_t *auth_quotas_number(struct auth *auth)
-{
-    return &auth->quotas;
-}
-
-void auth_know_servers(struct auth *auth, enum auth_source source, const char *const *addresses,
-                       size_t count)
-{
-    struct servers said = {0};
-    for (size_t i = 0; i < count; i++) {
-        servers_add(&said, addresses[i]);
-    }
-    pthread_mutex_lock(&auth->take_mutex);
-    if (servers_equal(&said, &auth->known[source])) {
-        servers_deinit(&said);
-    } else {
-        servers_deinit(&auth->known[source]);
-        auth->known[source] = said;
-        rules_set(auth, rules_next(auth, BYTES_EMPTY));
-    }
-    pthread_mutex_unlock(&auth->take_mutex);
-}
-
-void auth_know_config(struct auth *auth, const struct config *config)
-{
-    size_t count = 0;
-    for (uint32_t i = 0; i < config->group_count; i++) {
-        count += config->groups[i].replica_count;
-    }
-    const char **addresses = mem_calloc(count + 1, sizeof(*addresses));
-    count = 0;
-    for (uint32_t i = 0; i < config->group_count; i++) {
-        for (uint32_t k = 0; k < config->groups[i].replica_count; k++) {
-            addresses[count++] = config->groups[i].replicas[k].address;
-        }
-    }
-    auth_know_servers(auth, AUTH_FROM_CONFIG, addresses, count);
-    free(addresses);
-}
-
 /* ---- who calls ---- */
 
 struct who {
@@ -217,16 +22,29 @@ struct who {
     char name[ROLES_NAME_BYTES_MAX];
     bool is_server;
     bool bad_token;
+    bool expired_token;
+    bool is_plaintext;
+    bool has_left;                 /* the user's role `node` no longer applies */
+    const char *certificate_fault; /* NULL: none */
 };
 
 static void identify(const struct rules *rules, const struct rpc_caller *caller, struct who *out)
 {
-    *out = (struct who){0};
+    *out = (struct who){.certificate_fault = auth__certificate_fault(rules, caller)};
+    if (out->certificate_fault != NULL) {
+        snprintf(out->name, sizeof(out->name), "%s", caller->common_name);
+        return;
+    }
     if (caller == NULL || !caller->is_certified) {
+        out->is_plaintext =
+            caller != NULL && (caller->certificate == NULL || caller->certificate[0] == '\0');
         return;
     }
     if (caller->token[0] != '\0') {
         out->user = token_user(&rules->roles, caller->token, out->name);
+        out->expired_token =
+            out->user != NULL && auth__has_expired(rules->auth, out->user->token_expires_ms);
+        out->user = out->expired_token ? NULL : out->user;
         out->bad_token = out->user == NULL;
         return;
     }
@@ -239,11 +57,21 @@ static void identify(const struct rules *rules, const struct rpc_caller *caller,
                                                            : "";
     snprintf(out->name, sizeof(out->name), "%s", out->user != NULL ? out->user->name : certified);
     out->is_server = servers_know(&rules->servers, caller);
+    out->has_left = !out->is_server && auth__has_left(rules, caller, out->user);
 }
 
 static uint32_t rights_of(const struct rules *rules, const struct who *who)
 {
-    return roles_rights(&rules->roles, who->user) | (who->is_server ? (uint32_t)RIGHT_NODE : 0);
+    uint32_t rights = roles_rights(&rules->roles, who->user);
+    return who->is_server  ? rights | RIGHT_NODE
+           : who->has_left ? rights & ~(uint32_t)RIGHT_NODE
+                           : rights;
+}
+
+/* An invalid certificate has no permissions, even while authorization is off. */
+static bool is_restricted(const struct rules *rules, const struct rpc_caller *caller)
+{
+    return rules->roles.enabled || auth__certificate_fault(rules, caller) != NULL;
 }
 
 void auth_user_of(struct auth *auth, const struct rpc_caller *caller,
@@ -269,7 +97,7 @@ bool auth_is_server(struct auth *auth, const struct rpc_caller *caller)
     struct rules *rules = rules_ref(auth);
     struct who who;
     identify(rules, caller, &who);
-    bool is = !rules->roles.enabled || (rights_of(rules, &who) & RIGHT_NODE) != 0;
+    bool is = !is_restricted(rules, caller) || (rights_of(rules, &who) & RIGHT_NODE) != 0;
     rules_unref(rules);
     return is;
 }
@@ -290,7 +118,13 @@ static void key_text(struct bytes key, char out[100])
 
 static void who_text(const struct who *who, char out[120])
 {
-    if (who->bad_token) {
+    if (who->certificate_fault != NULL) {
+        snprintf(out, 120, "the certificate of '%.80s' %s", who->name, who->certificate_fault);
+    } else if (who->expired_token) {
+        snprintf(out, 120, "the token of user '%.80s' has expired", who->name);
+    } else if (who->has_left) {
+        snprintf(out, 120, "user '%.70s', whose host has left the cluster,", who->name);
+    } else if (who->bad_token) {
         snprintf(out, 120, "the token%s%.80s is not valid", who->name[0] != '\0' ? " of user " : "",
                  who->name);
     } else if (who->user == NULL) {
@@ -397,12 +231,42 @@ static bool has_right(const struct rules *rules, const struct who *who, enum met
     UNREACHABLE();
 }
 
+/* What a server allows before its rules are confirmed: health checks, the Raft traffic that brings
+ * the rules, and the status of a replica that has neither rows nor members. */
+static bool needs_no_rules(const struct rules *rules, const struct who *who,
+                           const struct request_method *method)
+{
+    if (strcmp(method->name, METHOD_PEER_MESSAGES) == 0) {
+        /* While TLS is being switched on, peers may still connect without it. */
+        return who->is_server || rules->awaits_leader || who->is_plaintext;
+    }
+    return method->whom == METHOD_FOR_NONE ||
+           (strcmp(method->name, METHOD_ADMIN_STATUS) == 0 && !rules->has_members);
+}
+
+/* Clients of every release read ERR_SHUTDOWN as "not executed, try another server". */
+static int refuse_for_now(const char *reason, char text[RPC_ERROR_TEXT_BYTES_MAX])
+{
+    snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, "%s: not executed, try again", reason);
+    return ERR_SHUTDOWN;
+}
+
 /* 0: let in. */
 static int judge(const struct rules *rules, const struct who *who,
                  const struct request_method *method, struct bytes request, struct bytes *key,
                  char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
-    if (!rules->roles.enabled) {
+    if (!rules->confirmed && !needs_no_rules(rules, who, method)) {
+        return refuse_for_now(
+            "this server has not received the access rules from its group or the controllers yet",
+            text);
+    }
+    if (method->whom == METHOD_FOR_NODE &&
+        (rules->roles.enabled || rules->roles.revoked.count > 0) &&
+        auth__sender_lacks_rules(rules, request)) {
+        return refuse_for_now("the destination lacks the access rules of this group", text);
+    }
+    if (!rules->roles.enabled && who->certificate_fault == NULL) {
         return 0;
     }
     if (method->whom != METHOD_FOR_KEYS) {
@@ -506,11 +370,19 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     int error = judge(rules, &who, method, request, &key, text);
     if (error == ERR_DENIED) {
         audit_refusal(auth, &who, caller, name, text, key);
-    } else if (error == 0 && note != NULL) {
+    } else if (error == 0 && note != NULL && (rules->roles.enabled || auth->audit_always)) {
         *note = note_create(auth, method, &who, caller->peer, request);
     }
     rules_unref(rules);
     return error;
+}
+
+static bool guard_accepts_server(void *context, const struct rpc_caller *server)
+{
+    struct rules *rules = rules_ref(context);
+    bool valid = auth__certificate_fault(rules, server) == NULL;
+    rules_unref(rules);
+    return valid;
 }
 
 struct rpc_guard *auth_guard(struct auth *auth)
@@ -548,7 +420,7 @@ uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, st
     struct block_reader reader;
     struct op op;
     text[0] = '\0';
-    if (rules->roles.enabled && block_open(block, &reader) == 0) {
+    if (is_restricted(rules, caller) && block_open(block, &reader) == 0) {
         struct who who;
         identify(rules, caller, &who);
         for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
@@ -576,7 +448,7 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
     struct rules *rules = rules_ref(auth);
     struct who who;
     struct judgement judgement = {.rules = rules, .who = &who, .text = text};
-    if (rules->roles.enabled) {
+    if (is_restricted(rules, caller)) {
         identify(rules, caller, &who);
         (void)judge_claim(&judgement, &(struct claim){.right = RIGHT_READ, .range = *range});
         if (judgement.refused) {
@@ -618,7 +490,8 @@ void auth_block_answered(struct auth *auth, const struct rpc_caller *caller, str
     struct rules *rules = rules_ref(auth);
     struct who who;
     identify(rules, caller, &who);
-    while (block_next(&reader, &op) == 0 && !op_reads(op.kind) &&
+    bool audits = rules->roles.enabled || auth->audit_always;
+    while (audits && block_next(&reader, &op) == 0 && !op_reads(op.kind) &&
            results_next(&answers, op.kind, &result) == 0) {
         if (result.error != ERR_DENIED) { /* that was said */
             audit_write(auth->audit, &(struct audit_event){.event = "write",
@@ -634,32 +507,16 @@ void auth_block_answered(struct auth *auth, const struct rpc_caller *caller, str
 
 /* ---- life ---- */
 
-static int load(struct auth *auth, char *why, size_t why_size)
-{
-    char path[VFS_PATH_BYTES_MAX];
-    struct buf bytes = {0};
-    int error = vfs_path(path, auth->dir, ROLES_FILE);
-    error = error != 0 ? error : vfs_read_all(auth->vfs, path, ROLES_BYTES_MAX, &bytes);
-    if (error == ERR_NOT_FOUND) {
-        rules_set(auth, rules_create());
-        return 0;
-    }
-    struct rules *rules = error == 0 ? rules_next(auth, buf_view(&bytes)) : NULL;
-    buf_deinit(&bytes);
-    if (rules == NULL) {
-        snprintf(why, why_size,
-                 "%.200s: %s; remove it, and the server takes the rules from the controllers", path,
-                 err_text(error != 0 ? error : ERR_CORRUPT));
-        return error != 0 ? error : ERR_CORRUPT;
-    }
-    rules_set(auth, rules);
-    return 0;
-}
-
 int auth_create(const struct auth_options *options, struct auth **out, char *why, size_t why_size)
 {
     struct auth *auth = mem_calloc(1, sizeof(*auth));
     auth->vfs = options->vfs;
+    auth->clock = options->clock != NULL ? options->clock : clock_system();
+    auth->uses_tls = options->uses_tls;
+    auth->is_controller = options->is_controller;
+    auth->group_id = options->group_id;
+    auth->certificates = certificate_cache_create();
+    auth->guard.accepts_server = guard_accepts_server;
     auth->audit_always = options->audit_log != NULL;
     auth->audit_writes = options->audit_writes;
     auth->guard.admit = guard_admit;
@@ -670,13 +527,11 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
     pthread_mutex_init(&auth->mutex, NULL);
     snprintf(auth->dir, sizeof(auth->dir), "%s", options->dir);
     int error = audit_open(options->audit_log, &auth->audit, why, why_size);
-    if (error == 0) {
-        error = load(auth, why, why_size);
-    }
     if (error != 0) {
         auth_destroy(auth);
         return error;
     }
+    auth__load(auth);
     *out = auth;
     return 0;
 }
@@ -692,6 +547,8 @@ void auth_destroy(struct auth *auth)
     for (size_t i = 0; i < AUTH_SOURCES; i++) {
         servers_deinit(&auth->known[i]);
     }
+    servers_deinit(&auth->former_members);
+    certificate_cache_destroy(auth->certificates);
     audit_close(auth->audit);
     pthread_mutex_destroy(&auth->save_mutex);
     pthread_mutex_destroy(&auth->take_mutex);

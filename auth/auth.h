@@ -1,6 +1,6 @@
 /* Who may call what, in one server process. It knows the controllers' users and roles
  * (policy/roles.h) and the table of methods (proto/methods.h), and stands before every handler
- * (rpc_guard). While rights are switched off and no audit log is wanted, it is not asked.
+ * (rpc_guard). Without TLS, authorization and an audit log, it is not asked.
  *
  * Who calls is found out so:
  *   a token    its user, whatever the certificate says; one that is not valid is nobody's
@@ -10,15 +10,17 @@
  * (auth/servers.h).
  *
  * The last rules that were heard lie in the data directory, so that a server which starts
- * without the controllers goes on by them.
+ * without the controllers goes on by them. A server with TLS that finds no valid rules there refuses
+ * calls until its group (auth/rules_exchange.h) or the controllers (auth_confirm) supply them.
  *
- * Thread-safe. What is asked does not block; auth_take_roles writes a file. */
+ * Thread-safe. What is asked does not block; auth_take_roles and auth_save write files. */
 #ifndef AUTH_AUTH_H
 #define AUTH_AUTH_H
 
+#include "base/clock.h"
 #include "base/vfs/vfs.h"
-#include "proto/config.h"
 #include "policy/roles.h"
+#include "proto/config.h"
 #include "rpc/rpc.h"
 
 struct auth;
@@ -30,8 +32,12 @@ struct auth_options {
      * error; or a file. */
     const char *audit_log;
     bool audit_writes; /* of keys, too */
+    bool uses_tls;
+    bool is_controller;
+    uint64_t group_id;
+    const struct clock *clock; /* NULL: the system's */
 };
-/* gives *out. An error of reading the directory or opening the file, with `why`. */
+/* gives *out. An error of opening the audit log, with `why`. */
 int auth_create(const struct auth_options *options, struct auth **out, char *why,
                 size_t why_size) MUST_USE;
 /* After the server is gone. NULL is fine. */
@@ -41,7 +47,25 @@ struct rpc_guard *auth_guard(struct auth *auth);
 /* What the controllers say, as roles_encode writes it. Rules that do not follow those that are
  * known (roles_follow) change nothing. */
 void auth_take_roles(struct auth *auth, struct bytes roles);
-uint64_t auth_roles_version(struct auth *auth); /* 0: none are known */
+/* The version that is enforced, and that a restart does not fall behind. 0: none are known. */
+uint64_t auth_roles_version(struct auth *auth);
+
+/* Why the rules taken so far, possibly none, may be complete. */
+enum auth_evidence {
+    AUTH_OWN_CONTROLLERS, /* the group's controllers have sent all that they have */
+    /* Re-created controllers have. They may have lost the rules, so this counts only if they enable
+     * authorization or the disk had rules of its own. */
+    AUTH_NEW_CONTROLLERS,
+    AUTH_OLD_RELEASE, /* wrote this disk, so a missing file means that there are no rules */
+};
+/* Starts serving calls, if the evidence is enough. Confirmed rules stay confirmed. */
+void auth_confirm(struct auth *auth, enum auth_evidence evidence);
+bool auth_is_confirmed(struct auth *auth);
+/* Stores rules that are not stored yet. Call it before the replica starts, and then regularly. */
+void auth_save(struct auth *auth);
+/* Closes the streams whose callers have lost access. Call it regularly, from one thread. True: the
+ * rules changed or a credential expired, so watches must be authorized again. */
+bool auth_review_streams(struct auth *auth, struct rpc_server *server);
 
 /* Calls `read` with what is known now, which does not change meanwhile. */
 void auth_read_roles(struct auth *auth, void (*read)(void *context, const struct roles *roles),

@@ -235,12 +235,21 @@ static void describe_roles(struct bytes request, struct words *words)
         [ROLES_QUOTA_SET] = "quota set",
         [ROLES_QUOTA_REMOVE] = "quota remove",
         [ROLES_RESTORE] = "auth restore",
+        [ROLES_USER_TOKEN_TTL] = "user token",
+        [ROLES_CERTIFICATE_REVOKE] = "cert revoke",
+        [ROLES_CERTIFICATE_UNREVOKE] = "cert unrevoke",
     };
     struct msg_change_roles_request *message = mem_calloc(1, sizeof(*message));
     if (msg_change_roles_request_decode(request, message) == 0) {
         const struct roles_change *change = &message->change;
         size_t kind = (size_t)change->kind;
-        add(words, "%s", kind < sizeof(kinds) / sizeof(kinds[0]) && kind > 0 ? kinds[kind] : "?");
+        bool known = kind < sizeof(kinds) / sizeof(kinds[0]) && kinds[kind] != NULL;
+        struct reader certificate = reader_of(change->certificate);
+        struct certificate_id id;
+        add(words, "%s", known ? kinds[kind] : "?");
+        if (certificate_id_decode(&certificate, &id)) {
+            add(words, " %s", id.serial);
+        }
         add(words, "%s%s", change->user[0] != '\0' ? " " : "", change->user);
         add(words, "%s%s", change->role[0] != '\0' ? " " : "", change->role);
         if (change->rights != 0) {

@@ -20,6 +20,10 @@ void servers_deinit(struct servers *servers)
 /* One way of writing each host. False: too long for one. */
 static bool normalize(const char *text, size_t size, char out[HOST_BYTES_MAX])
 {
+    if (size >= 2 && text[0] == '[' && text[size - 1] == ']') {
+        text++;
+        size -= 2;
+    }
     if (size == 0 || size >= HOST_BYTES_MAX) {
         return false;
     }
@@ -42,26 +46,44 @@ static int compare(const void *a, const void *b)
     return strcmp(*(char *const *)a, *(char *const *)b);
 }
 
-void servers_add(struct servers *servers, const char *address)
+bool servers_have(const struct servers *servers, const char *host)
 {
-    const char *colon = strrchr(address, ':');
-    size_t size = colon != NULL ? (size_t)(colon - address) : strlen(address);
+    char wanted[HOST_BYTES_MAX];
+    const char *key = wanted;
+    return servers->count > 0 && normalize(host, strlen(host), wanted) &&
+           bsearch(&key, servers->hosts, servers->count, sizeof(char *), compare) != NULL;
+}
+
+static void add(struct servers *servers, const char *text, size_t size)
+{
     char host[HOST_BYTES_MAX];
-    if (size >= 2 && address[0] == '[' && address[size - 1] == ']') {
-        address++;
-        size -= 2;
-    }
-    if (!normalize(address, size, host)) {
-        return;
-    }
-    const char *key = host;
-    if (servers->count > 0 &&
-        bsearch(&key, servers->hosts, servers->count, sizeof(char *), compare) != NULL) {
+    if (!normalize(text, size, host) || servers_have(servers, host)) {
         return;
     }
     servers->hosts = mem_realloc(servers->hosts, (servers->count + 1) * sizeof(char *));
     servers->hosts[servers->count++] = mem_strdup(host);
     qsort(servers->hosts, servers->count, sizeof(char *), compare);
+}
+
+void servers_add(struct servers *servers, const char *address)
+{
+    const char *colon = strrchr(address, ':');
+    add(servers, address, colon != NULL ? (size_t)(colon - address) : strlen(address));
+}
+
+void servers_add_host(struct servers *servers, const char *host)
+{
+    add(servers, host, strlen(host));
+}
+
+void servers_merge(struct servers *servers, const struct servers *from,
+                   const struct servers *except)
+{
+    for (size_t i = 0; i < from->count; i++) {
+        if (except == NULL || !servers_have(except, from->hosts[i])) {
+            servers_add_host(servers, from->hosts[i]);
+        }
+    }
 }
 
 bool servers_equal(const struct servers *a, const struct servers *b)

@@ -36,6 +36,8 @@ void roles_deinit(struct roles *roles)
     free(roles->users);
     free(roles->roles);
     quotas_deinit(&roles->quotas);
+    revocations_deinit(&roles->revoked);
+    hosts_deinit(&roles->hosts);
     roles_init(roles);
 }
 
@@ -283,6 +285,7 @@ static void user_drop_role(struct roles_user *user, const char *role)
 static void user_set_token(struct roles_user *user, struct bytes token)
 {
     user->has_token = token.size > 0;
+    user->token_expires_ms = 0;
     memset(user->token, 0, sizeof(user->token));
     if (user->has_token) {
         memcpy(user->token, token.data, sizeof(user->token));
@@ -315,6 +318,12 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
         (void)quotas_remove(&roles->quotas, change->user, BYTES_EMPTY); /* it may have had none */
     } else if (change->kind == ROLES_USER_TOKEN) {
         user_set_token(user, change->token);
+    } else if (change->kind == ROLES_USER_TOKEN_TTL) {
+        if (change->token.size == 0 || change->ttl_ms == 0 || change->ttl_ms > INT64_MAX / 2) {
+            return FAIL(ERR_INVALID, "an expiring token needs a hash and a TTL of at least 1 ms");
+        }
+        user_set_token(user, change->token);
+        user->token_expires_ms = change->at_ms + change->ttl_ms;
     } else if (!is_fixed(change->role) && find_role(roles, change->role) == NULL) {
         return FAIL(ERR_NOT_FOUND, "there is no role '%s'", change->role);
     } else if (change->kind == ROLES_USER_REVOKE) {
@@ -331,6 +340,9 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
                     ROLES_OF_USER_MAX);
     } else {
         user_take_role(user, change->role);
+        if (strcmp(change->role, ROLES_NODE) == 0 && roles->hosts.count > 0) {
+            user->node_version = roles->version;
+        }
     }
     return 0;
 }
@@ -441,6 +453,39 @@ static int change_quota(struct roles *roles, const struct roles_change *change, 
                : FAIL(ERR_NOT_FOUND, "there is no such quota");
 }
 
+static int change_revocation(struct roles *roles, const struct roles_change *change, char *why,
+                             size_t why_size)
+{
+    struct certificate_id id;
+    struct reader reader = reader_of(change->certificate);
+    if (!certificate_id_decode(&reader, &id) || !reader_done(&reader)) {
+        return FAIL(ERR_INVALID, "the certificate ID is malformed");
+    }
+    if (change->kind == ROLES_CERTIFICATE_UNREVOKE) {
+        return revocations_remove(&roles->revoked, &id)
+                   ? 0
+                   : FAIL(ERR_NOT_FOUND, "certificate %s is not revoked", id.serial);
+    }
+    return revocations_add(&roles->revoked, &id) == 0
+               ? 0
+               : FAIL(ERR_TABLE_FULL,
+                      "%d certificates are revoked already; remove expired ones with 'shardctl "
+                      "cert unrevoke'",
+                      REVOCATIONS_MAX);
+}
+
+static int set_hosts(struct roles *roles, struct bytes encoded, char *why, size_t why_size)
+{
+    struct hosts members = {0};
+    struct reader reader = reader_of(encoded);
+    bool valid = hosts_decode(&reader, &members) && reader_done(&reader);
+    if (valid) {
+        hosts_update(&roles->hosts, &members, roles->version);
+    }
+    hosts_deinit(&members);
+    return valid ? 0 : FAIL(ERR_INVALID, "the list of hosts is malformed");
+}
+
 static int restore(struct roles *roles, const struct roles_change *change, char *why,
                    size_t why_size)
 {
@@ -475,6 +520,7 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_USER_ADD:
     case ROLES_USER_DELETE:
     case ROLES_USER_TOKEN:
+    case ROLES_USER_TOKEN_TTL:
     case ROLES_USER_GRANT:
     case ROLES_USER_REVOKE:
         return change_user(roles, change, why, why_size);
@@ -486,6 +532,11 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_QUOTA_SET:
     case ROLES_QUOTA_REMOVE:
         return change_quota(roles, change, why, why_size);
+    case ROLES_CERTIFICATE_REVOKE:
+    case ROLES_CERTIFICATE_UNREVOKE:
+        return change_revocation(roles, change, why, why_size);
+    case ROLES_SET_HOSTS:
+        return 0; /* any change may carry hosts */
     case ROLES_RESTORE:
         return restore(roles, change, why, why_size);
     }
@@ -500,7 +551,8 @@ static bool is_admin(const struct roles *roles, const char *name)
 int roles_change(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
 {
     const char *by = change->by[0] != '\0' ? change->by : "nobody known";
-    if (roles->enabled && !is_admin(roles, change->by)) {
+    bool by_user = change->kind != ROLES_SET_HOSTS;
+    if (by_user && roles->enabled && !is_admin(roles, change->by)) {
         return FAIL(ERR_DENIED, "user '%s' has no admin right", by);
     }
     /* On a copy, so that a refusal changes nothing. */
@@ -516,6 +568,10 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
         next.inherited_version = next.version;
     }
     next.version = next.version + 1 > change->at_ms ? next.version + 1 : change->at_ms;
+    if (error == 0 && change->hosts.size > 0) {
+        next.secret = next.secret != 0 ? next.secret : change->secret;
+        error = set_hosts(&next, change->hosts, why, why_size);
+    }
     buf_clear(&bytes);
     roles_encode(&next, &bytes);
     if (error == 0 && bytes.size > ROLES_BYTES_MAX) {
@@ -523,7 +579,7 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
                      ROLES_BYTES_MAX >> 20);
     }
     buf_deinit(&bytes);
-    if (error == 0 && next.enabled && change->kind != ROLES_RESTORE &&
+    if (error == 0 && by_user && next.enabled && change->kind != ROLES_RESTORE &&
         !is_admin(&next, change->by)) {
         error = change->kind == ROLES_ENABLE
                     ? FAIL(ERR_DENIED,
@@ -546,25 +602,45 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
 
 bool roles_follow(const struct roles *next, const struct roles *known)
 {
+    bool proven = !known->enabled || known->secret == 0 || next->secret == known->secret;
     return next->version > known->version &&
-           (next->foundation == known->foundation || next->inherited_version >= known->version);
+           (next->foundation == known->foundation ||
+            (next->inherited_version >= known->version && proven));
 }
 
 /* ---- encoding ---- */
 
-void roles_encode_first(const struct roles *roles, struct buf *out)
+static enum roles_format format_needed(const struct roles *roles, enum roles_format newest)
 {
-    struct roles first = *roles; /* the same memory */
-    first.quotas = (struct quotas){0};
-    first.foundation = 0;
-    roles_encode(&first, out);
+    bool credentials = roles->revoked.count > 0 || roles->hosts.count > 0;
+    for (uint32_t i = 0; i < roles->user_count; i++) {
+        credentials = credentials || roles->users[i].token_expires_ms != 0;
+    }
+    if (credentials && newest >= ROLES_FORMAT_CREDENTIALS) {
+        return ROLES_FORMAT_CREDENTIALS;
+    }
+    if (roles->foundation != 0 && newest >= ROLES_FORMAT_FOUNDATION) {
+        return ROLES_FORMAT_FOUNDATION;
+    }
+    return roles->quotas.count > 0 && newest >= ROLES_FORMAT_QUOTAS ? ROLES_FORMAT_QUOTAS
+                                                                    : ROLES_FORMAT_FIRST;
+}
+
+enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials)
+{
+    return with_credentials ? ROLES_FORMAT_CREDENTIALS
+           : with_quotas    ? ROLES_FORMAT_FOUNDATION
+                            : ROLES_FORMAT_FIRST;
 }
 
 void roles_encode(const struct roles *roles, struct buf *out)
 {
-    uint8_t format = roles->foundation != 0    ? ROLES_FORMAT_FOUNDATION
-                     : roles->quotas.count > 0 ? ROLES_FORMAT_QUOTAS
-                                               : ROLES_FORMAT_FIRST;
+    roles_encode_for(roles, ROLES_FORMAT_CREDENTIALS, out);
+}
+
+void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out)
+{
+    uint8_t format = (uint8_t)format_needed(roles, newest);
     put_u8(out, format);
     put_varint(out, roles->version);
     put_u8(out, roles->enabled);
@@ -591,9 +667,18 @@ void roles_encode(const struct roles *roles, struct buf *out)
     if (format >= ROLES_FORMAT_QUOTAS) {
         quotas_encode(&roles->quotas, out);
     }
-    if (format == ROLES_FORMAT_FOUNDATION) {
+    if (format >= ROLES_FORMAT_FOUNDATION) {
         put_u64(out, roles->foundation);
         put_varint(out, roles->inherited_version);
+    }
+    if (format >= ROLES_FORMAT_CREDENTIALS) {
+        for (uint32_t i = 0; i < roles->user_count; i++) {
+            put_varint(out, roles->users[i].token_expires_ms);
+            put_varint(out, roles->users[i].node_version);
+        }
+        revocations_encode(&roles->revoked, out);
+        hosts_encode(&roles->hosts, out);
+        put_u64(out, roles->secret);
     }
 }
 
@@ -656,7 +741,7 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     struct roles read;
     roles_init(&read);
     uint8_t format = get_u8(&reader);
-    bool right = format >= ROLES_FORMAT_FIRST && format <= ROLES_FORMAT_FOUNDATION;
+    bool right = format >= ROLES_FORMAT_FIRST && format <= ROLES_FORMAT_CREDENTIALS;
     read.version = get_varint(&reader);
     uint8_t enabled = get_u8(&reader);
     read.enabled = enabled == 1;
@@ -672,12 +757,20 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     }
     if (right && format == ROLES_FORMAT_QUOTAS) {
         right = quotas_decode(&reader, &read.quotas) && read.quotas.count > 0;
-    } else if (right && format == ROLES_FORMAT_FOUNDATION) {
+    } else if (right && format >= ROLES_FORMAT_FOUNDATION) {
         right = quotas_decode(&reader, &read.quotas);
         read.foundation = get_u64(&reader);
         read.inherited_version = get_varint(&reader);
-        right = right && read.foundation != 0;
     }
+    if (right && format >= ROLES_FORMAT_CREDENTIALS) {
+        for (uint32_t i = 0; i < read.user_count; i++) {
+            read.users[i].token_expires_ms = get_varint(&reader);
+            read.users[i].node_version = get_varint(&reader);
+        }
+        right = revocations_decode(&reader, &read.revoked) && hosts_decode(&reader, &read.hosts);
+        read.secret = get_u64(&reader);
+    }
+    right = right && format == format_needed(&read, ROLES_FORMAT_CREDENTIALS);
     if (!right || !reader_done(&reader)) {
         roles_deinit(&read);
         return ERR_CORRUPT;

@@ -14,7 +14,9 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "policy/hosts.h"
 #include "policy/quota.h"
+#include "policy/revocations.h"
 
 /* A set of these is a uint32_t. Their numbers travel and are stored. */
 enum right {
@@ -50,6 +52,10 @@ struct roles_user {
     char name[ROLES_NAME_BYTES_MAX];
     bool has_token;
     uint8_t token[ROLES_TOKEN_BYTES]; /* salt, hash */
+    uint64_t token_expires_ms;        /* Unix time; 0: never */
+    /* The version before the role `node` was granted; 0 if no hosts were listed then. The role does
+     * not apply to a host that left later. */
+    uint64_t node_version;
     uint32_t role_count;
     char (*roles)[ROLES_NAME_BYTES_MAX];
 };
@@ -62,12 +68,15 @@ struct roles {
      * version that these knew of those before them: see roles_follow. */
     uint64_t foundation;
     uint64_t inherited_version;
+    uint64_t secret; /* random, drawn when hosts are first listed; 0: none */
     bool enabled; /* else everybody may do everything */
     uint32_t user_count;
     struct roles_user *users; /* by name */
     uint32_t role_count;
     struct roles_role *roles; /* by name, without the two that are always there */
     struct quotas quotas;     /* hold whether or not rights are switched on */
+    struct revocations revoked; /* likewise */
+    struct hosts hosts;         /* empty until authorization is enabled at NODE_LEVEL_V0_3 */
 };
 
 void roles_init(struct roles *roles);
@@ -82,7 +91,8 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
 
 /* Whether `next` is newer than `known`, and was made by controllers that knew it. Those that were
  * founded anew, or recovered from a disk that was behind, did not: what they leave out nobody has
- * taken away. */
+ * taken away. Empty controllers obey any client, so while authorization is on they must also show
+ * the secret of `known`, which only servers and administrators can read. */
 bool roles_follow(const struct roles *next, const struct roles *known);
 
 /* NULL: there is none. */
@@ -107,10 +117,14 @@ const char *roles_rights_text(uint32_t rights);
  *                      varint count x sized role }
  *     varint count x { sized name, varint count x { varint rights, sized prefix } }
  * and where there are quotas, format is 2, and they come last (quotas_encode). With a foundation it
- * is 3: the quotas, also if there are none, then u64 foundation, varint inherited_version. */
+ * is 3: the quotas, also if there are none, then u64 foundation, varint inherited_version. With a
+ * token expiry, a revocation or hosts it is 4: as 3, then for each user { varint token_expires_ms,
+ * varint node_version }, then revocations_encode, hosts_encode and u64 secret. */
 void roles_encode(const struct roles *roles, struct buf *out);
-/* The same without quotas and foundation, for who reads format 1 alone. */
-void roles_encode_first(const struct roles *roles, struct buf *out);
+/* The same for an older reader: omits what formats after `newest` add. */
+void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out);
+/* The newest format that the sender of a request with these fields reads. */
+enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials);
 /* Into an inited state, in the place of what it holds. ERR_CORRUPT leaves it as it was. */
 int roles_decode(struct bytes bytes, struct roles *roles) MUST_USE;
 

@@ -152,6 +152,8 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         break;
     case CONFIG_COMMAND_CHANGE_ROLES:
         change->roles.change.at_ms = 0; /* of this attempt */
+        change->roles.change.hosts = BYTES_EMPTY;
+        change->roles.change.secret = 0;
         change->roles.change.foundation = 0;
         if (change->roles.change.kind == ROLES_RESTORE) {
             change->roles.change.by[0] = '\0'; /* the first attempt may have made him a user */

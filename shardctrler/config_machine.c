@@ -348,14 +348,10 @@ uint64_t config_machine_latest_number(struct config_machine *machine)
     return number;
 }
 
-void config_machine_roles(struct config_machine *machine, bool with_quotas, struct buf *out)
+void config_machine_roles(struct config_machine *machine, enum roles_format newest, struct buf *out)
 {
     pthread_mutex_lock(&machine->mutex);
-    if (with_quotas) {
-        roles_encode(&machine->state.roles, out);
-    } else {
-        roles_encode_first(&machine->state.roles, out);
-    }
+    roles_encode_for(&machine->state.roles, newest, out);
     pthread_mutex_unlock(&machine->mutex);
 }
 

@@ -15,6 +15,7 @@
 #define SHARDCTRLER_CONFIG_MACHINE_H
 
 #include "base/vfs/vfs.h"
+#include "proto/access.h"
 #include "proto/config.h"
 #include "raft/replica/state_machine.h"
 
@@ -78,9 +79,9 @@ uint64_t config_machine_latest_number(struct config_machine *machine);
 int config_machine_get(struct config_machine *machine, uint64_t number,
                        struct config **out) MUST_USE;
 int config_machine_latest(struct config_machine *machine, struct config **out) MUST_USE;
-/* Users and roles, as roles_encode writes them, or without quotas roles_encode_first: appended to
- * `out`. */
-void config_machine_roles(struct config_machine *machine, bool with_quotas, struct buf *out);
+/* Users and roles, as roles_encode_for writes them: appended to `out`. */
+void config_machine_roles(struct config_machine *machine, enum roles_format newest,
+                          struct buf *out);
 uint64_t config_machine_roles_version(struct config_machine *machine);
 /* gives *out, with room for MSG_MOVED_MAX: how the last shards were given over, oldest first. */
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out);

@@ -3,9 +3,11 @@
 #include "monitor/monitor.h"
 #include "proto/limits.h"
 #include "server/recover_command.h"
+#include "server/server_access.h"
 #include "server/server_main.h"
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
+#include "shardctrler/host_tracker.h"
 #include "shardctrler/service.h"
 
 #include <string.h>
@@ -59,6 +61,10 @@ static enum server_exit run(struct server *server, struct config_machine *machin
         options.node = node;
         error = balancer_create(&options, &balancer);
     }
+    struct host_tracker *hosts = NULL;
+    if (error == 0 && server->settings.tls_ca != NULL) {
+        error = host_tracker_create(server->rpc, node, machine, &hosts);
+    }
     enum server_exit exit_code;
     if (error != 0) {
         server_main_complain("adding methods: %s", err_text(error));
@@ -70,9 +76,12 @@ static enum server_exit run(struct server *server, struct config_machine *machin
                                                            .kind = METHOD_BY_CONTROLLERS,
                                                            .version = SHARDKV_VERSION},
                                  &monitor);
-        exit_code = exit_code != SERVER_EXIT_OK ? exit_code : server_main_run(server, node);
+        exit_code = exit_code != SERVER_EXIT_OK
+                        ? exit_code
+                        : server_access_run(server, node, service_access_tick, service);
         monitor_close(monitor);
     }
+    host_tracker_destroy(hosts);
     balancer_destroy(balancer);
     node_destroy(node);
     return exit_code;
@@ -118,11 +127,12 @@ int main(int argc, char **argv)
     if (error != 0) {
         exit_code = server_main_cannot_open(&server, error, why);
     } else {
-        struct service *service =
-            service_create(&(struct service_options){.cluster_id = server.cluster_id,
-                                                     .shard_count = (uint32_t)shards,
-                                                     .auth = server.auth},
-                           machine);
+        struct service *service = service_create(
+            &(struct service_options){.cluster_id = server.cluster_id,
+                                      .shard_count = (uint32_t)shards,
+                                      .auth = server.auth,
+                                      .certificate_file = server.settings.tls_certificate},
+            machine);
         exit_code = run(&server, machine, service);
         service_destroy(service);
         config_machine_close(machine);

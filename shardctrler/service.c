@@ -4,6 +4,7 @@
 #include "shardctrler/service.h"
 
 #include "auth/auth.h"
+#include "auth/certificate.h"
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
@@ -12,8 +13,10 @@
 #include "rpc/rpc.h"
 #include "shardctrler/change.h"
 #include "shardctrler/quota_sums.h"
+#include "shardctrler/roles_request.h"
 #include "shardctrler/watch.h"
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,6 +27,9 @@ struct service {
     struct watch_hub *hub;
     struct quota_sums *quotas;
     struct node *node;
+    atomic_bool replaying; /* with TLS, until this replica has led and applied its whole log */
+    pthread_mutex_t certificate_mutex;
+    struct certificate_id certificate;
 };
 
 /* ---- shared ---------------------------------------------------------------------------------- */
@@ -254,17 +260,6 @@ static void handle_restore(void *context, struct rpc_call *call, struct bytes re
     msg_restore_request_deinit(&message);
 }
 
-static bool switches_on(const struct roles_change *change)
-{
-    struct roles roles;
-    roles_init(&roles);
-    bool does =
-        change->kind == ROLES_ENABLE || (change->kind == ROLES_RESTORE &&
-                                         roles_decode(change->state, &roles) == 0 && roles.enabled);
-    roles_deinit(&roles);
-    return does;
-}
-
 /* Who asks, and when, is for this server to say. */
 static void handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
                                 struct blob *owner)
@@ -274,12 +269,19 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
     const struct rpc_caller *caller = rpc_call_caller(call);
     struct msg_change_roles_request *message = mem_calloc(1, sizeof(*message));
     int error = msg_change_roles_request_decode(request, message);
+    const char *why = NULL;
+    struct buf hosts = {0};
+    if (error == 0) {
+        pthread_mutex_lock(&service->certificate_mutex);
+        const struct roles_request check = {.node = service->node,
+                                            .machine = service->machine,
+                                            .caller = caller,
+                                            .own_certificate = service->certificate};
+        pthread_mutex_unlock(&service->certificate_mutex);
+        error = roles_request_prepare(&check, &message->change, &hosts, &why);
+    }
     if (error != 0) {
-        reply_change(service, call, error, NULL);
-    } else if (switches_on(&message->change) && (caller == NULL || !caller->is_certified)) {
-        reply_change(service, call, ERR_UNSUPPORTED,
-                     "without certificates nobody can be told from anybody: start all servers with "
-                     "--tls-ca, --tls-cert and --tls-key");
+        reply_change(service, call, error, why);
     } else {
         struct timespec now;
         struct buf stamped = {0};
@@ -292,6 +294,7 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
                        buf_view(&stamped));
         buf_deinit(&stamped);
     }
+    buf_deinit(&hosts);
     free(message);
 }
 
@@ -303,7 +306,7 @@ struct query_call {
     uint64_t number;
     bool latest;
     bool with_moved;
-    bool with_quotas; /* of roles */
+    enum roles_format format;
 };
 
 static void reply_query(struct service *service, struct rpc_call *call, int error, const char *why,
@@ -380,7 +383,8 @@ static uint32_t tell_quotas(struct service *service, struct buf *out)
     return silent;
 }
 
-static void reply_roles(struct service *service, struct rpc_call *call, bool with_quotas, int error)
+static void reply_roles(struct service *service, struct rpc_call *call, enum roles_format format,
+                        int error)
 {
     struct msg_query_roles_response response = {0};
     struct buf roles = {0};
@@ -388,10 +392,10 @@ static void reply_roles(struct service *service, struct rpc_call *call, bool wit
     struct buf bytes = {0};
     fill_header(service, &response.header, error, NULL);
     if (error == 0) {
-        config_machine_roles(service->machine, with_quotas, &roles);
+        config_machine_roles(service->machine, format, &roles);
         response.roles = buf_view(&roles);
     }
-    if (error == 0 && with_quotas) {
+    if (error == 0 && format >= ROLES_FORMAT_QUOTAS) {
         response.silent_groups = tell_quotas(service, &uses);
         response.quota_uses = buf_view(&uses);
     }
@@ -406,7 +410,7 @@ static void reply_roles(struct service *service, struct rpc_call *call, bool wit
 static void roles_serve(void *context, int error)
 {
     struct query_call *query = context;
-    reply_roles(query->service, query->call, query->with_quotas, error);
+    reply_roles(query->service, query->call, query->format, error);
     free(query);
 }
 
@@ -423,14 +427,16 @@ static void handle_query_roles(void *context, struct rpc_call *call, struct byte
     if (error == 0) {
         struct query_call *query = mem_calloc(1, sizeof(*query));
         *query = (struct query_call){
-            .service = service, .call = call, .with_quotas = message.with_quotas};
+            .service = service,
+            .call = call,
+            .format = roles_format_wanted(message.with_quotas, message.with_credentials)};
         error = node_read(service->node, roles_serve, query);
         if (error == 0) {
             return;
         }
         free(query);
     }
-    reply_roles(service, call, false, error);
+    reply_roles(service, call, ROLES_FORMAT_FIRST, error);
 }
 
 /* A group's leader tells what it sees, and hears what all see together. */
@@ -599,6 +605,47 @@ static void propose_create(struct service *service)
     }
 }
 
+/* node_read_fn */
+static void log_applied(void *context, int error)
+{
+    struct service *service = context;
+    if (error == 0) {
+        auth_confirm(service->options.auth, AUTH_OWN_CONTROLLERS);
+        atomic_store(&service->replaying, false);
+        watch_hub_hold_servers(service->hub, false);
+    }
+}
+
+static void await_log(struct service *service)
+{
+    if (atomic_load(&service->replaying)) {
+        (void)!node_read(service->node, log_applied, service); /* the next tick retries */
+    }
+}
+
+void service_access_tick(void *context, bool changed)
+{
+    (void)changed;
+    struct service *service = context;
+    const char *file = service->options.certificate_file;
+    struct certificate certificate;
+    struct node_status status;
+    node_status(service->node, &status);
+    if (status.role == NODE_LEADER) {
+        await_log(service);
+    } else if (status.role == NODE_FOLLOWER && status.raft.leader != 0 &&
+               status.raft.last.term == status.raft.term &&
+               status.raft.applied >= status.raft.last.index) {
+        /* A leader of an older release sends the roles only through the log. */
+        auth_confirm(service->options.auth, AUTH_OWN_CONTROLLERS);
+    }
+    if (file != NULL && certificate_read(file, &certificate) == 0) {
+        pthread_mutex_lock(&service->certificate_mutex);
+        service->certificate = certificate.id;
+        pthread_mutex_unlock(&service->certificate_mutex);
+    }
+}
+
 static void role_changed(void *context, enum node_role role, uint64_t term, uint64_t leader_id,
                          const char *leader_address)
 {
@@ -609,6 +656,7 @@ static void role_changed(void *context, enum node_role role, uint64_t term, uint
     if (role != NODE_LEADER) {
         return;
     }
+    await_log(service);
     uint32_t shard_count = config_machine_shard_count(service->machine);
     if (shard_count == 0) {
         propose_create(service);
@@ -641,7 +689,7 @@ static void tell_auth(struct service *service)
     }
     if (config_machine_roles_version(service->machine) >
         auth_roles_version(service->options.auth)) {
-        config_machine_roles(service->machine, true, &roles);
+        config_machine_roles(service->machine, ROLES_FORMAT_CREDENTIALS, &roles);
         auth_take_roles(service->options.auth, buf_view(&roles));
         buf_deinit(&roles);
     }
@@ -668,6 +716,12 @@ struct service *service_create(const struct service_options *options,
     service->machine = machine;
     service->quotas = quota_sums_create();
     service->hub = watch_hub_create(machine, options->cluster_id, options->auth);
+    pthread_mutex_init(&service->certificate_mutex, NULL);
+    if (options->auth != NULL &&
+        (options->certificate_file != NULL || !auth_is_confirmed(options->auth))) {
+        atomic_store(&service->replaying, true);
+        watch_hub_hold_servers(service->hub, true);
+    }
     config_machine_on_change(machine, configs_changed, service);
     tell_auth(service);
     return service;
@@ -705,5 +759,6 @@ void service_destroy(struct service *service)
     }
     watch_hub_destroy(service->hub);
     quota_sums_destroy(service->quotas);
+    pthread_mutex_destroy(&service->certificate_mutex);
     free(service);
 }

@@ -15,6 +15,7 @@ struct service_options {
     uint64_t cluster_id;
     uint32_t shard_count; /* proposed when this replica leads a cluster that is not created yet */
     struct auth *auth;    /* is told of users, roles and groups; NULL: there are no rights here */
+    const char *certificate_file; /* of this server; NULL without TLS */
 };
 
 struct service *service_create(const struct service_options *options,
@@ -23,6 +24,8 @@ struct service *service_create(const struct service_options *options,
 struct node_observer service_observer(struct service *service);
 /* Adds the methods. Before the server starts. The node must outlive every call. */
 int service_attach(struct service *service, struct node *node, struct rpc_server *server) MUST_USE;
+/* A server_access_fn whose context is the service. It reads `certificate_file`. */
+void service_access_tick(void *context, bool changed);
 /* After the node stopped and the server was shut down. */
 void service_destroy(struct service *service);
 

@@ -20,7 +20,7 @@ struct watcher {
     bool asked; /* its request came */
     bool latest_only;
     bool with_roles;
-    bool with_quotas;
+    enum roles_format format;
     uint64_t next_number;
     uint64_t roles_version; /* sent */
     const struct rpc_caller *caller;
@@ -35,6 +35,7 @@ struct watch_hub {
     pthread_mutex_t mutex; /* guards what follows */
     struct watcher *watchers;
     bool leading;
+    bool holds_servers;
     char leader_address[ADDRESS_BYTES_MAX];
 };
 
@@ -91,12 +92,11 @@ static void refuse(struct watch_hub *hub, struct watcher *watcher, int error, co
 static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
 {
     uint64_t version = config_machine_roles_version(hub->machine);
-    if (!watcher->with_roles || version == watcher->roles_version ||
-        !auth_is_server(hub->auth, watcher->caller)) {
+    if (!watcher->with_roles || version == watcher->roles_version) {
         return true;
     }
     struct buf roles = {0};
-    config_machine_roles(hub->machine, watcher->with_quotas, &roles);
+    config_machine_roles(hub->machine, watcher->format, &roles);
     struct msg_watch_response response = {.roles = buf_view(&roles)};
     bool sent = send_response(watcher, &response) == 0;
     watcher->roles_version = sent ? version : watcher->roles_version;
@@ -108,7 +108,12 @@ static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
 static bool advance(struct watch_hub *hub, struct watcher *watcher)
 {
     uint64_t newest = config_machine_latest_number(hub->machine);
-    if (!auth_still_admits(hub->auth, METHOD_CONTROLLER_WATCH, watcher->caller)) {
+    if (watcher->with_roles && hub->holds_servers) {
+        return false;
+    }
+    /* To a server, a config without roles means that there are none. */
+    if (!auth_still_admits(hub->auth, METHOD_CONTROLLER_WATCH, watcher->caller) ||
+        (watcher->with_roles && !auth_is_server(hub->auth, watcher->caller))) {
         watcher->asked = false;
         refuse(hub, watcher, ERR_DENIED, NULL);
         return false;
@@ -157,6 +162,14 @@ void watch_hub_push(struct watch_hub *hub)
         advance_all(hub);
     }
     pthread_mutex_unlock(&hub->mutex);
+}
+
+void watch_hub_hold_servers(struct watch_hub *hub, bool held)
+{
+    pthread_mutex_lock(&hub->mutex);
+    hub->holds_servers = held;
+    pthread_mutex_unlock(&hub->mutex);
+    watch_hub_push(hub);
 }
 
 void watch_hub_set_leading(struct watch_hub *hub, bool leading, const char *leader_address)
@@ -216,7 +229,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->asked = true;
         watcher->latest_only = request.latest_only;
         watcher->with_roles = request.with_roles;
-        watcher->with_quotas = request.with_quotas;
+        watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials);
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;
         watcher->next_number = request.from_number;
         while (advance(hub, watcher)) {

@@ -21,6 +21,8 @@ struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t clus
 struct node;
 /* Before the server starts. */
 void watch_hub_set_node(struct watch_hub *hub, struct node *node);
+/* While held, servers receive nothing: a log that is still being replayed may lack the roles. */
+void watch_hub_hold_servers(struct watch_hub *hub, bool held);
 void watch_hub_destroy(
     struct watch_hub *hub); /* after the server was shut down: no stream is left */
 struct rpc_stream_events watch_hub_events(void); /* the context is the hub */

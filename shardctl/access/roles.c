@@ -33,8 +33,8 @@ int ctl_change_roles(struct ctl *ctl, const struct roles_change *change)
 
 int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent)
 {
-    struct msg_query_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
-                                              .with_quotas = true};
+    struct msg_query_roles_request request = {
+        .header = {.cluster_id = ctl->cluster_id}, .with_quotas = true, .with_credentials = true};
     struct msg_query_roles_response response = {0};
     struct buf bytes = {0};
     struct buf reply = {0};
@@ -93,11 +93,13 @@ static int count_followers(struct ctl *ctl, uint64_t version, struct followers *
     for (size_t i = 0; code == CTL_DONE && i < view.count; i++) {
         const struct view_replica *replica = &view.replicas[i];
         const struct config_group *group = config_find_group(view.config, replica->group_id);
-        if (replica->error != 0 && group != NULL && view_may_be_gone(view.config, group)) {
+        bool lags = replica->error != 0 || replica->status->roles_version < version;
+        bool has_rows = replica->error == 0 && replica->status->shard_count > 0;
+        if (lags && !has_rows && group != NULL && view_may_be_gone(view.config, group)) {
             continue;
         }
         out->all++;
-        if (replica->error != 0 || replica->status->roles_version < version) {
+        if (lags) {
             if (out->behind == 0) {
                 (void)snprintf(out->first, sizeof(out->first), "%s", replica->address);
             }
@@ -236,8 +238,24 @@ static json_t *user_json(const struct roles_user *user)
     for (uint32_t i = 0; i < user->role_count; i++) {
         (void)json_array_append_new(names, json_string(user->roles[i]));
     }
-    return json_pack("{s:s, s:o, s:b}", "user", user->name, "roles", names, "token",
-                     user->has_token);
+    return json_pack("{s:s, s:o, s:b, s:o}", "user", user->name, "roles", names, "token",
+                     user->has_token, "token_expires_ms",
+                     user->token_expires_ms != 0 ? json_integer((json_int_t)user->token_expires_ms)
+                                                 : json_null());
+}
+
+static void print_token(const struct ctl *ctl, const struct roles_user *user)
+{
+    time_t seconds = (time_t)(user->token_expires_ms / 1000);
+    struct tm utc;
+    char text[64];
+    printf("%s", user->has_token ? " (has a token)" : "");
+    if (seconds != 0 && gmtime_r(&seconds, &utc) != NULL &&
+        strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc) > 0) {
+        bool expired = user->token_expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS;
+        printf(" (%s %s)", expired ? "expired" : "expires", text);
+    }
+    printf("\n");
 }
 
 static int list_users(struct ctl *ctl)
@@ -254,7 +272,7 @@ static int list_users(struct ctl *ctl)
             for (uint32_t k = 0; k < user->role_count; k++) {
                 printf(" %s", user->roles[k]);
             }
-            printf("%s\n", user->has_token ? " (has a token)" : "");
+            print_token(ctl, user);
         }
     }
     if (code == CTL_DONE && ctl->json) {
@@ -269,6 +287,7 @@ static int list_users(struct ctl *ctl)
 struct user_flags {
     const char *role;
     bool token;
+    uint64_t ttl_ns; /* 0: the token does not expire */
 };
 
 static const struct {
@@ -289,11 +308,18 @@ static int change_user(struct ctl *ctl, struct roles_change *change, const struc
     char token[TOKEN_TEXT_BYTES_MAX];
     uint8_t stored[ROLES_TOKEN_BYTES];
     bool with_token = change->kind == ROLES_USER_TOKEN || flags->token;
+    int code = CTL_DONE;
+    if (flags->ttl_ns != 0) {
+        /* A kind of its own, because older controllers would ignore the TTL. */
+        code = change->kind == ROLES_USER_ADD ? ctl_change_roles(ctl, change) : CTL_DONE;
+        change->kind = ROLES_USER_TOKEN_TTL;
+        change->ttl_ms = flags->ttl_ns / NS_PER_MS;
+    }
     if (with_token) {
         token_make(change->user, token, stored);
         change->token = bytes_of(stored, sizeof(stored));
     }
-    int code = ctl_change_roles(ctl, change);
+    code = code == CTL_DONE ? ctl_change_roles(ctl, change) : code;
     if (code == CTL_DONE && flags->role != NULL) {
         struct roles_change grant = {.kind = ROLES_USER_GRANT};
         (void)snprintf(grant.user, sizeof(grant.user), "%s", change->user);
@@ -338,6 +364,9 @@ static int run_user(struct ctl *ctl, char **words, int count, const struct user_
     }
     if (change.kind != ROLES_USER_ADD && (flags->role != NULL || flags->token)) {
         return ctl_usage(ctl, "--role and --token go with user add");
+    }
+    if (flags->ttl_ns != 0 && change.kind != ROLES_USER_TOKEN && !flags->token) {
+        return ctl_usage(ctl, "--ttl applies to 'user token' and 'user add --token'");
     }
     int code = wanted > 0 ? name_into(ctl, words[1], change.user) : CTL_DONE;
     code = code == CTL_DONE && wanted > 1 ? name_into(ctl, words[2], change.role) : code;
@@ -470,6 +499,8 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
         {"role", FLAG_STRING, &given.role, 0, 0, false, NULL, "ROLE", "add: gives it this role."},
         {"token", FLAG_BOOL, &given.token, 0, 0, false, NULL, NULL,
          "add: makes a token for it, too, and prints it."},
+        {"ttl", FLAG_DURATION, &given.ttl_ns, NS_PER_S, 36500 * 86400ull * NS_PER_S, false, NULL,
+         "TIME", "The new token expires after this time, as in 12h or 90d. Without it, never."},
     };
     const struct ctl_spec spec = {
         .name = "user",
@@ -481,9 +512,10 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
             "user add alice --role=admin\n"
             "user grant-role alice orders\n"
             "user token alice                a new token, printed once; the former one ends\n"
+            "user token alice --ttl=90d      one that expires\n"
             "user delete alice",
         .flags = rows,
-        .flag_count = 2,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
         .positional_max = 3,
     };

@@ -1,0 +1,112 @@
+/* See server_access.h. */
+#include "server/server_access.h"
+
+#include "auth/rules_exchange.h"
+#include "base/threads/ticker.h"
+#include <string.h>
+
+#define TICK_NS (200 * NS_PER_MS)
+
+struct access {
+    struct server *server;
+    struct node *node;
+    server_access_fn tick;
+    void *context;
+    struct rules_exchange *exchange;
+    uint64_t instance_id;           /* the node loop's copy */
+    struct raft_membership initial; /* at startup */
+    bool has_moved;                 /* --peers gave this replica a new address */
+};
+
+static void frame_sending(void *context, uint64_t peer, struct buf *frame)
+{
+    const struct access *access = context;
+    rules_exchange_send(access->exchange, peer, frame);
+}
+
+static bool frame_received(void *context, struct bytes frame)
+{
+    struct access *access = context;
+    if (access->instance_id == 0) {
+        access->instance_id = node_foundation(access->node);
+    }
+    return rules_exchange_receive(access->exchange, access->instance_id, frame);
+}
+
+/* The membership replaces --peers, which may name hosts that have left. The exception is a group that
+ * has moved as a whole: an entry then counts until that member's address is updated. */
+static void update_servers(const struct access *access, const struct raft_membership *membership)
+{
+    const char *members[RAFT_MEMBERS_MAX];
+    const char *peers[RAFT_MEMBERS_MAX];
+    size_t peer_count = 0;
+    if (membership->count == 0) {
+        return;
+    }
+    for (uint32_t i = 0; i < membership->count; i++) {
+        const struct raft_member *member = &membership->members[i];
+        const struct raft_member *initial = raft_membership_find(&access->initial, member->id);
+        const char *flag = server_peers_address(&access->server->peers, member->id);
+        members[i] = member->address;
+        if (access->has_moved && flag != NULL && initial != NULL &&
+            strcmp(initial->address, member->address) == 0) {
+            peers[peer_count++] = flag;
+        }
+    }
+    auth_know_servers(access->server->auth, AUTH_FROM_MEMBERS, members, membership->count);
+    auth_know_servers(access->server->auth, AUTH_FROM_PEERS, peers, peer_count);
+}
+
+static void maintain(void *context)
+{
+    const struct access *access = context;
+    struct server *server = access->server;
+    struct node_status status;
+    node_status(access->node, &status);
+    if (status.raft.commit >= status.raft.membership.position.index) {
+        update_servers(access, &status.raft.membership);
+    }
+    access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
+    auth_save(server->auth);
+}
+
+static void prepare(struct access *access)
+{
+    struct server *server = access->server;
+    struct node_status status;
+    node_status(access->node, &status);
+    access->initial = status.raft.membership;
+    const struct raft_member *self = raft_membership_find(&access->initial, server->settings.id);
+    const char *flag = server_peers_address(&server->peers, server->settings.id);
+    access->has_moved = self != NULL && flag != NULL && strcmp(self->address, flag) != 0;
+    update_servers(access, &access->initial);
+    if (access->initial.count > 0 && access->initial.level < NODE_LEVEL_V0_3) {
+        auth_confirm(server->auth, AUTH_OLD_RELEASE);
+    }
+    auth_save(server->auth);
+}
+
+enum server_exit server_access_run(struct server *server, struct node *node, server_access_fn tick,
+                                   void *context)
+{
+    if (server->settings.tls_ca == NULL && auth_is_confirmed(server->auth)) {
+        return server_main_run(server, node);
+    }
+    struct access access = {.server = server, .node = node, .tick = tick, .context = context};
+    struct ticker *ticker = NULL;
+    prepare(&access);
+    int error = ticker_create("access", TICK_NS, maintain, &access, &ticker);
+    if (error != 0) {
+        server_main_complain("cannot start: %s", err_text(error));
+        return SERVER_EXIT_FAILURE;
+    }
+    access.exchange = rules_exchange_create(server->auth, server->cluster_id);
+    node_set_frame_hooks(node, (struct node_frame_hooks){frame_sending, frame_received, &access});
+    rpc_set_server_check(server->rpc, auth_guard(server->auth));
+    enum server_exit code = server_main_run(server, node);
+    node_stop(node); /* also after a failed start, so that the hooks are no longer called */
+    ticker_destroy(ticker);
+    rpc_set_server_check(server->rpc, NULL);
+    rules_exchange_destroy(access.exchange);
+    return code;
+}

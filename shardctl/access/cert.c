@@ -1,0 +1,122 @@
+/* shardctl cert: the cluster's list of revoked certificates. Thread: main. */
+#include "auth/certificate.h"
+#include "shardctl/access/roles.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+static int list(struct ctl *ctl)
+{
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_connect(ctl);
+    code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
+    json_t *all = json_array();
+    for (uint32_t i = 0; i < roles.revoked.count; i++) {
+        const struct certificate_id *id = &roles.revoked.items[i];
+        char serial[sizeof(id->serial) + 1]; /* whole bytes, as openssl prints it */
+        (void)snprintf(serial, sizeof(serial), "%s%s", strlen(id->serial) % 2 != 0 ? "0" : "",
+                       id->serial);
+        (void)json_array_append_new(
+            all, json_pack("{s:s, s:b}", "serial", serial, "any_key", !id->has_key));
+        if (!ctl->json) {
+            printf("%s%s\n", serial, id->has_key ? "" : " (any key)");
+        }
+    }
+    if (code == CTL_DONE && ctl->json) {
+        ctl_print_json(all);
+    } else {
+        json_decref(all);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+static int read_id(const struct ctl *ctl, const char *file, const char *serial,
+                   struct certificate_id *out)
+{
+    if ((file == NULL) == (serial == NULL)) {
+        return ctl_usage(ctl, "give either a certificate file or --serial");
+    }
+    if (serial != NULL) {
+        return certificate_id_of_serial(serial, out)
+                   ? CTL_DONE
+                   : ctl_usage(ctl,
+                               "invalid serial number '%s': use the hexadecimal digits that "
+                               "'openssl x509 -serial' prints",
+                               serial);
+    }
+    struct certificate certificate;
+    int error = certificate_read(file, &certificate);
+    if (error != 0) {
+        return ctl_usage(ctl, "cannot read %s: %s", file,
+                         error == ERR_INVALID ? "it contains no PEM certificate" : err_text(error));
+    }
+    if (certificate.is_ca) {
+        return ctl_usage(ctl,
+                         "%s is a CA certificate, and revoking it would not affect the "
+                         "certificates that it issued; remove it from --tls-ca instead. If a "
+                         "client connects with this very certificate, use --serial=%s",
+                         file, certificate.id.serial);
+    }
+    *out = certificate.id;
+    return CTL_DONE;
+}
+
+static int run(struct ctl *ctl, const char *verb, const char *file, const char *serial)
+{
+    struct roles_change change = {.kind = ROLES_CERTIFICATE_REVOKE};
+    if (strcmp(verb, "list") == 0 || strcmp(verb, "ls") == 0) {
+        return file == NULL && serial == NULL ? list(ctl)
+                                              : ctl_usage(ctl, "list takes no certificate");
+    }
+    if (strcmp(verb, "unrevoke") == 0) {
+        change.kind = ROLES_CERTIFICATE_UNREVOKE;
+    } else if (strcmp(verb, "revoke") != 0) {
+        return ctl_usage(ctl, "unknown action '%s': use revoke, unrevoke or list", verb);
+    }
+    struct certificate_id id = {0};
+    int code = read_id(ctl, file, serial, &id);
+    code = code == CTL_DONE ? ctl_connect(ctl) : code;
+    if (code != CTL_DONE) {
+        return code;
+    }
+    struct buf encoded = {0};
+    certificate_id_encode(&id, &encoded);
+    change.certificate = buf_view(&encoded);
+    code = ctl_change_roles(ctl, &change);
+    buf_deinit(&encoded);
+    return code == CTL_DONE ? ctl_say_done(ctl) : code;
+}
+
+int ctl_cert(struct ctl *ctl, int argc, char **argv)
+{
+    const char *serial = NULL;
+    const struct flag rows[] = {
+        {"serial", FLAG_STRING, &serial, 0, 0, false, NULL, "HEX",
+         "Instead of FILE: every certificate with this serial number."},
+    };
+    const struct ctl_spec spec = {
+        .name = "cert",
+        .summary = "revoke certificates",
+        .usage = "revoke|unrevoke|list [FILE]",
+        .details =
+            "All servers refuse a revoked certificate, also on open connections and while\n"
+            "authorization is off. 'shardctl auth status' shows whether they have the change.\n"
+            "cert revoke alice.pem\n"
+            "cert revoke --serial=5F3A09\n"
+            "cert list",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_min = 1,
+        .positional_max = 2,
+    };
+    char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        code = run(ctl, words[0], count > 1 ? words[1] : NULL, serial);
+    }
+    free(words);
+    return code;
+}

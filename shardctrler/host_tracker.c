@@ -1,0 +1,272 @@
+/* See host_tracker.h. */
+#include "shardctrler/host_tracker.h"
+
+#include "base/assert.h"
+#include "base/log.h"
+#include "base/rng.h"
+#include "base/threads/ticker.h"
+#include "policy/roles.h"
+#include "proto/instance_id.h"
+#include "proto/messages/messages.h"
+#include "proto/methods.h"
+#include "rpc/rpc.h"
+#include <stdatomic.h>
+#include <stdlib.h>
+
+#define TICK_NS   (200 * NS_PER_MS)
+#define POLL_NS   NS_PER_S
+#define STATUS_NS (2 * NS_PER_S)
+
+/* The list depends on nothing else, except for groups that have left. */
+struct inputs {
+    uint64_t config_number;
+    uint64_t roles_version;
+    uint64_t members_index;
+};
+
+struct host_tracker {
+    struct rpc *rpc;
+    struct node *node;
+    struct config_machine *machine;
+    struct ticker *ticker;
+    atomic_bool stopping;
+    struct inputs checked;
+    uint64_t recheck_ns; /* even with the same inputs */
+};
+
+struct cluster {
+    struct node_status controllers;
+    struct config *config;
+    struct roles roles;
+};
+
+/* False: no group is known. Deinitialize `out` in either case. */
+static bool cluster_read(struct node *node, struct config_machine *machine, struct cluster *out)
+{
+    struct buf bytes = {0};
+    *out = (struct cluster){0};
+    node_status(node, &out->controllers);
+    config_machine_roles(machine, ROLES_FORMAT_CREDENTIALS, &bytes);
+    int error = roles_decode(buf_view(&bytes), &out->roles);
+    ASSERT(error == 0);
+    buf_deinit(&bytes);
+    return config_machine_latest(machine, &out->config) == 0 && out->config->group_count > 0;
+}
+
+static void cluster_deinit(struct cluster *cluster)
+{
+    config_free(cluster->config);
+    roles_deinit(&cluster->roles);
+}
+
+/* ---- the list ---- */
+
+/* The group has not left, or it has the only copy of a shard without an owner. */
+static bool is_needed(const struct config *config, uint64_t group_id)
+{
+    const struct config_group *group = config_find_group(config, group_id);
+    bool needed = group_id == 0 || (group != NULL && !group->departed);
+    for (uint32_t shard = 0; shard < config->shard_count && !needed; shard++) {
+        needed = config->owners[shard] == 0 && config->sources[shard] == group_id;
+    }
+    return needed;
+}
+
+static bool is_listed(const struct hosts *hosts, uint64_t group_id)
+{
+    for (uint32_t i = 0; i < hosts->count; i++) {
+        if (hosts->items[i].group_id == group_id && hosts->items[i].left_version == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void list_members(const struct cluster *cluster, bool with_departed, struct hosts *out)
+{
+    const struct raft_membership *controllers = &cluster->controllers.raft.membership;
+    const struct config *config = cluster->config;
+    const struct hosts *hosts = &cluster->roles.hosts;
+    for (uint32_t i = 0; i < controllers->count; i++) {
+        hosts_add_address(out, controllers->members[i].address, 0);
+    }
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        const struct config_group *group = &config->groups[i];
+        bool member = is_needed(config, group->id) ||
+                      (with_departed && (hosts->count == 0 || is_listed(hosts, group->id)));
+        for (uint32_t k = 0; member && k < group->replica_count; k++) {
+            hosts_add_address(out, group->replicas[k].address, group->id);
+        }
+    }
+    for (uint32_t i = 0; with_departed && i < hosts->count; i++) {
+        if (hosts->items[i].left_version == 0 && !is_needed(config, hosts->items[i].group_id)) {
+            hosts_add(out, &hosts->items[i]); /* the config may no longer list its group */
+        }
+    }
+}
+
+void host_tracker_list(struct node *node, struct config_machine *machine, struct buf *out)
+{
+    struct cluster cluster;
+    struct hosts members = {0};
+    if (cluster_read(node, machine, &cluster)) {
+        list_members(&cluster, true, &members);
+        hosts_encode(&members, out);
+    }
+    hosts_deinit(&members);
+    cluster_deinit(&cluster);
+}
+
+/* ---- groups that have left ---- */
+
+static int get_status(struct host_tracker *tracker, const char *address, uint64_t instance_id,
+                      struct buf *reply)
+{
+    struct rpc_channel *channel = NULL;
+    struct buf request = {0};
+    int error = atomic_load(&tracker->stopping)
+                    ? ERR_SHUTDOWN
+                    : rpc_channel_create(tracker->rpc, address, &channel);
+    if (error == 0) {
+        msg_status_request_encode(&(struct msg_status_request){.without_sizes = true}, &request);
+        instance_id_append(&request, instance_id);
+        error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,
+                              clock_now_ns(clock_system()) + STATUS_NS, reply, NULL, 0);
+        rpc_channel_destroy(channel);
+    }
+    buf_deinit(&request);
+    return error;
+}
+
+/* Any replica's answer is enough, because it reports only committed state. */
+static bool has_received_shards(struct host_tracker *tracker, const struct config *config,
+                                const struct config_group *group)
+{
+    bool done = false;
+    for (uint32_t i = 0; i < group->replica_count && !done; i++) {
+        struct buf reply = {0};
+        struct msg_status_response status = {0};
+        if (get_status(tracker, group->replicas[i].address, group->foundation, &reply) == 0 &&
+            msg_status_response_decode(buf_view(&reply), &status) == 0) {
+            done = status.header.error == 0 && status.config_number >= config->number;
+            for (uint32_t k = 0; k < status.shard_count && done; k++) {
+                done = status.shards[k].state != SHARD_PULLING ||
+                       is_needed(config, status.shards[k].peer_group);
+            }
+            msg_status_response_deinit(&status);
+        }
+        buf_deinit(&reply);
+    }
+    return done;
+}
+
+static bool handovers_are_complete(struct host_tracker *tracker, const struct config *config)
+{
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        if (!config->groups[i].departed &&
+            !has_received_shards(tracker, config, &config->groups[i])) {
+            return false;
+        }
+    }
+    return config_machine_latest_number(tracker->machine) == config->number;
+}
+
+/* ---- the thread ---- */
+
+static void proposed(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)context;
+    (void)position;
+    (void)result;
+    LOG_DBG("hosts.proposed", "error=%s", err_name(error));
+}
+
+static void propose(struct host_tracker *tracker, const struct hosts *members)
+{
+    struct buf hosts = {0};
+    struct buf command = {0};
+    hosts_encode(members, &hosts);
+    const struct msg_change_roles_request request = {
+        .change = {.kind = ROLES_SET_HOSTS,
+                   .hosts = buf_view(&hosts),
+                   .secret = rng_seed_from_system(),
+                   .at_ms = clock_wall_ns(clock_system()) / NS_PER_MS,
+                   .foundation = node_foundation(tracker->node)}};
+    put_u8(&command, CONFIG_COMMAND_CHANGE_ROLES);
+    msg_change_roles_request_encode(&request, &command);
+    struct blob *owner = blob_take_buf(&command);
+    /* The next check finds out whether it was applied. */
+    (void)!node_propose(tracker->node, blob_view(owner), owner, proposed, NULL);
+    blob_unref(owner);
+    buf_deinit(&hosts);
+}
+
+/* True: the list is final for this state of the cluster. */
+static bool update(struct host_tracker *tracker, const struct cluster *cluster)
+{
+    struct hosts all = {0};
+    struct hosts needed = {0};
+    list_members(cluster, true, &all);
+    list_members(cluster, false, &needed);
+    bool final = hosts_have_members(&cluster->roles.hosts, &needed);
+    if (!hosts_have_members(&cluster->roles.hosts, &all)) {
+        propose(tracker, &all);
+    } else if (!final && handovers_are_complete(tracker, cluster->config)) {
+        propose(tracker, &needed);
+    }
+    hosts_deinit(&all);
+    hosts_deinit(&needed);
+    return final;
+}
+
+static void tick(void *context)
+{
+    struct host_tracker *tracker = context;
+    struct node_status status;
+    node_status(tracker->node, &status);
+    if (status.role != NODE_LEADER || status.raft.applied < status.raft.last.index ||
+        node_members_level(tracker->node) < NODE_LEVEL_V0_3) {
+        return;
+    }
+    const struct inputs inputs = {config_machine_latest_number(tracker->machine),
+                                  config_machine_roles_version(tracker->machine),
+                                  status.raft.membership.position.index};
+    if (inputs.config_number == tracker->checked.config_number &&
+        inputs.roles_version == tracker->checked.roles_version &&
+        inputs.members_index == tracker->checked.members_index &&
+        clock_now_ns(clock_system()) < tracker->recheck_ns) {
+        return;
+    }
+    struct cluster cluster;
+    bool tracks = cluster_read(tracker->node, tracker->machine, &cluster) &&
+                  (cluster.roles.enabled || cluster.roles.hosts.count > 0);
+    bool final = !tracks || update(tracker, &cluster);
+    tracker->checked = inputs;
+    tracker->recheck_ns = final ? UINT64_MAX : clock_now_ns(clock_system()) + POLL_NS;
+    cluster_deinit(&cluster);
+}
+
+int host_tracker_create(struct rpc *rpc, struct node *node, struct config_machine *machine,
+                        struct host_tracker **out)
+{
+    struct host_tracker *tracker = mem_calloc(1, sizeof(*tracker));
+    tracker->rpc = rpc;
+    tracker->node = node;
+    tracker->machine = machine;
+    int error = ticker_create("hosts", TICK_NS, tick, tracker, &tracker->ticker);
+    if (error != 0) {
+        free(tracker);
+        return error;
+    }
+    *out = tracker;
+    return 0;
+}
+
+void host_tracker_destroy(struct host_tracker *tracker)
+{
+    if (tracker != NULL) {
+        atomic_store(&tracker->stopping, true);
+        ticker_destroy(tracker->ticker);
+        free(tracker);
+    }
+}

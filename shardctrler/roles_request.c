@@ -1,0 +1,78 @@
+/* See roles_request.h. */
+#include "shardctrler/roles_request.h"
+
+#include "auth/certificate.h"
+#include "base/rng.h"
+#include "shardctrler/host_tracker.h"
+
+/* Collects what the change enables or revokes. Malformed input is refused when it is applied. */
+static void read_effect(const struct roles_change *change, struct roles *out)
+{
+    struct reader reader = reader_of(change->certificate);
+    struct certificate_id id;
+    roles_init(out);
+    out->enabled = change->kind == ROLES_ENABLE;
+    if (change->kind == ROLES_RESTORE) {
+        (void)!roles_decode(change->state, out);
+    } else if (change->kind == ROLES_CERTIFICATE_REVOKE && certificate_id_decode(&reader, &id)) {
+        (void)!revocations_add(&out->revoked, &id);
+    }
+}
+
+static bool needs_v0_3(const struct roles_change *change)
+{
+    return change->kind >= ROLES_USER_TOKEN_TTL || change->ttl_ms != 0 ||
+           change->certificate.size > 0 ||
+           (change->state.size > 0 && change->state.data[0] >= ROLES_FORMAT_CREDENTIALS);
+}
+
+static int check_lockout(const struct roles_request *request, const struct roles *effect,
+                         const char **why)
+{
+    struct certificate caller;
+    if (effect->enabled && !request->caller->is_certified) {
+        *why = "authorization needs certificates: start all servers with --tls-ca, --tls-cert and "
+               "--tls-key";
+        return ERR_UNSUPPORTED;
+    }
+    if (effect->revoked.count > 0 &&
+        certificate_parse(bytes_of_string(request->caller->certificate), &caller) &&
+        revocations_contain(&effect->revoked, &caller.id)) {
+        *why = "this would revoke your own certificate; connect with another one";
+        return ERR_INVALID;
+    }
+    if (revocations_contain(&effect->revoked, &request->own_certificate)) {
+        *why = "the leading controller uses this certificate; replace it on every server that uses "
+               "it, or transfer leadership to another controller";
+        return ERR_INVALID;
+    }
+    return 0;
+}
+
+int roles_request_prepare(const struct roles_request *request, struct roles_change *change,
+                          struct buf *hosts, const char **why)
+{
+    bool upgraded = node_members_level(request->node) >= NODE_LEVEL_V0_3;
+    if (!node_is_leader(request->node)) {
+        return ERR_NOT_LEADER;
+    }
+    if (change->kind == ROLES_SET_HOSTS) {
+        *why = "only the controllers change the list of hosts";
+        return ERR_INVALID;
+    }
+    if (!upgraded && needs_v0_3(change)) {
+        *why = "token expiry and certificate revocation need version 0.3.0: upgrade all servers, "
+               "then run 'shardctl upgrade finish'";
+        return ERR_UNSUPPORTED;
+    }
+    struct roles effect;
+    read_effect(change, &effect);
+    int error = check_lockout(request, &effect, why);
+    if (error == 0 && upgraded && effect.enabled) {
+        host_tracker_list(request->node, request->machine, hosts);
+    }
+    change->hosts = buf_view(hosts);
+    change->secret = hosts->size > 0 ? rng_seed_from_system() : 0;
+    roles_deinit(&effect);
+    return error;
+}

@@ -1,0 +1,22 @@
+/* The checks of a ChangeRoles request that depend on the server that receives it. Does not block. */
+#ifndef SHARDCTRLER_ROLES_REQUEST_H
+#define SHARDCTRLER_ROLES_REQUEST_H
+
+#include "policy/roles.h"
+#include "raft/node/node.h"
+#include "rpc/rpc.h"
+#include "shardctrler/config_machine.h"
+
+struct roles_request {
+    struct node *node;
+    struct config_machine *machine;
+    const struct rpc_caller *caller;
+    struct certificate_id own_certificate;
+};
+
+/* Returns 0 if `change` may be proposed, and sets its `hosts` to a view of `hosts`. Otherwise *why is
+ * a static text or NULL. */
+int roles_request_prepare(const struct roles_request *request, struct roles_change *change,
+                          struct buf *hosts, const char **why) MUST_USE;
+
+#endif
