@@ -3,16 +3,17 @@
  * special. The file `identity` follows it. */
 #include "server/recover_command.h"
 
+#include "auth/rules_file.h"
 #include "base/flags/flags.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
+#include "raft/node/node.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/log_entry.h"
-#include "raft/node/node.h"
-#include "server/server_main.h"
 #include "raft/wal/wal.h"
+#include "server/server_main.h"
 
 #include <fcntl.h>
 #include <inttypes.h>
@@ -323,6 +324,11 @@ static int force(const char *dir, recover_encode_fn encode)
     char why[WHY_BYTES] = "";
     char note[VFS_PATH_BYTES_MAX];
     const struct vfs *vfs = vfs_system();
+    int unmarked = rules_file_mark_outdated(vfs, dir);
+    if (unmarked != 0) {
+        server_main_complain("--data=%s: cannot write: %s", dir, err_text(unmarked));
+        return (int)server_exit_of_error(unmarked);
+    }
     struct buf command = {0};
     if (encode != NULL) {
         encode(&command);

@@ -535,6 +535,9 @@ static enum server_exit auth_open(struct server *server)
     char why[WHY_BYTES] = "";
     const struct auth_options options = {.vfs = vfs_system(),
                                          .dir = server->settings.data,
+                                         .uses_tls = server->settings.tls_ca != NULL,
+                                         .is_controller = server->node.group_id == 0,
+                                         .group_id = server->node.group_id,
                                          .audit_log = server->settings.audit_log,
                                          .audit_writes = server->settings.audit_writes};
     int error = auth_create(&options, &server->auth, why, sizeof(why));

@@ -159,6 +159,7 @@ int ctl_transfer(struct ctl *ctl, int argc, char **argv);
 int ctl_auth(struct ctl *ctl, int argc, char **argv); /* roles.c */
 int ctl_user(struct ctl *ctl, int argc, char **argv);
 int ctl_role(struct ctl *ctl, int argc, char **argv);
+int ctl_cert(struct ctl *ctl, int argc, char **argv);    /* cert.c */
 int ctl_quota(struct ctl *ctl, int argc, char **argv);   /* quota.c */
 int ctl_upgrade(struct ctl *ctl, int argc, char **argv); /* upgrade.c */
 

@@ -42,6 +42,7 @@ static const struct ctl_command commands[] = {
     {"auth", "switch users' rights on and off", ctl_auth},
     {"user", "add and remove users, their roles and tokens", ctl_user},
     {"role", "say what a role may do with which keys", ctl_role},
+    {"cert", "revoke certificates", ctl_cert},
     {"quota", "bound what users and prefixes may take", ctl_quota},
 };
 /* clang-format on */

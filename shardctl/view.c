@@ -369,7 +369,9 @@ static void look_at_group(const struct config *config, const struct config_group
                           struct settling *settling)
 {
     bool *served = mem_calloc(config->shard_count, sizeof(*served));
-    settling->groups_behind += status->config_number < config->number;
+    /* A group that has handed over everything may have lost access to the controllers. */
+    bool is_gone = view_may_be_gone(config, group) && status->shard_count == 0;
+    settling->groups_behind += !is_gone && status->config_number < config->number;
     for (uint32_t i = 0; i < status->shard_count; i++) {
         const struct msg_shard_status *shard = &status->shards[i];
         settling->moved_bytes += shard->state == SHARD_PULLING ? shard->moved_bytes : 0;

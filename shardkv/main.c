@@ -1,13 +1,15 @@
 /* shardkv: one replica of one shard group. See server_main.h for what every server does. */
+#include "auth/rules_exchange.h"
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "client/controller/controller_client.h"
+#include "interpose/server_unlink.h"
 #include "monitor/monitor.h"
 #include "raft/replica/storage/damage.h"
 #include "server/recover_command.h"
+#include "server/server_access.h"
 #include "server/server_main.h"
-#include "interpose/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
@@ -29,6 +31,8 @@ struct program {
     uint64_t group_id;
     const char *controllers;
     uint64_t controllers_id; /* their instance ID at startup; 0: not known */
+    _Atomic uint64_t roles_from; /* the instance ID of the controllers that sent the roles */
+    atomic_bool has_roles;
     bool new_group;
     struct store_rocksdb_options store_options;
     uint64_t row_cache_bytes;
@@ -118,6 +122,47 @@ static void roles_heard(void *context, struct bytes roles)
 {
     struct program *program = context;
     auth_take_roles(program->server.auth, roles);
+}
+
+/* Controllers other than those that assigned this group's shards may have lost the roles. */
+static void confirm_roles(struct program *program)
+{
+    if (!atomic_load(&program->has_roles) || auth_is_confirmed(program->server.auth)) {
+        return;
+    }
+    struct node_status status;
+    node_status(program->node, &status);
+    bool own = status.raft.applied >= status.raft.last.index; /* else the log may have a config */
+    struct kv_table *table = kv_machine_table(program->machine);
+    if (table->config != NULL) {
+        uint64_t instance_id = config_share_get(table->config)->foundation;
+        own = instance_id == 0 || instance_id == atomic_load(&program->roles_from);
+    }
+    kv_table_unref(table);
+    auth_confirm(program->server.auth, own ? AUTH_OWN_CONTROLLERS : AUTH_NEW_CONTROLLERS);
+}
+
+static void roles_complete(void *context, uint64_t instance_id)
+{
+    struct program *program = context;
+    atomic_store(&program->roles_from, instance_id);
+    atomic_store(&program->has_roles, true);
+    confirm_roles(program);
+}
+
+static void stamp_request(void *context, struct buf *request)
+{
+    const struct program *program = context;
+    rules_exchange_stamp(program->server.auth, request);
+}
+
+/* server_access_fn */
+static void access_tick(void *context, bool changed)
+{
+    confirm_roles(context);
+    if (changed) {
+        keys_changed(context); /* wakes idle watches */
+    }
 }
 
 /* The controllers as --controllers names them. */
@@ -211,6 +256,8 @@ static enum server_exit open_mover(struct program *program)
                 0x6d6f766572ull, /* not the sequence of the election's timeouts */
         .config_heard = config_heard,
         .roles_heard = roles_heard,
+        .roles_complete = roles_complete,
+        .stamp_request = stamp_request,
         .context = program,
     };
     int error = mover_runtime_create(&options, &program->mover, why, sizeof(why));
@@ -470,7 +517,7 @@ int main(int argc, char **argv)
     code = code != SERVER_EXIT_OK ? code : open_services(&program);
     code = code != SERVER_EXIT_OK ? code : open_monitor(&program);
     if (code == SERVER_EXIT_OK) {
-        code = server_main_run(&program.server, program.node);
+        code = server_access_run(&program.server, program.node, access_tick, &program);
     }
     close_all(&program);
     return (int)code;

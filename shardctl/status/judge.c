@@ -351,7 +351,9 @@ static void judge_roles(struct judgement *judgement)
     for (size_t i = 0; leader != NULL && i < view->count; i++) {
         const struct view_replica *replica = &view->replicas[i];
         uint64_t version = replica->error == 0 ? replica->status->roles_version : 0;
-        if (replica->group_id != 0 && version != 0 && version != leader->status->roles_version) {
+        const struct config_group *group = config_find_group(view->config, replica->group_id);
+        if (group != NULL && !group->departed && version != 0 &&
+            version != leader->status->roles_version) {
             add(judgement, NULL, NOTE,
                 "%s judges by other users, roles or quotas than the controllers have: if this "
                 "stays so, shardctl auth restore",

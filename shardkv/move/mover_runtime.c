@@ -174,7 +174,7 @@ static void roles_changed(void *context, struct bytes roles)
     pthread_mutex_unlock(&runtime->mutex);
 }
 
-static void tell_roles(struct mover_runtime *runtime)
+static void tell_roles(struct mover_runtime *runtime, const struct config_share *newest)
 {
     pthread_mutex_lock(&runtime->mutex);
     struct buf roles = runtime->roles;
@@ -184,6 +184,10 @@ static void tell_roles(struct mover_runtime *runtime)
         runtime->options.roles_heard(runtime->options.context, buf_view(&roles));
     }
     buf_deinit(&roles);
+    if (newest != NULL && runtime->options.roles_complete != NULL) { /* roles precede configs */
+        runtime->options.roles_complete(runtime->options.context,
+                                        config_share_get(newest)->foundation);
+    }
 }
 
 /* ---- carrying out ---------------------------------------------------------------------------- */
@@ -413,6 +417,9 @@ static void do_call(struct mover_runtime *runtime, const struct mover_action *ac
     struct buf request = {0};
     const char *method = encode_call(runtime, action, &request);
     instance_id_append(&request, action->from_instance_id);
+    if (runtime->options.stamp_request != NULL) {
+        runtime->options.stamp_request(runtime->options.context, &request);
+    }
     struct rpc_channel *channel = channel_to(runtime, action->address);
     int error = channel == NULL
                     ? ERR_INVALID
@@ -608,7 +615,7 @@ static void *run(void *context)
         runtime->table_changed = false;
         pthread_mutex_unlock(&runtime->mutex);
 
-        tell_roles(runtime);
+        tell_roles(runtime, newest);
         uint64_t now_ns = clock_now_ns(runtime->options.clock);
         if (lost) {
             mover_set_leader(runtime->mover, false);

@@ -22,6 +22,10 @@ struct mover_runtime_options {
      * own thread. Both may be NULL. */
     void (*config_heard)(void *context, const struct config *config);
     void (*roles_heard)(void *context, struct bytes roles);
+    /* Repeatedly, on that thread: the controllers with this instance ID have sent their roles, if
+     * they have any. May be NULL, like the next. */
+    void (*roles_complete)(void *context, uint64_t instance_id);
+    void (*stamp_request)(void *context, struct buf *request); /* to the source of a shard */
     void *context;
 };
 
