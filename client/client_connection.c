@@ -16,6 +16,11 @@ static bool batch_answered(void *context, struct rpc_stream *stream, struct byte
 {
     struct connection *connection = context;
     struct skv_client *client = connection->client;
+    if (rpc_stream_has_old_certificate(stream)) {
+        /* That certificate may be revoked by now. The router resends over a new connection. */
+        rpc_stream_cancel(stream);
+        return true;
+    }
     pthread_mutex_lock(&client->mutex);
     if (!router_reply(client->router, connection->id, message, owner,
                       clock_now_ns(client->clock))) {

@@ -334,7 +334,7 @@ class changes
 {
   public:
     /* The next one, or nothing when none was made within `timeout`. Throws error when a server could not be asked; the
-     * next call goes on. */
+     * next call goes on, except after SKV_DENIED, which is final. */
     std::optional<change> next(milliseconds timeout = default_timeout)
     {
         const skv_change *given = skv_watch_next(watch_.get(), detail::to_ms(timeout));

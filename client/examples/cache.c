@@ -166,6 +166,10 @@ static void take_changes(struct cache *cache, struct skv_client *client, struct 
         }
         wait_ms = 0;
     }
+    if (change->code == SKV_DENIED) { /* final, so the cache would become stale */
+        fprintf(stderr, "the watch has ended: %s\n", skv_code_text(change->code));
+        exit(1);
+    }
 }
 
 static void answer(const struct cache *cache, const char *key, size_t size)

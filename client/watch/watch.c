@@ -305,7 +305,7 @@ const struct skv_change *skv_watch_next(struct skv_watch *watch, uint32_t timeou
     pthread_mutex_lock(&room->mutex);
     if (watch->first == NULL && timeout_ms > 0) {
         uint64_t deadline_ns = clock_now_ns(room->client->clock) + timeout_ms * NS_PER_MS;
-        while (watch->first == NULL && wait_until(watch, deadline_ns)) {
+        while (watch->first == NULL && !watch->denied && wait_until(watch, deadline_ns)) {
         }
     }
     if (watch->first != NULL) {

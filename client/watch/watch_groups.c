@@ -295,6 +295,10 @@ static struct watched_group *choose_group(struct watch_room *room, struct watch_
 void watch__place(struct watch_room *room, struct watch_part *part)
 {
     ASSERT(part->group == NULL);
+    if (part->watch->denied) {
+        watch__part_wait(room, part, UINT64_MAX);
+        return;
+    }
     uint64_t now_ns = clock_now_ns(room->client->clock);
     struct watched_group *group = choose_group(room, part);
     if (group == NULL) {

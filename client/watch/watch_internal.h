@@ -79,6 +79,7 @@ struct skv_watch {
     uint32_t calling; /* `ready` runs */
     pthread_cond_t changed;
     int refusal; /* what a server had against it last; 0: nothing */
+    bool denied; /* final: no part is placed again */
     char refusal_text[SKV_ERROR_TEXT_BYTES];
     struct taken_change *given;
     struct skv_change change;

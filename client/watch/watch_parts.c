@@ -264,6 +264,26 @@ static void part_refused(struct watch_part *part, const struct msg_watch_keys_re
     watch__part_wait(room, part, now_ns + (further ? 0 : watch__backoff_ns(part->failures)));
 }
 
+/* Ends the whole watch, so that other shards do not continue as if nothing were missing. */
+static void deny(struct skv_watch *watch, const char *reason, struct skv_watch **ready)
+{
+    struct skv_client *client = watch->room->client;
+    watch->denied = true;
+    watch->refusal = ERR_DENIED;
+    (void)snprintf(watch->refusal_text, sizeof(watch->refusal_text), "%s", reason);
+    pthread_mutex_lock(&client->mutex);
+    router_note_denied(client->router, reason);
+    pthread_mutex_unlock(&client->mutex);
+    for (uint32_t i = 0; i < watch->part_count; i++) {
+        struct watch_part *part = &watch->parts[i];
+        if (part->id != 0) {
+            watch__send(part->group, part, true);
+        }
+        watch__part_wait(watch->room, part, UINT64_MAX);
+    }
+    wake(watch, ready);
+}
+
 bool watch__take(struct watched_group *group, const struct msg_watch_keys_response *message,
                  struct skv_watch **ready)
 {
@@ -279,7 +299,12 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
         return true;
     }
     struct watch_part *part = message->watch_id != 0 ? find(group, message->watch_id) : NULL;
-    if (part != NULL && error != 0) {
+    if (part != NULL && error == ERR_DENIED) {
+        if (rpc_stream_has_old_certificate(group->stream)) {
+            return true; /* the renewed one may be accepted */
+        }
+        deny(part->watch, message->header.message, ready);
+    } else if (part != NULL && error != 0) {
         part_refused(part, message);
     } else if (part != NULL) {
         part_begun(part, message, ready);

@@ -343,6 +343,10 @@ static void *record(void *context)
         bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
         if (change->outcome == SKV_DONE) {
             take_change(follower, change);
+        } else if (change->code == SKV_DENIED) {
+            char why[SKV_ERROR_TEXT_BYTES];
+            end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "%s",
+                                   ctl_reason(follower->client, SKV_DENIED, why)));
         } else if (!told && !follower->silent) {
             fprintf(stderr, "note: %s; going on when it is back\n", skv_code_text(change->code));
             follower->silent = true;

@@ -99,7 +99,7 @@ static void print_change(struct watching *watching, struct skv_watch *watch,
     }
 }
 
-static void follow(struct watching *watching, struct skv_watch *watch)
+static int follow(struct watching *watching, struct skv_client *client, struct skv_watch *watch)
 {
     bool silent = false;
     if (watching->tokens) {
@@ -113,7 +113,11 @@ static void follow(struct watching *watching, struct skv_watch *watch)
         }
         if (ferror(stdout)) {
             ctl_end_if_unread(stdout, errno); /* main() says what else it may be */
-            return;
+            break;
+        }
+        if (change->code == SKV_DENIED) {
+            char why[SKV_ERROR_TEXT_BYTES];
+            return ctl_fail(watching->ctl, CTL_NOT_DONE, "%s", ctl_reason(client, SKV_DENIED, why));
         }
         if (change->outcome == SKV_DONE) {
             print_change(watching, watch, change);
@@ -125,6 +129,7 @@ static void follow(struct watching *watching, struct skv_watch *watch)
         }
         silent = !told;
     }
+    return CTL_DONE;
 }
 
 static int run(struct watching *watching, struct bytes name)
@@ -159,7 +164,7 @@ static int run(struct watching *watching, struct bytes name)
                                    timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms,
                                    &watch, why, sizeof(why));
         if (error == SKV_OK) {
-            follow(watching, watch);
+            code = follow(watching, client, watch);
             skv_watch_close(watch);
         } else if (error == SKV_INVALID || error == SKV_TOO_LARGE) {
             code = ctl_usage(ctl, "%s", why);

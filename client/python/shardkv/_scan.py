@@ -17,7 +17,7 @@ from ._words import Row, Text, not_done, to_bytes, to_count, to_ms
 # Ctrl-C and close are seen after so long at the latest, while no row comes.
 SLICE_S = 0.1
 # What asking again does not mend.
-FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST}
+FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
 
 
 def to_scan_options(

@@ -57,6 +57,8 @@ def to_watch_options(
 class Watch(Iterator[Change]):
     """What db.watch gives: an iterator over changes that has no end, but for close(), the end of a with block, or of its client.
 
+    It raises NotDone with Code.DENIED once the client has lost access. A new watch can resume from its `token`.
+
     with db.watch("name") as watch:
         change = watch.next(timeout=5)              # None when nothing was changed for so long
     """
@@ -91,7 +93,7 @@ class Watch(Iterator[Change]):
             if code in (Code.INVALID, Code.TOO_LARGE):
                 raise ValueError(why.value.decode(errors="replace"))
             if code != Code.OK or connection.closing:
-                raise not_done("watch", code or Code.SHUTDOWN)
+                raise not_done("watch", code or Code.SHUTDOWN, why.value if code == Code.DENIED else b"")
         except BaseException:
             self.close()
             raise
@@ -127,6 +129,8 @@ class Watch(Iterator[Change]):
                 return None
             given = self._connection.library.skv_watch_next(self._pointer, to_ms(seconds)).contents
             if given.outcome != _library.DONE:
+                if given.code == Code.DENIED:
+                    raise not_done("watch", given.code, self._connection.reason(given.code))
                 return int(given.code)
             kind = KINDS.get(given.kind, "put")
             ttl = given.ttl_ms / 1000 if given.ttl_ms else math.inf
