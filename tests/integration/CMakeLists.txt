@@ -27,6 +27,14 @@ skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
 
 skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES policy rpc)
 skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
+function(access_tests tier)
+    foreach(name ${ARGN})
+        skv_test(access.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_access.py ${SHARDKV_RELEASE_DIR}
+            $<TARGET_FILE:auth_probe> Access.test_${name})
+    endforeach()
+endfunction()
+access_tests(integration outdated_credentials rules_follow_rows hosts_that_left)
+access_tests(full damaged_rules_file without_authorization lost_controllers recover revoked_server renewal)
 skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)

@@ -2,17 +2,21 @@
  * proto/methods.h and proto/operations.h name them, and tells which of them was refused, or let
  * in, other than the rights of the caller say.
  *
- *   auth_probe HOST:PORT replicas|controllers RIGHTS CA CERTIFICATE KEY
+ *   auth_probe HOST:PORT replicas|controllers RIGHTS CA CERTIFICATE KEY [TOKEN [pause]]
  *
  * RIGHTS: a sum of enum right, which the caller has for keys that begin with "k/" (an
  * administrator for all). Requests are as empty as can be, so what is let in changes nothing.
+ * Instead of a sum: "waiting" for a server that has not received the rules, "empty" if it has no
+ * members either. With "pause", it connects, prints a line, and waits until standard input is closed.
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
+#include "policy/roles.h"
+#include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
-#include "policy/roles.h"
+#include "proto/shard_hash.h"
 #include "proto/transaction.h"
 #include "rpc/rpc.h"
 #include <semaphore.h>
@@ -21,7 +25,7 @@
 #include <string.h>
 #include <time.h>
 
-enum { PEM_BYTES_MAX = 100000 };
+enum { PEM_BYTES_MAX = 100000, SHARD_COUNT = 8 /* of the cluster under test */ };
 
 static const struct row {
     const char *name;
@@ -64,9 +68,6 @@ static bool is_allowed(const struct row *row, uint32_t rights)
     case METHOD_FOR_KEYS:
         break;
     }
-    if (strcmp(row->name, METHOD_KV_BATCH) == 0 || strcmp(row->name, METHOD_KV_WATCH) == 0) {
-        return true; /* what is asked for is judged, not the stream */
-    }
     if (row->kind == OP_TXN_PART) {
         return rights != 0; /* to ask what became of a transaction, as servers do, too */
     }
@@ -91,6 +92,21 @@ static void fill(const struct row *row, struct buf *out)
             &(struct msg_snapshot_request){.step = SNAPSHOT_CANCEL, .id = 1, .keys = keys}, out);
     } else if (strcmp(row->name, METHOD_KV_FILL) == 0) {
         msg_fill_request_encode(&(struct msg_fill_request){.prefix = bytes_of_string("k/")}, out);
+    } else if (strcmp(row->name, METHOD_KV_BATCH) == 0) {
+        struct buf block = {0};
+        block_put_header(&block, &(struct block_header){.count = 1});
+        block_put_op(
+            &block,
+            &(struct op){.kind = OP_GET, .shard = shard_of_key(key, SHARD_COUNT), .key = key});
+        msg_batch_request_encode(&(struct msg_batch_request){.batch_id = 1,
+                                                             .reads = true,
+                                                             .operations = buf_view(&block)},
+                                 out);
+        buf_deinit(&block);
+    } else if (strcmp(row->name, METHOD_KV_WATCH) == 0) {
+        msg_watch_keys_request_encode(
+            &(struct msg_watch_keys_request){.watch_id = 1, .what = WATCH_PREFIX, .name = key},
+            out);
     } else if (row->kind == OP_TXN) {
         struct buf steps = {0};
         txn_put(&steps, &(struct txn_step){.kind = TXN_DELETE, .key = key}, 1);
@@ -112,16 +128,35 @@ static void fill(const struct row *row, struct buf *out)
 
 struct ended {
     sem_t done;
+    const char *method;
+    bool replied;
     int error;
 };
 
-static bool ignore_message(void *context, struct rpc_stream *stream, struct bytes message,
-                           struct blob *owner)
+/* Kv/Batch and Kv/Watch authorize each request, and put a refusal into the reply. */
+static bool note_reply(void *context, struct rpc_stream *stream, struct bytes message,
+                       struct blob *owner)
 {
-    (void)context;
-    (void)stream;
-    (void)message;
+    struct ended *ended = context;
+    struct msg_batch_response batch = {0};
+    struct msg_watch_keys_response watch = {0};
+    struct op_result result;
+    struct reader results;
+    uint32_t count = 0;
     (void)owner;
+    if (strcmp(ended->method, METHOD_KV_BATCH) == 0 &&
+        msg_batch_response_decode(message, &batch) == 0) {
+        bool has_result = results_open(batch.results, &results, &count) == 0 &&
+                          results_next(&results, OP_GET, &result) == 0;
+        ended->error = has_result ? result.error : batch.header.error;
+        msg_batch_response_deinit(&batch);
+    } else if (strcmp(ended->method, METHOD_KV_WATCH) == 0 &&
+               msg_watch_keys_response_decode(message, &watch) == 0) {
+        ended->error = watch.header.error;
+        msg_watch_keys_response_deinit(&watch);
+    }
+    ended->replied = true;
+    rpc_stream_cancel(stream);
     return true;
 }
 
@@ -130,22 +165,24 @@ static void note_end(void *context, struct rpc_stream *stream, int error, const 
     struct ended *ended = context;
     (void)stream;
     (void)text;
-    ended->error = error;
+    ended->error = ended->replied ? ended->error : error;
     (void)sem_post(&ended->done);
 }
 
-static int open_and_end(struct rpc_channel *channel, const char *method)
+static int open_and_end(struct rpc_channel *channel, const char *method, struct buf *request)
 {
-    static const struct rpc_stream_events events = {.message = ignore_message, .closed = note_end};
-    struct ended ended = {0};
+    static const struct rpc_stream_events events = {.message = note_reply, .closed = note_end};
+    struct ended ended = {.method = method};
     struct rpc_stream *stream = NULL;
     struct timespec until;
     (void)sem_init(&ended.done, 0, 0);
     int error = rpc_stream_open(channel, method, &events, &ended, 1 << 20, &stream);
     if (error == 0) {
-        rpc_stream_finish(stream);
+        if (request->size == 0 || rpc_stream_send(stream, request) != 0) {
+            rpc_stream_finish(stream);
+        }
         (void)clock_gettime(CLOCK_REALTIME, &until);
-        until.tv_sec += 5;
+        until.tv_sec += 30;
         if (sem_timedwait(&ended.done, &until) != 0) {
             rpc_stream_cancel(stream); /* it was let in, and is not over by itself */
             (void)sem_wait(&ended.done);
@@ -161,19 +198,41 @@ static int open_and_end(struct rpc_channel *channel, const char *method)
 
 static int probe(struct rpc_channel *channel, const struct row *row, char *text, size_t text_size)
 {
-    if (is_stream(row->name)) {
-        text[0] = '\0';
-        return open_and_end(channel, row->name);
-    }
     struct buf request = {0};
     struct buf reply = {0};
     fill(row, &request);
-    int error =
-        rpc_call_wait(channel, row->name, &request, clock_now_ns(clock_system()) + 10 * NS_PER_S,
-                      &reply, text, text_size);
+    int error = is_stream(row->name) ? open_and_end(channel, row->name, &request)
+                                     : rpc_call_wait(channel, row->name, &request,
+                                                     clock_now_ns(clock_system()) + 10 * NS_PER_S,
+                                                     &reply, text, text_size);
     buf_deinit(&request);
     buf_deinit(&reply);
     return error;
+}
+
+static bool is_expected(const struct row *row, const char *rights, int error)
+{
+    bool empty = strcmp(rights, "empty") == 0;
+    if (error == ERR_UNAVAILABLE) {
+        return false;
+    }
+    if (empty || strcmp(rights, "waiting") == 0) {
+        bool open =
+            row->whom == METHOD_FOR_NONE || (empty && strcmp(row->name, METHOD_ADMIN_STATUS) == 0);
+        return open == (error != ERR_SHUTDOWN);
+    }
+    if (error == ERR_NOT_LEADER && row->whom == METHOD_FOR_KEYS && is_stream(row->name)) {
+        return true; /* a follower does not look at the request */
+    }
+    return error != ERR_SHUTDOWN &&
+           (error != ERR_DENIED) == is_allowed(row, (uint32_t)strtoul(rights, NULL, 10));
+}
+
+static void connect_and_pause(struct rpc_channel *channel)
+{
+    printf("%s\n", err_name(probe(channel, &(struct row){.name = METHOD_HEALTH_CHECK}, NULL, 0)));
+    (void)fflush(stdout);
+    (void)getchar();
 }
 
 static char *read_pem(const char *path)
@@ -189,21 +248,26 @@ static char *read_pem(const char *path)
 
 int main(int argc, char **argv)
 {
-    if (argc != 7) {
-        fprintf(stderr, "want: auth_probe HOST:PORT replicas|controllers RIGHTS CA CERT KEY\n");
+    if (argc < 7 || argc > 9) {
+        fprintf(
+            stderr,
+            "want: auth_probe HOST:PORT replicas|controllers RIGHTS CA CERT KEY [TOKEN [pause]]\n");
         return 2;
     }
     unsigned server = strcmp(argv[2], "replicas") == 0 ? METHOD_BY_REPLICAS : METHOD_BY_CONTROLLERS;
-    uint32_t rights = (uint32_t)strtoul(argv[3], NULL, 10);
     char *pems[3] = {read_pem(argv[4]), read_pem(argv[5]), read_pem(argv[6])};
     const struct rpc_tls tls = {pems[0], pems[1], pems[2]};
     struct rpc_options options = rpc_options_default();
     struct rpc *rpc = NULL;
     struct rpc_channel *channel = NULL;
     options.tls = &tls;
+    options.token = argc > 7 && argv[7][0] != '\0' ? argv[7] : NULL;
     if (rpc_create(&options, &rpc) != 0 || rpc_channel_create(rpc, argv[1], &channel) != 0) {
         fprintf(stderr, "cannot connect to %s\n", argv[1]);
         return 2;
+    }
+    if (argc > 8) {
+        connect_and_pause(channel);
     }
     int wrong = 0;
     int refused = 0;
@@ -217,8 +281,8 @@ int main(int argc, char **argv)
         bool denied = error == ERR_DENIED;
         tried++;
         refused += denied;
-        if (denied == is_allowed(&rows[i], rights) || error == ERR_UNAVAILABLE) {
-            printf("%s with rights %u: %s (%s)\n", rows[i].name, rights, err_name(error), text);
+        if (!is_expected(&rows[i], argv[3], error)) {
+            printf("%s with rights %s: %s (%s)\n", rows[i].name, argv[3], err_name(error), text);
             wrong++;
         }
     }

@@ -292,7 +292,7 @@ lose_controllers
 allow root user add hasty
 until_true 15 grep roles.not_followed "$work/g1.log" || fail "a replica does not say that it keeps its rules"
 judges >"$work/out" || fail "controllers that lost their memory have switched rights off"
-# One with an empty disk believes them, and so has the newest rules of all.
+# One with an empty disk accepts their rules until it hears from its group.
 end g3 9
 rm -rf "$work/g3" "$work/g3.log"
 start_replica 3

@@ -26,6 +26,7 @@ from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noq
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
 from cluster import PATIENCE_S, Cluster, Violation, expect  # noqa: E402
+from credentials import Credentials  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -42,7 +43,7 @@ from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
-    InterruptedBackups, PointInTime, Exports, Jobs, Authorization, Quotas)}
+    InterruptedBackups, PointInTime, Exports, Jobs, Authorization, Credentials, Quotas)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
 PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")

@@ -71,7 +71,7 @@ class Authorization(Workload):
             "delete": lambda: tenant.delete(secret),
             "transaction": lambda: tenant.txn(shardkv.then_put(own, "forbidden"), shardkv.then_delete(secret)),
             "snapshot": lambda: tenant.snapshot([own, secret]),
-            "scan": lambda: list(tenant.scan(prefix=self.prefix, timeout=1)),  # retries until its timeout
+            "scan": lambda: list(tenant.scan(prefix=self.prefix)),
             "watch": lambda: tenant.watch(secret).close(),
         }
         operation = rng.choice(list(forbidden))

@@ -77,12 +77,9 @@ static int setup(void **state)
 static int teardown(void **state)
 {
     struct fixture *fixture = *state;
-    char path[100];
     auth_destroy(fixture->auth);
     roles_deinit(&fixture->roles);
-    snprintf(path, sizeof(path), "%s/roles", fixture->dir);
-    unlink(path);
-    rmdir(fixture->dir);
+    assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, fixture->dir), 0);
     free(fixture);
     return 0;
 }

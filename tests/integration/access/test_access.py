@@ -1,0 +1,328 @@
+"""Authorization fails closed, and access ends when it should. Usage: test_access.py BUILD_DIR AUTH_PROBE [TEST...]"""
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+BUILD, PROBE = (Path(path).resolve() for path in sys.argv[1:3])
+sys.path += [str(ROOT / "client/python"), str(ROOT / "tests/support")]
+os.environ["SHARDKV_LIBRARY"] = str(BUILD / "lib/libshardkv.so")
+
+from secured_cluster import HANG_S, Cluster, Server, eventually, finish  # noqa: E402
+
+import shardkv  # noqa: E402
+
+NONE, READ, NODE = 0, 1, 8  # enum right
+
+
+def start(*servers: Server) -> None:
+    for server in servers:
+        server.start()
+
+
+def kill(*servers: Server, wipe: bool = False) -> None:
+    for server in servers:
+        server.kill(wipe)
+
+
+def await_walk(servers: list[Server], rights: int, name: str) -> None:
+    for server in servers:
+        eventually(functools.partial(server.walk, rights, name))
+
+
+class Access(unittest.TestCase):
+    def setUp(self) -> None:
+        self.cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), BUILD / "bin", str(PROBE))
+        self.addCleanup(self.cluster.close)
+        self.ctl, self.controllers = self.cluster.ctl, self.cluster.controllers
+        self.group = self.cluster.new_group(1, 3)
+        start(*self.controllers)
+        self.cluster.join(self.group)
+        self.ctl("put k/row secret")
+
+    def add_users(self) -> None:
+        for command in ("user add root --role=admin", "role add k", "role grant-permission k read k/", "user add reader --role=k"):
+            self.ctl(command)
+
+    def enable(self) -> None:
+        self.add_users()
+        self.ctl("auth enable")
+
+    def connect(self, name: str, token: str = "") -> shardkv.Client:
+        return self.enterContext(self.cluster.connect(name, token))
+
+    def assert_denied(self, reason: str, call: Callable[..., object], *arguments: object) -> None:
+        with self.assertRaisesRegex(shardkv.NotDone, reason) as caught:
+            call(*arguments)
+        self.assertEqual(caught.exception.code, shardkv.Code.DENIED)
+
+    def open_expiring(self) -> tuple[str, list, list]:
+        """Returns a token, watches and paused probes. A slow machine gets credentials that last longer."""
+        for lifetime_s in (4, 16, HANG_S):
+            deadline = time.monotonic() + lifetime_s - 1
+            try:
+                token = self.ctl(f"user token expiring --ttl={lifetime_s}s")
+                self.cluster.issue("short", user="root", lifetime_s=lifetime_s)
+                probes = [server.start_probe(NONE, "short", "", "pause") for server in (self.controllers[0], *self.group)]
+                self.assertEqual({probe.stdout.readline() for probe in probes}, {"OK\n"})
+                watches = [self.connect("short").watch("k/row")]
+                self.cluster.await_rules()
+                return token, [*watches, self.connect("root", token).watch(prefix="k/")], probes
+            except (AssertionError, shardkv.NotDone):
+                if time.monotonic() < deadline:
+                    raise
+        raise AssertionError("the credentials expired before they were used")
+
+    def test_outdated_credentials(self) -> None:
+        cluster = self.cluster
+        self.enable()
+        tokens = {user: self.ctl(f"user add {user} --role=admin --token") for user in ("replaced", "deleted", "expiring", "valid")}
+        cluster.issue("by-file", user="root")
+        cluster.issue("by-serial", user="root")
+        cluster.issue("stolen", self.group[0].host)
+        cluster.issue("deleted")
+        cluster.await_rules()
+        self.group[0].walk(NODE, "stolen")
+        reasons = {("by-file", ""): "revoked", ("by-serial", ""): "revoked", ("by-file", tokens["valid"]): "revoked",
+                   ("deleted", ""): "no user", ("root", tokens["deleted"]): "not valid", ("root", tokens["replaced"]): "not valid"}
+        clients = {login: self.connect(*login) for login in reasons}
+        watches = {login: db.watch(prefix="k/") for login, db in clients.items()}
+        for db in clients.values():
+            self.assertEqual(str(db.get("k/row")), "secret")
+        unaffected = self.connect("reader").watch("k/row")
+        command = cluster.spawn("by-file", "shardctl", "watch", "k/row", "--tokens")
+        self.assertTrue(command.stdout.readline())
+        expired_token, expiring_watches, probes = self.open_expiring()
+
+        async def revoke_under_async_watch() -> None:
+            async with shardkv.connect_async(**cluster.options("by-file")) as db, db.watch("k/row") as watch:
+                await asyncio.gather(watch.next(HANG_S), asyncio.to_thread(self.ctl, "cert revoke by-file.pem"))
+
+        self.assert_denied("revoked", asyncio.run, revoke_under_async_watch())
+        serial = cluster.openssl("x509", "-in", "by-serial.pem", "-noout", "-serial")
+        for change in (f"cert revoke --{serial}", "cert revoke stolen.pem", "user token replaced", "user delete deleted"):
+            self.ctl(change)
+        self.assertIn(serial.removeprefix("serial="), self.ctl("cert list"))
+        self.assertIn("revoked", finish(command, code=1))
+        cluster.await_rules()
+        for login, reason in reasons.items():
+            self.assert_denied(reason, watches[login].next, HANG_S)
+            self.assert_denied(reason, clients[login].get, "k/row")
+            self.assert_denied(reason, list, clients[login].scan(prefix="k/", timeout=3600))  # hangs if it retries
+        for watch in expiring_watches:
+            self.assert_denied("expired", watch.next, 2 * HANG_S)
+        for probe in probes:
+            finish(probe)
+        self.ctl("put k/row new")
+        self.assertEqual(unaffected.next(HANG_S).value, b"new")
+
+        logins = [*reasons, ("nobody", ""), ("stolen", ""), ("root", expired_token), ("root", "malformed"), ("root", "valid." + "0" * 64)]
+
+        def walk_all(*servers: Server) -> None:
+            for server in servers:
+                await_walk([server], READ, "reader")
+                for login in logins:
+                    server.walk(NONE, *login)
+
+        self.controllers[2].kill(wipe=True)
+        self.controllers[2].start()
+        walk_all(self.controllers[0], self.controllers[2], *self.group)
+        fresh, *others = self.group
+        kill(*self.controllers, *others)
+        fresh.kill(wipe=True)
+        fresh.start()
+        for login in logins:
+            if login[0] != "stolen":  # it cannot know yet that this one is no member
+                fresh.walk("empty", *login)
+        start(*others)
+        walk_all(fresh)
+
+    def test_rules_follow_rows(self) -> None:
+        """Replicas that missed changes, or are new, get the rules while the controllers are unreachable."""
+        first, second, stale = self.group
+        nobody, root = self.connect("nobody"), self.connect("root")
+        self.add_users()
+        for change, code, user in (("auth enable --timeout=3s", 7, "nobody"), ("user revoke-role reader k", 0, "reader")):
+            stale.kill()
+            eventually(functools.partial(self.ctl, change, code=code))
+            self.cluster.await_rules(behind=1)
+            kill(*self.controllers, first, second)
+            start(stale, second)
+            self.assertEqual(str(root.get("k/row")), "secret")  # the quorum includes the stale replica
+            stale.walk(NONE, user)
+            self.assert_denied("no user", nobody.get, "k/row")
+            start(first, *self.controllers)
+        added = Server(self.cluster, 1, 4)  # the controllers refuse its unknown host
+        added.start()
+        eventually(lambda: self.ctl(f"member add 1 4={added.address}"))
+        await_walk([added], NONE, "nobody")
+
+    def test_hosts_that_left(self) -> None:
+        self.enable()
+        (guest,) = self.cluster.new_group(2, 1)
+        self.ctl(f"user add {guest.name} --role=node")
+        self.cluster.join([guest])
+        remaining, leaving = [self.controllers[0], self.group[0]], [guest, self.group[2], self.controllers[2]]
+        for server in leaving:
+            await_walk(remaining, NODE, server.name)
+        for command in ("leave 2 --wait", "member remove 1 3", "member remove controllers 3"):
+            self.ctl(command)
+        for server in leaving:
+            await_walk(remaining, NONE, server.name)
+        self.ctl("wait")
+        self.cluster.await_rules()
+        kill(*self.controllers, *self.group)
+        for server in remaining:  # its flags still name them
+            server.start()
+            for gone in leaving:
+                server.walk(NONE, gone.name)
+        start(self.controllers[1], self.group[1])
+        self.ctl(f"join 2={guest.address} --wait")
+        self.assertEqual(self.ctl("get k/row"), "secret")
+
+    def test_damaged_rules_file(self) -> None:
+        victim, helper, third = self.group
+        file = victim.data / "roles"
+        self.add_users()
+        self.cluster.await_rules()
+        disabled = file.read_bytes()
+        self.ctl("auth enable")
+        enabled = file.read_bytes()
+        kill(*self.controllers, third)
+        for damage in (file.unlink, lambda: [path.unlink() for path in victim.data.glob("roles*")],
+                       lambda: file.write_bytes(b""), lambda: file.write_bytes(b"garbage"), lambda: file.write_bytes(disabled)):
+            kill(victim, helper)
+            damage()
+            victim.start()
+            victim.walk("waiting", "nobody")
+            helper.start()
+            await_walk([victim], NONE, "nobody")
+            eventually(lambda: file.exists() and file.read_bytes() == enabled)
+        for name in ("roles.tmp", "roles.check.tmp"):  # makes saving fail, also for root
+            (victim.data / name).mkdir()
+        start(*self.controllers)
+        self.ctl("user delete reader")
+        self.cluster.await_rules(behind=1)
+        victim.walk(NONE, "reader")
+        kill(*self.controllers, victim, helper)
+        victim.start()
+        victim.walk("waiting", "reader")
+
+    def test_without_authorization(self) -> None:
+        db = self.connect("nobody")
+        eventually(lambda: all((server.data / "roles.check").stat().st_size for server in self.group))
+        kill(*self.controllers, *self.group)
+        start(*self.group)
+        for server in self.group:
+            self.assertEqual(str(db.get("k/row")), "secret")
+            server.kill(wipe=True)
+            server.start()
+            eventually(functools.partial(self.ctl, f"health {server.address}"))
+        watch = db.watch("k/row")
+        start(*self.controllers)
+        self.assertIn("your own", self.ctl("cert revoke root.pem", code=1))
+        for mistake in ("ca.pem", "root.key", "missing.pem", "--serial=xyz", "", "nobody.pem --serial=1"):
+            self.ctl(f"cert revoke {mistake}", code=2)
+        self.ctl("cert revoke nobody.pem")
+        self.assert_denied("revoked", watch.next, HANG_S)
+        self.cluster.await_rules()
+        await_walk([*self.controllers, *self.group], NONE, "nobody")
+        self.ctl("put k/row missed", name="reader")
+        self.ctl("cert unrevoke nobody.pem")
+        self.cluster.await_rules()
+        self.assert_denied("revoked", watch.next, HANG_S)
+        self.assertEqual(db.watch("k/row", token=watch.token).next(HANG_S).value, b"missed")
+
+    def test_lost_controllers(self) -> None:
+        emptied, damaged, intact = self.group
+        self.enable()
+        self.ctl("config save configs")
+        kill(*self.controllers, emptied, wipe=True)
+        kill(damaged, intact)
+        (damaged.data / "roles").unlink()
+        start(*self.controllers)
+        self.ctl("user add nobody --role=admin", name="nobody")
+        damaged.start()
+        eventually(lambda: "roles.taken" in damaged.log())
+        damaged.walk("waiting", "nobody")
+        emptied.start()
+        eventually(lambda: "roles.confirmed" in emptied.log())
+        damaged.walk("waiting", "nobody")
+        intact.start()
+        await_walk(self.group, NONE, "nobody")
+        self.ctl("config restore configs")
+        self.cluster.await_rules()
+        self.assertEqual(self.ctl("get k/row", name="reader"), "secret")
+
+    def test_recover(self) -> None:
+        survivor, *lost = self.group
+        self.enable()
+        eventually(lambda: len({replica.get("applied") for replica in self.replicas()}) == 1)
+        survivor.kill()
+        self.ctl("user delete reader")
+        kill(*lost, *self.controllers)
+        finish(self.cluster.spawn(survivor.name, "shardkv", "recover", f"--data={survivor.data}", "--confirm=recover"))
+        survivor.start()
+        survivor.walk("waiting", "reader")
+        start(*self.controllers)
+        await_walk([survivor], NONE, "reader")
+        self.assertEqual(self.ctl("get k/row"), "secret")
+
+    def replicas(self) -> list[dict]:
+        out, _ = self.cluster.spawn("root", "shardctl", "status", "--json").communicate(timeout=HANG_S)
+        return next(group["replicas"] for group in json.loads(out)["groups"] if group["id"] == 1)
+
+    def test_revoked_server(self) -> None:
+        server = self.group[2]
+        eventually(lambda: self.ctl("transfer 1 --to=3"))
+        self.ctl(f"cert revoke {server.name}.pem")
+        eventually(lambda: any(replica.get("role") == "leader" for replica in self.replicas()[:2]))
+        await_walk(self.group[:2], NONE, server.name)
+        db = self.connect("root")
+        for _ in range(20):
+            db.put("k/row", "after the revocation")
+
+        def has_row() -> bool:
+            return any(b"after the revocation" in path.read_bytes() for path in (server.data / "wal").iterdir())
+
+        self.assertFalse(has_row())
+        self.cluster.issue(server.name, server.host)
+        server.process.send_signal(signal.SIGHUP)
+        eventually(has_row)
+
+    def test_renewal(self) -> None:
+        """Revoking a certificate that its client has replaced interrupts nothing."""
+        self.enable()
+        self.cluster.issue("app", user="reader")
+        db = self.connect("app")
+        watch = db.watch("k/row")
+        shutil.copy(self.cluster.dir / "app.pem", self.cluster.dir / "old.pem")
+        self.cluster.issue("app", user="root")
+
+        def is_renewed() -> bool:
+            try:
+                db.get("only for root")
+            except shardkv.NotDone:
+                return False
+            return True
+
+        eventually(is_renewed)
+        self.ctl("cert revoke old.pem")
+        self.cluster.await_rules()
+        db.put("k/row", "new")
+        self.assertEqual(watch.next(HANG_S).value, b"new")
+
+
+if __name__ == "__main__":
+    unittest.main(argv=[sys.argv[0], *sys.argv[3:]])

@@ -1,0 +1,85 @@
+"""Credentials that expire or are revoked while their client reads and watches."""
+from __future__ import annotations
+
+import contextlib
+import random
+import subprocess
+
+from cluster import PATIENCE_S, expect
+from keys import SHARD_COUNT, key_in
+from tenants import SETTLE_S, holds_in_all_shards, is_denied
+from workload import Workload, now
+
+import shardkv
+
+
+class Credentials(Workload):
+    """One credential at a time is issued, used and ended. Its watch must end, and every shard must refuse it."""
+
+    name = "credentials"
+    prefix = "tenant/credentials/"
+    pause_s = 0.2
+    ENDINGS = ("expiry", "revocation", "replacement")
+
+    def set_up(self) -> None:
+        self.ctl.until_done("user", "add", "guest", "--role=tenant", done_if="already")
+        self.ctl.until_done("user", "grant-role", "guest", "tenant", done_if="already")
+        self.certs = self.cluster.directory / "certs"
+        self.resources = contextlib.ExitStack()
+        self.guest: shardkv.Client | None = None
+        self.watch: shardkv.Watch | None = None
+        self.ttl_s = 3
+
+    def issue(self) -> None:
+        upgraded = now() > self.round.upgraded_since
+        self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)] if upgraded else "replacement"
+        subprocess.run(["openssl", "req", "-x509", "-key", "tenant.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",
+                        "-addext", "basicConstraints=CA:FALSE", "-out", "guest.pem"], cwd=self.certs, check=True, capture_output=True)
+        self.issued_at = now()
+        token = self.ctl.json("user", "token", "guest", *([f"--ttl={self.ttl_s}s"] if self.ending == "expiry" else []))["token"]
+        self.ended_at = now() + self.ttl_s
+        self.guest = self.resources.enter_context(shardkv.connect(
+            self.cluster.controllers, cluster="mixed", timeout=self.cluster.timeout_s, open_timeout=PATIENCE_S, token=token,
+            tls_ca_file=str(self.certs / "ca.pem"), tls_certificate_file=str(self.certs / "guest.pem"),
+            tls_key_file=str(self.certs / "tenant.key")))
+
+    def begin(self) -> None:
+        if self.guest is None:
+            self.issue()
+        self.watch = self.guest.watch(prefix=self.prefix)
+        if self.ending != "expiry":
+            self.ctl.until_done(*(("cert", "revoke", self.certs / "guest.pem") if self.ending == "revocation" else ("user", "token", "guest")))
+            self.ended_at = now()
+
+    def is_overdue(self, since: float) -> bool:
+        return now() - since - self.round.stalled_s(since) > (SETTLE_S if self.round.timed else PATIENCE_S)
+
+    def step(self, rng: random.Random, thread: int) -> bool:
+        if self.watch is None:
+            denied = is_denied(self.begin)  # until the groups have the new token
+            if denied and self.ending == "expiry" and now() > self.issued_at + self.ttl_s:
+                self.ttl_s = min(2 * self.ttl_s, 12)
+                self.close()
+            elif denied:
+                expect(not self.is_overdue(self.issued_at), "a new token is still refused")
+            return False
+        key, began = key_in(rng.randrange(SHARD_COUNT), self.prefix, ""), now()
+        allowed = is_denied(lambda: self.guest.get(key)) is False
+        expect(not (allowed and self.ending == "expiry" and began > self.ended_at), f"an expired token has read {key}")
+        overdue = began > self.ended_at and self.is_overdue(self.ended_at)
+        expect(not (allowed and overdue), f"{key} is readable long after the {self.ending} of the credential")
+        if not is_denied(lambda: self.watch.next(0.1)):
+            expect(not overdue, f"a watch continues long after the {self.ending} of its credential")
+            return False
+        if not holds_in_all_shards(self.guest, self.prefix, denied=True):
+            return False
+        self.round.count(f"credential {self.ending}")
+        self.close()
+        return True
+
+    def is_covered(self) -> bool:
+        return self.progress >= len(self.ENDINGS)
+
+    def close(self) -> None:
+        self.resources.close()
+        self.guest = self.watch = None
