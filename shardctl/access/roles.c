@@ -95,7 +95,8 @@ static int count_followers(struct ctl *ctl, uint64_t version, struct followers *
         const struct config_group *group = config_find_group(view.config, replica->group_id);
         bool lags = replica->error != 0 || replica->status->roles_version < version;
         bool has_rows = replica->error == 0 && replica->status->shard_count > 0;
-        if (lags && !has_rows && group != NULL && view_may_be_gone(view.config, group)) {
+        if (!view_is_member(&view, replica) ||
+            (lags && !has_rows && group != NULL && view_may_be_gone(view.config, group))) {
             continue;
         }
         out->all++;

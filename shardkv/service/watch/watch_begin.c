@@ -162,6 +162,10 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
     hub->name_bytes += watch->name_size;
     watch__list_add(&hub->asked, watch);
     error = error != 0 ? error : judge(hub, watch, text);
+    if (error == ERR_DENIED && !node_is_leader(hub->options.node)) {
+        error = ERR_NOT_LEADER; /* a denial ends the watch, and a follower's rules may be stale */
+        text[0] = '\0';
+    }
     if (error != 0) {
         watch__refuse(hub, watch, table, error, text[0] != '\0' ? text : NULL);
     }

@@ -222,7 +222,7 @@ static bool is_expected(const struct row *row, const char *rights, int error)
         return open == (error != ERR_SHUTDOWN);
     }
     if (error == ERR_NOT_LEADER && row->whom == METHOD_FOR_KEYS && is_stream(row->name)) {
-        return true; /* a follower does not look at the request */
+        return true; /* a follower leaves the decision to the leader */
     }
     return error != ERR_SHUTDOWN &&
            (error != ERR_DENIED) == is_allowed(row, (uint32_t)strtoul(rights, NULL, 10));
