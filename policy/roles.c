@@ -474,6 +474,26 @@ static int change_revocation(struct roles *roles, const struct roles_change *cha
                       REVOCATIONS_MAX);
 }
 
+/* Restoring an older state of the same controllers must not readmit a certificate or a host. */
+static int keep_exclusions(struct roles *next, const struct roles *present, char *why,
+                           size_t why_size)
+{
+    if (present->hosts.count > 0) {
+        hosts_deinit(&next->hosts);
+        next->secret = present->secret;
+    }
+    for (uint32_t i = 0; i < present->hosts.count; i++) {
+        hosts_add(&next->hosts, &present->hosts.items[i]);
+    }
+    for (uint32_t i = 0; i < present->revoked.count; i++) {
+        if (revocations_add(&next->revoked, &present->revoked.items[i]) != 0) {
+            return FAIL(ERR_TABLE_FULL, "more than %d certificates would be revoked",
+                        REVOCATIONS_MAX);
+        }
+    }
+    return 0;
+}
+
 static int set_hosts(struct roles *roles, struct bytes encoded, char *why, size_t why_size)
 {
     struct hosts members = {0};
@@ -563,6 +583,11 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
     int error = roles_decode(buf_view(&bytes), &next);
     ASSERT(error == 0);
     error = make(&next, change, why, why_size);
+    if (error == 0 && change->kind == ROLES_RESTORE &&
+        (next.foundation == roles->foundation || next.foundation == 0) &&
+        roles_version_of(change->state) < roles->version) {
+        error = keep_exclusions(&next, roles, why, why_size);
+    }
     if (change->foundation != 0 && change->foundation != next.foundation) {
         next.foundation = change->foundation;
         next.inherited_version = next.version;

@@ -98,5 +98,7 @@ void controller_client_want_roles(struct controller_client *client, controller_r
 /* Before the watch: from now on a warning is logged when no controller gives a config, and why. For
  * servers; a library says nothing on its program's standard error. */
 void controller_client_warn(struct controller_client *client);
+/* True, with the reason, while the controllers keep denying the config watch. */
+bool controller_client_is_denied(struct controller_client *client, char *why, size_t why_size);
 
 #endif

@@ -65,6 +65,8 @@ struct controller_watch {
     struct rpc_timer *timer;
     controller_config_fn changed;
     controller_roles_fn roles_changed; /* NULL: nobody wants them */
+    uint32_t denials; /* streams that were denied since a controller last accepted the caller */
+    char denial[RPC_ERROR_TEXT_BYTES_MAX];
     uint64_t roles_version;            /* told last */
     void *context;
 };

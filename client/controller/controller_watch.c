@@ -17,9 +17,11 @@
 #include "client/client_rpc.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
+#include <stdio.h>
 
 #define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)
 #define UNCONFIRMED_WARN_NS (30 * NS_PER_S)
+enum { DENIALS_FINAL = 5 }; /* a single controller may have stale rules */
 
 static void wait_and_reopen(struct controller_client *client)
 {
@@ -89,6 +91,7 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
     bool skipped = error == 0 && response.config != NULL && !watch->latest_only &&
                    response.config->number > watch->next;
     watch->refusal = response.header.error;
+    watch->denials = 0;
     if (error == 0 && response.header.error == ERR_WRONG_CLUSTER) {
         (void)controller__note_foreign(client, watch->endpoint, watch->instance_id);
     } else if (error == 0) {
@@ -137,6 +140,10 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
     LOG_DBG("watch.closed", "address=%s error=%s text=\"%s\"",
             client->endpoints[watch->endpoint].address, err_name(error), text);
     watch->stream = NULL;
+    if (error == ERR_DENIED) {
+        watch->denials++;
+        (void)snprintf(watch->denial, sizeof(watch->denial), "%s", text);
+    }
     if (!watch->progressed && watch->refusal == 0) {
         client->endpoints[watch->endpoint].state = ENDPOINT_DOWN;
     }
@@ -313,6 +320,15 @@ void controller_client_want_roles(struct controller_client *client, controller_r
     pthread_mutex_lock(&client->mutex);
     client->watch.roles_changed = changed;
     pthread_mutex_unlock(&client->mutex);
+}
+
+bool controller_client_is_denied(struct controller_client *client, char *why, size_t why_size)
+{
+    pthread_mutex_lock(&client->mutex);
+    bool denied = client->watch.denials >= DENIALS_FINAL;
+    (void)snprintf(why, why_size, "%s", client->watch.denial);
+    pthread_mutex_unlock(&client->mutex);
+    return denied;
 }
 
 void controller_client_warn(struct controller_client *client)

@@ -333,9 +333,14 @@ void watch__set_timer(struct watch_room *room, uint64_t wake_ns)
 void watch__timer_fired(void *context)
 {
     struct watch_room *room = context;
+    struct skv_watch *ready = NULL;
+    char reason[SKV_ERROR_TEXT_BYTES];
     pthread_mutex_lock(&room->mutex);
     room->timer_ns = UINT64_MAX;
     uint64_t now_ns = clock_now_ns(room->client->clock);
+    /* Without the controllers, a waiting part may never find the group that would deny it. */
+    bool denied = room->waiting != NULL &&
+                  controller_client_is_denied(room->client->controller, reason, sizeof(reason));
     struct watch_part *part = room->waiting;
     room->waiting = NULL; /* who has to wait on comes into a new list */
     if (part != NULL) {
@@ -343,7 +348,9 @@ void watch__timer_fired(void *context)
     }
     while (part != NULL && !room->closing) {
         struct watch_part *due = part;
-        if (due->retry_ns <= now_ns) {
+        if (due->retry_ns <= now_ns && denied) {
+            watch__deny(due->watch, reason, &ready);
+        } else if (due->retry_ns <= now_ns) {
             watch__place(room, due);
         } else {
             watch__part_wait(room, due, due->retry_ns);
@@ -352,5 +359,5 @@ void watch__timer_fired(void *context)
     for (struct watched_group *group = room->groups; group != NULL; group = group->next) {
         check_silence(group, now_ns);
     }
-    watch__unlock(room, NULL, true);
+    watch__unlock(room, ready, true);
 }

@@ -130,6 +130,8 @@ void watch__unlock(struct watch_room *room, struct skv_watch *ready, bool pump);
 /* From now on or, when it is placed, behind `after`. */
 void watch__part_open(struct watch_room *room, struct watch_part *part);
 void watch__part_close(struct watch_room *room, struct watch_part *part);
+/* Ends the whole watch, so that other shards do not continue as if nothing were missing. */
+void watch__deny(struct skv_watch *watch, const char *reason, struct skv_watch **ready);
 void watch__part_join(struct watch_part *part, struct watched_group *group);
 /* Off its group; to be asked for again then. */
 void watch__part_wait(struct watch_room *room, struct watch_part *part, uint64_t retry_ns);

@@ -264,8 +264,7 @@ static void part_refused(struct watch_part *part, const struct msg_watch_keys_re
     watch__part_wait(room, part, now_ns + (further ? 0 : watch__backoff_ns(part->failures)));
 }
 
-/* Ends the whole watch, so that other shards do not continue as if nothing were missing. */
-static void deny(struct skv_watch *watch, const char *reason, struct skv_watch **ready)
+void watch__deny(struct skv_watch *watch, const char *reason, struct skv_watch **ready)
 {
     struct skv_client *client = watch->room->client;
     watch->denied = true;
@@ -303,7 +302,7 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
         if (rpc_stream_has_old_certificate(group->stream)) {
             return true; /* the renewed one may be accepted */
         }
-        deny(part->watch, message->header.message, ready);
+        watch__deny(part->watch, message->header.message, ready);
     } else if (part != NULL && error != 0) {
         part_refused(part, message);
     } else if (part != NULL) {

@@ -301,6 +301,12 @@ class Access(unittest.TestCase):
         server.process.send_signal(signal.SIGHUP)
         eventually(has_row)
 
+    def test_watch_without_group(self) -> None:
+        watch = self.connect("reader").watch(prefix="k/")
+        kill(*self.group)
+        self.ctl("cert revoke reader.pem")
+        self.assert_denied("revoked", watch.next, HANG_S)
+
     def test_renewal(self) -> None:
         """Revoking a certificate that its client has replaced interrupts nothing."""
         self.enable()

@@ -59,9 +59,27 @@ static void test_format_is_refused_when_truncated_and_omitted_for_old_readers(vo
     roles_deinit(&roles);
 }
 
+static void test_restoring_an_older_state_keeps_revocations(void **state)
+{
+    (void)state;
+    const struct certificate_id id = {.serial = "1"};
+    struct roles roles = {.version = 1, .foundation = 2};
+    struct buf older = {0};
+    char why[256];
+    roles_encode(&roles, &older);
+    roles.version++;
+    assert_int_equal(revocations_add(&roles.revoked, &id), 0);
+    const struct roles_change change = {.kind = ROLES_RESTORE, .state = buf_view(&older)};
+    assert_int_equal(roles_change(&roles, &change, why, sizeof(why)), 0);
+    assert_true(revocations_contain(&roles.revoked, &id));
+    buf_deinit(&older);
+    roles_deinit(&roles);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_restoring_an_older_state_keeps_revocations),
         cmocka_unit_test(test_serial_in_any_notation_is_normalized),
         cmocka_unit_test(test_revocation_by_file_spares_another_key),
         cmocka_unit_test(test_format_is_refused_when_truncated_and_omitted_for_old_readers),
