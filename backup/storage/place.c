@@ -6,7 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-struct place *place_open(const struct place_address *address, bool make, char *why, size_t why_size)
+static struct place *open_storage(const struct place_address *address, bool make, char *why,
+                                  size_t why_size)
 {
     if (strncmp(address->path, "s3://", 5) == 0) {
         return place_bucket_open(address->path, address->endpoint, why, why_size);
@@ -18,6 +19,12 @@ struct place *place_open(const struct place_address *address, bool make, char *w
         return NULL;
     }
     return place_folder_open(address->path, make, why, why_size);
+}
+
+struct place *place_open(const struct place_address *address, bool make, char *why, size_t why_size)
+{
+    struct place *storage = open_storage(address, make, why, why_size);
+    return storage != NULL ? place_cipher_open(storage, address->key_file, why, why_size) : NULL;
 }
 
 void place_close(struct place *place)
@@ -80,6 +87,16 @@ void place_names_add(struct place_names *names, const char *name, bool folder)
     names->items[names->count++] = copy;
 }
 
+bool place_names_contain(const struct place_names *names, const char *name)
+{
+    for (size_t i = 0; i < names->count; i++) {
+        if (strcmp(names->items[i], name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int by_text(const void *a, const void *b)
 {
     return strcmp(*(char *const *)a, *(char *const *)b);
@@ -90,4 +107,13 @@ void place_names_sort(struct place_names *names)
     if (names->count > 1) {
         qsort(names->items, names->count, sizeof(*names->items), by_text);
     }
+    size_t count = 0;
+    for (size_t i = 0; i < names->count; i++) {
+        if (count > 0 && strcmp(names->items[count - 1], names->items[i]) == 0) {
+            free(names->items[i]);
+        } else {
+            names->items[count++] = names->items[i];
+        }
+    }
+    names->count = count;
 }

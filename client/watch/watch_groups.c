@@ -340,7 +340,7 @@ void watch__timer_fired(void *context)
     uint64_t now_ns = clock_now_ns(room->client->clock);
     /* Without the controllers, a waiting part may never find the group that would deny it. */
     bool denied = room->waiting != NULL &&
-                  controller_client_is_denied(room->client->controller, reason, sizeof(reason));
+                  controller_client_is_denied(room->client->controllers, reason, sizeof(reason));
     struct watch_part *part = room->waiting;
     room->waiting = NULL; /* who has to wait on comes into a new list */
     if (part != NULL) {

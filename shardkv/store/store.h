@@ -98,6 +98,10 @@ struct store_ops {
      * NULL: they never do. */
     bool (*write_waits)(void *store);
 
+    /* How many bytes of rows write_rows should get at most, given the free disk space. Quick; any
+     * thread. NULL: there is no limit. */
+    uint64_t (*write_bytes_max)(void *store);
+
     /* A hint from whoever stands in front of this store: programs use it just now, though it may see nothing of that.
      * Any thread. NULL in a store that would gain nothing. */
     void (*note_use)(void *store);
@@ -132,6 +136,12 @@ struct store_ops {
     /* The same rows, descending: `iterator_next` goes to the key before. */
     struct store_iterator *(*iterator_create_backward)(void *store, const struct store_view *view,
                                                        struct bytes from, struct bytes to);
+    /* Creates an iterator over the current rows in two steps. The first fixes the point in time,
+     * and neither reads the disk nor skips entries. The second must follow before any other use;
+     * the bounds are borrowed until then. Both are NULL except in a write buffer. */
+    struct store_iterator *(*iterator_prepare)(void *store, struct bytes from, struct bytes to,
+                                               bool backward);
+    void (*iterator_start)(struct store_iterator *iterator);
     bool (*iterator_valid)(const struct store_iterator *iterator);
     struct bytes (*iterator_key)(const struct store_iterator *iterator); /* until next/destroy */
     struct bytes (*iterator_value)(const struct store_iterator *iterator);
@@ -174,6 +184,11 @@ struct store_rocksdb_options { /* 0: the default */
      * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
     uint64_t table_bytes_min;
     bool statistics; /* RocksDB counts what it does, for store_rocksdb_metrics */
+    bool tracks_garbage; /* for space/store_space.h */
+    /* Not 0: the store fits its own writes into the free space. `reserve` then computes how much of
+     * this is kept free on a disk of a given size. */
+    uint64_t reserve_bytes;
+    uint64_t (*reserve)(uint64_t reserve_bytes, uint64_t disk_bytes);
     /* For tests, which need ingestion and MANIFEST rotation with little data. */
     uint64_t ingest_bytes_min;   /* replaces the 1 MiB above */
     uint64_t manifest_bytes_max; /* default 4 MiB */
