@@ -59,7 +59,7 @@ static bool is_beyond_loopback(const struct server *server)
 
 static bool exposes_plaintext(const struct server *server)
 {
-    return is_beyond_loopback(server) && server->settings.tls_ca == NULL;
+    return is_beyond_loopback(server) && rpc_server_accepts_plaintext(server->rpc_server);
 }
 
 static void read_enabled(void *enabled, const struct roles *roles)
@@ -71,7 +71,8 @@ static bool exposes_without_auth(const struct server *server)
 {
     bool enabled = false;
     auth_read_roles(server->auth, read_enabled, &enabled);
-    return is_beyond_loopback(server) && !enabled;
+    /* A server that is waiting for the rules refuses all calls. */
+    return is_beyond_loopback(server) && !enabled && auth_is_confirmed(server->auth);
 }
 
 void server_listen_log_exposure(struct server *server)

@@ -18,6 +18,7 @@ struct service_options {
     /* Receives each new shard map, if `auth` is set. It must not block. May be NULL. */
     void (*config_applied)(void *context, const struct config *config);
     void *context;
+    const char *certificate_file; /* of this server; NULL without TLS */
 };
 
 struct service *service_create(const struct service_options *options,
@@ -26,6 +27,8 @@ struct service *service_create(const struct service_options *options,
 struct node_observer service_observer(struct service *service);
 /* Adds the methods. Before the server starts. The node must outlive every call. */
 int service_attach(struct service *service, struct node *node, struct rpc_server *server) MUST_USE;
+/* A server_access_fn whose context is the service. It reads `certificate_file`. */
+void service_access_tick(void *context, bool changed);
 /* After the node stopped and the server was shut down. */
 void service_destroy(struct service *service);
 
