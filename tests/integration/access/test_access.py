@@ -132,8 +132,8 @@ class Access(unittest.TestCase):
         def walk_all(*servers: Server) -> None:
             for server in servers:
                 await_walk([server], READ, "reader")
-                for login in logins:
-                    server.walk(NONE, *login)
+                for walk in [server.start_probe(NONE, *login) for login in logins]:
+                    finish(walk)
 
         self.controllers[2].kill(wipe=True)
         self.controllers[2].start()
@@ -142,9 +142,9 @@ class Access(unittest.TestCase):
         kill(*self.controllers, *others)
         fresh.kill(wipe=True)
         fresh.start()
-        for login in logins:
-            if login[0] != "stolen":  # it cannot know yet that this one is no member
-                fresh.walk("empty", *login)
+        # Without rules, it cannot know that a certificate for a member's host is revoked.
+        for walk in [fresh.start_probe("empty", *login) for login in logins if login[0] != "stolen"]:
+            finish(walk)
         start(*others)
         walk_all(fresh)
 
