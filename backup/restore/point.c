@@ -72,6 +72,15 @@ static bool is_point_after(const struct journal_item *item, const struct journal
     return after;
 }
 
+/* Keeps the first fault. */
+static void note_fault(struct chain_tail *tail, const struct journal_walk *walk)
+{
+    if (tail->fault[0] == '\0' && walk->why[0] != '\0') {
+        memcpy(tail->fault, walk->why, sizeof(tail->fault));
+        tail->torn = walk->fault == JOURNAL_FAULT_NONE && walk->at == walk->end;
+    }
+}
+
 static struct chain_tail read_tail(const struct journal *journal, size_t begin, size_t end,
                                    const struct manifest *manifest)
 {
@@ -81,7 +90,7 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
     bool open = past_walk_open(&walk, journal, begin, end, manifest);
     tail.continues = open;
     if (!open) { /* only its end matters */
-        memcpy(tail.fault, walk.why, sizeof(tail.fault));
+        note_fault(&tail, &walk);
         journal_walk_close(&walk);
         open = journal_walk_open(&walk, journal, end - begin > 1 ? end - 2 : begin, end);
     }
@@ -94,11 +103,7 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
         }
     }
     tail.end_ms = walk.now.whole_ms;
-    if (tail.fault[0] == '\0') {
-        memcpy(tail.fault, walk.why, sizeof(tail.fault));
-    }
-    tail.torn = strstr(tail.fault, journal->names[end - 1]) != NULL &&
-                strstr(tail.fault, "the file ends at") != NULL;
+    note_fault(&tail, &walk);
     journal_walk_close(&walk);
     return tail;
 }

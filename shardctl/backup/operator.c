@@ -1,6 +1,7 @@
 /* See operator.h. */
 #include "shardctl/backup/operator.h"
 
+#include "auth/certificate.h"
 #include "auth/token.h"
 #include "base/vfs/vfs.h"
 #include <arpa/inet.h>
@@ -62,6 +63,10 @@ static const struct roles_user *find_user(const struct ctl *ctl, const struct ro
         const char *token = strtok_r((char *)text.data, " \t\r\n", &rest);
         user = token != NULL ? token_user(roles, token, name)
                              : find_by_certificate(roles, certificate);
+        if (token != NULL && user != NULL && user->token_expires_ms != 0 &&
+            user->token_expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS) {
+            user = NULL;
+        }
     }
     explicit_bzero(text.data, text.size);
     buf_deinit(&text);
@@ -70,7 +75,12 @@ static const struct roles_user *find_user(const struct ctl *ctl, const struct ro
 
 bool operator_is_admin(const struct ctl *ctl, const struct roles *roles)
 {
-    BIO *file = ctl->tls_certificate != NULL ? BIO_new_file(ctl->tls_certificate, "r") : NULL;
+    struct certificate own;
+    if (ctl->tls_certificate == NULL || certificate_read(ctl->tls_certificate, &own) != 0 ||
+        revocations_contain(&roles->revoked, &own.id)) {
+        return false;
+    }
+    BIO *file = BIO_new_file(ctl->tls_certificate, "r");
     X509 *certificate = file != NULL ? PEM_read_bio_X509(file, NULL, NULL, NULL) : NULL;
     const struct roles_user *user = certificate != NULL ? find_user(ctl, roles, certificate) : NULL;
     X509_free(certificate);

@@ -22,11 +22,19 @@ static struct roles without_quotas(const struct roles *roles)
     return view;
 }
 
+/* Leaves out what the controllers maintain by themselves. */
 static void encode_content(const struct roles *roles, struct buf *out)
 {
     struct roles view = *roles;
-    view.version = view.foundation = view.inherited_version = 0;
+    view.version = view.foundation = view.inherited_version = view.secret = 0;
+    view.hosts = (struct hosts){0};
+    view.users = mem_calloc(view.user_count + 1, sizeof(*view.users));
+    for (uint32_t i = 0; i < view.user_count; i++) {
+        view.users[i] = roles->users[i];
+        view.users[i].node_version = 0;
+    }
     roles_encode(&view, out);
+    free(view.users);
 }
 
 static bool same_content(const struct roles *a, const struct roles *b)
@@ -58,10 +66,37 @@ static bool keep_server_users(struct roles *wanted, const struct roles *present)
         if (error == 0 || error == ERR_EXISTS) {
             change.kind = ROLES_USER_GRANT;
             error = roles_change(wanted, &change, why, sizeof(why));
+            struct roles_user *user =
+                &wanted->users[roles_find_user(wanted, change.user) - wanted->users];
+            user->node_version =
+                present->hosts.count > 0 ? present->users[i].node_version : wanted->version;
         }
     }
     wanted->enabled = enabled;
     return error == 0 || error == ERR_EXISTS;
+}
+
+/* Keeps the target's servers, secret and revocations. Of the backup's hosts, only those that had
+ * left are kept: the others may be about to join the target. */
+static bool adapt_to_target(struct roles *wanted, const struct roles *present)
+{
+    struct hosts hosts = {0};
+    for (uint32_t i = 0; i < present->hosts.count; i++) {
+        hosts_add(&hosts, &present->hosts.items[i]);
+    }
+    for (uint32_t i = 0; i < wanted->hosts.count; i++) {
+        if (wanted->hosts.items[i].left_version != 0) {
+            hosts_add(&hosts, &wanted->hosts.items[i]);
+        }
+    }
+    hosts_deinit(&wanted->hosts);
+    wanted->hosts = hosts;
+    wanted->secret = present->secret;
+    bool fits = keep_server_users(wanted, present);
+    for (uint32_t i = 0; fits && i < present->revoked.count; i++) {
+        fits = revocations_add(&wanted->revoked, &present->revoked.items[i]) == 0;
+    }
+    return fits;
 }
 
 /* Whether replacing the target's policy discards nothing. */
@@ -70,7 +105,7 @@ static bool is_replaceable(const struct roles *present, const struct roles *want
     const struct roles interrupted = without_quotas(wanted);
     struct roles servers;
     roles_init(&servers);
-    bool empty = keep_server_users(&servers, present) && same_content(present, &servers);
+    bool empty = adapt_to_target(&servers, present) && same_content(present, &servers);
     roles_deinit(&servers);
     return empty || same_content(present, &interrupted);
 }
@@ -123,10 +158,10 @@ static struct decision decide(const struct ctl *ctl, const struct policy_request
                                  "users, roles and quotas are not restored, because that needs "
                                  "the role 'admin'"};
     }
-    if (!keep_server_users(wanted, present)) {
+    if (!adapt_to_target(wanted, present)) {
         return (struct decision){POLICY_REFUSE,
-                                 "the backup's users and this cluster's users with the role 'node' "
-                                 "exceed a limit together. Delete some of the latter, " OR_SKIP};
+                                 "this cluster's revocations and users with the role 'node' do not "
+                                 "fit beside the backup's. Remove some, " OR_SKIP};
     }
     if (same_content(present, wanted)) {
         return (struct decision){POLICY_EQUAL, NULL};

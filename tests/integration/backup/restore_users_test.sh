@@ -7,7 +7,7 @@
 certs() { expect 0 "" "$(dirname "$0")/../../../deploy/certs.sh" --dir "$work/certs" "$@"; }
 certs authority
 certs server server 127.0.0.1
-for user in root shop reader other; do certs client $user; done
+for user in root shop reader other stolen; do certs client $user; done
 as() { SHARDKV_TLS_CERT=$work/certs/$1.pem SHARDKV_TLS_KEY=$work/certs/$1.key "${@:2}"; } # USER command...
 export SHARDKV_TLS_CA=$work/certs/ca.pem SHARDKV_TLS_CERT=$work/certs/root.pem SHARDKV_TLS_KEY=$work/certs/root.key
 export SHARDKV_CLUSTER=users SHARDKV_CONTROLLERS
@@ -54,6 +54,10 @@ full=$(python3 -c 'import json, sys; print(json.load(sys.stdin)["backup"])' <"$w
 as reader expect 0 "warning & users & not saved" "$ctl" backup "$work/by-reader"
 json 'not o["has_users"]' "$ctl" backup verify "$work/by-reader"
 ok user add shop
+ok user grant-role reader admin
+ok user token reader --ttl=1s
+cp "$work/out" "$work/expired"
+ok cert revoke "$work/certs/stolen.pem"
 json 'o["has_users"] and o["parent"]' "$ctl" backup "$backup"
 
 echo "== the journal records changes while no row changes, and prune keeps them"
@@ -76,6 +80,8 @@ new_cluster as server
 ok user add machine --role=node
 as other expect 1 "lock you out" "$ctl" restore "$backup"
 SHARDKV_TOKEN=root.$(printf '%064d' 0) expect 1 "lock you out" "$ctl" restore "$backup"
+expect 1 "lock you out" "$ctl" restore "$backup" --token-file="$work/expired"
+as stolen expect 1 "lock you out" "$ctl" restore "$backup" --token-file="$work/token"
 expect 1 "authorization & --users=replace" "$ctl" restore "$backup" --prefix=secret
 expect 1 "authorization & administrator" "$ctl" restore "$work/by-reader"
 json 'o["users"] == "would_restore"' "$ctl" restore "$backup" --dry-run
@@ -92,6 +98,7 @@ as shop expect 1 "shop" "$ctl" get secret
 as other json 'o["users"] == "restored" and o["equal"] == 501' "$ctl" restore "$backup" --token-file="$work/token"
 has_users machine reader root shop
 as reader ok get secret
+expect 1 "expired" "$ctl" get secret --token-file="$work/expired"
 expect 0 "orders/" "$ctl" quota list
 json 'o["users"] == "equal"' "$ctl" restore "$backup" --prefix=secret
 
@@ -103,6 +110,7 @@ ok "${only_users[@]}" --backup=latest
 has_users machine reader root shop
 ok "${only_users[@]}" --backup="$full"
 has_users machine reader root
+as stolen expect 1 "revoked" "$ctl" get secret --token-file="$work/token"
 
 echo "== a cluster with users of its own keeps them"
 ok user add other --role=admin

@@ -51,12 +51,12 @@ def lasting_rows(db: shardkv.Client) -> dict[bytes, tuple[bytes, int]]:
     return {row.key: (row.value, row.version) for row in db.scan() if row.ttl == math.inf}
 
 
-def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str) -> None:
+def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str, *flags: str) -> None:
     """A rollback to the printed point undoes later writes, and writes no other row."""
     before = lasting_rows(db)
     changed, deleted = [key for key in before if not key.startswith(Quotas.prefix.encode())][:2]
     db.txn(shardkv.then_append(changed, "later"), shardkv.then_delete(deleted), shardkv.then_put("later", ""))
-    result = ctl("restore", place, f"--until={point}", "--rollback", "--yes")
+    result = ctl("restore", place, f"--until={point}", "--rollback", "--yes", *flags)
     expect(result.code == 0, f"the rollback to {point} of {place} failed: {result}")
     after = lasting_rows(db)
     written = {key for key in before | after if before.get(key) != after.get(key)}
@@ -74,7 +74,7 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
         export = ctl.until_done("export", "--confirm=never").out
         check_users(round_, ctl)
         with connect(ctl, "root") as db:
-            check_rollback(ctl, db, place, json.loads(result.out)["point"])
+            check_rollback(ctl, db, place, json.loads(result.out)["point"], *(flag for flag in flags if not flag.startswith("--until")))
             for workload in list(round_.workloads.values()):
                 workload.check_restored(db, restore_began)
     round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
