@@ -32,6 +32,8 @@ class Credentials(Workload):
         self.ttl_s = 3
 
     def issue(self) -> None:
+        self.close()
+        self.resources.enter_context(self.cluster.ca_lock)
         upgraded = now() > self.round.upgraded_since
         self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)] if upgraded else "replacement"
         subprocess.run(["openssl", "req", "-x509", "-key", "tenant.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",

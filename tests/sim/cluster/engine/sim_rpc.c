@@ -117,6 +117,21 @@ bool rpc_server_accepts_plaintext(const struct rpc_server *server)
     return true; /* the simulated network has no TLS */
 }
 
+bool rpc_stream_has_old_certificate(const struct rpc_stream *stream)
+{
+    (void)stream;
+    return false;
+}
+
+/* Only the main thread of a real server reviews credentials. */
+void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, void *context)
+{
+    (void)server;
+    (void)review;
+    (void)context;
+    UNREACHABLE();
+}
+
 uint16_t rpc_server_port(const struct rpc_server *server)
 {
     const char *colon = strrchr(server->address, ':');
