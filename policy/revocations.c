@@ -28,11 +28,19 @@ bool certificate_id_of_serial(const char *text, struct certificate_id *out)
     return size > 0;
 }
 
+/* Orders entries by what they revoke: serial numbers first, then keys. */
+static int compare(const struct certificate_id *a, const struct certificate_id *b)
+{
+    if (a->has_key != b->has_key) {
+        return a->has_key ? 1 : -1;
+    }
+    return a->has_key ? memcmp(a->key_hash, b->key_hash, sizeof(a->key_hash))
+                      : strcmp(a->serial, b->serial);
+}
+
 bool certificate_id_matches(const struct certificate_id *pattern, const struct certificate_id *id)
 {
-    return strcmp(pattern->serial, id->serial) == 0 &&
-           (!pattern->has_key ||
-            (id->has_key && memcmp(pattern->key_hash, id->key_hash, sizeof(id->key_hash)) == 0));
+    return pattern->has_key ? compare(pattern, id) == 0 : strcmp(pattern->serial, id->serial) == 0;
 }
 
 void certificate_id_encode(const struct certificate_id *id, struct buf *out)
@@ -67,13 +75,13 @@ void revocations_deinit(struct revocations *list)
     *list = (struct revocations){0};
 }
 
-static uint32_t lower_bound(const struct revocations *list, const char *serial)
+static uint32_t lower_bound(const struct revocations *list, const struct certificate_id *id)
 {
     uint32_t low = 0;
     uint32_t high = list->count;
     while (low < high) {
         uint32_t middle = low + (high - low) / 2;
-        if (strcmp(list->items[middle].serial, serial) < 0) {
+        if (compare(&list->items[middle], id) < 0) {
             low = middle + 1;
         } else {
             high = middle;
@@ -82,26 +90,28 @@ static uint32_t lower_bound(const struct revocations *list, const char *serial)
     return low;
 }
 
+static bool has_entry(const struct revocations *list, const struct certificate_id *id)
+{
+    uint32_t slot = lower_bound(list, id);
+    return slot < list->count && compare(&list->items[slot], id) == 0;
+}
+
 bool revocations_contain(const struct revocations *list, const struct certificate_id *id)
 {
-    for (uint32_t i = lower_bound(list, id->serial);
-         i < list->count && strcmp(list->items[i].serial, id->serial) == 0; i++) {
-        if (certificate_id_matches(&list->items[i], id)) {
-            return true;
-        }
-    }
-    return false;
+    struct certificate_id serial = *id;
+    serial.has_key = false;
+    return has_entry(list, id) || has_entry(list, &serial);
 }
 
 int revocations_add(struct revocations *list, const struct certificate_id *id)
 {
-    if (revocations_contain(list, id)) {
+    if (has_entry(list, id)) {
         return 0;
     }
     if (list->count == REVOCATIONS_MAX) {
         return ERR_TABLE_FULL;
     }
-    uint32_t slot = lower_bound(list, id->serial);
+    uint32_t slot = lower_bound(list, id);
     list->items = mem_realloc(list->items, (list->count + 1) * sizeof(*id));
     memmove(&list->items[slot + 1], &list->items[slot], (list->count - slot) * sizeof(*id));
     list->items[slot] = *id;
@@ -139,7 +149,7 @@ bool revocations_decode(struct reader *reader, struct revocations *out)
     out->items = mem_calloc(count + 1, sizeof(*out->items));
     for (uint32_t i = 0; i < count; i++) {
         if (!certificate_id_decode(reader, &out->items[i]) ||
-            (i > 0 && strcmp(out->items[i - 1].serial, out->items[i].serial) > 0)) {
+            (i > 0 && compare(&out->items[i - 1], &out->items[i]) > 0)) {
             return false;
         }
         out->count++;

@@ -11,7 +11,7 @@ enum {
     REVOCATIONS_MAX = 16384,
 };
 
-/* Two CAs may issue the same serial number, so the public key distinguishes their certificates. */
+/* With a key, it matches every certificate for that key, because a renewal changes the serial. */
 struct certificate_id {
     char serial[CERTIFICATE_SERIAL_DIGITS_MAX + 1]; /* uppercase hexadecimal, no leading zeros */
     bool has_key; /* false: every certificate with this serial number */
@@ -27,7 +27,7 @@ bool certificate_id_decode(struct reader *reader, struct certificate_id *out);
 
 struct revocations {
     uint32_t count;
-    struct certificate_id *items; /* sorted by serial */
+    struct certificate_id *items; /* sorted: serial numbers first, then keys */
 };
 
 void revocations_deinit(struct revocations *list);

@@ -103,6 +103,7 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
         .details =
             "All servers refuse a revoked certificate, also on open connections and while\n"
             "authorization is off. 'shardctl auth status' shows whether they have the change.\n"
+            "FILE revokes the key, including all renewals; --serial does not cover renewals.\n"
             "cert revoke alice.pem\n"
             "cert revoke --serial=5F3A09\n"
             "cert list",

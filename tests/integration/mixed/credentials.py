@@ -36,7 +36,8 @@ class Credentials(Workload):
         self.resources.enter_context(self.cluster.ca_lock)
         upgraded = now() > self.round.upgraded_since
         self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)] if upgraded else "replacement"
-        subprocess.run(["openssl", "req", "-x509", "-key", "tenant.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                        "-keyout", "guest.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",
                         "-addext", "basicConstraints=CA:FALSE", "-out", "guest.pem"], cwd=self.certs, check=True, capture_output=True)
         self.issued_at = now()
         token = self.ctl.json("user", "token", "guest", *([f"--ttl={self.ttl_s}s"] if self.ending == "expiry" else []))["token"]
@@ -44,7 +45,7 @@ class Credentials(Workload):
         self.guest = self.resources.enter_context(shardkv.connect(
             self.cluster.controllers, cluster="mixed", timeout=self.cluster.timeout_s, open_timeout=PATIENCE_S, token=token,
             tls_ca_file=str(self.certs / "ca.pem"), tls_certificate_file=str(self.certs / "guest.pem"),
-            tls_key_file=str(self.certs / "tenant.key")))
+            tls_key_file=str(self.certs / "guest.key")))
 
     def begin(self) -> None:
         if self.guest is None:

@@ -35,6 +35,31 @@ static void test_revocation_by_file_spares_another_key(void **state)
     revocations_deinit(&list);
 }
 
+static void test_revocation_by_file_covers_renewals(void **state)
+{
+    (void)state;
+    const struct certificate_id revoked = {.serial = "2", .has_key = true, .key_hash = {1}};
+    const struct certificate_id renewed = {.serial = "3", .has_key = true, .key_hash = {1}};
+    const struct certificate_id other = {.serial = "1", .has_key = true, .key_hash = {2}};
+    struct revocations list = {0}, decoded = {0};
+    struct buf bytes = {0};
+    assert_int_equal(revocations_add(&list, &other), 0);
+    assert_int_equal(revocations_add(&list, &(struct certificate_id){.serial = "2"}), 0);
+    assert_false(revocations_contain(&list, &renewed));
+    assert_int_equal(revocations_add(&list, &revoked), 0);
+    revocations_encode(&list, &bytes);
+    struct reader reader = reader_of(buf_view(&bytes));
+    assert_true(revocations_decode(&reader, &decoded));
+    assert_true(revocations_contain(&decoded, &renewed));
+    assert_true(revocations_remove(&decoded, &renewed));
+    assert_false(revocations_contain(&decoded, &renewed));
+    assert_true(revocations_contain(&decoded, &revoked));
+    assert_true(revocations_contain(&decoded, &other));
+    buf_deinit(&bytes);
+    revocations_deinit(&decoded);
+    revocations_deinit(&list);
+}
+
 static void test_format_is_refused_when_truncated_and_omitted_for_old_readers(void **state)
 {
     (void)state;
@@ -82,6 +107,7 @@ int main(void)
         cmocka_unit_test(test_restoring_an_older_state_keeps_revocations),
         cmocka_unit_test(test_serial_in_any_notation_is_normalized),
         cmocka_unit_test(test_revocation_by_file_spares_another_key),
+        cmocka_unit_test(test_revocation_by_file_covers_renewals),
         cmocka_unit_test(test_format_is_refused_when_truncated_and_omitted_for_old_readers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
