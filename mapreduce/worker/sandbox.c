@@ -133,9 +133,12 @@ static void hide(struct builder *builder, const char *path)
 
 static void hide_credential(struct builder *builder, const char *path)
 {
-    char *copy = mem_strdup(path);
+    char *copy = mem_strdup(path), target[PATH_MAX];
     hide(builder, path);
     mark_path(builder, dirname(copy), MARK_CREDENTIALS);
+    if (realpath(path, target) != NULL) { /* a symbolic link may lead to another directory */
+        mark_path(builder, dirname(target), MARK_CREDENTIALS);
+    }
     free(copy);
 }
 

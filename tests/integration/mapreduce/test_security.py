@@ -219,6 +219,15 @@ class Security(Jobs):
         self.start_worker("--no-sandbox", preexec_fn=disable_landlock)
         self.assertEqual(self.outcome(self.submit("alice", "wc")), "done")
 
+    def test_LinkedCredentials(self) -> None:
+        """The keys next to the target of a symbolic link are hidden too."""
+        links = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name in ("worker.pem", "worker.key"):
+            (links / name).symlink_to(self.certs / name)
+        self.start_worker(f"--tls-cert={links}/worker.pem", f"--tls-key={links}/worker.key")
+        self.assertIn("sandbox", self.outcome(self.submit("alice", "wc", source=str(self.certs / "root.key"))))
+        self.assertEqual(self.outcome(self.submit("alice", "wc")), "done")
+
     def test_LimitedWorkerWithToken(self) -> None:
         """It needs the worker role, and does not send its token to an address that the submitter wrote."""
         self.admin("user revoke-role worker all", "user grant-role worker alice")
