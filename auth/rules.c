@@ -321,9 +321,10 @@ void auth__load(struct auth *auth)
     struct roles roles;
     roles_init(&roles);
     auth->loaded = rules_file_load(auth->vfs, auth->dir, &roles);
-    /* Authorization cannot be enabled without TLS, so such a server has nothing to wait for. */
-    auth->confirmed =
-        auth->loaded == RULES_FILE_VALID || (!auth->uses_tls && auth->loaded != RULES_FILE_CORRUPT);
+    /* Authorization cannot be enabled without TLS, so such a server waits only if it has lost its
+     * rules: they may date from a run with TLS. */
+    bool lost = auth->loaded == RULES_FILE_CORRUPT || auth->loaded == RULES_FILE_MISMATCH;
+    auth->confirmed = auth->loaded == RULES_FILE_VALID || (!auth->uses_tls && !lost);
     if (!auth->confirmed && auth->loaded != RULES_FILE_OUTDATED) {
         roles_deinit(&roles);
         atomic_store(&auth->provisional, true);

@@ -273,6 +273,9 @@ struct tls_transition *tls_transition_create(const struct server *server)
     transition->server = server;
     transition->policy.plaintext_seen_ns = clock_now_ns(clock_system());
     pthread_mutex_init(&transition->lock, NULL);
+    if (settings->tls_ca == NULL && marker_exists(settings->data)) {
+        auth_confirm(server->auth, AUTH_OWN_CONTROLLERS); /* the marker proves authorization off */
+    }
     bool may_allow = settings->tls_mode != NULL ? strcmp(settings->tls_mode, "optional") == 0
                                                 : marker_exists(settings->data);
     if (settings->tls_ca == NULL || !may_allow) {
@@ -292,7 +295,10 @@ int tls_transition_start(struct tls_transition *transition, struct node *node)
 {
     const struct server_settings *settings = &transition->server->settings;
     if (settings->tls_ca == NULL) {
-        marker_create(settings->data);
+        if (auth_is_confirmed(transition->server->auth) &&
+            !authorization_is_on(transition->server)) {
+            marker_create(settings->data);
+        }
         return 0;
     }
     if (settings->tls_mode != NULL) {

@@ -3,8 +3,8 @@
  * A server with TLS also accepts and opens plaintext connections if authorization is off, and
  *   - it has --tls-mode=optional, or
  *   - it has no --tls-mode, its data directory has the marker file, and policy.h allows it.
- * A server without TLS creates the marker. A server removes it when it starts with --tls-mode, or
- * when it begins to require TLS.
+ * A server without TLS creates the marker if it knows that authorization is off. A server removes it
+ * when it starts with --tls-mode, or when it begins to require TLS.
  *
  * Call the functions on the main thread, unless they say otherwise. */
 #ifndef SERVER_TLS_TRANSITION_H

@@ -45,7 +45,7 @@ function(access_tests tier)
 endfunction()
 access_tests(integration outdated_credentials hosts_that_left)
 access_tests(full rules_follow_rows damaged_rules_file without_authorization lost_controllers recover revoked_server
-    watch_without_group renewal)
+    watch_without_group renewal restart_without_tls)
 skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
@@ -137,7 +137,7 @@ mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPr
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
-mapreduce_tests(full test_security.py Security LimitedWorkerWithToken)
+mapreduce_tests(full test_security.py Security LimitedWorkerWithToken LinkedCredentials)
 mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)

@@ -59,11 +59,11 @@ class Server:
     def log(self) -> str:
         return self.data.with_suffix(".log").read_text()
 
-    def start(self) -> None:
+    def start(self, tls: bool = True) -> None:
         program = ["shardkv", f"--group={self.group}"] if self.group else ["shardctrler", "--shards=8"]
         peers = ["--peers=" + ",".join(f"{peer.id}={peer.address}" for peer in self.peers)] if self.peers else []
         with self.data.with_suffix(".log").open("w") as log:
-            self.process = self.cluster.spawn(self.name, *program, *peers, f"--id={self.id}", f"--listen={self.address}",
+            self.process = self.cluster.spawn(self.name if tls else "", *program, *peers, f"--id={self.id}", f"--listen={self.address}",
                                               f"--data={self.data}", "--segment-size=256KiB", "--cpu-priority=0", stderr=log)
         eventually(lambda: " ready " in self.log() or self.process.poll() is not None)
         assert self.process.poll() is None, self.log()
@@ -116,9 +116,11 @@ class Cluster:
         return servers
 
     def spawn(self, name: str, program: str, *arguments: str, stderr: object = subprocess.PIPE) -> subprocess.Popen:
+        """An empty `name` runs the program without TLS."""
         environment = {key: value for key, value in os.environ.items() if not key.startswith("SHARDKV_")} | {
-            "SHARDKV_CLUSTER": "access", "SHARDKV_CONTROLLERS": addresses(self.controllers),
-            "SHARDKV_TLS_CA": "ca.pem", "SHARDKV_TLS_CERT": f"{name}.pem", "SHARDKV_TLS_KEY": f"{name}.key"}
+            "SHARDKV_CLUSTER": "access", "SHARDKV_CONTROLLERS": addresses(self.controllers)}
+        if name:
+            environment |= {"SHARDKV_TLS_CA": "ca.pem", "SHARDKV_TLS_CERT": f"{name}.pem", "SHARDKV_TLS_KEY": f"{name}.key"}
         self.processes.append(subprocess.Popen(
             ["setpriv", "--pdeathsig=KILL", str(self.bin_dir / program), *arguments], cwd=self.dir, env=environment,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True))

@@ -14,6 +14,8 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 
+import grpc
+
 ROOT = Path(__file__).resolve().parents[3]
 BUILD, PROBE = (Path(path).resolve() for path in sys.argv[1:3])
 sys.path += [str(ROOT / "client/python"), str(ROOT / "tests/support")]
@@ -39,6 +41,12 @@ def kill(*servers: Server, wipe: bool = False) -> None:
 def await_walk(servers: list[Server], rights: int, name: str) -> None:
     for server in servers:
         eventually(functools.partial(server.walk, rights, name))
+
+
+def get_in_plaintext(server: Server) -> None:
+    """Raises grpc.RpcError unless the server admits the call."""
+    with grpc.insecure_channel(server.address, [("grpc.enable_http_proxy", 0)]) as channel:
+        channel.unary_unary("/shardkv.v1.Kv/Get")(b"\x12\x05k/row", timeout=HANG_S, wait_for_ready=True)
 
 
 class Access(unittest.TestCase):
@@ -218,6 +226,23 @@ class Access(unittest.TestCase):
         kill(*self.controllers, victim, helper)
         victim.start()
         victim.walk("waiting", "reader")
+
+    def test_restart_without_tls(self) -> None:
+        """A server that has lost its rules serves plaintext only if it ran without authorization before."""
+        self.enable()
+        protected, plain = self.group[0], Server(self.cluster, 2, 1)
+        plain.peers = [plain]
+        plain.start(tls=False)
+        plain.kill()
+        (plain.data / "roles.check").write_bytes(b"")
+        plain.start(tls=False)
+        get_in_plaintext(plain)
+        for lost in (False, True, True):
+            protected.kill()
+            if lost:
+                (protected.data / "roles").unlink(missing_ok=True)
+            protected.start(tls=False)
+            self.assertRaisesRegex(grpc.RpcError, "access rules" if lost else "no right", get_in_plaintext, protected)
 
     def test_without_authorization(self) -> None:
         db = self.connect("nobody")
