@@ -86,6 +86,12 @@ static int look_for_rows(struct restorer *restorer, bool *found)
 
 /* ---- what came of it ---- */
 
+/* The flag that selects the same point again: --until cannot be combined with --backup. */
+static const char *point_flag(const struct restorer *restorer)
+{
+    return restorer->flags->backup[0] != '\0' ? "--backup" : "--until";
+}
+
 static void print_counts(const struct restorer *restorer, const char *outcome,
                          const struct pass_counts *added, const struct pass_counts *compared,
                          const char *message)
@@ -190,8 +196,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
         char why[512];
         (void)snprintf(why, sizeof(why),
                        "%" PRIu64 " keys were created during the rollback, such as %s; stop the "
-                       "applications and run it again with --until='%s'",
-                       restorer->extra.count, restorer->extra.example, restorer->point);
+                       "applications and run it again with %s='%s'",
+                       restorer->extra.count, restorer->extra.example, point_flag(restorer),
+                       restorer->point);
         return fail_with_counts(restorer, added, compared, why);
     }
     if (restorer->ctl->json) {
@@ -254,8 +261,8 @@ static int apply(struct restorer *restorer)
     if (code != CTL_DONE) {
         fprintf(stderr,
                 "the restore is incomplete: at least %" PRIu64 " rows were put and %" PRIu64
-                " deleted. To resume, run it again with --until='%s'\n",
-                added.done, restorer->deleted, restorer->point);
+                " deleted. To resume, run it again with %s='%s'\n",
+                added.done, restorer->deleted, point_flag(restorer), restorer->point);
         return code;
     }
     return tell_restored(restorer, &added, &compared);
