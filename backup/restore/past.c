@@ -2,9 +2,13 @@
  * merged with the backup's rows, both in the order of keys. */
 #include "backup/restore/past.h"
 
+#include "base/assert.h"
+#include "base/codec.h"
 #include "base/mutant.h"
 #include <errno.h>
 #include <inttypes.h>
+#include <openssl/evp.h>
+#include <openssl/rand.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -58,8 +62,28 @@ static void settle(struct past *past)
     past->sorted = kept;
 }
 
+/* Encrypts or decrypts a value in place. Its offset in the file is the nonce. */
+static void crypt_value(const struct past *past, uint64_t offset, struct buf *value)
+{
+    if (value->size == 0) {
+        return;
+    }
+    uint8_t counter[16] = {0};
+    int size = 0;
+    store_u64(counter, offset);
+    EVP_CIPHER_CTX *context = EVP_CIPHER_CTX_new();
+    bool good =
+        context != NULL &&
+        EVP_EncryptInit_ex(context, EVP_aes_256_ctr(), NULL, past->value_key, counter) == 1 &&
+        EVP_EncryptUpdate(context, value->data, &size, value->data, (int)value->size) == 1;
+    ASSERT(good);
+    EVP_CIPHER_CTX_free(context);
+}
+
 static bool open_values(struct past *past)
 {
+    int generated = RAND_bytes(past->value_key, sizeof(past->value_key));
+    ASSERT(generated == 1);
     const char *folder = getenv("TMPDIR");
     struct buf path = {0};
     buf_printf(&path, "%s/shardctl-restore-XXXXXX", folder != NULL ? folder : "/tmp");
@@ -78,16 +102,21 @@ static bool keep_value(struct past *past, struct bytes value)
     if (value.size > 0 && past->values < 0 && !open_values(past)) {
         return false;
     }
+    struct buf encrypted = {0};
+    buf_append_bytes(&encrypted, value);
+    crypt_value(past, past->value_bytes, &encrypted);
+    value = buf_view(&encrypted);
     while (value.size > 0) {
         ssize_t done = pwrite(past->values, value.data, value.size, (off_t)past->value_bytes);
         if (done <= 0 && errno != EINTR) {
-            return false;
+            break;
         }
         size_t size = done > 0 ? (size_t)done : 0;
         past->value_bytes += size;
         value = bytes_of(value.data + size, value.size - size);
     }
-    return true;
+    buf_deinit(&encrypted);
+    return value.size == 0;
 }
 
 static void add(struct past *past, struct past_change *change)
@@ -546,6 +575,7 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
         }
         rows->value.size += got > 0 ? (size_t)got : 0;
     }
+    crypt_value(rows->past, change->value_at, &rows->value);
     *row = (struct shard_row){.key = key_of(change),
                               .version = change->number,
                               .ttl_ms = change->end_ms != 0 ? change->end_ms - at_ms : 0,

@@ -24,6 +24,7 @@ struct past {
     struct past_change **changes; /* the newest of each key, by shard and key */
     int values;                   /* -1: none */
     uint64_t value_bytes;
+    uint8_t value_key[32]; /* encrypts the file `values`; random, and never stored */
 };
 
 /* Finds the backup, and reads the journal. False: why, which names the span of moments that there is. In any case

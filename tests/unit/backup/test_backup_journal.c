@@ -426,6 +426,14 @@ static void test_backup_journal_gives_rows_of_any_moment(void **state)
         check_rows(state_at(model, at_ms), &past, &catalog);
         past_deinit(&past);
     }
+    /* The temporary file is encrypted with a new key each time. */
+    uint8_t stored[2][16];
+    for (size_t i = 0; i < 2; i++) {
+        assert_true(past_read(&past, &catalog, to_ms, why, sizeof(why)));
+        assert_int_equal(pread(past.values, stored[i], sizeof(stored[i]), 0), sizeof(stored[i]));
+        past_deinit(&past);
+    }
+    assert_memory_not_equal(stored[0], stored[1], sizeof(stored[0]));
     /* Outside, it names what there is. */
     const uint64_t outside[] = {from_ms - 1, to_ms + 1};
     for (size_t i = 0; i < 2; i++) {
