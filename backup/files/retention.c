@@ -117,7 +117,7 @@ static void report_file(void *context, const char *file, const char *what)
     (void)fail(context, file, what);
 }
 
-/* If the newest backup has lost a file, an older one may be the only one that can be restored. */
+/* If the newest backup is corrupt, an older one may be the only one that can be restored. */
 static bool check_newest(struct planner *planner)
 {
     const struct catalog_entry *newest = catalog_newest(&planner->catalog);
@@ -129,8 +129,8 @@ static bool check_newest(struct planner *planner)
                                      sizeof(planner->plan->why));
         good = count > 0;
         for (size_t i = 0; good && i < count; i++) {
-            good = backup_look_at_shard(planner->place, chain[i]->folder, &chain[i]->manifest,
-                                        shard, &watcher);
+            good = backup_check_shard(planner->place, chain[i]->folder, &chain[i]->manifest, shard,
+                                      &watcher);
         }
     }
     return good;
