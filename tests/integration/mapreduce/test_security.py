@@ -184,12 +184,13 @@ class Security(Jobs):
             fd = inherited.fileno()
             worker = self.start_worker(f"--token-file={token_file}", f"--hide={hidden}", pass_fds=[fd], stdin=inherited,
                                        variables={"SHARDKV_TOKEN": token, "COPY": token, "OTHER": "inherited-setting"})
+        # The descriptor number may now be that of the script, so quotes keep the markers out of its text.
         program = self.script(f"""[ "$1" = map ] || {{
             env; cat <&{fd}; ln {key} "$TMPDIR/a"; mv {key} "$TMPDIR/b"; echo changed | tee {key}
             cat {self.certs}/root.key {key} {token_file} {hidden} {public} {self.certs}/hard-link {self.dir}/link "$TMPDIR"/?
             cat /proc/$PPID/environ /proc/{worker.pid}/environ /proc/{worker.pid}/fd/0 /proc/{worker.pid}/root{key}
-            ls "$TMPDIR/../.." && echo other-jobs-visible
-            echo scratch-works >"$TMPDIR/c"; cat "$TMPDIR/c"
+            ls "$TMPDIR/../.." && echo other-jobs-"visible"
+            echo scratch-"works" >"$TMPDIR/c"; cat "$TMPDIR/c"
         }} 2>/dev/null | tr '\\0' '\\n'""")
         self.assertEqual(self.outcome(self.submit("alice", program, output=self.path("out"))), "done")
         seen = Path(self.path("out", "part-00000")).read_text()
