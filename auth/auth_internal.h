@@ -33,7 +33,7 @@ struct rules {
     struct servers servers;
     bool confirmed;     /* see auth_confirm */
     bool has_members;   /* this replica belongs to a group */
-    bool awaits_leader; /* it belongs to none, and cannot know which host will contact it */
+    bool awaits_leader; /* a new controller, which cannot know which host will contact it */
 };
 
 struct auth {

@@ -73,7 +73,9 @@ static void publish(struct auth *auth, const struct roles *roles)
     next->stamp = stamp_of(roles);
     next->confirmed = auth->confirmed;
     next->has_members = auth->known[AUTH_FROM_MEMBERS].count > 0;
-    next->awaits_leader = !next->has_members && auth->peer_count < PEERS_COMPLETE;
+    /* A new replica of a group learns the hosts from the controllers instead. */
+    next->awaits_leader =
+        auth->is_controller && !next->has_members && auth->peer_count < PEERS_COMPLETE;
     list_servers(auth, next);
 
     pthread_mutex_lock(&auth->mutex);

@@ -157,7 +157,7 @@ class Access(unittest.TestCase):
         walk_all(fresh)
 
     def test_rules_follow_rows(self) -> None:
-        """Replicas that missed changes, or are new, get the rules while the controllers are unreachable."""
+        """Replicas that missed changes get the rules while the controllers are down. A new one trusts no stranger."""
         first, second, stale = self.group
         nobody, root = self.connect("nobody"), self.connect("root")
         self.add_users()
@@ -173,6 +173,8 @@ class Access(unittest.TestCase):
             start(first, *self.controllers)
         added = Server(self.cluster, 1, 4)  # the controllers refuse its unknown host
         added.start()
+        added.walk("empty", "nobody")
+        eventually(lambda: self.ctl(f"user add {added.name} --role=node"))
         eventually(lambda: self.ctl(f"member add 1 4={added.address}"))
         await_walk([added], NONE, "nobody")
 
