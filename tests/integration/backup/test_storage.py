@@ -275,14 +275,15 @@ class Prune(StorageTest):
             self.assert_restores(BUCKET, times[i], str(i))
 
     def test_corrupt_newest_backup_keeps_the_older_one(self):
+        place = self.work / "backups"
         self.put("0123456789" * 9000)
-        self.ctl("backup", self.place)
-        newest = self.ctl("backup", self.place, "--whole")["backup"]
-        path = max((self.place / newest).glob("*.rows"), key=lambda path: path.stat().st_size)
+        self.ctl("backup", place)
+        newest = self.ctl("backup", place, "--whole")["backup"]
+        path = max((place / newest).glob("*.rows"), key=lambda path: path.stat().st_size)
         content = bytearray(path.read_bytes())
         content[len(content) * 3 // 4] ^= 1
         path.write_bytes(content)
-        self.fails("Nothing was removed", "backup", "prune", self.place, "--keep=1")
+        self.fails("Nothing was removed", "backup", "prune", place, "--keep=1")
 
     def test_age(self):
         times = self.record()
