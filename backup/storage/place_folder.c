@@ -193,7 +193,7 @@ static void make_private(struct place *place, const char *folder)
     struct stat status;
     if (fstatat(fd_of(place), folder, &status, 0) == 0 && status.st_uid == geteuid() &&
         (status.st_mode & 077) != 0 && (status.st_mode & S_ISVTX) == 0) {
-        (void)fchmodat(fd_of(place), folder, status.st_mode & 07700, 0);
+        (void)!fchmodat(fd_of(place), folder, status.st_mode & 07700, 0);
     }
 }
 

@@ -32,8 +32,8 @@ from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # no
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
 from schedule import Schedule  # noqa: E402
-from tenant_jobs import TenantJobs  # noqa: E402
 from space import Compactions, Queue  # noqa: E402
+from tenant_jobs import TenantJobs  # noqa: E402
 from tenants import (  # noqa: E402
     Authorization,
     Quotas,
