@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Makes and renews the certificates of a cluster, each as NAME.pem with its secret NAME.key, in one folder.
+# Creates and renews a cluster's TLS certificates. Each is a file NAME.pem with its private key NAME.key.
 #
-#   certs.sh authority               once: ca.pem, which all trust, and ca.key, which signs; only `rotate` replaces it
-#   certs.sh server NAME HOST...     for a machine: each DNS name (or '*.a.b'), IPv4 or IPv6 address it is reached by
-#   certs.sh client USER             for a person or a program: USER as in `shardctl user add`
-#   certs.sh renew NAME...           the same names and key for longer; the NAME of the authority is ca
-#   certs.sh renew --all             all servers and clients
-#   certs.sh list                    what there is, and when it expires
+#   certs.sh authority               create the certificate authority (CA): ca.pem and ca.key
+#   certs.sh server NAME HOST...     create a server certificate; list every DNS name (or '*.a.b') and IP address
+#   certs.sh client USER             create a client certificate for USER, as named in `shardctl user add`
+#   certs.sh renew NAME...           extend certificates, keeping their names and keys; the CA's NAME is ca
+#   certs.sh renew --all             extend all server and client certificates
+#   certs.sh list                    list the certificates and their expiry dates
 #   certs.sh rotate begin            replace the CA, step 1: add a new CA to ca.pem
 #   certs.sh rotate reissue          step 2: sign all certificates with the new CA; their keys stay the same
 #   certs.sh rotate finish           step 3: remove the old CA. Distribute the changed files after each step
 #
-#   --dir DIR        the folder (certs)
-#   --days N         how long from now a certificate holds (365; the authority 3650)
-#   --within DAYS    renew: only what expires so soon; list: exit code 1 if something does
-#   --replace        server, client: in place of the one that is there, with a new key
+#   --dir DIR        the directory of the files (default certs)
+#   --days N         the validity period (default 365, or 3650 for the CA)
+#   --within DAYS    renew: only certificates that expire within DAYS; list: exit with 1 if there are any
+#   --replace        server, client: replace an existing certificate and its key
 #
-# To begin:
+# Example:
 #
 #   certs.sh authority
 #   certs.sh server a a.internal 10.0.0.1 2001:db8::1
@@ -24,12 +24,12 @@
 #   shardkv  --tls-ca=certs/ca.pem --tls-cert=certs/a.pem    --tls-key=certs/a.key ...
 #   shardctl --tls-ca=certs/ca.pem --tls-cert=certs/root.pem --tls-key=certs/root.key status
 #
-# A machine gets ca.pem and its own two files. ca.key stays with you: who has it can be any user and any server.
+# Give each machine ca.pem and its own two files. Keep ca.key private: its holder can impersonate any user or server.
 #
-# A renewal replaces NAME.pem alone, in one step, and keeps its owner and mode. Copy it to where it is used: running
-# servers and programs take it within ten seconds. Nothing is revoked: a former certificate holds until it expires.
+# A renewal replaces NAME.pem atomically, and keeps its owner and mode. Running servers and clients load a new file
+# within ten seconds. The previous certificate stays valid until it expires; see `shardctl cert revoke`.
 #
-# Exit codes: 0 done; 1 refused or failed, or list found what has expired; 2 the command line is wrong.
+# Exit codes: 0 success; 1 failure, or `list` found an expired certificate; 2 invalid command line.
 set -euo pipefail
 shopt -s nullglob inherit_errexit
 export LC_ALL=C
@@ -52,12 +52,12 @@ usage() {
 
 check_name() {
     [[ "$1" =~ ^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}$ ]] ||
-        usage "'$1' is no name: up to 64 letters, digits and _ . @ -, and none of the last three first"
+        usage "'$1' is not a valid name: use up to 64 letters, digits and _ . @ -, and do not start with . @ or -"
 }
 
 alternative_name() { # HOST
     local host=$1 byte='(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])' label='[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?'
-    [[ ! "$host" =~ ^([^:]+|\[.*\]):[0-9]+$ ]] || usage "'$1' has a port; a certificate names the host alone"
+    [[ ! "$host" =~ ^([^:]+|\[.*\]):[0-9]+$ ]] || usage "'$1' has a port; give only the host"
     [[ "$host" != \[*:*\] ]] || host=${host:1:-1}
     if [[ "$host" = 0.0.0.0 || "$host" = :: ]]; then
         usage "'$1' is for listening; give the address by which others reach the machine"
@@ -68,7 +68,7 @@ alternative_name() { # HOST
     elif [[ "$host" =~ ^(\*\.$label\.)?($label\.)*$label$ && ! "$host" =~ ^[0-9.]+$ && ${#host} -le 253 ]]; then
         echo "DNS:$host"
     else
-        usage "'$1' is no DNS name, IPv4 or IPv6 address; give each as a word of its own"
+        usage "'$1' is not a DNS name or an IP address; separate hosts with spaces"
     fi
 }
 
@@ -96,16 +96,16 @@ find_holders() { # sets `holders`: servers and clients
 
 begin_writing() {
     exec 9<"$dir"
-    flock -w 60 9 || refuse "another certs.sh is at work in $dir"
+    flock -w 60 9 || refuse "another certs.sh is running in $dir; try again later"
     umask 077
     work=$(mktemp -d "$dir/.new.XXXXXX") || refuse "cannot write in $dir"
     trap 'rm -rf "$work"' EXIT
 }
 
-need_authority() { [ -e "$dir/ca.pem" ] || refuse "there is no $dir/ca.pem: 'certs.sh authority' makes one, --dir names another folder"; }
+need_authority() { [ -e "$dir/ca.pem" ] || refuse "$dir/ca.pem does not exist: run 'certs.sh authority', or set --dir"; }
 begin_signing() {
     need_authority
-    [ -r "$dir/ca.key" ] || refuse "cannot read $dir/ca.key: certificates are signed where the authority's key is, by its owner"
+    [ -r "$dir/ca.key" ] || refuse "cannot read $dir/ca.key: run this command on the machine that has the CA key, as its owner"
     begin_writing
 }
 
@@ -135,8 +135,8 @@ sign() { # NAME, more options of openssl x509...
     if [ "$1" = ca ]; then
         signer=(-signkey "$dir/ca.key" -days "${days:-3650}")
     else
-        holds_for ca 0 || refuse "the authority has expired: 'certs.sh renew ca' comes first"
-        holds_for ca "${days:-365}" || say "note: $1 holds only as long as the authority, until $(end_of ca %F): certs.sh renew ca"
+        holds_for ca 0 || refuse "the authority has expired: run 'certs.sh renew ca' first"
+        holds_for ca "${days:-365}" || say "note: $1 is valid only as long as the authority, until $(end_of ca %F): certs.sh renew ca"
     fi
     ssl x509 -req -in "$work/request" "${@:2}" "${signer[@]}" \
         -set_serial "0x$(openssl rand -hex 16)" -out "$work/$1.pem"
@@ -150,14 +150,14 @@ make_authority() { # ca.pem and ca.key in $work
 
 check_authority_key() {
     local public
-    public=$(show ca -pubkey) || refuse "$dir/ca.pem is no certificate"
+    public=$(show ca -pubkey) || refuse "$dir/ca.pem is not a certificate"
     [ "$public" = "$(openssl pkey -in "$dir/ca.key" -pubout 2>/dev/null)" ] || refuse "$dir/ca.key is not the key of $dir/ca.pem"
 }
 
 issue() { # NAME, lines of extensions...
-    [ "$1" != ca ] || usage "'ca' is the name of the authority; take another"
+    [ "$1" != ca ] || usage "'ca' is the name of the authority; choose another"
     if exists "$dir/$1.pem" || exists "$dir/$1.key"; then
-        [ -n "$replace" ] || refuse "there is a '$1' in $dir already: 'renew $1' gives it more time, --replace makes another"
+        [ -n "$replace" ] || refuse "'$1' already exists in $dir: extend it with 'renew $1', or pass --replace"
         [[ ! "$dir/$1.key" -ef "$dir/ca.key" && ! "$dir/$1.pem" -ef "$dir/ca.pem" ]] || refuse "the files of '$1' are the authority's"
     fi
     check_authority_key
@@ -167,7 +167,7 @@ issue() { # NAME, lines of extensions...
     sign "$1" -extfile "$work/extensions"
     publish "$1.key" 600
     publish "$1.pem" 644
-    echo "made $dir/$1.pem and $1.key, until $(end_of "$1" %F)"
+    echo "created $dir/$1.pem and $1.key, valid until $(end_of "$1" %F)"
 }
 
 # ---- commands ----------------------------------------------------------------------------------------------------------
@@ -175,22 +175,22 @@ issue() { # NAME, lines of extensions...
 takes() { # the options that mean something to the command
     local option
     for option in "${options[@]}"; do
-        [[ " --dir $* " = *" $option "* ]] || usage "$option is not for '${words[0]}'"
+        [[ " --dir $* " = *" $option "* ]] || usage "$option does not apply to '${words[0]}'"
     done
 }
 
 do_authority() {
     takes --days
-    [ $# -eq 0 ] || usage "'authority' takes no name; the folder is given by --dir"
+    [ $# -eq 0 ] || usage "'authority' takes no name; set the directory with --dir"
     mkdir -p "$dir"
     begin_writing
     if exists "$dir/ca.key" || exists "$dir/ca.pem"; then
-        refuse "$dir has an authority, which is never overwritten: 'renew ca' gives it more time, --dir names another folder"
+        refuse "$dir has an authority, which is never overwritten: extend it with 'renew ca', or set --dir"
     fi
     make_authority
     publish ca.key 600
     publish ca.pem 644
-    echo "made $dir/ca.pem and ca.key, until $(end_of ca %F)"
+    echo "created $dir/ca.pem and ca.key, valid until $(end_of ca %F)"
 }
 
 do_server() {
@@ -202,7 +202,7 @@ do_server() {
     begin_signing
     for host in "${@:2}"; do
         if [ "$host" != "$1" ] && [ "$host" != ca ] && show "$host" && [ -z "$(hosts_of "$host")" ]; then
-            refuse "'$host' is the name of a client, which would be taken for this server; take another host"
+            refuse "'$host' is the name of a client, which would be mistaken for this server; choose another host"
         fi
     done
     issue "$1" extendedKeyUsage=serverAuth,clientAuth "subjectAltName=${names#,}" # it is a client of its peers
@@ -218,7 +218,7 @@ do_client() {
     for name in "${holders[@]}"; do
         hosts=$(hosts_of "$name") || continue
         [[ " ${hosts,,} " != *" $lower "* && " ${hosts,,} " != *" *.${lower#*.} "* ]] ||
-            refuse "'$1' is a host of server '$name', so this client would be taken for a server; take another name"
+            refuse "'$1' is a host of server '$name', so this client would be mistaken for a server; choose another name"
     done
     issue "$1" extendedKeyUsage=clientAuth
 }
@@ -226,7 +226,7 @@ do_client() {
 do_renew() {
     local name
     takes --days --within --all
-    [[ $# -gt 0 && -z "$all" || $# -eq 0 && -n "$all" ]] || usage "say what to renew: either names or --all"
+    [[ $# -gt 0 && -z "$all" || $# -eq 0 && -n "$all" ]] || usage "specify what to renew: either names or --all"
     for name in "$@"; do check_name "$name"; done
     begin_signing
     check_authority_key
@@ -239,8 +239,8 @@ do_renew() {
 check_holders() {
     local name
     for name in "${holders[@]}"; do
-        show "$name" || refuse "$dir/$name.pem is missing or no certificate, so nothing is renewed; 'list' shows the names"
-        is_ours "$name" || refuse "$dir/$name.pem is of another authority, so nothing is renewed; move it away"
+        show "$name" || refuse "$dir/$name.pem is missing or not a certificate, so nothing is renewed; 'list' shows the names"
+        is_ours "$name" || refuse "$dir/$name.pem was signed by another authority, so nothing is renewed; move it away"
         [ "$(grep -c -e '-----BEGIN ' "$dir/$name.pem")" -eq 1 ] ||
             refuse "$dir/$name.pem has more than one certificate in it, which would be lost, so nothing is renewed"
     done
@@ -257,7 +257,7 @@ renew_holders() {
         ssl x509 -in "$work/draft" -signkey "$dir/ca.key" -x509toreq -copy_extensions copy -out "$work/request"
         sign "$name" -copy_extensions copy -force_pubkey "$work/public" -extfile "$work/extensions"
         publish "$name.pem" 644
-        echo "renewed $dir/$name.pem, until $(end_of "$name" %F)"
+        echo "renewed $dir/$name.pem, valid until $(end_of "$name" %F)"
     done
 }
 
@@ -325,14 +325,14 @@ do_rotate() {
 do_list() {
     local name kind hosts left troubles=() row='%-20s %-9s %-16s %9s  %s\n'
     takes --within
-    [ $# -eq 0 ] || usage "'list' takes no name; the folder is given by --dir"
+    [ $# -eq 0 ] || usage "'list' takes no name; set the directory with --dir"
     need_authority
     find_holders
     # shellcheck disable=SC2059
     printf "$row" NAME KIND 'EXPIRES (UTC)' 'DAYS LEFT' HOSTS
     for name in ca "${holders[@]}"; do
         if ! hosts=$(hosts_of "$name"); then
-            troubles+=("$dir/$name.pem is no certificate")
+            troubles+=("$dir/$name.pem is not a certificate")
             continue
         fi
         kind=${hosts:+server}
@@ -341,8 +341,8 @@ do_list() {
         holds_for "$name" 0 || left=expired
         # shellcheck disable=SC2059
         printf "$row" "$name" "${kind:-client}" "$(end_of "$name" '%F %R')" "$left" "${hosts:--}"
-        is_ours "$name" || troubles+=("$name is of another authority")
-        holds_for "$name" "${within:-0}" || troubles+=("$name holds only until $(end_of "$name" %F): certs.sh renew $name")
+        is_ours "$name" || troubles+=("$name was signed by another authority")
+        holds_for "$name" "${within:-0}" || troubles+=("$name expires on $(end_of "$name" %F): certs.sh renew $name")
     done
     for name in "${troubles[@]}"; do say "$name"; done
     [ ${#troubles[@]} -eq 0 ]
@@ -357,12 +357,12 @@ while [ $# -gt 0 ]; do
         exit 0
         ;;
     --dir)
-        [[ "${2:-}" = [!-]* ]] || usage "--dir needs a folder"
+        [[ "${2:-}" = [!-]* ]] || usage "--dir needs a directory"
         dir=$2
         shift
         ;;
     --days | --within)
-        [[ "${2:-}" =~ ^[1-9][0-9]{0,4}$ ]] || usage "$1: '${2:-}' is no number of days from 1 to 99999"
+        [[ "${2:-}" =~ ^[1-9][0-9]{0,4}$ ]] || usage "$1: '${2:-}' is not a number of days from 1 to 99999"
         if [ "$1" = --days ]; then days=$2; else within=$2; fi
         shift
         ;;
@@ -376,5 +376,5 @@ done
 command -v openssl >/dev/null || refuse "openssl is not in the PATH: apt install openssl"
 case "${words[0]:-}" in
 authority | server | client | renew | rotate | list) "do_${words[0]}" "${words[@]:1}" ;;
-*) usage "${words[0]:+unknown command ${words[0]@Q}; }say authority, server, client, renew, rotate or list" ;;
+*) usage "${words[0]:+unknown command ${words[0]@Q}; }use authority, server, client, renew, rotate or list" ;;
 esac

@@ -9,10 +9,10 @@
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
-#   bench   also the peer the benchmark compares with
+#   bench   also etcd, for the benchmark
 #   coverage  also what tests/coverage.sh reads its counters with
-#   package   also what deploy/package.sh makes Debian packages with, and what judges them
-#   image     the same without the judge, for deploy/Dockerfile
+#   package   also what deploy/package.sh makes Debian packages with, and lintian
+#   image     the same without lintian, for deploy/Dockerfile
 set -euo pipefail
 
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev

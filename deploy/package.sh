@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Makes the Debian packages shardkv, shardctl, libshardkv0, libshardkv-dev and python3-shardkv of the sources as they are
-# now, and leaves them in build/packages. Installs nothing but, with --install-tools, what the build needs.
+# Builds the Debian packages shardkv, shardctl, libshardkv0, libshardkv-dev and python3-shardkv from the working tree,
+# into build/packages. --install-tools first installs the build dependencies.
 #
 #   deploy/package.sh [--install-tools] [OUTPUT_DIR]
 #
-# docs/OPERATIONS.md says how to install them. DEB_BUILD_OPTIONS=parallel=N bounds the processors.
+# To install them, see docs/operations/install.md. DEB_BUILD_OPTIONS=parallel=N limits the number of build jobs.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=
@@ -56,7 +56,7 @@ cp -r "$source/deploy/debian" "$source/debian"
 cat >"$source/debian/changelog" <<END
 shardkv ($version) unstable; urgency=medium
 
-  * What changed is told in CHANGELOG.md of the sources.
+  * See CHANGELOG.md in the sources.
 
  -- $(sed -n 's/^Maintainer: //p' deploy/debian/control)  $(date -R -u -d "@$SOURCE_DATE_EPOCH")
 END
@@ -69,7 +69,7 @@ rm -f "$out"/*.deb "$out"/*.changes "$out"/*.buildinfo
 cd "$source"
 dpkg-buildpackage --build=binary --no-sign >"$out/build.log" 2>&1 || {
     tail -n 40 "$out/build.log" >&2
-    echo "package.sh: the build failed; all of it is in $out/build.log" >&2
+    echo "package.sh: the build failed; see $out/build.log" >&2
     exit 1
 }
 cd "$out"

@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
-# From nothing to a running shardkv cluster on this machine, in one command:
+# Builds shardkv and runs a cluster on this machine.
 #
-#   deploy/quickstart.sh [start]   install what is missing, build, start 3 controllers and 2 groups of 3 replicas as
-#                                  processes on loopback, and take a tour that verifies what it shows (see below);
-#                                  a second start is quick, keeps the data and reads it back
-#   deploy/quickstart.sh stop      stop all processes in order; the data stays
-#   deploy/quickstart.sh status    show the cluster
-#   deploy/quickstart.sh clean     stop, and delete data and logs
+#   deploy/quickstart.sh [start]   install missing packages, build, start 3 controllers and 2 groups of 3 replicas on
+#                                  loopback, and run the demo. Later starts keep the data and verify it
+#   deploy/quickstart.sh stop      stop all servers and keep the data
+#   deploy/quickstart.sh status    show the cluster's status
+#   deploy/quickstart.sh clean     stop all servers, and delete data and logs
 #
-# The tour: load this machine's package database (package -> its whole record), read all of it back and compare checksums,
-# kill a leader and go on, join a third group and watch shards move while a writer appends, and verify that no append
-# was lost or doubled. The cluster is left running.
+# The demo loads this machine's package database, kills a leader, and adds a third group while a client writes. After
+# each step it verifies that no write was lost or duplicated. The cluster keeps running afterwards.
 #
 # Environment: SHARDKV_QUICKSTART_DIR (default var/quickstart), SHARDKV_QUICKSTART_PORT (first port, default 7000).
 set -euo pipefail
@@ -78,7 +76,7 @@ wait_group() {
     for id in 1 2 3; do
         for tries in $(seq 1 150); do
             if ctl health "$(address "$1" $id)" >/dev/null 2>&1; then continue 2; fi
-            is_running "$1" $id || die "a process ended: $(tail -n 1 "$dir/log/g$1-$id.log") (all of it: $dir/log/g$1-$id.log)"
+            is_running "$1" $id || die "a server exited: $(tail -n 1 "$dir/log/g$1-$id.log") (full log: $dir/log/g$1-$id.log)"
             sleep 0.2
         done
         die "replica $id of group $1 does not answer; see $dir/log/g$1-$id.log"
@@ -126,7 +124,7 @@ build_all() {
             ninja -C "$build"
     } >"$build/build.log" 2>&1 || {
         tail -n 30 "$build/build.log" >&2
-        die "the build failed; all of its output is in $build/build.log"
+        die "the build failed; see $build/build.log"
     }
     note "programs are in $bin"
 }
@@ -146,7 +144,9 @@ join_groups() { # group...
     for group in "$@"; do
         ctl query --json | "$data" has-group "$group" || wanted+=("$group=$(addresses "$group")")
     done
-    [ ${#wanted[@]} -eq 0 ] || ctl join --wait "${wanted[@]}"
+    [ ${#wanted[@]} -eq 0 ] || ctl join --wait "${wanted[@]}" >"$dir/log/join.log" 2>&1 ||
+        die "cannot add the groups: $(tail -n 1 "$dir/log/join.log")"
+    ctl status --json | "$data" shards
 }
 
 # ---- the tour ---------------------------------------------------------------------------------------------------
@@ -161,15 +161,15 @@ verify_packages() {
     want=$(checksum <"$dir/packages.wanted")
     read_packages >"$dir/packages.read"
     got=$(checksum <"$dir/packages.read")
-    [ "$want" = "$got" ] || die "what was read back differs: diff $dir/packages.wanted $dir/packages.read"
-    note "$(wc -l <"$dir/packages.read") records read back; their SHA-256 ${got:0:16}... is that of what was loaded"
+    [ "$want" = "$got" ] || die "the records read back differ from those loaded; run: diff $dir/packages.wanted $dir/packages.read"
+    note "$(wc -l <"$dir/packages.read") records read back; their SHA-256 checksum matches (${got:0:16}...)"
 }
 
 load_packages() {
     say "Load the package database of this machine and read it back"
     "$data" packages >"$dir/packages.jsonl"
     "$data" normal package/ <"$dir/packages.jsonl" >"$dir/packages.wanted"
-    ctl load "$dir/packages.jsonl"
+    ctl load "$dir/packages.jsonl" 2>&1 | sed 's/^/   /'
     verify_packages
 }
 
@@ -179,7 +179,7 @@ leader_of() { # group -> replica id
 
 kill_leader() {
     local group=1 id before after n
-    say "Kill the leader of group $group and go on"
+    say "Test failover: kill the leader of group $group"
     id=$(leader_of $group)
     before=$(date +%s%N)
     kill -KILL "$(cat "$(pid_file $group "$id")")"
@@ -189,7 +189,7 @@ kill_leader() {
     note "replica $id was killed; 16 puts to all groups took $(((after - before) / 1000000)) ms, election included"
     verify_packages
     start_replica $group "$id"
-    note "replica $id is back; replica $(leader_of $group) leads now"
+    note "replica $id has restarted; replica $(leader_of $group) is the leader"
 }
 
 # One program for all appends, so that what it waits for is the cluster.
@@ -205,7 +205,7 @@ wait_appends() {
         [ $(($(wc -l <"$dir/writer.acknowledged") - from)) -ge "$1" ] && return
         sleep 0.1
     done
-    die "the writer does not come forward; see $dir/log/writer.log"
+    die "the writer makes no progress; see $dir/log/writer.log"
 }
 
 verify_writer() {
@@ -214,11 +214,11 @@ verify_writer() {
         ctl get "quickstart/writer-$k" >"$dir/writer.$k"
         values+=("$dir/writer.$k")
     done
-    "$data" appends "$dir/writer.acknowledged" "${values[@]}" || die "appends were lost, doubled or reordered"
+    "$data" appends "$dir/writer.acknowledged" "${values[@]}" || die "appends were lost, duplicated or reordered"
 }
 
 move_shards() {
-    say "Join a third group; shards move while a writer appends"
+    say "Scale out: add a third group and migrate shards while a client appends"
     start_group 3
     wait_group 3
     for k in 0 1 2 3 4 5 6 7; do ctl put "quickstart/writer-$k" "" >/dev/null; done
@@ -233,14 +233,13 @@ move_shards() {
     wait_appends 40
     touch "$dir/writer.stop"
     wait $writer_pid || die "the writer failed: $(tail -n 1 "$dir/log/writer.log")"
-    ctl status
     verify_writer
-    note "of $(wc -l <"$dir/writer.acknowledged") appends, one after the other, the slowest took $(tail -n 1 "$dir/log/writer.log") ms"
+    note "the slowest append took $(tail -n 1 "$dir/log/writer.log") ms"
     verify_packages
 }
 
 tour() {
-    say "Join both groups"
+    say "Assign the 64 shards to the two groups"
     join_groups 1 2
     load_packages
     kill_leader
@@ -251,7 +250,7 @@ tour() {
 farewell() {
     say "The cluster is up (this took $(($(date +%s) - started_at)) s)"
     cat <<TEXT
-   Talk to it:
+   Try it:
 
      export SHARDKV_CONTROLLERS=$SHARDKV_CONTROLLERS SHARDKV_CLUSTER=$cluster
      export PATH=$bin:\$PATH
@@ -273,7 +272,7 @@ start)
     build_all
     start_cluster
     if [ -e "$dir/toured" ]; then
-        say "Read back what was there before"
+        say "Verify the data of the previous run"
         verify_packages
         verify_writer
     else

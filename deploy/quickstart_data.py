@@ -4,6 +4,7 @@
     quickstart_data.py packages            this Debian's package database as JSON lines: {"key": "package/<name>", "value": record}
     quickstart_data.py normal PREFIX       JSON lines from standard input: those whose key starts with PREFIX, sorted, in one form
     quickstart_data.py leader GROUP        the leading replica's id, from `shardctl status --json` on standard input
+    quickstart_data.py shards              the number of shards of each group, from the same input
     quickstart_data.py has-group GROUP     exit code 0 when the config on standard input (`shardctl query --json`) has the group
     quickstart_data.py writer STOP         appends numbered tokens to eight keys, one after the other, until the file STOP is there; prints
                                            "key token outcome" for each, and on standard error how long the slowest took in ms
@@ -52,6 +53,11 @@ def leader(group):
     sys.exit(f"group {group} has no leader at the moment")
 
 
+def shards() -> None:
+    groups = json.load(sys.stdin)["groups"]
+    print("  ", ", ".join(f"group {group['id']} serves {group['shards']} shards" for group in groups))
+
+
 def has_group(group):
     config = json.load(sys.stdin)
     sys.exit(0 if any(g["id"] == group for g in config["groups"]) else 1)
@@ -94,15 +100,15 @@ def appends(acknowledged, values):
             found = [int(token) for token in file.read().strip().rstrip(",").split(",") if token]
         tried = sent.get(name, [])
         if found != sorted(set(found)):
-            sys.exit(f"{name}: a token is doubled or out of order: {found}")
+            sys.exit(f"{name}: a token is duplicated or out of order: {found}")
         missing = [t for t, outcome in tried if outcome == "done" and t not in found]
         if missing:
-            sys.exit(f"{name}: acknowledged and lost: {missing}")
+            sys.exit(f"{name}: acknowledged appends are missing: {missing}")
         strangers = set(found) - {t for t, outcome in tried if outcome in ("done", "unknown")}
         if strangers:
-            sys.exit(f"{name}: there without having been acknowledged: {sorted(strangers)}")
+            sys.exit(f"{name}: unexpected appends are present: {sorted(strangers)}")
         done += sum(outcome == "done" for _, outcome in tried)
-    print(f"   {done} appends were acknowledged; each is there once and in order")
+    print(f"   {done} appends were acknowledged; each was applied once, in order")
 
 
 def main():
@@ -115,6 +121,8 @@ def main():
         leader(int(arguments[0]))
     elif command == "has-group":
         has_group(int(arguments[0]))
+    elif command == "shards":
+        shards()
     elif command == "writer":
         writer(arguments[0])
     elif command == "appends":

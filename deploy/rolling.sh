@@ -1,27 +1,27 @@
 #!/usr/bin/env bash
-# Starts every server of a cluster anew, one after the other, while programs use it: for a new version or other flags
-# (but not --lease-reads, which all replicas of a group have or none).
+# Does a rolling restart while clients keep running, to change the version or the flags. It cannot change
+# --lease-reads, which must be the same on all replicas of a group.
 #
-#   deploy/rolling.sh --systemd                 each by: ssh HOST sudo systemctl restart UNIT
-#   deploy/rolling.sh --compose FILE            each by docker-compose, from the image that is there now. It restarts only
-#                                               the services in FILE: run it on each machine, one machine at a time
-#   deploy/rolling.sh --restart 'COMMAND'       each by a command of yours, which returns when the old process has ended
+#   deploy/rolling.sh --systemd             restart each server with: ssh HOST sudo systemctl restart UNIT
+#   deploy/rolling.sh --compose FILE        re-create each server in FILE from the current image. With several
+#                                           machines, run it on one machine at a time
+#   deploy/rolling.sh --restart 'COMMAND'   run your own command, which must wait until the old process has exited
 #
-# In COMMAND stand {host}, {port} and {address} for the server's address, {group} (0: a controller) and {id} for its
-# numbers, {unit} for shardctrler or shardkv@GROUP, {service} for controller-ID or groupGROUP-ID.
+# COMMAND may contain {host}, {port}, {address}, {group} (0 for a controller), {id}, {unit} (shardctrler or
+# shardkv@GROUP) and {service} (controller-ID or groupGROUP-ID).
 #
-# The cluster is the one that SHARDKV_CONTROLLERS, SHARDKV_CLUSTER and SHARDKV_TLS_... name, as for shardctl. A leader is
-# started last in its group, after another one has taken over. The next server's turn comes when `shardctl health` is
-# content with all of them; at the first trouble nothing more is done, and what to do is said.
+# SHARDKV_CONTROLLERS, SHARDKV_CLUSTER and SHARDKV_TLS_... select the cluster, as for shardctl. Each group's leader
+# restarts last, after a leadership transfer. After each restart, the script waits until `shardctl health` passes. It
+# stops at the first failure and prints how to resume.
 #
-# The version before is brought back in the same way, until you type `shardctl upgrade finish`.
+# You can downgrade in the same way until you run `shardctl upgrade finish`.
 #
-#   --dry-run         shows the servers and the commands, and does nothing
-#   --wait SECONDS    how long a server may take to be there and caught up (600)
-#   --skip ADDR,...   these are done already
-#   --allow-pause     also where a group is so small that it stands still without the server
+#   --dry-run         print the servers and the commands, and change nothing
+#   --wait SECONDS    how long a server may take to restart and catch up (default 600)
+#   --skip ADDR,...   skip these servers
+#   --allow-pause     also restart groups that lose their quorum while one server is down
 #
-# Exit codes: 0 all are started anew; 1 stopped at a trouble; 2 the command line is wrong.
+# Exit codes: 0 all servers restarted; 1 stopped after a failure; 2 invalid command line.
 set -uo pipefail
 
 wait_seconds=600
@@ -56,7 +56,7 @@ while [ $# -gt 0 ]; do
         arguments+=("$1")
         ;;
     --compose)
-        [ -r "$2" ] || usage "--compose: there is no file '$2'"
+        [ -r "$2" ] || usage "--compose: cannot read the file '$2'"
         compose_file=$2
         compose=docker-compose
         command -v docker-compose >/dev/null || compose="docker compose"
@@ -71,7 +71,7 @@ while [ $# -gt 0 ]; do
         shift
         ;;
     --wait)
-        [[ "$2" =~ ^[1-9][0-9]{0,5}$ ]] || usage "--wait: '$2' is no number of seconds from 1 to 999999"
+        [[ "$2" =~ ^[1-9][0-9]{0,5}$ ]] || usage "--wait: '$2' is not a number of seconds from 1 to 999999"
         wait_seconds=$2
         arguments+=("$1" "$2")
         shift
@@ -89,7 +89,7 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
-[ -n "$template" ] || usage "say how a server is started anew: --systemd, --compose FILE or --restart 'COMMAND'"
+[ -n "$template" ] || usage "specify how to restart a server: --systemd, --compose FILE or --restart 'COMMAND'"
 for tool in shardctl python3; do
     command -v $tool >/dev/null || usage "$tool is not in the PATH"
 done
@@ -113,7 +113,7 @@ for number, replicas in groups:
             continue
         address = replica["address"]
         if not re.fullmatch(r"[A-Za-z0-9._:%\[\]-]+:[0-9]+", address):
-            sys.exit(f"rolling.sh: {address!r} is no HOST:PORT that can stand in a command")
+            sys.exit(f"rolling.sh: {address!r} is not a valid HOST:PORT; correct it with shardctl member set-address")
         print(number, replica["id"], address, replica.get("role", "silent"), replica.get("version", "-"))
 ' "$status"
 }
@@ -167,9 +167,9 @@ stop() { # WHAT ADVICE
     done
     say "stopped: $1"
     {
-        echo "  $done_count of $total servers are started anew; the others were left alone."
+        echo "  $done_count of $total servers were restarted; the others are unchanged."
         echo "  $2"
-        echo "  Then go on with:  $again"
+        echo "  Then resume with:  $again"
     } >&2
     exit 1
 }
@@ -179,8 +179,8 @@ wait_well() { # NAME ADDRESS
     local deadline=$((SECONDS + wait_seconds)) why
     for address in "$2" ""; do
         until why=$(shardctl health ${address:+"$address"} 2>&1 >/dev/null); do
-            [ $SECONDS -lt $deadline ] || stop "$1 was started anew, and after $wait_seconds s this is wrong: $why" \
-                "Look at its log, and put right what health names. The rest of its group serves meanwhile: stop none of it."
+            [ $SECONDS -lt $deadline ] || stop "$1 was restarted, but the health check still fails after $wait_seconds s: $why" \
+                "Check its log and fix the problem. Do not stop the other replicas of its group, which are still serving."
             sleep 0.2
         done
     done
@@ -191,8 +191,8 @@ hand_over() { # GROUP NAME SUCCESSOR
     local deadline=$((SECONDS + wait_seconds)) group=$1 why=
     [ "$1" != 0 ] || group=controllers
     until why=$(shardctl transfer "$group" --to="$3" 2>&1 >/dev/null); do
-        [ $SECONDS -lt $deadline ] || stop "$2 leads, and replica $3 could not take over: $why" \
-            "Look at shardctl status and the log of replica $3."
+        [ $SECONDS -lt $deadline ] || stop "cannot transfer leadership from $2 to replica $3: $why" \
+            "Check shardctl status and the log of replica $3."
         sleep 0.2
     done
 }
@@ -202,11 +202,11 @@ start_anew() { # GROUP ID ADDRESS
     name=$(name_of "$@")
     command=$(command_for "$@")
     bash -c "$command" </dev/null || code=$?
-    [ $code -eq 0 ] || stop "$name: exit code $code of: $command" \
-        "See that this command works, and that the server runs: shardctl health $3"
+    [ $code -eq 0 ] || stop "$name: exit code $code from: $command" \
+        "Check that this command works and that the server is running: shardctl health $3"
     wait_well "$name" "$3"
     skip+=${skip:+,}$3
-    echo "$name: started anew, caught up after $((SECONDS - began)) s"
+    echo "$name: restarted, caught up after $((SECONDS - began)) s"
 }
 
 # The next of a group: who follows comes before who leads. Prints nothing when all are done, or: ID ADDRESS SUCCESSOR,
@@ -230,7 +230,7 @@ next_of() { # GROUP, servers on standard input
 roll_group() { # GROUP
     local now next id address successor
     while :; do
-        now=$(servers) || stop "the cluster does not say who leads" "Look at shardctl status."
+        now=$(servers) || stop "cannot read the cluster's status" "Check shardctl status."
         next=$(next_of "$1" <<<"$now")
         [ -n "$next" ] || return 0
         read -r id address successor <<<"$next"
@@ -258,18 +258,18 @@ if [ -n "$dry_run" ]; then
     done <<<"$selected"
     exit 0
 fi
-why=$(shardctl health 2>&1 >/dev/null) || stop "before anything was done, something is wrong already: $why" \
-    "Put this right first: with one more server away a group may stand still."
+why=$(shardctl health 2>&1 >/dev/null) || stop "the cluster is already unhealthy: $why" \
+    "Fix this first: stopping another server could cost a group its quorum."
 for group in $groups; do
     [ -n "$allow_pause" ] || [ "$(grep "^$group " <<<"$list" | grep -vc ' learner ')" -ge 3 ] ||
-        stop "$([ "$group" = 0 ] && echo "the controllers' group" || echo "group $group") has fewer than 3 voters: it stands still without one" \
+        stop "$([ "$group" = 0 ] && echo "the controllers' group" || echo "group $group") has fewer than 3 voters: it is unavailable during a restart" \
             "Add replicas (shardctl member add), or accept that with --allow-pause."
 done
-trap 'stop "interrupted" "Look at shardctl health: a server may have been on its way."' INT TERM
+trap 'stop "interrupted" "Check shardctl health: a restart may have been in progress."' INT TERM
 for group in $groups; do roll_group "$group"; done
 versions=$(servers | cut -d ' ' -f 5 | sort -u)
-echo "all $total servers${compose_file:+ of $compose_file} are started anew, version ${versions//$'\n'/ and }"
-[ "$(wc -l <<<"$versions")" -eq 1 ] || say "note: some machines still have other programs; shardctl status --json says which"
+echo "all $total servers${compose_file:+ of $compose_file} were restarted, version ${versions//$'\n'/ and }"
+[ "$(wc -l <<<"$versions")" -eq 1 ] || say "note: the servers run different versions; see shardctl status --json"
 if [[ "$(shardctl upgrade status --json 2>/dev/null)" == *'"kept"'* ]]; then
-    say "the version before can still be brought back, and what is new is refused, until:  shardctl upgrade finish"
+    say "you can still downgrade, and new features stay disabled, until you run:  shardctl upgrade finish"
 fi

@@ -12,7 +12,7 @@ cd "$work" || exit 1
 live=$work/live
 for words in authority "server a localhost 127.0.0.1" "client root" "client guest"; do
     # shellcheck disable=SC2086
-    expect 0 "made $live/" "$certs" --dir "$live" $words --days 2
+    expect 0 "created $live/" "$certs" --dir "$live" $words --days 2
 done
 cp -r "$live" former
 group="$(at 1),$(at 2),$(at 3)"
@@ -64,12 +64,12 @@ expect 0 "" "${rotating[@]}" renew ca
 # ---- making
 
 expect 0 "Exit codes:" "$certs" --help
-expect 1 "'certs.sh authority' makes one" "$certs" client bob
+expect 1 "run 'certs.sh authority'" "$certs" client bob
 expect 0 "" "$certs" authority
 sha256sum certs/ca.key >sums
 expect 0 "" "$certs" server b b.internal 10.0.0.2 2001:db8::2 '[::1]' '*.kv.svc' --days=5
-expect 1 "taken for & server" "$certs" client x.kv.svc
-expect 1 "taken for & server" "$certs" client B.internal
+expect 1 "mistaken for & server" "$certs" client x.kv.svc
+expect 1 "mistaken for & server" "$certs" client B.internal
 expect 0 "as long as & authority" "$certs" client bob --days 9999
 [ "$(stat -c %a certs/{ca,b}.{key,pem} | xargs)" = "600 644 600 644" ] || fail "modes: $(ls -l certs)"
 verify=(openssl verify -x509_strict -trusted certs/ca.pem -purpose sslserver)
@@ -85,17 +85,17 @@ expect 1 "are the authority's" "$certs" server link c --replace
 rm certs/link.key
 expect 1 "'b' & certs & already" "$certs" server b c
 expect 1 "name & a client" "$certs" server c bob
-expect 2 "is no name" "$certs" client ../bob
+expect 2 "not a valid name" "$certs" client ../bob
 expect 2 "then the hosts" "$certs" server c
 expect 2 "is for listening" "$certs" server c 0.0.0.0
 for host in c:7100 '[::1]:7100'; do expect 2 "has a port" "$certs" server c "$host"; done
-for host in 10.0.0.256 10.0.1 1::2::3 c,d c..d ''; do expect 2 "is no DNS name" "$certs" server c "$host"; done
+for host in 10.0.0.256 10.0.1 1::2::3 c,d c..d ''; do expect 2 "not a DNS name" "$certs" server c "$host"; done
 expect 2 "'1y' & days" "$certs" client c --days 1y
 expect 2 "unknown command 'make'" "$certs" make
 expect 2 "either names or --all" "$certs" renew
 expect 1 "nothing is renewed" "$certs" renew b nobody
 cp former/guest.pem certs
-expect 1 "of another authority" "$certs" renew guest
+expect 1 "by another authority" "$certs" renew guest
 rm certs/guest.pem
 cp certs/ca.key former
 expect 1 "not the key" "$certs" --dir former renew ca

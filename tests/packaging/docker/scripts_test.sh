@@ -65,9 +65,9 @@ expect 2 "no server of this cluster" "$deploy/rolling.sh" --compose "$work/forei
 expect 0 "x c 7100 c:7100 4 3" "$deploy/rolling.sh" --restart 'x {host} {port} {address} {group} {id}' --dry-run
 expect 1 "controllers & 3 voters" "$deploy/rolling.sh" --systemd
 status 'c;reboot:7100'
-expect 1 "'c;reboot:7100' is no HOST:PORT" "$deploy/rolling.sh" --systemd --dry-run
+expect 1 "'c;reboot:7100' is not a valid HOST:PORT" "$deploy/rolling.sh" --systemd --dry-run
 
-expect 2 "say how & server" "$deploy/rolling.sh"
+expect 2 "specify how & server" "$deploy/rolling.sh"
 expect 2 "one of & --systemd & --compose & --restart" "$deploy/rolling.sh" --systemd --restart x
 expect 2 "file & 'nowhere.yml'" "$deploy/rolling.sh" --compose nowhere.yml
 expect 2 "--wait & 'soon' & seconds" "$deploy/rolling.sh" --systemd --wait soon
