@@ -100,13 +100,14 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
         .name = "cert",
         .summary = "revoke certificates",
         .usage = "revoke|unrevoke|list [FILE]",
+.examples = "shardctl cert revoke alice.pem\n"
+"shardctl cert revoke --serial=5F3A09\n"
+"shardctl cert unrevoke alice.pem\n"
+"shardctl cert list",
         .details =
-            "All servers refuse a revoked certificate, also on open connections and while\n"
-            "authorization is off. 'shardctl auth status' shows whether they have the change.\n"
-            "FILE revokes the key, including all renewals; --serial does not cover renewals.\n"
-            "cert revoke alice.pem\n"
-            "cert revoke --serial=5F3A09\n"
-            "cert list",
+            "All servers refuse a revoked certificate, even on open connections and while authorization\n"
+"is off. 'shardctl auth status' shows whether they have applied the change.\n"
+"FILE revokes the key, including all renewals; --serial does not cover renewals.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

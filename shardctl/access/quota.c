@@ -45,25 +45,25 @@ static int read_change(const struct ctl *ctl, const char *verb, const struct quo
     bool sets = strcmp(verb, "set") == 0;
     change->kind = sets ? ROLES_QUOTA_SET : ROLES_QUOTA_REMOVE;
     if ((flags->user == NULL) == (flags->prefix == NULL)) {
-        return ctl_usage(ctl, "quota %s wants --user=NAME or --prefix=PREFIX", verb);
+        return ctl_usage(ctl, "'quota %s' requires either --user=NAME or --prefix=PREFIX", verb);
     }
     if (sets != (flags->operations != NULL || flags->bytes != NULL)) {
-        return ctl_usage(ctl, sets ? "quota set wants --ops=5000/s, --bytes=10GiB or both"
-                                   : "--ops and --bytes go with quota set");
+        return ctl_usage(ctl, sets ? "'quota set' requires --ops=RATE, --bytes=SIZE or both"
+                                   : "--ops and --bytes apply only to 'quota set'");
     }
     if (flags->user != NULL &&
         (flags->user[0] == '\0' || strlen(flags->user) >= sizeof(change->user))) {
-        return ctl_usage(ctl, "a user's name has 1 to %zu characters", sizeof(change->user) - 1);
+        return ctl_usage(ctl, "a user name must have 1 to %zu characters", sizeof(change->user) - 1);
     }
     (void)snprintf(change->user, sizeof(change->user), "%s",
                    flags->user != NULL ? flags->user : "");
     change->prefix = bytes_of_string(flags->prefix != NULL ? flags->prefix : "");
     if (flags->operations != NULL && !parse_operations(flags->operations, &change->operations)) {
-        return ctl_usage(ctl, "--ops=%s: want a rate up to %llu, as 5000/s, or none",
+        return ctl_usage(ctl, "invalid --ops=%s: use a rate up to %llu, such as 5000/s, or 'none'",
                          flags->operations, QUOTA_OPERATIONS_MAX);
     }
     if (flags->bytes != NULL && !parse_bytes(flags->bytes, &change->bytes)) {
-        return ctl_usage(ctl, "--bytes=%s: want a size, as 10GiB, or none", flags->bytes);
+        return ctl_usage(ctl, "invalid --bytes=%s: use a size such as 10GiB, or 'none'", flags->bytes);
     }
     return CTL_DONE;
 }
@@ -104,9 +104,9 @@ static void print_quota(const struct quota *quota, const struct quota_use *use)
     quota_name(quota, name);
     printf("%s\n", name);
     if (quota->operations > 0) {
-        printf("    %llu operations a second", (unsigned long long)quota->operations);
+        printf("    %llu operation%s per second", (unsigned long long)quota->operations, quota->operations == 1 ? "" : "s");
         if (use != NULL) {
-            printf("; %llu now, %llu more were told to slow down", (unsigned long long)use->done,
+            printf("; currently %llu served, %llu throttled", (unsigned long long)use->done,
                    (unsigned long long)(use->asked - use->done));
         }
         printf("\n");
@@ -116,10 +116,10 @@ static void print_quota(const struct quota *quota, const struct quota_use *use)
         char used[32];
         printf("    %s", ctl_size_text(quota->bytes, bound));
         if (use != NULL && use->is_counted) {
-            printf("; %s are used, counted %llu s ago", ctl_size_text(use->bytes, used),
+            printf("; %s used, measured %llu s ago", ctl_size_text(use->bytes, used),
                    (unsigned long long)(use->counted_ms / 1000));
         } else {
-            printf("; what is used is being counted");
+            printf("; usage is being measured");
         }
         printf("\n");
     }
@@ -149,7 +149,7 @@ static int list(struct ctl *ctl)
         json_decref(all);
     }
     if (code == CTL_DONE && !ctl->json && roles.quotas.count > 0 && silent > 0) {
-        printf("without %u group%s: not heard yet, without a leader, or of an earlier version\n",
+        printf("usage excludes %u group%s (no report yet, no leader, or an earlier version)\n",
                silent, silent == 1 ? "" : "s");
     }
     quota_uses_deinit(&uses);
@@ -163,7 +163,7 @@ static int run(struct ctl *ctl, const char *verb, const struct quota_flags *flag
     bool lists = strcmp(verb, "list") == 0 || strcmp(verb, "ls") == 0;
     if (!lists && strcmp(verb, "set") != 0 && strcmp(verb, "remove") != 0 &&
         strcmp(verb, "rm") != 0) {
-        return ctl_usage(ctl, "'%s': want set, list or remove", verb);
+        return ctl_usage(ctl, "unknown action '%s': use set, list or remove", verb);
     }
     int code = lists ? CTL_DONE : read_change(ctl, verb, flags, &change);
     code = code == CTL_DONE ? ctl_connect(ctl) : code;
@@ -178,24 +178,28 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
 {
     struct quota_flags given = {0};
     const struct flag rows[] = {
-        {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME", "whose quota it is; or"},
+        {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME", "The user to whom the quota applies."},
         {"prefix", FLAG_STRING, &given.prefix, 0, 0, false, NULL, "PREFIX",
-         "that of all keys which begin with it; '' is all keys."},
+         "The key prefix to which the quota applies; '' means all keys."},
         {"ops", FLAG_STRING, &given.operations, 0, 0, false, NULL, "RATE",
-         "set: operations a second, as 5000/s; none: no bound."},
+         "With set: the rate limit, such as 5000/s; 'none' removes it."},
         {"bytes", FLAG_STRING, &given.bytes, 0, 0, false, NULL, "SIZE",
-         "set: of keys and values that are stored, as 10GiB; none: no bound."},
+         "With set: the limit on stored keys and values, such as 10GiB; 'none' removes it."},
     };
     const struct ctl_spec spec = {
         .name = "quota",
-        .summary = "bound what users and prefixes may take",
+        .summary = "manage rate limits and storage quotas of users and prefixes",
         .usage = "set|list|remove",
-        .details = "quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"
-                   "quota set --user=shop --ops=200/s      a bound that is not named stays\n"
-                   "quota list                             with what is used\n"
-                   "quota remove --user=shop\n"
-                   "Over the rate programs wait; over the bytes puts are refused, and deletes and "
-                   "gets go on.",
+.examples = "shardctl quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"
+"shardctl quota set --user=shop --ops=200/s\n"
+"shardctl quota list\n"
+"shardctl quota remove --user=shop",
+        .details = "Actions:\n"
+"  set     Set the limits of a user or a prefix. A limit that you omit keeps its value.\n"
+"  list    List the quotas and their current usage.\n"
+"  remove  Remove the quota of a user or a prefix.\n\n"
+"Clients that exceed a rate limit are throttled. When a storage quota is exceeded, the servers\n"
+"refuse puts but still serve gets and deletes.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

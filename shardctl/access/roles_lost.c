@@ -42,7 +42,7 @@ static int ask(struct ctl *ctl, const char *address, struct roles *out)
     buf_deinit(&bytes);
     buf_deinit(&reply);
     return error == 0 ? CTL_DONE
-                      : ctl_fail(ctl, CTL_NOT_DONE, "%s does not tell its users and roles: %s",
+                      : ctl_fail(ctl, CTL_NOT_DONE, "cannot read users and roles from %s: %s",
                                  address, text[0] != '\0' ? text : err_text(error));
 }
 
@@ -88,9 +88,8 @@ int roles_lost_restore(struct ctl *ctl, const struct roles *lost)
 void roles_lost_show(const struct roles *lost)
 {
     if (lost->version != 0) {
-        printf("from the groups, in the place of the controllers': %u users, %u roles, %u quotas; "
-               "rights are switched %s\n",
-               lost->user_count, lost->role_count, lost->quotas.count,
+        printf("the groups' rules replace the controllers': %u user%s, %u role%s, %u quota%s; authorization is %s\n",
+               lost->user_count, lost->user_count == 1 ? "" : "s", lost->role_count, lost->role_count == 1 ? "" : "s", lost->quotas.count, lost->quotas.count == 1 ? "" : "s",
                lost->enabled ? "on" : "off");
     }
 }

@@ -88,15 +88,14 @@ static int take_groups(struct balance *balance, const struct config *config)
         }
         if (view_leader(&balance->looks[1], group->id) == NULL) {
             return ctl_fail(balance->ctl, CTL_NOT_DONE,
-                            "group %llu has no leader that answers, so nobody knows what it has: "
-                            "shardctl health says more",
+                            "cannot measure the load of group %llu: no leader responds; run 'shardctl health'",
                             (unsigned long long)group->id);
         }
         balance->groups[balance->group_count++] = group->id;
     }
     return balance->group_count > 0
                ? CTL_DONE
-               : ctl_fail(balance->ctl, CTL_NOT_DONE, "no group has joined: shardctl join");
+               : ctl_fail(balance->ctl, CTL_NOT_DONE, "the cluster has no groups; add one with 'shardctl join'");
 }
 
 /* Shards that nobody owns, or that a leaving group has, are no business of this command. */
@@ -112,7 +111,7 @@ static int take_shards(struct balance *balance, const struct config *config)
         shard->stays = job != NULL;
         if (config->owners[i] == 0 || shard->group == balance->group_count) {
             return ctl_fail(balance->ctl, CTL_NOT_DONE,
-                            "shard %u has no group to stay with: shardctl query", i);
+                            "shard %u is not assigned to a group that stays in the cluster; check 'shardctl query'", i);
         }
         for (uint32_t k = 0; leader != NULL && k < leader->status->shard_count; k++) {
             if (leader->status->shards[k].shard == i) {
@@ -181,8 +180,7 @@ static void print_text(const struct balance *balance, uint32_t hot)
                then.per_second);
     }
     if (hot != UINT32_MAX) {
-        printf("shard %u is hot by itself, with %.0f operations a second: no move makes it cooler, "
-               "other {tags} for its keys do\n",
+        printf("shard %u is a hot spot (%.0f operations per second) that no migration can relieve; spread its keys over more {tags}\n",
                hot, balance->before[hot].per_second);
     }
 }
@@ -254,8 +252,8 @@ static int switch_auto(struct ctl *ctl, bool on)
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(json_pack("{s:s, s:b}", "outcome", "done", "auto", (int)on));
     } else if (code == CTL_DONE) {
-        printf("%s\n", on ? "the controllers keep groups balanced from now on"
-                          : "groups are balanced by hand from now on");
+        printf("%s\n", on ? "automatic balancing is on"
+                          : "automatic balancing is off");
     }
     return code;
 }
@@ -306,12 +304,12 @@ static int run(struct balance *balance, uint64_t interval_ns, bool dry_run)
         code = ask_move(balance, &balance->moves[i]);
     }
     if (code == CTL_DONE && !balance->ctl->json) {
-        printf("%s\n", balance->move_count == 0 ? "no move makes it more even"
+        printf("%s\n", balance->move_count == 0 ? "no migration would improve the balance"
                        : dry_run                ? "nothing was changed"
-                                                : "the moves are jobs now: shardctl moves");
+                                                : "migrations started; follow them with 'shardctl moves'");
     }
     if (code == CTL_DONE && !balance->ctl->json && balance->by_itself) {
-        printf("the controllers also do it by themselves: shardctl balance --auto=off ends that\n");
+        printf("automatic balancing is on; turn it off with 'shardctl balance --auto=off'\n");
     }
     return code;
 }
@@ -323,21 +321,23 @@ int ctl_balance(struct ctl *ctl, int argc, char **argv)
     uint64_t interval_ns = 5 * NS_PER_S;
     const struct flag rows[] = {
         {"dry-run", FLAG_BOOL, &dry_run, 0, 0, false, NULL, NULL,
-         "Change nothing: show the moves and what they would do."},
+         "Show the planned migrations and their effect without starting them."},
         {"interval", FLAG_DURATION, &interval_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
-         "TIME", "How long to count operations first."},
+         "TIME", "How long to measure the load before planning."},
         {"auto", FLAG_BOOL, &by_itself, 0, 0, false, NULL, NULL,
-         "Have the controllers do it from now on; --auto=off ends that."},
+         "Turn on automatic balancing; --auto=off turns it off."},
     };
     const struct ctl_spec spec = {
         .name = "balance",
-        .summary = "even out what groups store and what they are asked",
+        .summary = "balance data size and load across groups",
         .usage = "",
-        .details = "Join and leave go by the number of shards; this goes by their bytes and their "
-                   "operations a\nsecond. The next join or leave may move them again.\n\n"
-                   "With --auto the controllers look every five minutes, and move shards when a "
-                   "group has more\nthan a fifth above its share; not while another move is under "
-                   "way or a replica is not well.",
+.examples = "shardctl balance --dry-run\n"
+"shardctl balance --interval=1m\n"
+"shardctl balance --auto",
+        .details = "'join' and 'leave' balance the number of shards. This command balances bytes stored and\n"
+"operations per second. A later 'join' or 'leave' may move the shards again.\n\n"
+"With --auto, the controllers check every five minutes and move shards when a group is more\n"
+"than 20% above its share. They wait while a migration is in progress or a replica is unhealthy.",
         .flags = rows,
         .flag_count = 3,
     };
@@ -348,7 +348,7 @@ int ctl_balance(struct ctl *ctl, int argc, char **argv)
     free(words);
     if (parsed && is_named(argc, argv, "auto")) {
         return dry_run
-                   ? ctl_usage(ctl, "--auto changes what the controllers do: not with --dry-run")
+                   ? ctl_usage(ctl, "--auto cannot be combined with --dry-run")
                    : switch_auto(ctl, by_itself);
     }
     if (!parsed) {

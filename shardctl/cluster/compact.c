@@ -180,7 +180,7 @@ static int report(const struct ctl *ctl, const struct targets *targets)
                                  (json_int_t)freed, "replicas", replicas));
     } else {
         char size[32];
-        printf("compacted %zu of %zu replicas, freed %s\n", done, targets->list.count,
+        printf("compacted %zu of %zu replica%s, freed %s\n", done, targets->list.count, targets->list.count == 1 ? "" : "s",
                ctl_size_text(freed, size));
     }
     json_decref(replicas);
@@ -227,15 +227,16 @@ int ctl_compact(struct ctl *ctl, int argc, char **argv)
     uint64_t wait_ns = WAIT_DEFAULT_NS;
     const struct flag flags[] = {
         {"wait-timeout", FLAG_DURATION, &wait_ns, NS_PER_MS, 30 * WAIT_DEFAULT_NS, false, NULL,
-         "TIME", "How long to wait for the replicas. They continue afterwards."},
+         "TIME", "How long to wait for the replicas. Compaction continues after the timeout."},
     };
     const struct ctl_spec spec = {
         .name = "compact",
         .summary = "free the disk space of deleted and overwritten rows now",
         .usage = "[GROUP ...]",
-        .details = "Rewrites the store of every replica of these groups, or of all groups, and "
-                   "prints its size before\nand after. Reads and writes continue. Replicas also "
-                   "compact by themselves within minutes.",
+.examples = "shardctl compact\n"
+"shardctl compact 1 2",
+        .details = "Compacts every replica of the given groups (default: all groups) and prints its size before\n"
+"and after. Reads and writes continue. Replicas also compact automatically within minutes.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .positional_max = GROUPS_MAX,

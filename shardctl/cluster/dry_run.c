@@ -38,8 +38,7 @@ static int ask_plan(struct ctl *ctl, enum msg_change change, struct bytes change
     int code = CTL_DONE;
     if (unknown_method) { /* they have just given a config, so they are controllers */
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "these controllers are of an earlier version, which does not know "
-                        "--dry-run; nothing was changed");
+                        "the controllers run an earlier version that does not support --dry-run; nothing was changed");
     } else if (error != 0) {
         code = ctl_fail_error(ctl, error, true, text);
     } else {
@@ -67,7 +66,7 @@ static int ask_both(struct ctl *ctl, enum msg_change change, struct bytes reques
         code = ctl_query(ctl, (*next)->number - 1, present);
     }
     if (code == CTL_DONE && (*next)->shard_count != (*present)->shard_count) {
-        code = ctl_fail(ctl, CTL_NOT_DONE, "other configs were restored meanwhile: try again");
+        code = ctl_fail(ctl, CTL_NOT_DONE, "the configs were replaced by a restore while this command ran; try again");
     }
     return code;
 }
@@ -132,12 +131,12 @@ static bool estimate_time(const struct config *present, const struct config *nex
 static void print_time(const struct moves_estimate *estimate)
 {
     char text[32];
-    printf("to copy them takes about %s", moves_time_text(estimate->seconds, text));
+    printf("copying takes about %s", moves_time_text(estimate->seconds, text));
     if (estimate->limited) {
-        printf(" by the limits that are set%s", estimate->assumed ? ", and elsewhere" : "");
+        printf(" at the configured rate limits%s", estimate->assumed ? ", and otherwise" : "");
     }
     if (estimate->assumed) {
-        printf(" at an assumed %d MB/s a group", MOVES_ASSUMED_BYTES_PER_S / (1000 * 1000));
+        printf(" at an assumed %d MB/s per group", MOVES_ASSUMED_BYTES_PER_S / (1000 * 1000));
     }
     printf("\n");
 }
@@ -177,10 +176,10 @@ static void print_text(const struct config *present, const struct config *next,
     if (estimate_time(present, next, sizes, &estimate) && estimate.seconds > 0) {
         print_time(&estimate);
     }
-    printf("%u of %u shards would change their group in config %llu", moves, next->shard_count,
+    printf("%u of %u shard%s would move in config %llu", moves, next->shard_count, next->shard_count == 1 ? "" : "s",
            (unsigned long long)next->number);
     if (moves > 0 && sum.known) {
-        printf(": about %llu keys, %s", (unsigned long long)sum.keys,
+        printf(": about %llu key%s, %s", (unsigned long long)sum.keys, sum.keys == 1 ? "" : "s",
                ctl_size_text(sum.bytes, bytes));
     }
     printf("; nothing was changed\n");

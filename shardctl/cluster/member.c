@@ -15,7 +15,7 @@ static int parse_group_name(const struct ctl *ctl, const char *word, uint64_t *o
         return CTL_DONE;
     }
     if (parse_uint(word, out) != 0) {
-        return ctl_usage(ctl, "'%s' is neither a group's number nor 'controllers'", word);
+        return ctl_usage(ctl, "invalid group '%s': use a group number or 'controllers'", word);
     }
     return CTL_DONE;
 }
@@ -173,8 +173,7 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
         }
         if (error == ERR_PROTOCOL && wish->moved != NULL) {
             (void)snprintf(text, sizeof(text),
-                           "the group's leader runs release 0.1.0, which cannot do this: run the "
-                           "newer one first");
+                           "the group's leader runs release 0.1.0, which does not support this command; upgrade it first");
         }
         code = tell_outcome(ctl, error, text, already ? wish->already : NULL);
     }
@@ -210,21 +209,20 @@ static void explain_membership(const struct msg_status_response *leader, const v
         (void)snprintf(why, why_size, "replica %llu is not a member; add it first", id);
     } else if (member == NULL && change->kind == MSG_MEMBER_SET_ADDRESS) {
         (void)snprintf(why, why_size,
-                       "replica %llu is not a member; `member list` shows who is, `member add` "
-                       "takes in another one",
+                       "replica %llu is not a member; check 'shardctl member list', or add it with 'shardctl member add'",
                        id);
     } else if (change->kind == MSG_MEMBER_SET_ADDRESS) {
         return; /* whose address it is was looked at before */
     } else if (member != NULL && change->address[0] != '\0' &&
                strcmp(member->address, change->address) != 0) {
-        (void)snprintf(why, why_size, "replica %llu is a member already, at %s; take a new id", id,
+        (void)snprintf(why, why_size, "replica %llu is already a member, at %s; use a new ID", id,
                        member->address);
     } else if (member != NULL && member->learner && change->kind == MSG_MEMBER_PROMOTE) {
         (void)snprintf(why, why_size,
-                       "replica %llu has not got everything yet; repeat this until it is a voter",
+                       "replica %llu has not caught up yet; repeat this command until it is a voter",
                        id);
     } else if (member != NULL && change->kind == MSG_MEMBER_ADD_VOTER) {
-        (void)snprintf(why, why_size, "replica %llu is a learner already; promote it", id);
+        (void)snprintf(why, why_size, "replica %llu is already a learner; promote it", id);
     } else if (member != NULL && change->kind == MSG_MEMBER_REMOVE &&
                is_only_voter(leader, member)) {
         (void)snprintf(why, why_size, "replica %llu is the only voter", id);
@@ -263,7 +261,7 @@ static int list_members(struct ctl *ctl, uint64_t group_id)
     const struct view_replica *leader = view_leader(&view, group_id);
     if (leader == NULL) {
         bool known = group_id == 0 || config_find_group(view.config, group_id) != NULL;
-        code = known ? ctl_fail(ctl, CTL_UNREACHABLE, "no leader of that group answers")
+        code = known ? ctl_fail(ctl, CTL_UNREACHABLE, "no leader of that group responds; run 'shardctl health'")
                      : ctl_fail(ctl, CTL_NOT_FOUND, "there is no group %llu in the config",
                                 (unsigned long long)group_id);
     }
@@ -303,7 +301,7 @@ static int parse_member(const struct ctl *ctl, const char *word, bool with_addre
     const char *address = word[size] != '\0' ? word + size + 1 : "";
     if (size >= sizeof(number) || (address[0] == '\0') == with_address) {
         return ctl_usage(ctl, "'%s' is not %s", word,
-                         with_address ? "ID=HOST:PORT" : "a replica's id");
+                         with_address ? "ID=HOST:PORT" : "a replica ID");
     }
     memcpy(number, word, size);
     number[size] = '\0';
@@ -330,7 +328,7 @@ static int check_address(struct ctl *ctl, uint64_t group_id,
     for (uint32_t i = 0; leader != NULL && i < leader->status->member_count; i++) {
         const struct msg_member *member = &leader->status->members[i];
         if (member->id != change->id && strcmp(member->address, change->address) == 0) {
-            code = ctl_fail(ctl, CTL_NOT_DONE, "%s is the address of replica %llu already",
+            code = ctl_fail(ctl, CTL_NOT_DONE, "%s is already the address of replica %llu",
                             change->address, (unsigned long long)member->id);
         }
     }
@@ -356,8 +354,7 @@ static int check_moved(struct ctl *ctl, uint64_t group_id,
     } else if (there.error != 0 && !force) {
         code =
             ctl_fail(ctl, CTL_NOT_DONE,
-                     "replica %llu does not answer at %s (%s): start it there first, with its "
-                     "data; --force sets the address all the same",
+                     "replica %llu does not answer at %s (%s); start it there with its data first, or use --force to set the address anyway",
                      id, there.address, there.text[0] != '\0' ? there.text : err_text(there.error));
     } else if (there.error == 0 &&
                (there.status->group_id != group_id || there.status->replica_id != id)) {
@@ -371,8 +368,7 @@ static int check_moved(struct ctl *ctl, uint64_t group_id,
     } else if (there.error == 0 && foundation != 0 && there.status->foundation != 0 &&
                there.status->foundation != foundation) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the replica %llu at %s belongs to another group that was founded under "
-                        "the same number: look at its --data",
+                        "replica %llu at %s belongs to a different group instance with the same group number; check its --data",
                         id, there.address);
     }
     view_replica_deinit(&there);
@@ -394,7 +390,7 @@ static int set_address(struct ctl *ctl, uint64_t group_id,
     const struct wish wish = {.wanted = change,
                               .reached = membership_reached,
                               .explain = explain_membership,
-                              .already = "it is so already",
+                              .already = "no change needed",
                               .moved = moved};
     return call_group(ctl, group_id, METHOD_ADMIN_CHANGE_MEMBER, &request, &wish);
 }
@@ -407,7 +403,7 @@ static int set_addresses(struct ctl *ctl, char **words, int count, bool force)
     uint64_t group_id = 0;
     if (count < 3) {
         return ctl_usage(ctl,
-                         "want: shardctl member set-address GROUP|controllers ID=HOST:PORT...");
+                         "usage: shardctl member set-address GROUP|controllers ID=HOST:PORT...");
     }
     int code = parse_group_name(ctl, words[1], &group_id);
     for (int i = 2; i < count && code == CTL_DONE; i++) {
@@ -439,11 +435,11 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
     } else if (strcmp(verb, "remove") == 0) {
         change.kind = MSG_MEMBER_REMOVE;
     } else if (strcmp(verb, "list") != 0) {
-        return ctl_usage(ctl, "'%s': want add, promote, remove, set-address or list", verb);
+        return ctl_usage(ctl, "unknown action '%s': use add, promote, remove, set-address or list", verb);
     }
     bool list = change.kind == MSG_MEMBER_NONE;
     if (count != (list ? 2 : 3)) {
-        return ctl_usage(ctl, "want: shardctl member %s GROUP|controllers%s", verb,
+        return ctl_usage(ctl, "usage: shardctl member %s GROUP|controllers%s", verb,
                          list  ? ""
                          : add ? " ID=HOST:PORT"
                                : " ID");
@@ -468,7 +464,7 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
         msg_change_member_request_encode(&change, &request);
         const struct wish wish = {
             &change, membership_reached, explain_membership,
-            change.kind == MSG_MEMBER_REMOVE ? "it is no member" : "it is so already", NULL};
+            change.kind == MSG_MEMBER_REMOVE ? "the replica is not a member" : "no change needed", NULL};
         code = call_group(ctl, group_id, METHOD_ADMIN_CHANGE_MEMBER, &request, &wish);
     }
     return code;
@@ -480,20 +476,25 @@ int ctl_member(struct ctl *ctl, int argc, char **argv)
     bool force = false;
     const struct flag rows[] = {
         {"voter", FLAG_BOOL, &voter, 0, 0, false, NULL, NULL,
-         "add: as a voter at once, instead of a learner to be promoted once it has caught up."},
+         "With add: add a voter instead of a learner that you promote later."},
         {"force", FLAG_BOOL, &force, 0, 0, false, NULL, NULL,
-         "set-address: also when nobody answers there yet."},
+         "With set-address: accept an address at which no server responds yet."},
     };
     const struct ctl_spec spec = {
         .name = "member",
-        .summary = "list and change the replicas of a group, and where they are",
+        .summary = "list or change the replicas of a group and their addresses",
         .usage = "add|promote|remove|set-address|list GROUP|controllers [ID=HOST:PORT|ID]...",
+.examples = "shardctl member add 2 4=10.0.0.7:7000\n"
+"shardctl member promote 2 4\n"
+"shardctl member remove 2 1\n"
+"shardctl member set-address 2 4=10.0.0.8:7000",
         .details =
-            "member add 2 4=10.0.0.7:7000    a learner: gets everything, has no vote\n"
-            "member promote 2 4              gives it a vote\n"
-            "member remove 2 1               takes replica 1 out; its server may then be stopped\n"
-            "member set-address 2 4=b:7000   replica 4 runs there now, with its data\n"
-            "member list 2                   as the leader sees them",
+            "Actions:\n"
+"  add          Add a learner, which receives all data but does not vote.\n"
+"  promote      Make a learner a voter once it has caught up.\n"
+"  remove       Remove a replica. You can then stop its server.\n"
+"  set-address  Record the new address of a replica that moved with its data.\n"
+"  list         List the members as the leader sees them.",
         .flags = rows,
         .flag_count = 2,
         .positional_min = 2,
@@ -560,12 +561,12 @@ static enum transfer_state judge_transfer(struct transfer *transfer,
         return TRANSFER_HOPELESS;
     }
     if (member == NULL || !member->active) {
-        (void)snprintf(why, why_size, "the leader does not hear from %s",
-                       id == 0 ? "another voter" : "the replica that is to lead");
+        (void)snprintf(why, why_size, "the leader has no contact with %s; run 'shardctl health'",
+                       id == 0 ? "another voter" : "the target replica");
         return TRANSFER_WAIT;
     }
     (void)snprintf(why, why_size,
-                   "replica %llu did not take over in time: it is behind, or its disk is slow",
+                   "replica %llu did not take over in time: it is lagging, or its disk is slow",
                    (unsigned long long)member->id);
     transfer->next = member->id;
     return TRANSFER_ASK;
@@ -616,7 +617,7 @@ static int transfer_leadership(struct ctl *ctl, uint64_t group_id, uint64_t want
         state = look_at_transfer(ctl, &transfer, why, sizeof(why));
         if (state == TRANSFER_REACHED) {
             return tell_outcome(ctl, 0, NULL,
-                                wanted != 0 && round == 1 ? "it leads already" : NULL);
+                                wanted != 0 && round == 1 ? "the replica is already the leader" : NULL);
         }
         if (state == TRANSFER_HOPELESS || error != ERR_TRANSFER_FAILED ||
             round == TRANSFER_ROUNDS || clock_now_ns(ctl->clock) >= deadline_ns) {
@@ -631,12 +632,14 @@ int ctl_transfer(struct ctl *ctl, int argc, char **argv)
     uint64_t wanted = 0;
     const struct flag rows[] = {
         {"to", FLAG_UINT, &wanted, 0, 0, false, NULL, "ID",
-         "The replica that is to lead; without it the most up-to-date one."},
+         "The new leader. The default is the most up-to-date replica."},
     };
     const struct ctl_spec spec = {
         .name = "transfer",
-        .summary = "hand a group's leadership to another replica",
+        .summary = "transfer a group's leadership to another replica",
         .usage = "GROUP|controllers",
+.examples = "shardctl transfer 2\n"
+"shardctl transfer controllers --to=3",
         .flags = rows,
         .flag_count = 1,
         .positional_min = 1,

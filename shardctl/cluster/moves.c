@@ -56,22 +56,22 @@ static struct state copy_state(const struct msg_shard_status *there,
 {
     uint32_t delays = (there != NULL ? there->delays : 0) | (here != NULL ? here->delays : 0);
     if ((delays & MSG_DELAY_FULL) != 0 && served) { /* what is frozen is taken all the same */
-        return waits("room", "waits: the disks of its new group are full");
+        return waits("room", "waiting: the destination group's disks are full");
     }
     if ((delays & MSG_DELAY_UPGRADE) != 0) {
-        return waits("upgrade", "waits: its new group must be upgraded to read it");
+        return waits("upgrade", "waiting: the destination group must be upgraded");
     }
     if ((delays & MSG_DELAY_UNCONFIRMED) != 0) {
-        return waits("confirmation", "waits: its old group's replicas have not confirmed its rows");
+        return waits("confirmation", "waiting: the source replicas have not verified the rows");
     }
     if ((delays & MSG_DELAY_OUTRUN) != 0) {
-        return waits("writers", "programs outrun the copy: their writes may be slowed down");
+        return waits("writers", "writes outpace the copy and may be throttled");
     }
     if ((delays & MSG_DELAY_CHANGES) != 0) {
-        return served ? waits("changes", "copying what was written since, served meanwhile")
+        return served ? waits("changes", "copying recent writes, still serving")
                       : (struct state){.text = "handing over"};
     }
-    return (struct state){.text = served ? "copying, served meanwhile" : "handing over",
+    return (struct state){.text = served ? "copying, still serving" : "handing over",
                           .copies = true};
 }
 
@@ -80,7 +80,7 @@ static struct state state_of(const struct msg_shard_status *there,
                              const struct msg_shard_status *here, bool answers)
 {
     if (!answers) {
-        return waits("destination", "waits: its new group does not answer");
+        return waits("destination", "waiting: the destination group does not answer");
     }
     if (there == NULL || there->state != SHARD_PULLING) {
         bool moved = there != NULL && there->state == SHARD_SERVING;
@@ -88,7 +88,7 @@ static struct state state_of(const struct msg_shard_status *there,
                                             : "about to begin"};
     }
     if (here == NULL) {
-        return waits("source", "waits: its old group does not answer");
+        return waits("source", "waiting: the source group does not answer");
     }
     return copy_state(there, here, here->state == SHARD_SERVING);
 }
@@ -102,16 +102,16 @@ static struct state job_state(const struct view *view, const struct config_job *
         return waits("resume", "paused");
     }
     if (leader == NULL) {
-        return waits("destination", "waits: its new group does not answer");
+        return waits("destination", "waiting: the destination group does not answer");
     }
     if (view_leader(view, from) == NULL) {
-        return waits("source", "waits: its old group does not answer");
+        return waits("source", "waiting: the source group does not answer");
     }
     if (leader->status->config_number < job->since) {
-        return waits("config", "waits: its new group is at an older config");
+        return waits("config", "waiting: the destination group has an older config");
     }
     if (there != NULL && there->state != SHARD_ABSENT) {
-        return waits("deletion", "waits: an older copy is being deleted there");
+        return waits("deletion", "waiting: the destination group is deleting an older copy");
     }
     struct state state = copy_state(there, status_of(view, from, job->shard), true);
     bool begun = there != NULL && there->moved_bytes > 0;
@@ -179,19 +179,19 @@ static void print_limits(const struct config *config)
 {
     char size[32];
     if (config->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED) {
-        printf("copies do not give way to programs, until `shardctl moves limit none`\n");
+        printf("migrations are not throttled for client traffic; undo this with 'shardctl moves limit none'\n");
     } else if (config->copy_bytes_per_s != 0) {
-        printf("each group copies at most %s a second for its jobs\n",
+        printf("migration rate limit for each group: %s/s\n",
                ctl_size_text(config->copy_bytes_per_s, size));
     }
     for (uint32_t i = 0; i < config->group_count; i++) {
         const struct config_group *group = &config->groups[i];
         if (!group->departed && group->copy_from_bytes_per_s != 0) {
-            printf("from group %llu at most %s a second\n", (unsigned long long)group->id,
+            printf("migration rate limit from group %llu: %s/s\n", (unsigned long long)group->id,
                    ctl_size_text(group->copy_from_bytes_per_s, size));
         }
         if (!group->departed && group->copy_to_bytes_per_s != 0) {
-            printf("to group %llu at most %s a second\n", (unsigned long long)group->id,
+            printf("migration rate limit to group %llu: %s/s\n", (unsigned long long)group->id,
                    ctl_size_text(group->copy_to_bytes_per_s, size));
         }
     }
@@ -247,8 +247,8 @@ static void print_text(const struct view *view, const struct move_pace *paces)
             continue;
         }
         if (count++ == 0) {
-            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "job",
-                   "why", "copied", "rate", "to go", "state");
+            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "id",
+                   "why", "copied", "rate", "eta", "state");
         }
         char number[24] = "-";
         if (move.job != NULL) {
@@ -261,7 +261,7 @@ static void print_text(const struct view *view, const struct move_pace *paces)
         print_pace(&paces[shard], move.total);
         printf("  %s", move.state);
         if (move.waiting_ms != 0) {
-            printf(", commands wait since %llu ms", (unsigned long long)move.waiting_ms);
+            printf(", requests blocked for %llu ms", (unsigned long long)move.waiting_ms);
         }
         printf("\n");
     }
@@ -361,7 +361,7 @@ int moves_ask_change(struct ctl *ctl, struct msg_change_jobs_request *request,
     buf_deinit(&bytes);
     if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "no controller of this version answers at %s: earlier ones have no jobs",
+                        "no controller at %s supports managing migrations; check --controllers, or upgrade the controllers",
                         ctl->controllers);
     }
     if (error != 0) {
@@ -431,15 +431,15 @@ static int set_limit(struct ctl *ctl, char **words, int count, const struct limi
     bool right = count == 2 && (strcmp(words[1], "none") == 0 || strcmp(words[1], "0") == 0 ||
                                 parse_rate(words[1], &request.copy_bytes_per_s));
     if (limited->from != 0 && limited->to != 0) {
-        return ctl_usage(ctl, "a limit is for what is copied --from a group, or --to one: use two");
+        return ctl_usage(ctl, "--from and --to cannot be combined; set each limit with its own command");
     }
     if (count == 2 && strcmp(words[1], "max") == 0) {
         if (limited->from != 0 || limited->to != 0) {
-            return ctl_usage(ctl, "moves limit max is for all groups: leave out --from and --to");
+            return ctl_usage(ctl, "'moves limit max' applies to all groups; omit --from and --to");
         }
         request.copy_bytes_per_s = CONFIG_COPY_FULL_SPEED;
     } else if (!right) {
-        return ctl_usage(ctl, "moves limit wants a rate, as 50MB/s, or none, or max");
+        return ctl_usage(ctl, "'moves limit' requires a rate such as 50MB/s, 'none' or 'max'");
     }
     int code = ctl_connect(ctl);
     return code == CTL_DONE ? send_change(ctl, &request) : code;
@@ -451,7 +451,7 @@ static int change_jobs(struct ctl *ctl, char **words, int count, const struct li
         return set_limit(ctl, words, count, limited);
     }
     if (limited->from != 0 || limited->to != 0) {
-        return ctl_usage(ctl, "--from and --to belong to moves limit");
+        return ctl_usage(ctl, "--from and --to apply only to 'moves limit'");
     }
     if (strcmp(words[0], "history") == 0) {
         return moves_history(ctl, words + 1, count - 1);
@@ -468,7 +468,7 @@ static int change_jobs(struct ctl *ctl, char **words, int count, const struct li
                          words[0]);
     }
     for (int i = 1; i < count && code == CTL_DONE; i++) {
-        code = ctl_number(ctl, words[i], "job", &request.jobs[request.job_count++]) ? CTL_DONE
+        code = ctl_number(ctl, words[i], "migration ID", &request.jobs[request.job_count++]) ? CTL_DONE
                                                                                     : CTL_USAGE;
     }
     code = code == CTL_DONE ? ctl_connect(ctl) : code;
@@ -509,27 +509,33 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
     struct limited limited = {0};
     const struct flag flags[] = {
         {"watch", FLAG_BOOL, &watch, 0, 0, false, NULL, NULL,
-         "Show them again every second, until you end it."},
+         "Refresh the list every second until interrupted."},
         {"from", FLAG_UINT, &limited.from, 0, 0, false, NULL, "GROUP",
-         "With limit: for what is copied from this group, all together."},
+         "With limit: limit the total rate of migrations from this group."},
         {"to", FLAG_UINT, &limited.to, 0, 0, false, NULL, "GROUP",
-         "With limit: for what is copied to this group."},
+         "With limit: limit the rate of migrations to this group."},
     };
     const struct ctl_spec spec = {
         .name = "moves",
-        .summary = "show the shards that are on their way to another group, or stop them",
+        .summary = "show and control shard migrations",
         .usage =
-            "[cancel|pause|resume [JOB ...] | limit RATE|none|max | history [COUNT] | undo JOB]",
+            "[cancel|pause|resume [ID ...] | limit RATE|none|max | history [COUNT] | undo ID]",
+.examples = "shardctl moves --watch\n"
+"shardctl moves cancel 7\n"
+"shardctl moves limit 50MB/s\n"
+"shardctl moves history 10",
         .details =
-            "A job copies a shard to its new group, and its old one serves it until nearly all of "
-            "it is\nthere. Until then `cancel` leaves it where it is. Without a number, all jobs "
-            "are "
-            "meant.\n`limit` says how much a second each group copies for its jobs, now and later; "
-            "0 or none ends it.\nCopies also slow down when programs have to wait for them, but "
-            "not after `limit max`.\n`history` shows jobs that are over and how long commands had "
-            "to "
-            "wait at their hand-over, and\n`undo` gives the shard of one back, at any later time, "
-            "with all writes since.",
+            "A migration copies a shard to another group. The source group serves the shard until the copy\n"
+"is nearly complete, then hands it over. Without an action, the command lists the migrations.\n\n"
+"Actions:\n"
+"  cancel   Cancel migrations before their handover. The shards stay in the source group.\n"
+"  pause    Pause migrations.\n"
+"  resume   Resume paused migrations.\n"
+"  limit    Set each group's rate limit for current and future migrations; 0 or none removes it.\n"
+"           Migrations also slow down when they delay clients; max turns that off too.\n"
+"  history  List past migrations and how long each handover blocked requests.\n"
+"  undo     Move the shard of a completed migration back, including all later writes.\n\n"
+"Without an ID, cancel, pause and resume apply to all migrations.",
         .positional_max = SHARD_COUNT_MAX,
         .flags = flags,
         .flag_count = 3,

@@ -93,10 +93,10 @@ static int add_waits(struct ctl *ctl, struct past_jobs *past)
 static void print_text(const struct past_jobs *past)
 {
     if (past->count == 0) {
-        printf("no job has ended yet\n");
+        printf("no migration has finished yet\n");
         return;
     }
-    printf("%6s %5s %6s %6s %-7s  %9s  %s\n", "job", "shard", "from", "to", "why", "waited",
+    printf("%6s %5s %6s %6s %-7s  %9s  %s\n", "id", "shard", "from", "to", "why", "waited",
            "outcome");
     for (uint32_t i = 0; i < past->count; i++) {
         const struct past_job *one = &past->jobs[i];
@@ -107,8 +107,8 @@ static void print_text(const struct past_jobs *past)
         printf("%6llu %5u %6llu %6llu %-7s  %9s  %s in config %llu%s\n",
                (unsigned long long)one->job.number, one->job.shard, (unsigned long long)one->from,
                (unsigned long long)one->job.to, config_job_why_name(one->job.why), waited,
-               one->done ? "given over" : "given up", (unsigned long long)one->ended,
-               one->taken_back ? ", and taken back: nobody took it" : "");
+               one->done ? "completed" : "cancelled", (unsigned long long)one->ended,
+               one->taken_back ? ", then rolled back: the destination did not take over" : "");
     }
 }
 
@@ -132,12 +132,12 @@ static void print_json(const struct past_jobs *past)
 int moves_history(struct ctl *ctl, char **words, int count)
 {
     uint64_t wanted = SHOWN_DEFAULT;
-    if (count > 1 || (count == 1 && !ctl_number(ctl, words[0], "number of jobs", &wanted))) {
-        return count > 1 ? ctl_usage(ctl, "moves history takes one number: how many jobs to show")
+    if (count > 1 || (count == 1 && !ctl_number(ctl, words[0], "number of migrations", &wanted))) {
+        return count > 1 ? ctl_usage(ctl, "'moves history' takes one argument: the number of migrations to show")
                          : CTL_USAGE;
     }
     if (wanted == 0 || wanted > MOVES_HISTORY_MAX) {
-        return ctl_usage(ctl, "moves history shows 1 to %d jobs", MOVES_HISTORY_MAX);
+        return ctl_usage(ctl, "'moves history' shows 1 to %d migrations", MOVES_HISTORY_MAX);
     }
     struct past_jobs *past = mem_calloc(1, sizeof(*past));
     struct config *newest = NULL;
@@ -179,7 +179,7 @@ static int move_back(struct ctl *ctl, const struct past_job *past)
         ctl_print_json(json_pack("{s:s, s:I}", "outcome", "done", "config",
                                  (json_int_t)response.config_number));
     } else {
-        printf("config %llu: shard %u is to go back to group %llu\n",
+        printf("config %llu: shard %u will move back to group %llu\n",
                (unsigned long long)response.config_number, past->job.shard,
                (unsigned long long)past->from);
     }
@@ -192,23 +192,23 @@ static int check_undo(const struct ctl *ctl, const struct config *newest, uint64
 {
     for (uint32_t i = 0; i < newest->job_count; i++) {
         if (newest->jobs[i].number == number) {
-            return ctl_fail(ctl, CTL_NOT_DONE, "job %llu is under way: shardctl moves cancel %llu",
+            return ctl_fail(ctl, CTL_NOT_DONE, "migration %llu is still in progress; cancel it with 'shardctl moves cancel %llu'",
                             (unsigned long long)number, (unsigned long long)number);
         }
     }
     if (past == NULL) {
-        return ctl_fail(ctl, CTL_NOT_FOUND, "there is no job %llu among the last %d",
+        return ctl_fail(ctl, CTL_NOT_FOUND, "there is no migration %llu among the last %d; see 'shardctl moves history'",
                         (unsigned long long)number, MOVES_HISTORY_MAX);
     }
     if (!past->done) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "job %llu was given up: its shard %u did not move",
+        return ctl_fail(ctl, CTL_NOT_DONE, "nothing to undo: migration %llu was cancelled, so shard %u did not move",
                         (unsigned long long)number, past->job.shard);
     }
     if (newest->owners[past->job.shard] != past->job.to ||
         config_find_job(newest, past->job.shard) != NULL) {
         return ctl_fail(
             ctl, CTL_NOT_DONE,
-            "shard %u has moved on since job %llu: shardctl move says where it is to go",
+            "shard %u has moved again since migration %llu; choose its group with 'shardctl move'",
             past->job.shard, (unsigned long long)number);
     }
     return CTL_DONE;
@@ -218,9 +218,9 @@ int moves_undo(struct ctl *ctl, char **words, int count)
 {
     uint64_t number = 0;
     if (count != 1) {
-        return ctl_usage(ctl, "moves undo takes the number of one job");
+        return ctl_usage(ctl, "'moves undo' takes one migration ID");
     }
-    if (!ctl_number(ctl, words[0], "job", &number)) {
+    if (!ctl_number(ctl, words[0], "migration ID", &number)) {
         return CTL_USAGE;
     }
     struct past_jobs *past = mem_calloc(1, sizeof(*past));

@@ -83,7 +83,7 @@ static int parse_group(const struct ctl *ctl, const char *word, struct config_gr
         return CTL_USAGE;
     }
     if (out->id == 0) {
-        return ctl_usage(ctl, "group 0 is the controllers; groups start at 1");
+        return ctl_usage(ctl, "group 0 is reserved for the controllers; groups start at 1");
     }
     for (const char *at = equals + 1;;) {
         char part[ADDRESS_BYTES_MAX + 32];
@@ -165,8 +165,7 @@ static int check_runs(struct ctl *ctl, const struct config_group *group, uint64_
                ? code
                : ctl_fail(
                      ctl, CTL_NOT_DONE,
-                     "group %llu has no leader that answers: until it has one, shards that are to "
-                     "go there stay where they are (--force lets them wait for it)",
+                     "group %llu has no leader that answers, so it cannot receive shards; start its servers, or use --force to let the migrations wait for it",
                      (unsigned long long)group->id);
 }
 
@@ -231,11 +230,9 @@ static void tell_what_leave_needs(struct ctl *ctl, bool waited)
         is_last = is_last && config->groups[i].departed;
     }
     if (is_last) {
-        fprintf(stderr, "note: the data is with the groups that left and nowhere else: keep their "
-                        "disks until another group is joined and has fetched it\n");
+        fprintf(stderr, "note: the groups that left hold the only copy of the data; keep their disks until another group has joined and fetched it\n");
     } else if (!waited) {
-        fprintf(stderr, "note: keep the servers of what left running until shardctl wait says that "
-                        "no shard is moving: their data is fetched from them\n");
+        fprintf(stderr, "note: keep the servers of the leaving groups running until 'shardctl wait' reports that no shard is moving; the other groups copy the data from them\n");
     }
     config_free(config);
 }
@@ -306,12 +303,11 @@ static int run(struct ctl *ctl, int argc, char **argv, struct ctl_spec spec,
     struct change_flags flags = {.wait_timeout_ns = SETTLE_TIMEOUT_NS};
     const struct flag rows[] = {
         {"wait", FLAG_BOOL, &flags.wait, 0, 0, false, NULL, NULL,
-         "Return only when every shard is where it belongs."},
+         "Wait until all migrations have finished."},
         SETTLE_TIMEOUT_FLAG(&flags.wait_timeout_ns),
         {"force", FLAG_BOOL, &flags.force, 0, 0, false, NULL, NULL, force_help},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
-         "Change nothing: show which shards would go where, their sizes, and about how long it "
-         "takes."},
+         "Show which shards would move, their sizes and the estimated time. Change nothing."},
     };
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     int count = 0;
@@ -330,15 +326,17 @@ int ctl_join(struct ctl *ctl, int argc, char **argv)
     return run(ctl, argc, argv,
                (struct ctl_spec){
                    .name = "join",
-                   .summary = "add groups; shards move to them by themselves",
+                   .summary = "add groups and migrate shards to them",
                    .usage = "GROUP=ADDR,ADDR,... ...",
+.examples = "shardctl join 1=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 --wait\n"
+"shardctl join 2=10.0.0.4:7101,10.0.0.5:7101,10.0.0.6:7101 --dry-run",
                    .details =
-                       "Replicas get the ids 1, 2, ... in order; ID@ADDR says another. Groups of "
-                       "one command join in "
-                       "one config,\nso that shards move once. As few shards as possible move.",
+                       "Replicas get the IDs 1, 2, ... in the order given; write ID@ADDR to choose an ID.\n"
+"All groups in one command join in a single config, so shards move only once.\n"
+"The controllers move as few shards as possible.",
                    .positional_min = 1,
                    .positional_max = GROUPS_MAX},
-               run_join, "Also a group that does not run yet; its shards wait for it.");
+               run_join, "Join a group that is not running yet. Migrations to it wait until it starts.");
 }
 
 int ctl_leave(struct ctl *ctl, int argc, char **argv)
@@ -347,26 +345,28 @@ int ctl_leave(struct ctl *ctl, int argc, char **argv)
         ctl, argc, argv,
         (struct ctl_spec){
             .name = "leave",
-            .summary = "remove groups; their shards move to the others",
+            .summary = "remove groups and migrate their shards to the others",
             .usage = "GROUP ...",
-            .details = "Stop the group's servers only when wait says that no shard is moving.",
+.examples = "shardctl leave 3 --dry-run\n"
+"shardctl leave 3 --wait",
+            .details = "Keep the group's servers running until 'shardctl wait' reports that no shard is moving.",
             .positional_min = 1,
             .positional_max = GROUPS_MAX},
         run_leave,
-        "Also when no group is left (the data waits in those that left), or one that takes shards "
-        "does not run.");
+        "Proceed even if a destination group is down or no group would remain. The data stays on the leaving groups until another group fetches it.");
 }
 
 int ctl_move(struct ctl *ctl, int argc, char **argv)
 {
     return run(ctl, argc, argv,
                (struct ctl_spec){.name = "move",
-                                 .summary = "give one shard to a group",
+                                 .summary = "move one shard to a group",
                                  .usage = "SHARD GROUP",
-                                 .details = "The next join or leave may move it again, to balance.",
+.examples = "shardctl move 11 2 --wait",
+                                 .details = "A later 'join' or 'leave' may move the shard again to balance the groups.",
                                  .positional_min = 2,
                                  .positional_max = 2},
-               run_move, "Also to a group that does not run; the shard waits for it.");
+               run_move, "Proceed even if the group is down. The migration waits until it starts.");
 }
 
 /* ---- query ---- */
@@ -450,8 +450,8 @@ static uint32_t count_owned(const struct config *config, uint64_t owner)
 
 static void print_config(const struct config *config)
 {
-    printf("config %llu, %u shards, %u groups\n", (unsigned long long)config->number,
-           config->shard_count, config->group_count);
+    printf("config %llu, %u shard%s, %u group%s\n", (unsigned long long)config->number,
+           config->shard_count, config->shard_count == 1 ? "" : "s", config->group_count, config->group_count == 1 ? "" : "s");
     if (config->group_count > 0) {
         printf("%7s %7s  %s\n", "GROUP", "COUNT", "SHARDS");
     }
@@ -459,9 +459,9 @@ static void print_config(const struct config *config)
         const struct config_group *group = &config->groups[i];
         printf("%7llu %7u  ", (unsigned long long)group->id, count_owned(config, group->id));
         if (group->departed) {
-            printf("has left; some of its data is still to be fetched\n");
+            printf("has left; some of its data has not been migrated yet\n");
         } else if (group->leaving) {
-            printf("leaves when others have copied its shards\n");
+            printf("leaves when its shards have been migrated\n");
         } else {
             print_ranges(config, group->id);
         }
@@ -475,7 +475,7 @@ static void print_config(const struct config *config)
         print_ranges(config, 0);
     }
     if (config->job_count > 0) {
-        printf("%u of them are still served by another group: shardctl moves\n", config->job_count);
+        printf("%u shard%s still served by the previous group; see 'shardctl moves'\n", config->job_count, config->job_count == 1 ? " is" : "s are");
     }
 }
 
@@ -501,12 +501,14 @@ int ctl_query_command(struct ctl *ctl, int argc, char **argv)
     uint64_t number = UINT64_MAX;
     const char *wanted = "newest";
     const struct flag rows[] = {
-        {"config", FLAG_STRING, &wanted, 0, 0, false, NULL, "N", "The number of an earlier one."},
+        {"config", FLAG_STRING, &wanted, 0, 0, false, NULL, "N", "Show the config with this number instead of the latest."},
     };
     const struct ctl_spec spec = {
         .name = "query",
-        .summary = "show a config: which group owns which shard",
+        .summary = "show the shard map: which group owns each shard",
         .usage = "",
+.examples = "shardctl query\n"
+"shardctl query --config=3 --json",
         .flags = rows,
         .flag_count = 1,
     };

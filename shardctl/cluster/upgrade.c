@@ -79,17 +79,17 @@ static const char *describe(const struct group_stand *group, char out[200])
     case STAND_DONE:
         return "done";
     case STAND_RISES:
-        return "is done in a moment";
+        return "finalizing";
     case STAND_KEPT:
-        return "runs the new version, and the one before can still be brought back";
+        return "runs the new version; a downgrade is still possible";
     case STAND_OLDER:
         (void)snprintf(out, 200, "replica %llu runs an older version (%s)", replica,
                        group->version);
         return out;
     case STAND_SILENT:
         (void)snprintf(out, 200,
-                       replica == 0 ? "nobody leads: what its replicas run is not known"
-                                    : "replica %llu does not answer: what it runs is not known",
+                       replica == 0 ? "no leader, so the versions of the replicas are unknown"
+                                    : "replica %llu does not answer, so its version is unknown",
                        replica);
         return out;
     }
@@ -146,8 +146,7 @@ static void tell(const struct ctl *ctl, const struct group_stand *groups, size_t
         ctl_print_json(json_pack("{s:s, s:O}", "outcome", "done", "groups", list));
     } else if (is_kept) {
         printf(
-            "\nshardctl upgrade finish ends the way back, and begins what the new version can do "
-            "more.\n");
+            "\nRun 'shardctl upgrade finish' to enable the new features. You cannot downgrade afterwards.\n");
     }
     json_decref(list);
 }
@@ -196,8 +195,8 @@ static int finish(struct ctl *ctl)
             return code;
         }
         if (clock_now_ns(ctl->clock) >= deadline_ns) {
-            return ctl_fail(ctl, CTL_UNKNOWN, "%zu groups have not risen yet; see upgrade status",
-                            left);
+            return ctl_fail(ctl, CTL_UNKNOWN, "%zu group%s not finalized the upgrade yet; see 'shardctl upgrade status'",
+                            left, left == 1 ? " has" : "s have");
         }
         (void)nanosleep(&pause, NULL);
     }
@@ -219,13 +218,14 @@ int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
 {
     const struct ctl_spec spec = {
         .name = "upgrade",
-        .summary = "see how far an upgrade is, and finish one",
+        .summary = "show the progress of an upgrade, or finalize it",
         .usage = "status|finish",
-        .details = "Groups of an older version write nothing that it cannot read until `shardctl "
-                   "upgrade finish`.\n"
-                   "So long it can be brought back, one replica after the other, and what is new "
-                   "is refused.\n"
-                   "finish is refused while any replica is silent or runs an older version.",
+.examples = "shardctl upgrade status\n"
+"shardctl upgrade finish",
+        .details = "Until you run 'shardctl upgrade finish', upgraded groups write only formats that the previous\n"
+"version can read, and they refuse requests that need new features. During that time you can\n"
+"downgrade, one replica at a time.\n\n"
+"'finish' fails while any replica is unreachable or runs an older version.",
         .positional_min = 1,
         .positional_max = 1,
     };
@@ -235,7 +235,7 @@ int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         bool finishes = strcmp(words[0], "finish") == 0;
         if (!finishes && strcmp(words[0], "status") != 0) {
-            code = ctl_usage(ctl, "'%s' is neither status nor finish", words[0]);
+            code = ctl_usage(ctl, "unknown action '%s': use status or finish", words[0]);
         } else {
             code = ctl_connect(ctl);
         }

@@ -50,7 +50,7 @@ static int fetch(struct ctl *ctl, struct config_file *out)
         if (code == CTL_DONE && config->foundation != newest->foundation) {
             config_free(config);
             code = ctl_fail(ctl, CTL_NOT_DONE,
-                            "other controllers answered in between: nothing was saved, try again");
+                            "the controllers were replaced while this command ran; nothing was saved, try again");
         } else if (code == CTL_DONE) {
             out->configs[out->config_count++] = config;
         }
@@ -92,9 +92,7 @@ static int check_former(const struct ctl *ctl, const char *path, const struct co
     if (former_newest > newest || (former.foundation != 0 && file->foundation != 0 &&
                                    former.foundation != file->foundation)) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "%s has configs up to %" PRIu64
-                        " of other controllers, and these have %" PRIu64
-                        ": it stays as it is; name another file",
+                        "refusing to overwrite %s: it holds configs up to %" PRIu64 " from other controllers, and these controllers are at config %" PRIu64 "; choose another file",
                         path, former_newest, newest);
     }
     config_file_deinit(&former);
@@ -136,7 +134,7 @@ static int run_save(struct ctl *ctl, const char *path)
                                  (json_int_t)file.configs[file.config_count - 1]->number, "file",
                                  path));
     } else if (code == CTL_DONE) {
-        printf("configs up to %" PRIu64 " are in %s\n", file.configs[file.config_count - 1]->number,
+        printf("saved configs up to %" PRIu64 " to %s\n", file.configs[file.config_count - 1]->number,
                path);
     }
     config_file_deinit(&file);
@@ -196,14 +194,14 @@ static void show_plan(const struct config_plan *plan)
 {
     if (plan->config_count > 0) {
         const struct config *newest = plan->configs[plan->config_count - 1];
-        printf("config %" PRIu64 ", %" PRIu32 " shards", newest->number, newest->shard_count);
+        printf("config %" PRIu64 ", %" PRIu32 " shard%s", newest->number, newest->shard_count, newest->shard_count == 1 ? "" : "s");
         for (uint32_t i = 0; i < newest->group_count; i++) {
             printf(", group %" PRIu64 ": %" PRIu32 "%s", newest->groups[i].id,
                    count_owned(newest, newest->groups[i].id),
-                   newest->groups[i].departed ? " (leaves)" : "");
+                   newest->groups[i].departed ? " (leaving)" : "");
         }
         if (plan->shards_moving > 0) {
-            printf("; under way: %" PRIu32, plan->shards_moving);
+            printf("; migrating: %" PRIu32, plan->shards_moving);
         }
         printf("\n");
     }
@@ -215,8 +213,7 @@ static void show_plan(const struct config_plan *plan)
         printf("and %zu more\n", plan->problems_found - plan->problem_count);
     }
     if (plan->shards_missing > 0) {
-        printf("shards that no group has are served by nobody, and are empty once a group is given "
-               "them: if there are more groups, name a replica of each with --from\n");
+        printf("shards that no group holds are unavailable, and start empty when assigned to a group; if there are more groups, name a replica of each with --from\n");
     }
 }
 
@@ -250,19 +247,16 @@ static int check_present(struct ctl *ctl, const struct config_flags *flags,
     if (number >= newest && saved->foundation != 0 && saved->foundation == (*present)->foundation) {
         return ctl_fail(
             ctl, CTL_NOT_DONE,
-            "these configs were saved from these very controllers, which have them, up to "
-            "%" PRIu64,
+            "nothing to restore: the file was saved from these controllers, which still have configs up to %" PRIu64,
             number);
     }
     if (number > 0 && !flags->force && !flags->dry_run) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "the controllers have configs up to %" PRIu64
-                        " already. If they are of no use (shardctl query), --force gives them up",
+                        "the controllers already have configs up to %" PRIu64 "; check them with 'shardctl query', and use --force to discard them",
                         number);
     }
     if (saved->config_count == 0 && flags->from == NULL && (*present)->group_count == 0) {
-        return ctl_usage(ctl, "say with --from=ADDR,... where a replica of each group is: the "
-                              "controllers know of none");
+        return ctl_usage(ctl, "the controllers know no groups; name a replica of each group with --from=ADDR,...");
     }
     return CTL_DONE;
 }
@@ -356,7 +350,7 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
         roles_lost_show(lost);
     }
     if (plan->config_count == 0) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "no config fits this: %s",
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot build a consistent config: %s",
                         plan->problem_count > 0 ? plan->problems[0].text : "");
     }
     if (flags->dry_run) {
@@ -381,7 +375,7 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(plan_json(plan, lost, "done"));
     } else if (code == CTL_DONE) {
-        printf("done: groups and clients go on from config %" PRIu64 "\n",
+        printf("done: groups and clients continue from config %" PRIu64 "\n",
                plan->configs[plan->config_count - 1]->number);
     }
     return code;
@@ -393,7 +387,7 @@ static int check_file(const struct ctl *ctl, const char *path, const struct conf
         return ctl_fail(ctl, CTL_NOT_DONE, "%s has no config", path);
     }
     return file->cluster_id != 0 && ctl->cluster_id != 0 && file->cluster_id != ctl->cluster_id
-               ? ctl_fail(ctl, CTL_NOT_DONE, "%s was saved from another cluster than '%s'", path,
+               ? ctl_fail(ctl, CTL_NOT_DONE, "%s was saved from a cluster other than '%s'", path,
                           ctl->cluster != NULL ? ctl->cluster : ctl->controllers)
                : CTL_DONE;
 }
@@ -451,17 +445,17 @@ static int run(struct ctl *ctl, char **words, int count, struct config_flags *fl
     bool restore = strcmp(words[0], "restore") == 0;
     bool rebuild = strcmp(words[0], "rebuild") == 0;
     if (!save && !restore && !rebuild) {
-        return ctl_usage(ctl, "'%s': want save, restore or rebuild", words[0]);
+        return ctl_usage(ctl, "unknown action '%s': use save, restore or rebuild", words[0]);
     }
     if (count != (rebuild ? 1 : 2)) {
-        return ctl_usage(ctl, "want: shardctl config %s%s", words[0],
+        return ctl_usage(ctl, "usage: shardctl config %s%s", words[0],
                          rebuild ? " [--from=ADDR,...]" : " FILE");
     }
     if (save && (flags->from != NULL || flags->without != NULL || flags->dry_run || flags->force)) {
-        return ctl_usage(ctl, "config save only reads: it takes none of these flags");
+        return ctl_usage(ctl, "'config save' does not accept --from, --without, --dry-run or --force");
     }
     if (!rebuild && flags->without != NULL) {
-        return ctl_usage(ctl, "--without goes with rebuild");
+        return ctl_usage(ctl, "--without applies only to 'config rebuild'");
     }
     if (parse_without(ctl, flags) != CTL_DONE) {
         return CTL_USAGE;
@@ -474,31 +468,30 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
     struct config_flags flags = {0};
     const struct flag rows[] = {
         {"from", FLAG_STRING, &flags.from, 0, 0, false, NULL, "ADDR,...",
-         "rebuild: replicas of the shard groups, one of each is enough. restore: more than the "
-         "file "
-         "lists."},
+         "With rebuild: at least one replica of each group. With restore: replicas to query in addition to those in the file."},
         {"without", FLAG_STRING, &flags.without, 0, 0, false, NULL, "GROUP,...",
-         "rebuild: groups that are gone for good, with their data: nobody waits for them any "
-         "more."},
+         "With rebuild: groups that are permanently lost, with their data. The other groups stop waiting for them."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
-         "Only say what the controllers would have afterwards."},
+         "Show the resulting config without changing the controllers."},
         {"force", FLAG_BOOL, &flags.force, 0, 0, false, NULL, NULL,
-         "Also when the controllers have configs: these are given up, whoever follows them "
-         "already."},
+         "Discard the controllers' existing configs, even if groups already use them."},
     };
     const struct ctl_spec spec = {
         .name = "config",
-        .summary = "save the controllers' configs, or bring them back into new controllers",
+        .summary = "save, restore or rebuild the controllers' configs",
         .usage = "save FILE | restore FILE | rebuild [--from=ADDR,...]",
+.examples = "shardctl config save configs.jsonl\n"
+"shardctl config restore configs.jsonl\n"
+"shardctl config rebuild --from=10.0.0.1:7101,10.0.0.4:7101 --dry-run",
         .details =
-            "config save FILE              all configs, with a checksum; run it every night\n"
-            "config restore FILE           into controllers that were founded anew and have none\n"
-            "config rebuild --from=ADDR    without a file: from what the groups say they have. "
-            "Groups "
-            "that the\n                              controllers list are asked in any case\n"
-            "Both bring back the users, roles and quotas that the groups judge by.\n"
-            "The groups go on serving meanwhile. Before anything is given up, or is not as it was, "
-            "restore and\nrebuild want the words that they ask for, on standard input.",
+            "Actions:\n"
+"  save     Write all configs to FILE, with a checksum. Run this daily.\n"
+"  restore  Load FILE into newly bootstrapped controllers that have no configs.\n"
+"  rebuild  Reconstruct the configs from the groups, without a file. The command queries the\n"
+"           groups in --from and all groups that the controllers list.\n\n"
+"'restore' and 'rebuild' also recover users, roles and quotas from the groups, which keep serving\n"
+"requests. If the result discards anything or differs from the original, both ask for a\n"
+"confirmation phrase on standard input.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

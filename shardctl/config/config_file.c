@@ -246,12 +246,12 @@ int config_file_decode(struct bytes bytes, struct config_file *out, char *why, s
     size_t at = 0;
     *out = (struct config_file){0};
     if (!next_line(bytes, &at, &line) || !take_header(line, out, &header)) {
-        (void)snprintf(why, why_size, "these are no saved configs (shardctl config save)");
+        (void)snprintf(why, why_size, "not a file written by 'shardctl config save'");
         return ERR_INVALID;
     }
     if (header.format != FORMAT || header.shards == 0 || header.shards > SHARD_COUNT_MAX) {
         (void)snprintf(why, why_size,
-                       "format %" PRIu64 " with %" PRIu64 " shards is not known to this version",
+                       "this version does not support format %" PRIu64 " with %" PRIu64 " shards",
                        header.format, header.shards);
         return ERR_INVALID;
     }
@@ -259,8 +259,7 @@ int config_file_decode(struct bytes bytes, struct config_file *out, char *why, s
     if (error == 0 && !checksum_is_right(bytes, at)) {
         (void)snprintf(
             why, why_size,
-            "the checksum in the last line is not that of the lines before: the file was "
-            "cut or changed");
+            "checksum mismatch: the file was truncated or modified");
         error = ERR_INVALID;
     }
     if (error != 0) {

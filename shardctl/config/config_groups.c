@@ -50,7 +50,7 @@ static int ask(struct ctl *ctl, struct view *view, size_t from)
         }
         replica->group_id = replica->error == 0 ? replica->status->group_id : 0;
         if (replica->error == 0 && replica->group_id == 0) {
-            return ctl_usage(ctl, "%s is a controller; --from wants replicas of shard groups",
+            return ctl_usage(ctl, "%s is a controller; --from requires replicas of shard groups",
                              replica->address);
         }
     }

@@ -132,14 +132,13 @@ static void check_group(struct planner *planner, size_t at)
     if (listed != NULL && listed->foundation != 0 && group->group.foundation != 0 &&
         listed->foundation != group->group.foundation) {
         complain(planner, PLAN_CONTRADICTION,
-                 "the saved configs list group %" PRIu64 " as founded as %016" PRIx64
-                 ", and the one that answers is %016" PRIx64 ": another group",
+                 "group %" PRIu64 " has instance ID %016" PRIx64 " in the saved configs, but the running group is another instance, %016" PRIx64,
                  group->group.id, listed->foundation, group->group.foundation);
     }
     if (group->cluster_shards != 0 && planner->shard_count != 0 &&
         group->cluster_shards != planner->shard_count) {
         complain(planner, PLAN_CONTRADICTION,
-                 "group %" PRIu64 " is of a cluster of %" PRIu32 " shards, others of %" PRIu32,
+                 "group %" PRIu64 " belongs to a cluster of %" PRIu32 " shards, but others report %" PRIu32,
                  group->group.id, group->cluster_shards, planner->shard_count);
     }
     planner->shard_count = planner->shard_count == 0 ? group->cluster_shards : planner->shard_count;
@@ -174,8 +173,7 @@ static void add_return(struct planner *planner, const struct plan_group *group,
                        const struct msg_shard_status *shard)
 {
     complain(planner, PLAN_NOTE,
-             "shard %" PRIu32 " waits at group %" PRIu64 " for group %" PRIu64
-             ", which did not answer: it is given back to group %" PRIu64,
+             "shard %" PRIu32 " is waiting to move from group %" PRIu64 " to group %" PRIu64 ", which did not answer; it is reassigned to group %" PRIu64,
              shard->shard, group->group.id, shard->peer_group, group->group.id);
     add_fact(planner, shard->shard, UINT64_MAX, group->group.id, true);
 }
@@ -336,13 +334,11 @@ static void check_facts(struct planner *planner, uint32_t shard)
         if (before != NULL && before->told && before->number == fact->number &&
             before->owner != fact->owner) {
             complain(planner, PLAN_CLAIMED_TWICE,
-                     "under config %" PRIu64 " shard %" PRIu32 " was group %" PRIu64
-                     "'s and group %" PRIu64 "'s: ask again, or these are groups of two clusters",
+                     "in config %" PRIu64 ", shard %" PRIu32 " is claimed by both group %" PRIu64 " and group %" PRIu64 "; try again, and check that both belong to the same cluster",
                      fact->number, shard, before->owner, fact->owner);
         } else if (saved != NULL && saved->owners[shard] != fact->owner) {
             complain(planner, PLAN_CONTRADICTION,
-                     "the saved config %" PRIu64 " gives shard %" PRIu32 " to group %" PRIu64
-                     "; the groups know group %" PRIu64 " as its owner: rebuild from the groups",
+                     "the saved config %" PRIu64 " assigns shard %" PRIu32 " to group %" PRIu64 ", but the groups report group %" PRIu64 " as its owner; use 'shardctl config rebuild'",
                      fact->number, shard, saved->owners[shard], fact->owner);
         }
     }
@@ -394,7 +390,7 @@ static void miss(struct planner *planner, uint32_t shard)
     planner->plan->shards_missing++;
     if (taker != 0) {
         complain(planner, PLAN_MISSING,
-                 "shard %" PRIu32 ": group %" PRIu64 " has it, which did not answer", shard, taker);
+                 "shard %" PRIu32 ": its owner, group %" PRIu64 ", did not answer", shard, taker);
     } else {
         complain(planner, PLAN_MISSING, "shard %" PRIu32 ": no group that answered has it", shard);
     }
@@ -425,8 +421,7 @@ static void check_owner(struct planner *planner, uint32_t shard)
     planner->plan->shards_moving += status == NULL || status->state != SHARD_SERVING;
     if (source != 0) {
         complain(planner, PLAN_NOTE,
-                 "shard %" PRIu32 " waits at group %" PRIu64 " for its data from group %" PRIu64
-                 ", which did not answer (--without=%" PRIu64 " when it is gone for good)",
+                 "shard %" PRIu32 " in group %" PRIu64 " is waiting for data from group %" PRIu64 ", which did not answer (use --without=%" PRIu64 " if that group is permanently lost)",
                  shard, owner, source, source);
     }
 }
@@ -438,8 +433,7 @@ static void check_silent_groups(struct planner *planner)
         const struct config_group *group = &saved->groups[i];
         if (!group->departed && find_answer(planner, group->id) == NULL) {
             complain(planner, PLAN_SILENT,
-                     "group %" PRIu64 " did not answer: if it has taken a config after %" PRIu64
-                     ", it will not follow the next ones",
+                     "group %" PRIu64 " did not answer; if it has applied a config after %" PRIu64 ", it will not follow new configs",
                      group->id, saved->number);
         }
     }
@@ -577,7 +571,7 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
         check_group(&planner, i);
     }
     if (planner.shard_count == 0 || planner.newest == 0) {
-        complain(&planner, PLAN_CONTRADICTION, "no group that answered was ever given a config");
+        complain(&planner, PLAN_CONTRADICTION, "none of the groups that answered has ever received a config");
         return;
     }
     for (size_t i = 0; i < input->group_count; i++) {

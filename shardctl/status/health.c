@@ -127,7 +127,7 @@ static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, stru
 /* "group 1, replica 2 (host:port) ..." */
 static void finding_text(const struct finding *finding, char *out, size_t size)
 {
-    char group[48] = "the controllers' group";
+    char group[48] = "the controller group";
     char replica[ADDRESS_BYTES_MAX + 48] = "";
     if (finding->group_id == FINDING_OF_ALL) {
         (void)snprintf(out, size, "%s", finding->text);
@@ -248,7 +248,7 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
 static int tell_silent(struct ctl *ctl, const struct view_replica *replica)
 {
     if (replica->error == ERR_WRONG_CLUSTER && ctl->cluster != NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "the server at %s is not of cluster '%s'",
+        return ctl_fail(ctl, CTL_NOT_DONE, "the server at %s does not belong to cluster '%s'; check --cluster",
                         replica->address, ctl->cluster);
     }
     return ctl_fail(ctl, replica->error == ERR_WRONG_CLUSTER ? CTL_NOT_DONE : CTL_UNREACHABLE,
@@ -284,18 +284,21 @@ int ctl_health(struct ctl *ctl, int argc, char **argv)
     uint64_t lag_ns = 2 * NS_PER_S;
     const struct flag rows[] = {
         {"lag", FLAG_DURATION, &lag_ns, 0, 3600 * NS_PER_S, false, NULL, "TIME",
-         "How far a replica may be behind its leader, and how long an election may last."},
+         "How far a replica may lag behind its leader, and how long an election may take."},
     };
     const struct ctl_spec spec = {
         .name = "health",
-        .summary = "judge all servers, or one",
+        .summary = "check the health of all servers, or of one",
         .usage = "[ADDR]",
+.examples = "shardctl health\n"
+"shardctl health 10.0.0.1:7101",
         .details =
-            "Exit code 0 when each replica is a member of its group as the group's leader lists "
-            "it, follows the\nlog, has its data, room on its disk (a tenth, or 10 GiB) and the "
-            "rows that the others have; 1 when\nsomething is wrong, with a line for each that "
-            "names the replica and what to do.\nWith ADDR the same of one server, whose leader "
-            "and peers are asked, too; 6 when it does not answer.\nThat needs no controllers.",
+            "A replica is healthy if its leader lists it as a member, it keeps up with the log, it has its\n"
+"data, its rows match those of its peers, and 10% or 10 GiB of its disk is free.\n\n"
+"The exit code is 0 if all replicas are healthy. Otherwise it is 1, and the command prints one\n"
+"line per problem that names the replica and what to do.\n\n"
+"With ADDR, the command checks one server. It also queries that server's leader and peers, but\n"
+"needs no controllers. The exit code is 6 if the server does not answer.",
         .flags = rows,
         .flag_count = 1,
         .positional_max = 1,

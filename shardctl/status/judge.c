@@ -68,15 +68,14 @@ static bool is_stranger(struct judgement *judgement, const struct view_replica *
     const struct msg_status_response *leader = judgement->leader->status;
     if (status->group_id != judgement->group_id) {
         add(judgement, replica, PROBLEM,
-            "replica %llu of group %llu answers there: look at --listen, --group and --data",
+            "the server at this address is replica %llu of group %llu; check its --listen, --group and --data",
             (unsigned long long)replica->id, (unsigned long long)status->group_id);
         return true;
     }
     if (status->foundation != 0 && leader->foundation != 0 &&
         status->foundation != leader->foundation) {
         add(judgement, replica, PROBLEM,
-            "belongs to another group that was founded under the same number: stop it before "
-            "anything is written to it, and look at its --data");
+            "belongs to a different group instance with the same group number; stop it before it accepts writes, and check its --data");
         return true;
     }
     return false;
@@ -89,8 +88,7 @@ static void add_replace(struct judgement *judgement, const struct view_replica *
     char group[32];
     group_word(judgement->group_id, group);
     add(judgement, replica, weight,
-        "%s; to replace it: shardctl member remove %s %llu, then start it with an empty --data "
-        "under a new id and member add it",
+        "%s; to replace it, run 'shardctl member remove %s %llu', start it with an empty --data and a new ID, then run 'shardctl member add'",
         what, group, (unsigned long long)replica->id);
 }
 
@@ -103,17 +101,16 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
     group_word(judgement->group_id, group);
     if (member == NULL) {
         add(judgement, replica, PROBLEM,
-            "%sis no member of its group as replica %llu, which leads, lists it%s%s: stop it, or "
-            "shardctl member add %s %llu=%s if that id was never used",
+            "%sis not a member of its group according to the leader, replica %llu%s%s; stop it, or run 'shardctl member add %s %llu=%s' if that ID was never used",
             status->leader_id == 0 ? "knows no leader and " : "",
             (unsigned long long)judgement->leader->id,
-            status->attention[0] != '\0' ? "; it says: " : "", status->attention, group,
+            status->attention[0] != '\0' ? "; it reports: " : "", status->attention, group,
             (unsigned long long)replica->id, replica->address);
     } else if (status->applied == 0 && !member->learner && !member->active &&
                judgement->leader->status->keeps_level && judgement->leader->status->level == 0) {
         /* The first release has no entry that takes a member back on another disk. */
         add_replace(judgement, replica, PASSING_PROBLEM,
-                    "has no data, and is taken back only after shardctl upgrade finish");
+                    "has no data, and can rejoin only after 'shardctl upgrade finish'");
     } else if (status->attention[0] != '\0') {
         add(judgement, replica, PASSING_PROBLEM, "needs attention: %s", status->attention);
     } else if (status->applied == 0 && judgement->goal > 0) {
@@ -123,21 +120,20 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
             "it");
     } else if (status->leader_id == 0) {
         add(judgement, replica, PASSING_PROBLEM,
-            "is a %s and knows no leader, though replica %llu leads: its peers cannot reach it, or "
-            "refuse it",
+            "is a %s and knows no leader, although replica %llu is the leader: its peers cannot reach it, or refuse it",
             status->role, (unsigned long long)judgement->leader->id);
     } else if (!member->active && replica != judgement->leader) {
         add(judgement, replica, PASSING_PROBLEM,
-            "is not heard by the leader, replica %llu: look at the network between the two",
+            "has no contact with the leader, replica %llu; check the network between them",
             (unsigned long long)judgement->leader->id);
     } else if (status->applied < judgement->goal) {
-        (void)snprintf(what, sizeof(what), "is behind: it has applied %llu of %llu",
+        (void)snprintf(what, sizeof(what), "is behind: it has applied %llu of %llu log entries",
                        (unsigned long long)status->applied, (unsigned long long)judgement->goal);
-        add(judgement, replica, PASSING_PROBLEM, "%s; wait, and look at its disk and its log",
+        add(judgement, replica, PASSING_PROBLEM, "%s; if it does not catch up, check its disk and its log",
             what);
     } else if (member->learner) {
         add(judgement, replica, PASSING_PROBLEM,
-            "is a learner, without a vote: shardctl member promote %s %llu", group,
+            "is a learner and cannot vote; run 'shardctl member promote %s %llu'", group,
             (unsigned long long)replica->id);
     }
 }
@@ -151,8 +147,7 @@ static void judge_disk(struct judgement *judgement, const struct view_replica *r
     if (total_bytes > 0 && free_bytes < total_bytes / DISK_FREE_SHARE &&
         free_bytes < DISK_FREE_BYTES_MIN) {
         add(judgement, replica, PROBLEM,
-            "has a disk that is nearly full, %s of %s are free: make room, or move "
-            "shards away; below --disk-reserve it soon stores nothing more",
+            "disk is nearly full (%s of %s free); free up space or move shards away, because the replica stops storing data below --disk-reserve",
             ctl_size_text(free_bytes, free_text), ctl_size_text(total_bytes, total_text));
     }
 }
@@ -175,8 +170,7 @@ static bool has_no_majority(struct judgement *judgement)
         uint32_t shard = leader->scrub.differences[i].shard;
         if (2 * count_differing(&leader->scrub, shard) >= leader->member_count) {
             add(judgement, NULL, PROBLEM,
-                "no majority has the same rows in shard %u, so that nobody can tell whose are "
-                "right: keep every disk, and compare with a copy of the data",
+                "no majority of replicas agrees on the rows of shard %u, so the correct rows are unknown; keep every disk, and compare the rows with a backup",
                 shard);
             return true;
         }
@@ -216,9 +210,8 @@ static bool judge_rows(struct judgement *judgement, const struct view_replica *r
     }
     if (count > 0) {
         (void)snprintf(what, sizeof(what),
-                       "has other rows on its disk than the majority, in %u shards (the first is "
-                       "%u)",
-                       count, first);
+                       "has rows on disk that differ from the majority in %u shard%s (first: shard %u)",
+                       count, count == 1 ? "" : "s", first);
         add_replace(judgement, replica, PROBLEM, what);
     }
     return count > 0;
@@ -235,12 +228,11 @@ static void judge_silent(struct judgement *judgement, const struct view_replica 
     }
     if (member != NULL && member->active) {
         add(judgement, replica, PASSING_PROBLEM,
-            "does not answer there (%s), though its group hears it: if it has moved, shardctl "
-            "member set-address %s %llu=HOST:PORT",
+            "does not answer at this address (%s), but is in contact with its group; if it has moved, run 'shardctl member set-address %s %llu=HOST:PORT'",
             why, group_word(judgement->group_id, group), (unsigned long long)member->id);
     } else {
         add(judgement, replica, PASSING_PROBLEM,
-            "does not answer (%s): start it, or replace it while the others are well", why);
+            "does not answer (%s); start it, or replace it while the other replicas are healthy", why);
     }
 }
 
@@ -294,11 +286,10 @@ static void judge_silence(struct judgement *judgement)
     }
     if (knows == NULL) {
         add(judgement, NULL, PASSING_PROBLEM,
-            "knows no leader: a majority of its replicas must run and reach each other");
+            "knows no leader: a quorum (a majority of its replicas) must be running and able to reach each other");
     } else {
         add(judgement, NULL, PASSING_PROBLEM,
-            "its leader, replica %llu (%s), does not answer here, so that nobody can say who is "
-            "well",
+            "its leader, replica %llu (%s), is unreachable from this machine, so the replicas cannot be checked",
             (unsigned long long)knows->leader_id, knows->leader_address);
     }
 }
@@ -310,9 +301,7 @@ static bool has_two_histories(struct judgement *judgement)
     uint64_t commit = judgement->leader->status->commit;
     if (commit < judgement->goal) {
         add(judgement, NULL, PASSING_PROBLEM,
-            "replica %llu leads and has committed %llu entries, but another one %llu: if this "
-            "stays "
-            "so, the leader has begun a new, empty group; stop all of them and keep every disk",
+            "the leader, replica %llu, has committed %llu entries, but another replica has committed %llu. If this persists, the leader has bootstrapped a new, empty group: stop all replicas and keep every disk",
             (unsigned long long)judgement->leader->id, (unsigned long long)commit,
             (unsigned long long)judgement->goal);
     }
@@ -355,8 +344,7 @@ static void judge_roles(struct judgement *judgement)
         if (group != NULL && !group->departed && version != 0 &&
             version != leader->status->roles_version) {
             add(judgement, NULL, NOTE,
-                "%s judges by other users, roles or quotas than the controllers have: if this "
-                "stays so, shardctl auth restore",
+                "%s enforces users, roles or quotas that differ from the controllers'; if this persists, run 'shardctl auth restore'",
                 replica->address);
             return;
         }
@@ -371,8 +359,7 @@ static void judge_upgrade(struct judgement *judgement)
         if (replica->error == 0 && status->keeps_level && status->level < status->reads_level &&
             replica == view_leader(judgement->view, replica->group_id)) {
             add(judgement, NULL, NOTE,
-                "an upgrade is not finished: the version before can be brought back, and what is "
-                "new is refused, until shardctl upgrade finish");
+                "an upgrade is not finalized: a downgrade is possible and new features are disabled until you run 'shardctl upgrade finish'");
             return;
         }
     }
@@ -431,14 +418,14 @@ void judge_config(const struct view *view, struct findings *findings)
     uint32_t count = 0;
     if (view->config == NULL) {
         add(&judgement, NULL, PASSING_PROBLEM,
-            "the controllers do not say which groups there are, so these were not looked at");
+            "the controllers did not return the list of groups, so the groups were not checked");
         return;
     }
     for (uint32_t i = 0; i < view->config->shard_count; i++) {
         count += view->config->owners[i] == 0;
     }
     if (count > 0) {
-        add(&judgement, NULL, NOTE, "%u of %u shards are served by no group: shardctl join one",
+        add(&judgement, NULL, NOTE, "%u of %u shards are not assigned to a group; add one with 'shardctl join'",
             count, view->config->shard_count);
     }
     judge_unfinished(view, findings);

@@ -18,7 +18,7 @@ const char *scrub_text(const struct msg_scrub_status *scrub, char out[SCRUB_TEXT
 {
     struct buf text = {0};
     if (scrub->shards_total > 0) {
-        buf_printf(&text, "%u of %u shards compared", scrub->shards_done, scrub->shards_total);
+        buf_printf(&text, "%u of %u shard%s compared", scrub->shards_done, scrub->shards_total, scrub->shards_total == 1 ? "" : "s");
     } else if (scrub->finished_unix_ms == 0) {
         buf_printf(&text, "rows never compared (shardctl scrub)");
     } else {
@@ -28,7 +28,7 @@ const char *scrub_text(const struct msg_scrub_status *scrub, char out[SCRUB_TEXT
         (void)strftime(moment, sizeof(moment), "%Y-%m-%d %H:%M UTC", gmtime_r(&seconds, &utc));
         buf_printf(&text, "rows compared %s", moment);
         if (scrub->difference_count == 0 && scrub->mismatch_count == 0) {
-            buf_printf(&text, ": all alike");
+            buf_printf(&text, ": all replicas match");
         }
     }
     if (scrub->mismatch_count > 0) {
@@ -106,7 +106,7 @@ static int choose_groups(struct ctl *ctl, char **words, int count, struct rounds
         }
     }
     if (code == CTL_DONE && rounds->count == 0) {
-        code = ctl_fail(ctl, CTL_NOT_FOUND, "there is no group: shardctl join one");
+        code = ctl_fail(ctl, CTL_NOT_FOUND, "the cluster has no groups; add one with 'shardctl join'");
     }
     config_free(config);
     return code;
@@ -152,8 +152,7 @@ static int begin(struct ctl *ctl, struct round *round, bool accept_loss)
     } else if (code == CTL_DONE && error == ERR_UNSUPPORTED &&
                strstr(text, "no such method") != NULL) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the servers of group %llu are older than this program and cannot compare "
-                        "their rows: start them with its version",
+                        "the servers of group %llu run an older version that does not support scrubbing; upgrade them",
                         (unsigned long long)round->group_id);
     } else if (code == CTL_DONE && error != 0) {
         code = ctl_fail_error(ctl, error, false, text);
@@ -171,8 +170,8 @@ static void show(const struct rounds *rounds, bool terminal)
         total += rounds->items[i].last.shards_total;
         left += rounds->items[i].over ? 0 : 1;
     }
-    fprintf(stderr, "%s%u groups are comparing, %u of %u shards are done%s",
-            terminal ? "\r\033[K" : "", left, done, total, terminal ? "" : "\n");
+    fprintf(stderr, "%sscrubbing %u group%s: %u of %u shard%s done%s",
+            terminal ? "\r\033[K" : "", left, left == 1 ? "" : "s", done, total, total == 1 ? "" : "s", terminal ? "" : "\n");
     (void)fflush(stderr);
 }
 
@@ -205,8 +204,7 @@ static int wait_for_rounds(struct ctl *ctl, struct rounds *rounds, uint64_t time
     }
     return over ? CTL_DONE
                 : ctl_fail(ctl, CTL_NOT_SETTLED,
-                           "the rows are still being compared; that goes on by itself (shardctl "
-                           "status)");
+                           "the scrub is still running and continues in the background; follow it with 'shardctl status'");
 }
 
 static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
@@ -222,10 +220,10 @@ static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
                                               "scrub", scrub_json(&round->last)));
         if (!ctl->json) {
             printf("group %llu: %s\n", (unsigned long long)round->group_id,
-                   round->is_empty ? "it has no shards to compare"
+                   round->is_empty ? "no shards to compare"
                    : waited
                        ? scrub_text(&round->last, text)
-                       : "its replicas compare their rows; shardctl status shows how far they are");
+                       : "scrub started; follow it with 'shardctl status'");
         }
     }
     if (ctl->json) {
@@ -234,7 +232,7 @@ static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
     json_decref(groups);
     if (waited && !alike) {
         (void)fflush(stdout);
-        fprintf(stderr, "error: scrub: rows differ; shardctl health says what to do\n");
+        fprintf(stderr, "error: scrub: rows differ; run 'shardctl health' for repair steps\n");
         return CTL_NOT_DONE;
     }
     return CTL_DONE;
@@ -275,19 +273,20 @@ int ctl_scrub(struct ctl *ctl, int argc, char **argv)
     struct scrub_options options = {.wait_timeout_ns = SCRUB_WAIT_NS};
     const struct flag rows[] = {
         {"wait", FLAG_BOOL, &options.wait, 0, 0, false, NULL, NULL,
-         "Return only when all is compared; exit code 1 when rows differ."},
+         "Wait until the scrub finishes. Exit with code 1 if rows differ."},
         {"wait-timeout", FLAG_DURATION, &options.wait_timeout_ns, NS_PER_S, 30 * SCRUB_WAIT_NS,
-         false, NULL, "TIME", "How long to wait for that."},
+         false, NULL, "TIME", "How long --wait waits."},
         {"accept-loss", FLAG_BOOL, &options.accept_loss, 0, 0, false, NULL, NULL,
          "Accept the row loss that health reports: the remaining rows become the new baseline."},
     };
     const struct ctl_spec spec = {
         .name = "scrub",
-        .summary = "compare the rows that replicas have on their disks",
+        .summary = "detect corruption by comparing the replicas' rows",
         .usage = "[GROUP ...]",
-        .details = "Reads all that the groups hold, in the background, and finds what a disk has "
-                   "changed or lost without\na word. Without a GROUP all of them do it. shardctl "
-                   "status shows how far they are and what was found.",
+.examples = "shardctl scrub\n"
+"shardctl scrub 2 --wait",
+        .details = "The replicas of the given groups (default: all groups) read all their rows in the background to\n"
+"detect silent corruption and data loss. 'shardctl status' shows the progress and the result.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_max = GROUPS_MAX,

@@ -161,7 +161,7 @@ static void print_replicas(const struct view *view, uint64_t group_id, bool cont
         if (replica->error != 0) {
             printf("  %-4llu %-24s %s%s\n", (unsigned long long)replica->id, replica->address,
                    replica->text[0] != '\0' ? replica->text : err_text(replica->error),
-                   view_is_member(view, replica) ? "" : " (not a member any more)");
+                   view_is_member(view, replica) ? "" : " (no longer a member)");
             continue;
         }
         const struct msg_status_response *status = replica->status;
@@ -173,7 +173,7 @@ static void print_replicas(const struct view *view, uint64_t group_id, bool cont
             printf(" config %llu", (unsigned long long)status->config_number);
         }
         if (!view_is_member(view, replica)) {
-            printf(" (not a member any more)");
+            printf(" (no longer a member)");
         }
         (void)fputc('\n', stdout);
         if (status->attention[0] != '\0') {
@@ -206,11 +206,11 @@ static void print_moving(const struct config *config, uint64_t group_id,
         (void)fputc('\n', stdout);
     }
     if (more > 0) {
-        printf("  and %u more shards are moving\n", more);
+        printf("  and %u more shard%s moving\n", more, more == 1 ? " is" : "s are");
     }
     uint32_t kept = count_kept(config, group_id, leader);
     if (kept > 0) {
-        printf("  keeps %u shards that nobody owns, frozen, until a group is joined\n", kept);
+        printf("  keeps %u unassigned shard%s frozen until a group joins\n", kept, kept == 1 ? "" : "s");
     }
 }
 
@@ -225,13 +225,13 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
 {
     const struct config *config = view->config;
     struct settling settling = view_settling(view);
-    printf("cluster %s, config %llu, %u shards, %u groups: ",
+    printf("cluster %s, config %llu, %u shard%s, %u group%s: ",
            ctl->cluster != NULL ? ctl->cluster : "(unnamed)", (unsigned long long)config->number,
-           config->shard_count, view_size(view).group_count);
+           config->shard_count, config->shard_count == 1 ? "" : "s", view_size(view).group_count, view_size(view).group_count == 1 ? "" : "s");
     if (settling_is_over(&settling)) {
         printf("settled\n");
     } else {
-        printf("%u shards moving, groups without a leader: %u\n", settling.shards_moving,
+        printf("%u shard%s moving, groups without a leader: %u\n", settling.shards_moving, settling.shards_moving == 1 ? "" : "s",
                settling.groups_silent);
     }
     printf("controllers\n");
@@ -248,10 +248,10 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
                    (unsigned long long)group->id);
             continue;
         }
-        printf("group %llu, %u shards, ", (unsigned long long)group->id,
-               count_owned(config, group->id));
+        printf("group %llu, %u shard%s, ", (unsigned long long)group->id,
+               count_owned(config, group->id), count_owned(config, group->id) == 1 ? "" : "s");
         if (leader != NULL) {
-            printf("about %llu keys, %s", (unsigned long long)keys, ctl_size_text(bytes, size));
+            printf("about %llu key%s, %s", (unsigned long long)keys, keys == 1 ? "" : "s", ctl_size_text(bytes, size));
         } else {
             printf("no leader answers");
         }
@@ -289,14 +289,17 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
     bool watch = false;
     uint64_t interval_ns = NS_PER_S;
     const struct flag rows[] = {
-        {"watch", FLAG_BOOL, &watch, 0, 0, false, NULL, NULL, "Show it again and again."},
+        {"watch", FLAG_BOOL, &watch, 0, 0, false, NULL, NULL, "Refresh the status until interrupted."},
         {"interval", FLAG_DURATION, &interval_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
-         "TIME", "With --watch: between two."},
+         "TIME", "With --watch: the time between refreshes."},
     };
     const struct ctl_spec spec = {
         .name = "status",
-        .summary = "show controllers, groups, replicas and moving shards",
+        .summary = "show controllers, groups, replicas and migrations",
         .usage = "",
+.examples = "shardctl status\n"
+"shardctl status --watch --interval=5s\n"
+"shardctl status --json",
         .flags = rows,
         .flag_count = 2,
     };

@@ -143,20 +143,24 @@ int ctl_top(struct ctl *ctl, int argc, char **argv)
     uint64_t interval_ns = NS_PER_S;
     const struct flag rows[] = {
         {"once", FLAG_BOOL, &once, 0, 0, false, NULL, NULL,
-         "Show one interval, and end: for scripts."},
+         "Print one interval and exit."},
         {"interval", FLAG_DURATION, &interval_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
-         "TIME", "Between two looks; rates are over this time."},
+         "TIME", "The time between refreshes. Rates are averaged over this interval."},
     };
     const struct ctl_spec spec = {
         .name = "top",
-        .summary = "show what the cluster does: operations, lag, busy shards, hot keys, slow calls",
+        .summary = "show live throughput, latency, lag, hot keys and slow requests",
         .usage = "",
+.examples = "shardctl top\n"
+"shardctl top --once --interval=5s",
         .details =
-            "READ MS and WRITE MS are what the servers measure, from an operation's arrival to its "
-            "answer:\nthe mean, and what 99 of 100 took at most. LAG is in entries of the log. Hot "
-            "keys\nare found in a sample. SLOW MS is what took longer than its server's --slow; of "
-            "a write\nthe columns after it say where the time went. Keys are shown to who may read "
-            "all of them.\nEnd it with Ctrl-C.",
+            "Columns:\n"
+"  READ MS, WRITE MS  Mean and 99th percentile latency on the server, from request to response.\n"
+"  LAG                Replication lag, in log entries.\n"
+"  HOT KEY            The busiest keys in a sample of requests.\n"
+"  SLOW MS            Latency of a request that exceeded the server's --slow threshold.\n"
+"                     For a write, the following columns show where the time was spent.\n\n"
+"Keys are shown only to users who may read all keys. Press Ctrl-C to exit.",
         .flags = rows,
         .flag_count = 2,
     };

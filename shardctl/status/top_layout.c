@@ -212,19 +212,19 @@ static void put_shards(struct lines *lines, const struct top_screen *screen)
              (unsigned long long)move->to, move_progress(move, progress), move->state);
     }
     if (screen->move_count > TOP_MOVES_MAX) {
-        line(lines, "and %zu more: shardctl moves", screen->move_count - TOP_MOVES_MAX);
+        line(lines, "and %zu more; see 'shardctl moves'", screen->move_count - TOP_MOVES_MAX);
     }
 }
 
 void top_screen_text(const struct top_screen *screen, const struct top_page *page, struct buf *out)
 {
     struct lines lines = {.out = out, .page = page, .cut_at = out->size};
-    line(&lines, "cluster %s, config %llu, %u shards, %zu groups, %zu shards moving%s",
-         page->cluster, (unsigned long long)screen->config, screen->shard_count,
-         screen->group_count, screen->move_count,
+    line(&lines, "cluster %s, config %llu, %u shard%s, %zu group%s, %zu shard%s moving%s",
+         page->cluster, (unsigned long long)screen->config, screen->shard_count, screen->shard_count == 1 ? "" : "s",
+         screen->group_count, screen->group_count == 1 ? "" : "s", screen->move_count, screen->move_count == 1 ? "" : "s",
          screen->controllers_answer
              ? ""
-             : "; NO CONTROLLER ANSWERS: groups are those of the last config");
+             : "; NO CONTROLLER ANSWERS: showing the last known config");
     line(&lines, "%s", "");
     put_groups(&lines, screen);
     put_replicas(&lines, screen);
@@ -233,7 +233,7 @@ void top_screen_text(const struct top_screen *screen, const struct top_page *pag
     put_slow(&lines, screen);
     if (page->height > 0 && lines.count > page->height) {
         out->size = lines.cut_at;
-        line(&lines, "(%u more lines: make the window higher, or pipe this into less)",
+        line(&lines, "(%u more lines: enlarge the window, or pipe the output to less)",
              lines.count - page->height + 1);
     }
 }
