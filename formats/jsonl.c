@@ -133,9 +133,10 @@ static int take_part(const json_t *row, const struct part *want, struct buf *out
         bool neither = find_member(row, "key") == NULL && find_member(row, "value") == NULL &&
                        plain == NULL && json_object_size(row) > 0;
         (void)snprintf(
-            why, why_size, "want either \"%s\" or \"%s\"%s", want->name, coded_name,
+            why, why_size, "expected either \"%s\" or \"%s\"%s", want->name, coded_name,
             neither
-                ? "; where each member is a row: jq -c '(arrays[], objects) | to_entries[]' FILE"
+                ? "; to load each member as a row: jq -c '(arrays[], objects) | to_entries[]' "
+                  "FILE"
                 : "");
         return ERR_INVALID;
     }
@@ -147,11 +148,11 @@ static int take_part(const json_t *row, const struct part *want, struct buf *out
     }
     if (encoding_decode(decode ? ENCODING_BASE64 : ENCODING_PLAIN, text, out) != 0) {
         (void)snprintf(why, why_size, "\"%s\" is not base64%s", name,
-                       want->is_coded ? "; if it is the plain text: --format=json" : "");
+                       want->is_coded ? "; for plain text, use --format=json" : "");
         return ERR_INVALID;
     }
     if (out->size > want->size_max) {
-        (void)snprintf(why, why_size, "the %s has %zu bytes, at most %zu are possible", want->name,
+        (void)snprintf(why, why_size, "the %s has %zu bytes; at most %zu are allowed", want->name,
                        out->size, want->size_max);
         return ERR_INVALID;
     }
@@ -175,7 +176,7 @@ static int take_ttl(const json_t *row, uint64_t *ttl_ms, char *why, size_t why_s
     if (ms < 1 || (uint64_t)ms > TTL_MS_MAX) {
         (void)snprintf(
             why, why_size,
-            "\"ttl_ms\" is no time to live: want milliseconds, 1 to %llu, or no such member",
+            "invalid \"ttl_ms\": use 1 to %llu milliseconds, or omit the field",
             (unsigned long long)TTL_MS_MAX);
         return ERR_INVALID;
     }
@@ -245,7 +246,7 @@ int jsonl_parse_as(enum jsonl_dialect dialect, struct bytes line, struct jsonl_r
     if (row == NULL) {
         (void)snprintf(why, why_size, "not JSON: %s", json_error.text);
     } else if (!json_is_object(row)) {
-        (void)snprintf(why, why_size, "want an object {\"key\": ..., \"value\": ...}");
+        (void)snprintf(why, why_size, "expected an object {\"key\": ..., \"value\": ...}");
     } else {
         note_ignored(dialect, row, out->ignored);
         out->has_revision = has_revision(row);

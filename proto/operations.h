@@ -37,21 +37,21 @@
     OPERATION(PUT, 2, put, Put, WRITE, KEY_VALUE, NODE_LEVEL_V0_1, " set",                         \
               "set a key", "")                                                                     \
     OPERATION(APPEND, 3, append, Append, WRITE, KEY_VALUE, NODE_LEVEL_V0_1, "",                    \
-              "add to the end of a key's value", "")                                               \
+              "append to a key's value", "")                                                       \
     OPERATION(DELETE, 4, delete, Delete, WRITE, KEY, NODE_LEVEL_V0_1, " del rm",                   \
-              "remove a key", "; done also when there is none")                                    \
+              "delete a key", "; succeeds even if the key does not exist")                         \
     OPERATION(CAS, 5, cas, CompareAndSet, WRITE, KEY_VERSION_VALUE, NODE_LEVEL_V0_1, "",           \
-              "set a key when its version is the expected one",                                    \
-              "; get --json shows versions, 0 means absent")                                       \
+              "set a key if its version matches (compare-and-set)",                                \
+              ".\nget --json shows the version. Version 0 means that the key must not exist.")     \
     OPERATION(PUT_TTL, 7, put_ttl, PutTtl, WRITE, KEY_TTL_VALUE, NODE_LEVEL_V0_2, " setex psetex", \
-              "set a key that is gone after a time", "; the same as put --ttl=TIME")               \
+              "set a key with a time to live (TTL)", "; the same as put --ttl=TIME")               \
     OPERATION(TTL, 8, ttl, Ttl, READ, KEY, NODE_LEVEL_V0_2, " pttl",                               \
-              "print how long a key will still be there",                                          \
-              ", in milliseconds; 'never' is the end of one that does not expire")                 \
+              "print a key's remaining TTL",                                                       \
+              " in milliseconds, or 'never' if it does not expire")                                \
     OPERATION(TOUCH, 9, touch, Touch, WRITE, KEY_TTL, NODE_LEVEL_V0_2, " expire pexpire",          \
-              "let a key be gone after a time from now", "")                                       \
+              "set or renew a key's TTL", "")                                                      \
     OPERATION(PERSIST, 10, persist, Persist, WRITE, KEY, NODE_LEVEL_V0_2, "",                      \
-              "let a key stay that would expire", "")
+              "remove a key's TTL", "")
 /* On several keys of one shard: libraries and shardctl have functions of their own for these, and the key is
  * the first of them. The value is described in proto/transaction.h. */
 #define OPERATIONS_ON_MANY(OPERATION)                                                              \

@@ -22,19 +22,20 @@ void ctl_common_flags(struct ctl *ctl, struct flag rows[CTL_COMMON_FLAG_COUNT])
         {"controllers", FLAG_STRING, &ctl->controllers, 0, 0, false, "SHARDKV_CONTROLLERS",
          "ADDR,...", "Addresses of the controllers, host:port."},
         {"cluster", FLAG_STRING, &ctl->cluster, 0, 0, false, "SHARDKV_CLUSTER", "NAME",
-         "Name of the cluster; servers of another one refuse. Without it nothing is checked."},
+         "Expected cluster name. Servers of another cluster reject the request. If unset, the "
+         "name is not checked."},
         {"timeout", FLAG_DURATION, &ctl->timeout_ns, NS_PER_MS, 24 * 3600 * NS_PER_S, false, NULL,
          "TIME", "How long to try before giving up."},
-        {"json", FLAG_BOOL, &ctl->json, 0, 0, false, NULL, NULL, "Output for programs."},
+        {"json", FLAG_BOOL, &ctl->json, 0, 0, false, NULL, NULL, "Print machine-readable JSON."},
         {"tls-ca", FLAG_STRING, &ctl->tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
-         "PEM file of the authority that signed the servers' certificates."},
+         "PEM file of the CA that signed the server certificates."},
         {"tls-cert", FLAG_STRING, &ctl->tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
          "PEM file of this client's certificate."},
         {"tls-key", FLAG_STRING, &ctl->tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
-         "PEM file of its key."},
+         "PEM file of this client's private key."},
         {"token-file", FLAG_STRING, &ctl->token_file, 0, 0, false, NULL, "FILE",
-         "File with the user's token, where it is not that of the certificate; or SHARDKV_TOKEN in "
-         "the environment has the token itself."},
+         "File with a user's token, to authenticate as that user instead of the certificate's "
+         "user. Alternatively, set SHARDKV_TOKEN to the token itself."},
     };
     static_assert(sizeof(common) / sizeof(common[0]) == CTL_COMMON_FLAG_COUNT, "ctl.h counts them");
     memcpy(rows, common, sizeof(common));
@@ -72,8 +73,21 @@ static const char *hint_for(const struct ctl_spec *spec, const char *message)
 
 int ctl_want(const struct ctl *ctl, const struct ctl_spec *spec)
 {
-    return ctl_usage(ctl, "want: shardctl %s %s (see shardctl %s --help)", spec->name, spec->usage,
+    return ctl_usage(ctl, "usage: shardctl %s %s (see shardctl %s --help)", spec->name, spec->usage,
                      spec->name);
+}
+
+/* `set` ends with the global flags. They are only named here; `shardctl --help` describes them. */
+static void print_command_help(const struct ctl *ctl, struct flag_set set)
+{
+    set.count -= CTL_COMMON_FLAG_COUNT;
+    flags_help(&set, stdout);
+    printf("\nGlobal flags (see 'shardctl --help'):\n");
+    flags_help_names(set.flags + set.count, CTL_COMMON_FLAG_COUNT, stdout);
+    if (ctl->timeout_ns != CTL_TIMEOUT_DEFAULT_NS) {
+        printf("For this command, --timeout defaults to %llus.\n",
+               (unsigned long long)(ctl->timeout_ns / NS_PER_S));
+    }
 }
 
 bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **argv,
@@ -95,6 +109,7 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
         .summary = spec->summary,
         .usage = spec->usage,
         .details = spec->details,
+        .examples = spec->examples,
         .flags = rows,
         .count = spec->flag_count + CTL_COMMON_FLAG_COUNT,
     };
@@ -109,7 +124,7 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
         free(words); /* the words themselves live on */
     }
     if (error == ERR_EXISTS) {
-        flags_help(&set, stdout);
+        print_command_help(ctl, set);
         /* Behind a word it may have been meant for a value, as in `put KEY -h`: a script must not
          * take that for done. */
         *exit_code = has_words(&set, argc, argv) ? CTL_USAGE : CTL_DONE;
@@ -149,7 +164,7 @@ uint64_t ctl_deadline_ns(const struct ctl *ctl)
 bool ctl_number(const struct ctl *ctl, const char *text, const char *what, uint64_t *out)
 {
     if (parse_uint(text, out) != 0) {
-        (void)ctl_usage(ctl, "'%s' is not a %s: a number is wanted", text, what);
+        (void)ctl_usage(ctl, "'%s' is not a %s: expected a number", text, what);
         return false;
     }
     return true;
@@ -227,15 +242,16 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
         text = err_text(error);
     }
     if (error == ERR_LAST_GROUP) {
-        text = "this leaves no group: no shard would be served, and the data would stay where it "
-               "is, frozen, until a group is joined; --force does it";
+        text = "this would leave no group: all shards would be unavailable, and their data "
+               "frozen in place, until a group joins; use --force to proceed";
     }
     if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
-        return ctl_fail(ctl, code, "these are no controllers: %s (%s)", ctl->controllers, text);
+        return ctl_fail(ctl, code, "%s is not a shard controller (%s); check --controllers", ctl->controllers, text);
     }
     if (error == ERR_WRONG_CLUSTER && ctl->cluster != NULL &&
         strstr(text, "different clusters") == NULL) {
-        return ctl_fail(ctl, code, "the servers at %s are not of cluster '%s'", ctl->controllers,
+        return ctl_fail(ctl, code, "the servers at %s do not belong to cluster '%s'; check "
+                                   "--cluster and --controllers", ctl->controllers,
                         ctl->cluster);
     }
     return ctl_fail(ctl, code, "%s%s", code == CTL_UNKNOWN ? "outcome unknown: " : "", text);
@@ -246,7 +262,7 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
 static int need_controllers(const struct ctl *ctl)
 {
     if (ctl->controllers == NULL || ctl->controllers[0] == '\0') {
-        return ctl_usage(ctl, "no controllers: give --controllers=HOST:PORT,... or set "
+        return ctl_usage(ctl, "no controllers specified: use --controllers=HOST:PORT,... or set "
                               "SHARDKV_CONTROLLERS");
     }
     return CTL_DONE;
@@ -256,8 +272,8 @@ static int need_tls_files(const struct ctl *ctl)
 {
     int given = (ctl->tls_ca != NULL) + (ctl->tls_certificate != NULL) + (ctl->tls_key != NULL);
     if (given != 0 && given != 3) {
-        return ctl_usage(ctl, "--tls-ca, --tls-cert and --tls-key go together: give all three or "
-                              "none");
+        return ctl_usage(ctl, "--tls-ca, --tls-cert and --tls-key must be used together: set all "
+                              "three or none");
     }
     return CTL_DONE;
 }

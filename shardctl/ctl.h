@@ -44,6 +44,7 @@ struct ctl {
 };
 
 enum { CTL_COMMON_FLAG_COUNT = 8, CTL_FLAGS_MAX = 24 };
+#define CTL_TIMEOUT_DEFAULT_NS (5 * NS_PER_S)
 
 /* A command's own description; flags may be NULL. */
 struct ctl_spec {
@@ -54,6 +55,7 @@ struct ctl_spec {
     const struct flag *flags;
     size_t flag_count;
     int positional_min, positional_max;
+    const char *examples; /* complete command lines separated by "\n" */
 };
 
 typedef int (*ctl_run_fn)(struct ctl *ctl, int argc, char **argv);

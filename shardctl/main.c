@@ -16,35 +16,51 @@ static const struct ctl_command commands[] = {
 #define KEY_COMMAND(NAME, number, word, Method, access, arguments, level, others, help, more)             \
     {#word, help, ctl_operate},
     OPERATIONS(KEY_COMMAND)
-    {"txn", "change several keys at once, if conditions hold", ctl_txn},
-    {"ls", "list keys in their order", ctl_ls},
+    {"txn", "run an atomic transaction on several keys", ctl_txn},
+    {"ls", "list keys in sorted order", ctl_ls},
     {"count", "count keys", ctl_count},
-    {"watch", "print changes of keys as they are made", ctl_watch},
-    {"load", "put many rows from a file", ctl_load},
-    {"export", "print all rows as JSON lines", ctl_export},
-    {"backup", "save all rows, or what changed since the last time, in a folder or bucket", ctl_backup},
-    {"restore", "put the rows of a backup into the cluster", ctl_restore},
-    {"join", "add groups; shards move to them", ctl_join},
-    {"leave", "remove groups; their shards move away", ctl_leave},
-    {"move", "give one shard to a group", ctl_move},
-    {"balance", "even out what groups store and are asked", ctl_balance},
-    {"query", "show a config: which group owns which shard", ctl_query_command},
-    {"config", "save the controllers' configs, or bring them back", ctl_config},
-    {"top", "show what the cluster does, live", ctl_top},
-    {"moves", "show the shards that are on their way", ctl_moves},
-    {"wait", "wait until no shard is moving", ctl_wait},
-    {"status", "show controllers, groups, replicas and moving shards", ctl_status},
-    {"health", "judge all servers, or one", ctl_health},
-    {"scrub", "compare the rows that replicas have on their disks", ctl_scrub},
-    {"compact", "free the disk space of deleted and overwritten rows now", ctl_compact},
-    {"member", "list and change the replicas of a group, and where they are", ctl_member},
-    {"upgrade", "see how far an upgrade is, and finish one", ctl_upgrade},
-    {"transfer", "hand a group's leadership to another replica", ctl_transfer},
-    {"auth", "switch users' rights on and off", ctl_auth},
-    {"user", "add and remove users, their roles and tokens", ctl_user},
-    {"role", "say what a role may do with which keys", ctl_role},
+    {"watch", "stream changes to keys", ctl_watch},
+    {"load", "import rows from a file", ctl_load},
+    {"export", "export rows as JSON Lines", ctl_export},
+    {"backup", "create and manage full, incremental and continuous backups", ctl_backup},
+    {"restore", "restore a backup, optionally to a point in time", ctl_restore},
+    {"config", "save or restore the controllers' configs", ctl_config},
+    {"join", "add groups and migrate shards to them", ctl_join},
+    {"leave", "remove groups and migrate their shards away", ctl_leave},
+    {"move", "move one shard to a group", ctl_move},
+    {"balance", "rebalance data and load across groups", ctl_balance},
+    {"query", "show which group owns each shard", ctl_query_command},
+    {"moves", "show and manage shard migrations", ctl_moves},
+    {"wait", "wait for shard migrations to finish", ctl_wait},
+    {"status", "show controllers, groups, replicas and migrations", ctl_status},
+    {"health", "check the health of the cluster or of one server", ctl_health},
+    {"top", "show live cluster activity", ctl_top},
+    {"member", "list and change a group's replicas and their addresses", ctl_member},
+    {"transfer", "transfer a group's leadership to another replica", ctl_transfer},
+    {"upgrade", "show or finalize an upgrade", ctl_upgrade},
+    {"scrub", "compare replicas to detect corruption", ctl_scrub},
+    {"compact", "reclaim the disk space of deleted and overwritten rows", ctl_compact},
+    {"auth", "enable or disable authorization", ctl_auth},
+    {"user", "manage users, their roles and their tokens", ctl_user},
+    {"role", "manage roles and their permissions", ctl_role},
     {"cert", "revoke certificates", ctl_cert},
-    {"quota", "bound what users and prefixes may take", ctl_quota},
+    {"quota", "manage storage quotas and rate limits", ctl_quota},
+};
+
+/* The headings of --help. A topic extends from its first command to the next topic. */
+static const struct {
+    const char *first_command;
+    const char *title;
+} topics[] = {
+    {"get", "Keys and transactions"},
+    {"ls", "Scans and watches"},
+    {"load", "Import and export"},
+    {"backup", "Backup and recovery"},
+    {"join", "Shards and groups"},
+    {"status", "Monitoring"},
+    {"member", "Maintenance"},
+    {"auth", "Access control"},
+    {"job", "MapReduce"},
 };
 /* clang-format on */
 enum { COMMAND_COUNT = sizeof(commands) / sizeof(commands[0]) };
@@ -60,32 +76,41 @@ void ctl_add_command(const struct ctl_command *command)
     added[count] = command;
 }
 
+static void print_command(const struct ctl_command *command, FILE *out)
+{
+    for (size_t i = 0; i < sizeof(topics) / sizeof(topics[0]); i++) {
+        if (strcmp(topics[i].first_command, command->name) == 0) {
+            fprintf(out, "\n%s:\n", topics[i].title);
+        }
+    }
+    fprintf(out, "  %-9s %s\n", command->name, command->summary);
+}
+
 static void print_help(FILE *out)
 {
-    fprintf(out, "shardctl %s: the command line of shardkv\n\n", SHARDKV_VERSION);
-    fprintf(out, "Usage: shardctl [FLAGS] COMMAND ...\n\nCommands:\n");
+    struct ctl defaults = {.timeout_ns = CTL_TIMEOUT_DEFAULT_NS};
+    struct flag global_flags[CTL_COMMON_FLAG_COUNT];
+    ctl_common_flags(&defaults, global_flags);
+    fprintf(out, "shardctl %s: the command-line client for shardkv\n\n", SHARDKV_VERSION);
+    fprintf(out, "Usage: shardctl [FLAGS] COMMAND ...\n\n"
+                 "Run 'shardctl COMMAND --help' for a command's examples and flags.\n");
     for (size_t i = 0; i < COMMAND_COUNT; i++) {
-        fprintf(out, "  %-9s %s\n", commands[i].name, commands[i].summary);
+        print_command(&commands[i], out);
     }
     for (size_t i = 0; added[i] != NULL; i++) {
-        fprintf(out, "  %-9s %s\n", added[i]->name, added[i]->summary);
+        print_command(added[i], out);
     }
-    fprintf(out, "\nshardctl COMMAND --help tells all of a command. Every command takes\n"
-                 "  --controllers=ADDR,...  the controllers (environment SHARDKV_CONTROLLERS)\n"
-                 "  --cluster=NAME          checked by every server (environment SHARDKV_CLUSTER)\n"
-                 "  --timeout=5s            how long to try\n"
-                 "  --json                  output for programs\n"
-                 "  --tls-ca, --tls-cert, --tls-key=FILE\n"
-                 "  --token-file=FILE       who asks, if not the certificate (or SHARDKV_TOKEN)\n"
-                 "\nExit codes:\n"
-                 "  0  done\n"
-                 "  1  not done: refused, surely not executed; the reason is on standard error\n"
-                 "  2  the command line is wrong\n"
-                 "  3  outcome unknown: the deadline passed while it may have been executed\n"
-                 "  4  there is no such key, group or config\n"
-                 "  5  the key's version is not the expected one\n"
-                 "  6  no server could be reached, or none leads; surely not executed\n"
-                 "  7  waiting ended while shards were moving or rows compared; that goes on\n");
+    fprintf(out, "\nGlobal flags:\n");
+    flags_help_entries(global_flags, CTL_COMMON_FLAG_COUNT, out);
+    fprintf(out, "\nExit codes:\n"
+                 "  0  success\n"
+                 "  1  failed or rejected; the reason is on standard error\n"
+                 "  2  invalid command line\n"
+                 "  3  outcome unknown: the request timed out and may have been executed\n"
+                 "  4  key, group or config not found\n"
+                 "  5  version mismatch, or a transaction's condition does not hold\n"
+                 "  6  no server or no leader is reachable; the request was not executed\n"
+                 "  7  timed out waiting for background work, such as a migration; it continues\n");
 }
 
 /* The command that people mean by another word. */
@@ -151,12 +176,12 @@ static int find_name(int argc, char **argv)
 static int complain_command(const char *name)
 {
     if (name == NULL) {
-        fprintf(stderr, "error: no command; shardctl --help lists them\n");
+        fprintf(stderr, "error: no command given; see shardctl --help\n");
         return CTL_USAGE;
     }
     const char *hint = words_for_command(name);
-    fprintf(stderr, "error: there is no command '%s'; %s\n", name,
-            hint != NULL ? hint : "shardctl --help lists them");
+    fprintf(stderr, "error: unknown command '%s'; %s\n", name,
+            hint != NULL ? hint : "see shardctl --help");
     return CTL_USAGE;
 }
 
@@ -188,7 +213,7 @@ int main(int argc, char **argv)
         return complain_command(name);
     }
     struct ctl ctl = {
-        .command = command->name, .timeout_ns = 5 * NS_PER_S, .clock = clock_system()};
+        .command = command->name, .timeout_ns = CTL_TIMEOUT_DEFAULT_NS, .clock = clock_system()};
     if (help) {
         char flag[] = "--help";
         char *help_argv[] = {argv[0], flag, NULL};
@@ -209,7 +234,8 @@ int main(int argc, char **argv)
         const char *reason = strerror(errno);
         ctl_end_if_unread(stdout, errno);
         if (code == CTL_DONE) {
-            fprintf(stderr, "error: %s: done, but the output cannot be written: %s\n",
+            fprintf(stderr, "error: %s: the command succeeded, but its output cannot be written: "
+                            "%s\n",
                     command->name, reason);
             code = CTL_NOT_DONE;
         }

@@ -114,7 +114,8 @@ static bool open_beside(struct output *output, const struct stat *before, char *
     if (fd < 0) {
         (void)say(why, why_size,
                   before != NULL
-                      ? " (no new file can be made beside it; a shell's > writes into it)"
+                      ? " (cannot create a temporary file in its directory; redirect with > "
+                        "instead)"
                       : "",
                   output->path);
         forget(output);
@@ -184,7 +185,7 @@ bool output_close(struct output *output, bool complete, char *why, size_t why_si
     bool done = written || !complete || say(why, why_size, "", path);
     if (output->path != NULL && done && (complete || MUTANT(failed_export_replaces_file))) {
         done = rename(output->temporary, output->path) == 0 ||
-               say(why, why_size, " (a shell's > writes into it)", output->path);
+               say(why, why_size, " (redirect with > instead)", output->path);
         complete = done;
         sync_folder(output->path);
     }

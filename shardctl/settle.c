@@ -17,7 +17,7 @@ static void show(const struct settling *settling, bool terminal)
     fprintf(stderr, "%s%u shard%s moving, %s fetched%s", terminal ? "\r\033[K" : "",
             settling->shards_moving, settling->shards_moving == 1 ? "" : "s",
             ctl_size_text(settling->moved_bytes, size),
-            settling->groups_behind > 0 ? ", the config is on its way" : "");
+            settling->groups_behind > 0 ? ", waiting for groups to apply the config" : "");
     /* For a large shard that takes minutes, in which nothing is fetched. */
     if (settling->deleting > 0) {
         fprintf(stderr, ", old copies being deleted: %u", settling->deleting);
@@ -47,19 +47,20 @@ static int give_up(struct ctl *ctl, bool known, const struct settling *settling)
 {
     if (!known) {
         return ctl_fail(ctl, CTL_NOT_SETTLED,
-                        "the controllers at %s do not say any more whether "
-                        "shards are moving (shardctl wait)",
+                        "the controllers at %s stopped responding, so shards may still be "
+                        "moving; retry with 'shardctl wait'",
                         ctl->controllers);
     }
     if (settling->groups_silent > 0) {
         return ctl_fail(
             ctl, CTL_NOT_SETTLED,
-            "%u shards are still moving, and those of %u groups wait, since no leader of "
-            "theirs answers: shardctl health names the servers",
+            "%u shards are still moving, and %u groups have no leader that responds; run "
+            "'shardctl health' to find the affected servers",
             settling->shards_moving, settling->groups_silent);
     }
     return ctl_fail(ctl, CTL_NOT_SETTLED,
-                    "%u shards are still moving; they go on by themselves (shardctl wait)",
+                    "%u shards are still moving; migration continues in the background (follow "
+                    "it with 'shardctl wait')",
                     settling->shards_moving);
 }
 
@@ -102,10 +103,12 @@ int ctl_wait(struct ctl *ctl, int argc, char **argv)
     const struct flag rows[] = {SETTLE_TIMEOUT_FLAG(&wait_timeout_ns)};
     const struct ctl_spec spec = {
         .name = "wait",
-        .summary = "wait until no shard is moving",
+        .examples = "shardctl wait --wait-timeout=30m",
+        .summary = "wait for shard migrations to finish",
         .usage = "",
-        .details = "Every group has taken the newest config, serves what it owns and has dropped "
-                   "the rest.",
+        .details = "Returns when every group has applied the latest config, serves the shards "
+                   "that it owns and\n"
+                   "has deleted the others. The exit code is 7 if --wait-timeout expires first.",
         .flags = rows,
         .flag_count = 1,
     };

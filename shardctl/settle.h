@@ -8,7 +8,7 @@
 #define SETTLE_TIMEOUT_FLAG(value)                                                                 \
     {                                                                                              \
         "wait-timeout", FLAG_DURATION, (value), NS_PER_S, 24 * 3600 * NS_PER_S, false, NULL,       \
-            "TIME", "How long to wait for shards."                                                 \
+            "TIME", "How long to wait for shard migrations."                                       \
     }
 
 /* CTL_DONE; CTL_NOT_SETTLED at the deadline; what went wrong otherwise: said already. `reached`:

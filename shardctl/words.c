@@ -70,14 +70,14 @@ static int translate_form(struct translation *to, const char *flag, const char *
     bool has_output = find_flag(to->flags, to->flag_count, "--output") != NULL;
     if (strcmp(form, "json") == 0) {
         put(to, "--json");
-        (void)snprintf(to->message, to->message_size, "%s json is --json here", flag);
+        (void)snprintf(to->message, to->message_size, "treating %s json as --json", flag);
     } else if (has_output && strcmp(flag, "-o") == 0) {
         put(to, "--output");
         put(to, form);
     } else if (strcmp(form, "table") != 0 && strcmp(form, "simple") != 0 &&
                strcmp(form, "wide") != 0) {
         (void)snprintf(to->message, to->message_size,
-                       "%s %s: --json is the one form beside that for people", flag, form);
+                       "%s %s: unsupported output format; use --json or the default text output", flag, form);
         return ERR_INVALID;
     }
     return 0;
@@ -163,12 +163,12 @@ bool words_takes_next(const char *word)
 }
 
 #define EXPORT_HINT                                                                                \
-    "shardctl export prints all rows, with --keys-only their keys, with --prefix=TEXT those that " \
-    "begin with it"
+    "shardctl export prints all rows; add --keys-only to omit values, or --prefix=TEXT to " \
+    "filter by prefix"
 #define KEEP_HINT                                                                                  \
-    "no copy needs to be kept: shardctl moves undo JOB works at any later time, by a new job, "    \
-    "with all writes since"
-#define STATUS_HINT "shardctl status shows all servers, shardctl health judges them"
+    "there is no need to keep a copy: shardctl moves undo JOB reverses a migration at any time "    \
+    "and preserves later writes"
+#define STATUS_HINT "use shardctl status to list the servers, or shardctl health to check them"
 
 const char *words_for_command(const char *name)
 {
@@ -178,15 +178,16 @@ const char *words_for_command(const char *name)
     } hints[] = {
         {"dump", EXPORT_HINT},
         {"snapshot",
-         "shardctl backup saves all rows into a folder, shardctl restore brings them back"},
-        {"import", "shardctl load puts the rows of a file"},
+         "use shardctl backup to create a backup, and shardctl restore to restore it"},
+        {"import", "use shardctl load to import rows from a file"},
         {"endpoint", STATUS_HINT},
         {"info", STATUS_HINT},
         {"ping", STATUS_HINT},
         {"nodes", STATUS_HINT},
-        {"exists", "shardctl get ends with 4 when there is no such key"},
+        {"exists", "shardctl get exits with 4 if the key does not exist"},
         {"subscribe", "shardctl watch KEY prints the key's changes"},
-        {"rebalance", "shardctl balance evens the groups out; shardctl move gives one shard away"},
+        {"rebalance", "use shardctl balance to rebalance the groups, or shardctl move to move "
+                      "one shard"},
     };
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
         if (strcmp(name, hints[i].name) == 0) {
@@ -203,10 +204,10 @@ const char *words_for_flag(const char *command, const char *flag)
         const char *flag;
         const char *hint;
     } hints[] = {
-        {"get", "prefix", "here it is a switch: shardctl get --prefix KEY"},
-        {"get", "from-key", "here it is a switch: shardctl get --from-key KEY"},
-        {"get", "order", "rows come by ascending key, and with --reverse the last key first"},
-        {"get", "sort-by", "rows come by ascending key, and with --reverse the last key first"},
+        {"get", "prefix", "this flag takes no value: shardctl get --prefix KEY"},
+        {"get", "from-key", "this flag takes no value: shardctl get --from-key KEY"},
+        {"get", "order", "rows are sorted by ascending key; use --reverse for descending order"},
+        {"get", "sort-by", "rows are sorted by ascending key; use --reverse for descending order"},
         {"get", "count-only", "shardctl count PREFIX counts keys"},
         {"delete", "prefix", "keys are deleted one by one; " EXPORT_HINT},
         {"move", "keep", KEEP_HINT},
@@ -214,7 +215,7 @@ const char *words_for_flag(const char *command, const char *flag)
         {"join", "keep", KEEP_HINT},
         {"leave", "keep", KEEP_HINT},
         {"balance", "keep", KEEP_HINT},
-        {"put", "lease", "a key has a time to live of its own: shardctl put --ttl=60s KEY VALUE"},
+        {"put", "lease", "set a TTL on each key instead: shardctl put --ttl=60s KEY VALUE"},
     };
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
         if (strcmp(command, hints[i].command) == 0 && strcmp(flag, hints[i].flag) == 0) {

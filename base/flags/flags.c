@@ -39,6 +39,28 @@ static const struct unit size_units[] = {
 };
 #define UNIT_COUNT(units) (sizeof(units) / sizeof((units)[0]))
 
+/* Renamed flags. The old name is accepted wherever a flag table has a row with the new name. */
+static const struct alias {
+    const char *name;
+    const char *old_name;
+    const char *old_environment; /* or NULL */
+} aliases[] = {
+    {"allow-downgrade", "keep-way-back", "SHARDKV_KEEP_WAY_BACK"},
+    {"full", "whole", NULL},
+    {"speculative", "second-runners", NULL},
+};
+
+/* Returns NULL if the flag was never renamed. */
+static const struct alias *alias_of(const struct flag *flag)
+{
+    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
+        if (strcmp(aliases[i].name, flag->name) == 0) {
+            return &aliases[i];
+        }
+    }
+    return NULL;
+}
+
 /* --- Single values --- */
 
 /* The decimal number at *text, which is moved behind it. No sign, no space, no overflow. */
@@ -340,10 +362,17 @@ static int complain_unknown(const struct flag_set *set, const char *name, size_t
                            set->program);
 }
 
+static bool name_equals(const char *known, const char *name, size_t size)
+{
+    return strlen(known) == size && memcmp(known, name, size) == 0;
+}
+
 const struct flag *flags__find(const struct flag_set *set, const char *name, size_t size)
 {
     for (size_t i = 0; i < set->count; i++) {
-        if (strlen(set->flags[i].name) == size && memcmp(set->flags[i].name, name, size) == 0) {
+        const struct alias *alias = alias_of(&set->flags[i]);
+        if (name_equals(set->flags[i].name, name, size) ||
+            (alias != NULL && name_equals(alias->old_name, name, size))) {
             return &set->flags[i];
         }
     }
@@ -365,7 +394,7 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     if (flag == NULL && name_size > 3 && strncmp(name, "no-", 3) == 0) {
         flag = flags__find(set, name + 3, name_size - 3);
         if (flag != NULL && (flag->kind != FLAG_BOOL || text != NULL)) {
-            return flags__complain(complaint, "%s: only --no-%s without a value turns a switch off",
+            return flags__complain(complaint, "%s: --no-%s is valid only for a boolean flag and takes no value",
                                    argument, flag->name);
         }
         text = "false";
@@ -389,6 +418,13 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     return flags__set_value(flag, source, text, complaint);
 }
 
+/* Returns NULL if `variable` is NULL, unset or empty. */
+static const char *environment_value(const char *variable)
+{
+    const char *text = variable == NULL ? NULL : getenv(variable);
+    return text != NULL && text[0] != '\0' ? text : NULL;
+}
+
 /* For every flag that the command line did not give. */
 static int flags_fill_from_environment(const struct flag_set *set, bool *given,
                                        struct complaint complaint)
@@ -396,10 +432,15 @@ static int flags_fill_from_environment(const struct flag_set *set, bool *given,
     int error = 0;
     for (size_t i = 0; i < set->count && error == 0; i++) {
         const struct flag *flag = &set->flags[i];
-        const char *text = given[i] || flag->environment == NULL ? NULL : getenv(flag->environment);
-        if (text != NULL && text[0] != '\0') {
+        const struct alias *alias = alias_of(flag);
+        const char *variable = flag->environment;
+        if (alias != NULL && environment_value(variable) == NULL) {
+            variable = alias->old_environment;
+        }
+        const char *text = given[i] ? NULL : environment_value(variable);
+        if (text != NULL) {
             given[i] = true;
-            error = flags__set_value(flag, flag->environment, text, complaint);
+            error = flags__set_value(flag, variable, text, complaint);
         }
     }
     return error;
@@ -419,8 +460,8 @@ static int flags_check_required(const struct flag_set *set, const bool *given,
                                flag->environment == NULL ? "" : " (or the environment variable ",
                                flag->environment == NULL ? "" : flag->environment,
                                flag->environment == NULL ? "" : ")",
-                               path == NULL ? "" : ", and no line of ", path == NULL ? "" : path,
-                               path == NULL ? "" : " has it", flag->help);
+                               path == NULL ? "" : ", and ", path == NULL ? "" : path,
+                               path == NULL ? "" : " does not set it", flag->help);
     }
     return 0;
 }
@@ -459,8 +500,7 @@ int flags_parse(const struct flag_set *set, int argc, char **argv, char **positi
         } else if (argument[1] != '-') {
             error = flags__complain(
                 complaint,
-                "%s: flags start with two dashes; put -- before words that start with "
-                "one",
+                "%s: flags start with two dashes; put -- before arguments that start with a dash",
                 argument);
         } else {
             bool used_next;
@@ -532,6 +572,31 @@ static void help_add_default(struct buf *line, const struct flag *flag)
     UNREACHABLE();
 }
 
+static void help_add_name(struct buf *line, const char *name, enum flag_kind kind)
+{
+    buf_printf(line, "%s--%s", line->size > 0 ? ", " : "", name);
+    if (kind == FLAG_BOOL) {
+        buf_printf(line, ", --no-%s", name);
+    }
+}
+
+/* The line starts with the old name because the compatibility tests look for flags there. */
+static void help_alias(const struct flag *flag, FILE *out)
+{
+    const struct alias *alias = alias_of(flag);
+    if (alias == NULL) {
+        return;
+    }
+    struct buf line = {0};
+    help_add_name(&line, alias->old_name, flag->kind);
+    if (alias->old_environment != NULL) {
+        buf_printf(&line, ", %s", alias->old_environment);
+    }
+    fprintf(out, "%*s%.*s: older spelling, still accepted.\n", HELP_COLUMN_INDENT, "",
+            (int)line.size, (const char *)line.data);
+    buf_deinit(&line);
+}
+
 static void help_flag(const struct flag *flag, FILE *out)
 {
     if (flag->kind == FLAG_BOOL) {
@@ -556,17 +621,48 @@ static void help_flag(const struct flag *flag, FILE *out)
     buf_deinit(&line);
 }
 
+void flags_help_entries(const struct flag *flags, size_t count, FILE *out)
+{
+    for (size_t i = 0; i < count; i++) {
+        help_flag(&flags[i], out);
+        help_alias(&flags[i], out);
+    }
+}
+
+void flags_help_names(const struct flag *flags, size_t count, FILE *out)
+{
+    struct buf line = {0};
+    for (size_t i = 0; i < count; i++) {
+        help_add_name(&line, flags[i].name, flags[i].kind);
+    }
+    buf_append(&line, "", 1);
+    help_wrap(out, (const char *)line.data, 2);
+    buf_deinit(&line);
+}
+
+static void help_examples(const char *examples, FILE *out)
+{
+    fprintf(out, "\nExamples:\n");
+    while (*examples != '\0') {
+        size_t size = strcspn(examples, "\n");
+        fprintf(out, "  %.*s\n", (int)size, examples);
+        examples += size + strspn(examples + size, "\n");
+    }
+}
+
 void flags_help(const struct flag_set *set, FILE *out)
 {
     fprintf(out, "%s: %s\n\n", set->program, set->summary);
-    fprintf(out, "Usage: %s [FLAGS]%s%s\n\nFlags:\n", set->program,
-            set->usage[0] == '\0' ? "" : " ", set->usage);
-    for (size_t i = 0; i < set->count; i++) {
-        help_flag(&set->flags[i], out);
+    fprintf(out, "Usage: %s [FLAGS]%s%s\n", set->program, set->usage[0] == '\0' ? "" : " ",
+            set->usage);
+    if (set->examples != NULL) {
+        help_examples(set->examples, out);
     }
-    fprintf(out, "  --help\n");
-    help_wrap(out, "Shows this text.", HELP_COLUMN_INDENT);
     if (set->details != NULL) {
         fprintf(out, "\n%s\n", set->details);
     }
+    fprintf(out, "\nFlags:\n");
+    flags_help_entries(set->flags, set->count, out);
+    fprintf(out, "  --help\n");
+    help_wrap(out, "Show this help.", HELP_COLUMN_INDENT);
 }

@@ -51,6 +51,7 @@ struct flag_set {
     const struct flag *flags;
     size_t count;
     struct flag_file *file; /* NULL: flags of this program come from no file */
+    const char *examples;   /* complete command lines separated by "\n", or NULL */
 };
 
 /* Parses argv[1..]; flags may stand before, between and after positional arguments; `--` ends them. On OK
@@ -58,7 +59,12 @@ struct flag_set {
  * (the caller prints flags_help() and exits 0). ERR_INVALID: `message` says what and what would be right. */
 int flags_parse(const struct flag_set *set, int argc, char **argv, char **positional,
                 int *positional_count, char *message, size_t message_size) MUST_USE;
+/* Prints the summary, usage, examples, details and flags, in that order. */
 void flags_help(const struct flag_set *set, FILE *out);
+/* Prints only the entries of `flags`, in the format of flags_help(). */
+void flags_help_entries(const struct flag *flags, size_t count, FILE *out);
+/* Prints only the names of `flags`, as an indented, comma-separated list. */
+void flags_help_names(const struct flag *flags, size_t count, FILE *out);
 /* `message` names flags as `--name`, and was made after flags_parse: adds which lines of the file gave their values. */
 void flag_file_locate(const struct flag_set *set, char *message, size_t message_size);
 void flag_file_deinit(struct flag_file *file); /* also after a failed flags_parse, and twice */

@@ -68,7 +68,7 @@ static int complain_unknown(const struct reader *reader, const char *name)
                                nearest);
     }
     return flags__complain(reader->complaint,
-                           "unknown name %s; the names are those of the flags in %s --help", name,
+                           "unknown name %s; valid names are the flags listed by %s --help", name,
                            reader->set->program);
 }
 
@@ -77,19 +77,19 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
     struct flag_file *file = reader->set->file;
     size_t row = (size_t)(flag - reader->set->flags);
     if (flag->value == &file->path || flag->value == &file->check) {
-        return flags__complain(reader->complaint, "%s belongs on the command line", flag->name);
+        return flags__complain(reader->complaint, "%s can only be set on the command line", flag->name);
     }
     if (reader->seen[row] != 0) {
-        return flags__complain(reader->complaint, "%s stands in line %" PRIu32 " already",
+        return flags__complain(reader->complaint, "%s is already set on line %<PRIu32>",
                                flag->name, reader->seen[row]);
     }
     reader->seen[row] = reader->line;
     if (text[0] == '\0' && !flag->required) {
         return flags__complain(reader->complaint,
-                               "%s has no value; leave the line out for the default", flag->name);
+                               "%s has no value; remove the line to use the default", flag->name);
     }
     if (text[0] == '"' || text[0] == '\'') {
-        return flags__complain(reader->complaint, "%s: values are written without quotes",
+        return flags__complain(reader->complaint, "%s: write the value without quotes",
                                flag->name);
     }
     union {
@@ -136,7 +136,7 @@ int flags__read_file(const struct flag_set *set, bool *given, struct complaint c
         return flags__complain(complaint, "config file %s: %s", file->path, err_text(error));
     }
     if (file->text.size > 0 && memchr(file->text.data, '\0', file->text.size) != NULL) {
-        return flags__complain(complaint, "config file %s: this is not a text", file->path);
+        return flags__complain(complaint, "config file %s: not a text file", file->path);
     }
     buf_append(&file->text, "", 1);
     struct reader reader = {.set = set, .given = given};

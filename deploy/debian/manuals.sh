@@ -10,18 +10,18 @@ page() { # program, what it is, more options of help2man...
     shift 2
     help2man --no-info --section=1 --manual="shardkv" --name="$is" "$@" --output="$out/$program.1" "$bin/$program"
 }
-page shardkv "one replica of a group of shards"
-page shardkv-worker "runs tasks of MapReduce jobs on a cluster of shardkv"
-page shardctrler "one replica of the controllers of shardkv"
+page shardkv "run one replica of a shardkv replica group"
+page shardkv-worker "run MapReduce tasks for a shardkv cluster"
+page shardctrler "run one replica of the shardkv shard controller"
 
 # Each command of shardctl has more to say than the list of them.
 {
-    echo "[COMMANDS IN FULL]"
-    "$bin/shardctl" --help | sed -n '/^Commands:/,/^$/s/^  \([a-z_]*\) .*/\1/p' | while read -r command; do
+    echo "[COMMAND REFERENCE]"
+    "$bin/shardctl" --help | sed -n '1,/^Global flags:/s/^  \([a-z_][a-z_]*\) .*/\1/p' | while read -r command; do
         echo ".SS $command"
         echo ".nf"
         "$bin/shardctl" "$command" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e "s/^\([.']\)/\\\\\&\1/"
         echo ".fi"
     done
 } >"$out/shardctl.h2m"
-page shardctl "the command line of shardkv" --include="$out/shardctl.h2m"
+page shardctl "command-line client for shardkv" --include="$out/shardctl.h2m"

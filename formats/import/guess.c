@@ -10,7 +10,7 @@ enum {
     HEADER_LINES_MAX = 20, /* a table's title and remarks stand above its header */
 };
 
-#define ONE_ROW "a row is a line {\"key\": \"...\", \"value\": \"...\"}"
+#define ONE_ROW "expected lines like {\"key\": \"...\", \"value\": \"...\"}"
 
 __attribute__((format(printf, 2, 3))) static void note(struct rows *rows, const char *format, ...)
 {
@@ -69,19 +69,19 @@ static const char *advise(struct bytes text)
          "the input is compressed: xzcat FILE | shardctl load -"},
         {"PK\x03\x04", "this is a spreadsheet or a zip archive: save the sheet as CSV"},
         {"\xd0\xcf\x11\xe0", "this is a spreadsheet: save the sheet as CSV"},
-        {"SQLite format 3", "this is a database of SQLite: sqlite3 -csv -header FILE 'SELECT key, "
-                            "value FROM ...' | shardctl load -"},
-        {"REDIS", "this is a dump of redis in its own format; " ONE_ROW},
-        {"*2\r\n$", "these are commands of redis; " ONE_ROW},
-        {"*3\r\n$", "these are commands of redis; " ONE_ROW},
-        {"SET ", "these are commands of redis; " ONE_ROW},
-        {"1) \"", "this is what redis-cli shows to people; " ONE_ROW},
-        {"\"Key\" :", "this is etcdctl's output for people: etcdctl get -w json has all of it"},
+        {"SQLite format 3", "this is an SQLite database; run: sqlite3 -csv -header FILE 'SELECT "
+                            "key, value FROM ...' | shardctl load -"},
+        {"REDIS", "this is a Redis RDB dump; " ONE_ROW},
+        {"*2\r\n$", "these are Redis commands; " ONE_ROW},
+        {"*3\r\n$", "these are Redis commands; " ONE_ROW},
+        {"SET ", "these are Redis commands; " ONE_ROW},
+        {"1) \"", "this is human-readable redis-cli output; " ONE_ROW},
+        {"\"Key\" :", "this etcdctl output format is not supported; use etcdctl get -w json"},
         {"\"ClusterID\" :",
-         "this is etcdctl's output for people: etcdctl get -w json has all of it"},
-        {"---\n", "this is YAML: yq -o json FILE gives JSON; " ONE_ROW},
-        {"<", "this is a page or XML; " ONE_ROW},
-        {"```", "take away the lines with ```: they are the frame of a text, not the file"},
+         "this etcdctl output format is not supported; use etcdctl get -w json"},
+        {"---\n", "this is YAML: convert it with yq -o json FILE; " ONE_ROW},
+        {"<", "this is HTML or XML; " ONE_ROW},
+        {"```", "the input is a Markdown code block; remove the lines with ```"},
         {"//", "JSON has no comments; " ONE_ROW},
     };
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++) {
@@ -116,8 +116,8 @@ static void guess_dialect(struct rows *rows, struct bytes text, enum jsonl_diale
     jsonl_row_deinit(&row);
     if (rows->format != ROWS_JSONL) {
         note(rows,
-             "read as what %s prints, with %s in base64 (--format=%s; --format=json takes it "
-             "as it is)",
+             "read as %s output, with %s in base64 (--format=%s; use --format=json to skip "
+             "decoding)",
              dialect == JSONL_ETCD ? "etcdctl" : "consul",
              dialect == JSONL_ETCD ? "keys and values" : "values", rows_format_name(rows->format));
     }
@@ -182,7 +182,7 @@ static bool find_header(struct rows *rows, struct bytes text, char separator)
         found = rows__read_header(&record, separator, &rows->columns);
         bool names_separator = line == 2 && bytes_has_prefix(text, bytes_of_string("sep="));
         if (found && line > 1 && !names_separator) {
-            note(rows, "the names of the columns are in line %llu; what is above them is left out",
+            note(rows, "the header is in line %llu; the lines above it are ignored",
                  (unsigned long long)line);
         }
     }
@@ -201,7 +201,7 @@ static bool guess_table(struct rows *rows, struct bytes text)
         if (wanted && find_header(rows, text, separators[i])) {
             rows->format = separators[i] == '\t' ? ROWS_TSV : ROWS_CSV;
             if (rows->guessed && rows->note[0] == '\0') {
-                note(rows, "read as a table with the columns key and value (--format=%s)",
+                note(rows, "read as delimited text with the columns key and value (--format=%s)",
                      rows_format_name(rows->format));
             }
             return true;
@@ -234,14 +234,14 @@ static const char *advise_lines(bool is_table, struct bytes text)
 {
     struct bytes line = next_line(&text);
     if (memchr(line.data, ',', line.size) != NULL) {
-        return "a table begins with the names of its columns, two of them key and value: (echo "
-               "key,value; cat FILE) | shardctl load -";
+        return "the input needs a header that names the columns key and value: (echo key,value; "
+               "cat FILE) | shardctl load -";
     }
     if (is_table || memchr(line.data, ';', line.size) != NULL ||
         memchr(line.data, '\t', line.size) != NULL) {
-        return "a table begins with a row of names for its columns, two of them key and value";
+        return "the input needs a header that names the columns key and value";
     }
-    return "this is neither JSON nor a table nor KEY=value; " ONE_ROW " (of etcdctl: get -w json)";
+    return "the input is not JSON, CSV, TSV or KEY=value; " ONE_ROW " (with etcdctl, use get -w json)";
 }
 
 /* [section] of an INI file, not an array of JSON */

@@ -27,15 +27,15 @@ enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *
     bool is_plain = rows->format == ROWS_JSONL || rows->format == ROWS_JSON;
     if (rows->guessed && is_plain && row->has_revision && !rows->revisions_are_plain) {
         (void)snprintf(why, why_size,
-                       "this is an object of etcd among others: --format=etcd decodes the base64 "
-                       "of all, --format=%s takes all as they are",
+                       "the input mixes etcd objects with other rows; use --format=etcd to "
+                       "decode all rows from base64, or --format=%s to decode none",
                        rows_format_name(rows->format));
         return ROWS_BAD;
     }
     if (row->ignored[0] != '\0' && !rows->told_ignored) {
         rows->told_ignored = true;
         (void)snprintf(rows->note, sizeof(rows->note),
-                       "a row is a key and a value; \"%s\" and what else stands beside them is not "
+                       "only keys and values are loaded; \"%s\" and other extra fields are not "
                        "stored",
                        row->ignored);
     }
@@ -124,11 +124,12 @@ static void take_word(struct source *source, struct buf *text)
 static enum rows_step tell_no_end(struct rows *rows, enum taken taken, char *why, size_t why_size)
 {
     if (rows->source.error != 0 || taken == TAKEN_NO_END) {
-        (void)snprintf(why, why_size, "what begins here has no end: the input is cut off");
+        (void)snprintf(why, why_size, "the JSON value that starts here is incomplete: the input "
+                                      "is cut off");
     } else {
         (void)snprintf(why, why_size,
-                       "what begins here is longer than any row can be: a quote or "
-                       "a bracket may be missing");
+                       "the JSON value that starts here exceeds the row size limit: a quote or a "
+                       "bracket may be missing");
     }
     return ROWS_BROKEN;
 }
@@ -143,7 +144,8 @@ static enum taken take_tail(struct rows *rows)
     more = more != NULL ? more + strlen("\"more\"") : "";
     if (strncmp(more + strspn(more, " \t\r\n:"), "true", 4) == 0) {
         (void)snprintf(rows->note, sizeof(rows->note),
-                       "etcd says that there are more rows than this output has (--limit)");
+                       "the etcd output is incomplete: etcd has more rows; run etcdctl without "
+                       "--limit");
     }
     rows->in_wrapper = false;
     return taken;

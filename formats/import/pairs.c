@@ -40,16 +40,16 @@ static const char *take_quoted(struct bytes value, struct buf *out)
     uint8_t quote = value.data[0];
     const uint8_t *end = memchr(value.data + 1, quote, value.size - 1);
     if (end == NULL) {
-        return "the quote does not close in its line; a value of several lines needs JSON";
+        return "the quote does not close on this line; use JSON for multi-line values";
     }
     struct bytes inner = bytes_of(value.data + 1, (size_t)(end - value.data) - 1);
     if (quote == '"' && memchr(value.data, '\\', value.size) != NULL) {
-        return "a backslash in double quotes means different things to different programs; in "
-               "single quotes it stands for itself";
+        return "a backslash in double quotes is ambiguous; use single quotes for a literal "
+               "backslash";
     }
     struct bytes rest = rows__trim(bytes_of(end + 1, value.size - inner.size - 2));
     if (rest.size > 0 && rest.data[0] != '#') {
-        return "there is more text behind the closing quote";
+        return "unexpected text after the closing quote";
     }
     buf_append_bytes(out, inner);
     return NULL;
@@ -63,7 +63,8 @@ static const char *take_value(struct bytes value, struct buf *out)
     }
     for (size_t i = 1; i < value.size; i++) {
         if (value.data[i] == '#' && (value.data[i - 1] == ' ' || value.data[i - 1] == '\t')) {
-            return "is what follows # a comment or part of the value? Put the value in quotes";
+            return "the text after # could be a comment or part of the value; put the value in "
+                   "quotes";
         }
     }
     buf_append_bytes(out, value);
@@ -79,7 +80,7 @@ enum rows_step rows__parse_pair(struct rows *rows, struct jsonl_row *row, char *
     if (!rows__is_utf8(line)) {
         wrong = ROWS__LEGACY_TEXT;
     } else if (equals == NULL) {
-        wrong = "want KEY=value";
+        wrong = "expected KEY=value";
     } else {
         size_t key_size = (size_t)(equals - line.data);
         struct bytes key = rows__trim(bytes_of(line.data, key_size));

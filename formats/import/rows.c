@@ -37,7 +37,7 @@ enum rows_step rows__check_sizes(const struct jsonl_row *row, char *why, size_t 
     const size_t limits[] = {KEY_BYTES_MAX, VALUE_BYTES_MAX};
     for (size_t i = 0; i < 2; i++) {
         if (parts[i]->size > limits[i]) {
-            (void)snprintf(why, why_size, "the %s has %zu bytes, at most %zu are possible",
+            (void)snprintf(why, why_size, "the %s has %zu bytes; at most %zu are allowed",
                            i == 0 ? "key" : "value", parts[i]->size, limits[i]);
             return ROWS_BAD;
         }
@@ -77,7 +77,7 @@ static enum rows_step next_of_lines(struct rows *rows, struct jsonl_row *row, ui
             continue;
         }
         if (!whole) {
-            (void)snprintf(why, why_size, "the line is longer than any row can be");
+            (void)snprintf(why, why_size, "the line exceeds the row size limit");
             return ROWS_BAD;
         }
         if (rows->format != ROWS_ENV) {

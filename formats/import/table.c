@@ -41,8 +41,8 @@ static enum rows_step take_quoted(struct rows *rows, char *why, size_t why_size)
     if (!ends_field(rows, source_peek(source))) {
         skip_line(source);
         (void)snprintf(why, why_size,
-                       "there is text behind a closing quote; a quote within quotes "
-                       "is written twice");
+                       "unexpected text after a closing quote; write a quote inside a quoted "
+                       "field twice");
         return ROWS_BAD;
     }
     return ROWS_ROW;
@@ -60,7 +60,7 @@ static enum rows_step take_field(struct rows *rows, char *why, size_t why_size)
     while (!ends_field(rows, source_peek(source))) {
         uint8_t byte = (uint8_t)source_take(source);
         if (rows->text.size == ROWS_TEXT_BYTES_MAX) {
-            (void)snprintf(why, why_size, "the row is longer than any can be");
+            (void)snprintf(why, why_size, "the row exceeds the row size limit");
             return ROWS_BROKEN;
         }
         buf_append(&rows->text, &byte, 1);
@@ -181,7 +181,7 @@ static const char *take_column(struct bytes field, bool is_base64, struct buf *o
 {
     buf_clear(out);
     if (encoding_decode(is_base64 ? ENCODING_BASE64 : ENCODING_PLAIN, field, out) != 0) {
-        return "a column is named _base64, and this row's is not base64";
+        return "a field in a _base64 column is not base64";
     }
     return NULL;
 }
@@ -193,8 +193,8 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     if (columns->key >= record->count || columns->value >= record->count ||
         !is_empty(record, columns->count)) {
         (void)snprintf(why, why_size,
-                       "the row has %zu columns and the header %zu; a value with a separator or an "
-                       "end of line stands in double quotes",
+                       "the row has %zu columns but the header has %zu; put values that contain "
+                       "a separator or a newline in double quotes",
                        record->count, columns->count);
         return ROWS_BAD;
     }
@@ -212,8 +212,8 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     if (is_named(key, "key") && is_named(value, "value")) {
         (void)snprintf(
             rows->note, sizeof(rows->note),
-            "there is a row with the key 'key' and the value 'value': if two tables were "
-            "put into one, delete that key");
+            "a row has the key 'key' and the value 'value'; if it is a repeated header, delete "
+            "that key");
     }
     if (!rows->told_shortened && (is_shortened(key) || is_shortened(value))) {
         rows->told_shortened = true;

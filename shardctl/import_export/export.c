@@ -83,9 +83,10 @@ static void tell_unconfirmed(const struct exporter *exporter)
     if (exporter->confirm == EXPORT_CONFIRM_NEVER) {
         fprintf(
             stderr,
-            "note: unconfirmed by a second replica; --confirm=always reads all rows for that\n");
+            "note: the export is unconfirmed by a second replica; use --confirm=always to verify "
+            "it, which reads all rows\n");
     } else if (exporter->unconfirmed_count > 0) {
-        fprintf(stderr, "note: %u of the shards unconfirmed by a second replica; %s\n",
+        fprintf(stderr, "note: %u of the shards are unconfirmed by a second replica; %s\n",
                 exporter->unconfirmed_count, exporter->unconfirmed_why);
     }
 }
@@ -101,27 +102,32 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     const char *confirm = "auto";
     const struct flag rows[] = {
         {"output", FLAG_STRING, &output, 0, 0, false, NULL, "FILE",
-         "Instead of standard output, which is -. A file gets all rows or stays as it was."},
+         "Write to this file instead of standard output (-). The file is replaced only if the "
+         "export succeeds."},
         {"prefix", FLAG_STRING, &prefix, 0, 0, false, NULL, "TEXT",
-         "Only keys that begin with it."},
-        {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Print no values."},
-        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl", "jsonl is the only one."},
+         "Export only keys with this prefix."},
+        {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Omit the values."},
+        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl", "Output format. Only jsonl is supported."},
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
-         "Compare the rows with what a second replica counts. auto: where that can be, and not "
-         "with --prefix or --keys-only; always: or fail."},
+         "Verify the rows against a second replica's checksum. auto: verify when possible, "
+         "except with --prefix or --keys-only. always: fail if verification is impossible. "
+         "never: do not verify."},
         {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
-         "Fail if the cluster cannot provide a snapshot. Without it, each shard is then read "
-         "separately, with a warning."},
+         "Fail if the cluster cannot provide a snapshot. By default, export then prints a "
+         "warning and reads each shard separately."},
         {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
          "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
     const struct ctl_spec spec = {
         .name = "export",
-        .summary = "print all rows as JSON lines",
+        .examples = "shardctl export --output=rows.jsonl\n"
+                    "shardctl export --prefix=orders/ --keys-only",
+        .summary = "export rows as JSON Lines",
         .usage = "",
-        .details = "Lines as load takes them. All rows are of one consistent snapshot of the "
-                   "cluster, even "
-                   "while shards move:\neach transaction is included completely or not at all.",
+        .details = "The output can be imported with 'shardctl load'. All rows come from one "
+                   "consistent snapshot\n"
+                   "of the cluster, even while shards move. Each transaction is included "
+                   "completely or not at all.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
     };
@@ -136,11 +142,11 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
                                     .per_shard = per_shard,
                                     .consistent = consistent};
         if (strcmp(format, "jsonl") != 0) {
-            code = ctl_usage(ctl, "--format=%s: only jsonl is known", format);
+            code = ctl_usage(ctl, "--format=%s: only jsonl is supported", format);
         } else if (consistent && per_shard) {
-            code = ctl_usage(ctl, "--consistent and --per-shard exclude each other");
+            code = ctl_usage(ctl, "--consistent and --per-shard are mutually exclusive");
         } else if (!choose_confirm(&exporter, confirm)) {
-            code = ctl_usage(ctl, "--confirm=%s: auto, always or never", confirm);
+            code = ctl_usage(ctl, "--confirm=%s: must be auto, always or never", confirm);
         } else {
             code = export_to(&exporter, output != NULL ? output : "-");
         }

@@ -176,7 +176,8 @@ static void conclude(struct pass *pass, enum verdict verdict, const char *why)
 static const char *why_of(const struct moment *moment, int error)
 {
     return error == ERR_UNSUPPORTED
-               ? "servers of an older version, or kept at its level, do not count rows"
+               ? "servers of an older version, or whose upgrade is not finalized, do not compute "
+                 "checksums"
            : moment->why[0] != '\0' ? moment->why
                                     : err_text(error);
 }
@@ -192,11 +193,11 @@ static void judge(struct pass *pass, struct moment *moment)
                  why_of(moment, error));
     } else if (!backup_sums_equal(&counted, &pass->all) || pass->old_rows > pass->before.rows) {
         conclude(pass, VERDICT_WRONG,
-                 "the rows that were read are not those that its replicas count");
+                 "the exported rows do not match the replicas' checksum");
     } else if (!backup_sums_equal(&pass->again, &pass->before)) {
         conclude(pass, VERDICT_CHANGED,
-                 "it had to be read anew, and rows that were printed by then are others now; "
-                 "--output=FILE takes such rows back");
+                 "the shard had to be read again, and rows that were already printed have "
+                 "changed; with --output=FILE the export can replace them");
     } else {
         conclude(pass, VERDICT_CONFIRMED, "");
     }
@@ -308,8 +309,8 @@ static int print_confirmed(struct printed *printed)
     if (pass.verdict == VERDICT_WRONG || pass.verdict == VERDICT_DOUBTED) {
         progress_end(&exporter->progress);
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "shard %u: %s. Rows may be missing: see shardctl health and scrub, and "
-                        "export again; --confirm=never believes one disk",
+                        "shard %u: %s. Rows may be missing: run shardctl health and shardctl "
+                        "scrub, then export again; --confirm=never skips verification",
                         printed->shard, pass.why);
     }
     bool refused = pass.verdict == VERDICT_NO_MOMENT;

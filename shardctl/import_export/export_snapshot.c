@@ -72,8 +72,8 @@ static int fail_unconfirmed(struct export_run *run)
 {
     progress_end(&run->exporter->progress);
     return ctl_fail(run->exporter->ctl, CTL_NOT_DONE,
-                    "%s. Rows may be missing: see shardctl health and scrub, and export again; "
-                    "--confirm=never trusts one disk",
+                    "%s. Rows may be missing: run shardctl health and shardctl scrub, then "
+                    "export again; --confirm=never skips verification",
                     run->why);
 }
 
@@ -177,7 +177,7 @@ static int confirm_rows(struct export_run *run, struct shard_read *read)
     }
     if (!backup_sums_equal(&counted, &read->all)) {
         (void)snprintf(run->why, sizeof(run->why),
-                       "shard %u: the rows that were read are not those that its replicas count",
+                       "shard %u: the exported rows do not match the replicas' checksum",
                        moment->shard);
         return run->exporter->can_take_back ? UNCONFIRMED : fail_unconfirmed(run);
     }

@@ -245,12 +245,12 @@ static void tell_nothing(const struct loader *loader, uint64_t next_line)
 {
     const struct rows *rows = &loader->rows_in;
     if (rows->source.read_bytes == 0) {
-        fprintf(stderr, "note: the input is empty: there was no row to put\n");
+        fprintf(stderr, "note: the input is empty; no rows were loaded\n");
     } else if (rows->from_line > 1 && next_line <= rows->from_line) {
-        fprintf(stderr, "note: --from-line=%llu is behind the end: the input has %llu lines\n",
+        fprintf(stderr, "note: --from-line=%llu is past the end: the input has %llu lines\n",
                 (unsigned long long)rows->from_line, (unsigned long long)next_line - 1);
     } else {
-        fprintf(stderr, "note: there is no row in the input\n");
+        fprintf(stderr, "note: the input contains no rows\n");
     }
 }
 
@@ -263,7 +263,7 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     double rate = seconds > 0 ? (double)loader->done / seconds : 0;
     char why[320] = "interrupted";
     if (failed && loader->first_is_said && !ctl->json) {
-        (void)snprintf(why, sizeof(why), "%llu rows were not put, the first is in line %llu",
+        (void)snprintf(why, sizeof(why), "%llu rows were not loaded; the first is in line %llu",
                        (unsigned long long)(loader->not_done + loader->unknown),
                        (unsigned long long)resume);
     } else if (failed) {
@@ -304,7 +304,7 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     (void)fflush(stdout);
     fprintf(stderr, "error: load: %s\n", why);
     if (resume > 1 && !loader->dry_run) {
-        fprintf(stderr, "every line before %llu is done; go on with --from-line=%llu\n",
+        fprintf(stderr, "every line before %llu is loaded; resume with --from-line=%llu\n",
                 (unsigned long long)resume, (unsigned long long)resume);
     }
     bool reached = !failed || loader->unreachable < loader->not_done;
@@ -373,7 +373,7 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
         loader.size_bytes = (uint64_t)status.st_size;
     }
     if (isatty(fd)) {
-        fprintf(stderr, "reading rows from the terminal; Ctrl-D ends them\n");
+        fprintf(stderr, "reading rows from the terminal; press Ctrl-D to finish\n");
     }
     uint64_t ms = ctl->timeout_ns / NS_PER_MS;
     loader.timeout_ms = ms > UINT32_MAX ? UINT32_MAX : (uint32_t)ms;
@@ -401,31 +401,35 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
     const char *format = rows_format_name(ROWS_AUTO);
     const struct flag rows[] = {
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "NAME",
-         "Of the input: " ROWS_FORMATS ". Without it the input's beginning tells."},
+         "Input format: " ROWS_FORMATS ". By default it is detected from the start of the input."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
-         "Print the rows as JSON lines instead of putting them; needs no cluster."},
+         "Print the rows as JSON Lines instead of writing them. Needs no cluster."},
         {"from-line", FLAG_UINT, &flags.from_line, 1, UINT64_MAX, false, NULL, "N",
-         "Skip the rows that begin before it: to resume."},
+         "Resume a load: skip rows that start before this line."},
         {"keep-going", FLAG_BOOL, &flags.keep_going, 0, 0, false, NULL, NULL,
-         "Go on after a failure instead of stopping at it."},
+         "Continue after a row fails."},
         {"outstanding", FLAG_UINT, &flags.outstanding, 1, SESSION_OUTSTANDING_MAX, false, NULL, "N",
-         "Rows under way at a time."},
+         "Maximum number of writes in flight."},
     };
     const struct ctl_spec spec = {
         .name = "load",
-        .summary = "put many rows from a file",
+        .examples = "shardctl load rows.jsonl\n"
+                    "shardctl load --dry-run --format=csv rows.csv\n"
+                    "etcdctl get --prefix '' -w json | shardctl load -\n"
+                    "consul kv export | shardctl load -",
+        .summary = "import rows from a file",
         .usage = "FILE|-",
         .details =
-            "A file of any size in one of these forms, in UTF-8 or UTF-16:\n"
-            "  jsonl   {\"key\": \"a\", \"value\": \"b\"} in each line, as export prints them;\n"
+            "The input can have any size and must be UTF-8 or UTF-16. Supported formats:\n"
+            "  jsonl   one {\"key\": \"a\", \"value\": \"b\"} per line, as written by export;\n"
             "          \"key_base64\" and \"value_base64\" hold bytes that are not UTF-8\n"
-            "  json    the same objects in an array, or over several lines\n"
-            "  csv     a table whose header names the columns key and value; , or ; between them\n"
-            "  tsv     the same with tabs\n"
-            "  env     KEY=value in each line\n"
-            "  etcd    etcdctl get --prefix '' -w json | shardctl load -\n"
-            "  consul  consul kv export | shardctl load -\n"
-            "Exit code 0 only when every row was put. Doing a row twice is harmless.",
+            "  json    the same objects in an array, or spread over several lines\n"
+            "  csv     comma- or semicolon-separated; the header names key and value\n"
+            "  tsv     like csv, but tab-separated\n"
+            "  env     one KEY=value per line\n"
+            "  etcd    the output of etcdctl get -w json\n"
+            "  consul  the output of consul kv export\n"
+            "The exit code is 0 only if every row was written. Loading a row twice is safe.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = isatty(STDIN_FILENO) ? 1 : 0,
@@ -437,7 +441,7 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
     ctl->timeout_ns = 60 * NS_PER_S; /* the default for this command: a row may wait for a leader */
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         if (rows_format_parse(format, &flags.format) != 0) {
-            code = ctl_usage(ctl, "--format=%s: want " ROWS_FORMATS, format);
+            code = ctl_usage(ctl, "--format=%s: must be " ROWS_FORMATS, format);
         } else {
             code = load_file(ctl, count > 0 ? words[0] : NULL, &flags);
         }

@@ -28,16 +28,15 @@ struct kv_words { /* how the value was given */
 };
 
 #define KV_DETAILS                                                                                 \
-    "With --hex or --base64 the key, the value and what get prints are in that encoding; "         \
-    "without,\n"                                                                                   \
-    "bytes are taken and printed as they are."
+    "Keys and values are raw bytes. With --hex or --base64, input and output use that encoding."
 #define GET_DETAILS                                                                                \
-    "Of several keys it prints each and its value on the next line, all as of one "                \
-    "moment.\n" KV_DETAILS
+    "With several keys, get reads them atomically and prints each key, then its value on the\n"    \
+    "next line. The exit code is 4 if a key does not exist.\n" KV_DETAILS
 #define VALUE_DETAILS                                                                              \
-    "--stdin, or - in the value's place, reads it from standard input. Behind -- each word "       \
-    "stands\n"                                                                                     \
-    "for itself, so that scripts say: shardctl put -- \"$key\" \"$value\"\n" KV_DETAILS
+    "A put without --ttl and a cas remove the key's TTL; an append keeps it.\n"                    \
+    "To read the value from standard input, use --stdin or pass - as the value.\n"                 \
+    "Arguments after -- are taken literally. In scripts, write:\n"                                 \
+    "  shardctl put -- \"$key\" \"$value\"\n" KV_DETAILS
 
 /* The value from standard input. `dash`: asked for by -, which may have been meant as the value. */
 static int read_stdin(struct ctl *ctl, bool dash, size_t size_max, struct buf *raw)
@@ -45,8 +44,8 @@ static int read_stdin(struct ctl *ctl, bool dash, size_t size_max, struct buf *r
     size_t limit = size_max * 2 + 1024; /* more than any encoding of it */
     size_t got = 1;
     if (isatty(STDIN_FILENO)) {
-        fprintf(stderr, "reading the value from the terminal; Ctrl-D ends it%s\n",
-                dash ? " (for - itself: put -- before it)" : "");
+        fprintf(stderr, "reading the value from the terminal; press Ctrl-D to finish%s\n",
+                dash ? " (to store a literal -, put -- before it)" : "");
     }
     while (got > 0 && raw->size <= limit) {
         uint8_t *at = buf_reserve(raw, 65536);
@@ -57,8 +56,8 @@ static int read_stdin(struct ctl *ctl, bool dash, size_t size_max, struct buf *r
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot read standard input: %s", strerror(errno));
     }
     if (dash && raw->size == 0) {
-        fprintf(stderr, "note: standard input is empty, and so is the value; for - itself put -- "
-                        "before it\n");
+        fprintf(stderr, "note: standard input is empty, so the value is empty; to store a "
+                        "literal -, put -- before it\n");
     }
     return CTL_DONE;
 }
@@ -84,7 +83,7 @@ static int read_word(struct ctl *ctl, enum encoding encoding, const char *word, 
                          encoding == ENCODING_HEX ? "hexadecimal" : "base64");
     }
     if (out->size > size_max) {
-        return ctl_usage(ctl, "the %s has %zu bytes, at most %zu are possible", what, out->size,
+        return ctl_usage(ctl, "the %s has %zu bytes; at most %zu are allowed", what, out->size,
                          size_max);
     }
     if (strcmp(what, "key") == 0 && out->size == 0) {
@@ -143,8 +142,8 @@ bool ctl_tell_no_owner(struct ctl *ctl, const struct bytes *key)
         uint32_t shard = find_ownerless(config, key);
         told = shard < config->shard_count;
         if (told) {
-            (void)ctl_fail(ctl, CTL_UNREACHABLE, "no group owns shard %u%s: shardctl join one",
-                           shard, key != NULL ? ", which the key belongs to" : "");
+            (void)ctl_fail(ctl, CTL_UNREACHABLE, "shard %u%s is not assigned to a group; add one with 'shardctl join'",
+                           shard, key != NULL ? ", which holds the key," : "");
         }
     }
     config_free(config);
@@ -172,14 +171,15 @@ static int tell_failure(struct ctl *ctl, struct skv_client *client, struct bytes
         return code;
     }
     if (result->code == SKV_TOO_LARGE) {
-        return ctl_fail(ctl, code, "too large: a value has at most %u bytes", SKV_VALUE_BYTES_MAX);
+        return ctl_fail(ctl, code, "value too large: at most %u bytes are allowed", SKV_VALUE_BYTES_MAX);
     }
     if (code == CTL_UNKNOWN) {
-        return ctl_fail(ctl, code, "outcome unknown: %s; it may have been executed, or may yet be",
+        return ctl_fail(ctl, code, "outcome unknown: %s; the operation may have been executed or "
+                                   "may still execute",
                         skv_code_text(result->code));
     }
     if (code == CTL_VERSION_MISMATCH) {
-        return ctl_fail(ctl, code, "the version is %llu, not the expected one%s",
+        return ctl_fail(ctl, code, "version mismatch: the current version is %llu%s",
                         (unsigned long long)result->version,
                         result->version == 0 ? ": there is no such key" : "");
     }
@@ -314,6 +314,23 @@ static const struct operation {
     {OP_##NAME, #word, help more},
     OPERATIONS(DESCRIBED)};
 
+static const char *const examples[OP_KINDS_END] = {
+    [OP_GET] = "shardctl get greeting\n"
+               "shardctl get --json greeting\n"
+               "shardctl get --prefix --limit=10 orders/",
+    [OP_PUT] = "shardctl put greeting hello\n"
+               "shardctl put --ttl=30s session/42 alice\n"
+               "shardctl put photo --stdin <photo.jpg",
+    [OP_APPEND] = "shardctl append log 'started;'",
+    [OP_DELETE] = "shardctl delete greeting",
+    [OP_CAS] = "shardctl cas owner 0 alice\n"
+               "shardctl cas owner 7 bob",
+    [OP_PUT_TTL] = "shardctl put_ttl session/42 30s alice",
+    [OP_TTL] = "shardctl ttl session/42",
+    [OP_TOUCH] = "shardctl touch session/42 5m",
+    [OP_PERSIST] = "shardctl persist session/42",
+};
+
 static const struct operation *operation_of(const char *word)
 {
     const struct operation *operation = operations;
@@ -336,8 +353,8 @@ static bool read_number(struct ctl *ctl, enum op_kind kind, const char *word, ui
     uint64_t ns = 0;
     if (parse_duration_ns(word, &ns) != 0 || ns < TTL_NS_MIN || ns > TTL_NS_MAX) {
         (void)ctl_usage(ctl,
-                        "the time to live is '%s'; right would be 250ms, 30s, 5m or 24h, up to "
-                        "100 years",
+                        "invalid TTL '%s': use a number with a unit, as in 250ms, 30s, 5m or "
+                        "24h, from 1ms up to 100 years",
                         word);
         return false;
     }
@@ -379,7 +396,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
         {"stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
          "Read the value from standard input."},
         {"ttl", FLAG_DURATION, &flags.ttl_ns, TTL_NS_MIN, TTL_NS_MAX, false, NULL, "TIME",
-         "The key is gone after this time."},
+         "Time to live (TTL): the key expires after this time."},
     };
     if (kind == OP_GET) {
         list_flags_of_get(&list, rows + 2);
@@ -401,6 +418,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     const struct ctl_spec spec = {.name = operation->word,
                                   .summary = operation->summary,
                                   .usage = usage,
+                                  .examples = examples[kind],
                                   .details = has_value        ? VALUE_DETAILS
                                              : kind == OP_GET ? GET_DETAILS
                                                               : KV_DETAILS,
@@ -422,7 +440,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     if (count != want - (flags.from_stdin ? 1 : 0) && !keys) {
         code = ctl_want(ctl, &spec);
     } else if (flags.hex && flags.base64) {
-        code = ctl_usage(ctl, "--hex and --base64 exclude each other");
+        code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");
     } else if (has_number && !read_number(ctl, kind, words[1], &number)) {
         code = CTL_USAGE;
     }

@@ -70,7 +70,8 @@ static int tell_failure(const struct list *list, struct skv_client *client,
     struct ctl *ctl = list->ctl;
     int code = ctl_exit_of_result(row->outcome, row->code);
     if (row->code == SKV_UNSUPPORTED) {
-        return ctl_fail(ctl, code, "a server of this cluster is too old to read backward or consistently");
+        return ctl_fail(ctl, code, "a server is too old for reverse or consistent scans; upgrade "
+                                   "the cluster");
     }
     if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return code;
@@ -119,7 +120,7 @@ static int run(struct list *list, const struct skv_scan_options *options)
 static void note_pattern(const struct list *list, struct bytes prefix)
 {
     if (list->count == 0 && prefix.size > 0 && prefix.data[prefix.size - 1] == '*') {
-        fprintf(stderr, "note: PREFIX is no pattern: its * stands for itself\n");
+        fprintf(stderr, "note: PREFIX is not a pattern; * is matched literally\n");
     }
 }
 
@@ -131,7 +132,7 @@ static void note_values(const struct list *list, const struct list_flags *flags,
     bool piped = fstat(STDOUT_FILENO, &output) == 0 && S_ISFIFO(output.st_mode);
     if (list->form == LIST_KEYS && prefix.size == 0 && flags->limit == 0 && !flags->keys_only &&
         !list->ctl->json && list->count > 0 && !piped) {
-        fprintf(stderr, "note: these are the keys; shardctl export gives their values too\n");
+        fprintf(stderr, "note: ls prints only keys; use shardctl export to include values\n");
     }
 }
 
@@ -147,13 +148,13 @@ void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUN
 {
     const struct flag all[LIST_FLAG_COUNT] = {
         {"prefix", FLAG_BOOL, &flags->prefix, 0, 0, false, NULL, NULL,
-         "All rows whose keys begin with KEY: each key, and its value on the next line."},
-        {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL, "All rows from KEY on."},
+         "Print all rows with the prefix KEY: each key, then its value on the next line."},
+        {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL, "Print all rows whose key is KEY or sorts after it."},
         {"keys-only", FLAG_BOOL, &flags->keys_only, 0, 0, false, NULL, NULL,
-         "Of these, no values."},
-        {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N", "Of these, the first N."},
+         "With --prefix or --from-key: omit the values."},
+        {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N", "With --prefix or --from-key: print at most N rows."},
         {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
-         "Of these, the last key first."},
+         "With --prefix or --from-key: use descending key order."},
         consistent_flag(flags),
     };
     memcpy(rows, all, sizeof(all));
@@ -163,10 +164,10 @@ bool list_is_wanted(const struct ctl *ctl, const struct list_flags *flags, int *
 {
     *code = CTL_DONE;
     if (flags->prefix && flags->from_key) {
-        *code = ctl_usage(ctl, "--prefix and --from-key exclude each other");
+        *code = ctl_usage(ctl, "--prefix and --from-key are mutually exclusive");
     } else if (!flags->prefix && !flags->from_key &&
                (flags->keys_only || flags->reverse || flags->limit != 0)) {
-        *code = ctl_usage(ctl, "--keys-only, --limit and --reverse go with --prefix or --from-key");
+        *code = ctl_usage(ctl, "--keys-only, --limit and --reverse require --prefix or --from-key");
     }
     return flags->prefix || flags->from_key;
 }
@@ -240,7 +241,7 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
     }
     list->encoding = flags->hex ? ENCODING_HEX : flags->base64 ? ENCODING_BASE64 : ENCODING_PLAIN;
     if (flags->hex && flags->base64) {
-        code = ctl_usage(ctl, "--hex and --base64 exclude each other");
+        code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");
     } else if (encoding_decode(list->encoding, bytes_of_string(count > 0 ? words[0] : ""),
                                &prefix) != 0) {
         code = ctl_usage(ctl, "PREFIX is not %s", flags->hex ? "hexadecimal" : "base64");
@@ -267,21 +268,24 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
 {
     struct list_flags flags = {0};
     const struct flag rows[] = {
-        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "The first N keys."},
-        {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL, "The last key first."},
+        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Print at most N keys."},
+        {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL, "Use descending key order."},
         consistent_flag(&flags),
         {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
-         "As always; without a note that export gives values too."},
+         "Suppress the note that ls prints no values."},
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
          "Keys and PREFIX are base64."},
     };
     const struct ctl_spec spec = {
         .name = "ls",
-        .summary = "list keys in their order",
+        .examples = "shardctl ls\n"
+                    "shardctl ls --reverse --limit=10 orders/",
+        .summary = "list keys in sorted order",
         .usage = "[PREFIX]",
-        .details = "One a line, of all shards, or those that begin with PREFIX. With --json an "
-                   "object a line.\n--timeout holds for each wait.",
+        .details = "Prints all keys, or those that start with PREFIX, one per line.\n"
+                   "With --json, prints one object per line.\n"
+                   "--timeout limits each wait for a server, not the whole scan.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_max = 1,
@@ -294,7 +298,7 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
 {
     struct list_flags flags = {0};
     const struct flag rows[] = {
-        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Count no further than N."},
+        {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Stop counting at N."},
         consistent_flag(&flags),
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
@@ -302,10 +306,13 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "count",
+        .examples = "shardctl count\n"
+                    "shardctl count orders/",
         .summary = "count keys",
         .usage = "[PREFIX]",
-        .details = "All, or those that begin with PREFIX, one by one: shardctl status tells about "
-                   "how many there are at once.\n--timeout holds for each wait.",
+        .details = "Counts all keys, or those that start with PREFIX, by scanning them.\n"
+                   "For a quick estimate, use 'shardctl status'.\n"
+                   "--timeout limits each wait for a server, not the whole scan.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_max = 1,

@@ -81,7 +81,7 @@ static bool take_form(struct reading *reading, const struct form *form, const ch
 static int take_step(struct reading *reading, const char *line)
 {
     if (reading->count == SKV_STEPS_MAX) {
-        return ctl_usage(reading->ctl, "more than %d steps", SKV_STEPS_MAX);
+        return ctl_usage(reading->ctl, "a transaction cannot have more than %d steps", SKV_STEPS_MAX);
     }
     for (size_t i = 0; i < sizeof(forms) / sizeof(forms[0]); i++) {
         if (take_form(reading, &forms[i], line)) {
@@ -91,8 +91,9 @@ static int take_step(struct reading *reading, const char *line)
         }
     }
     return ctl_usage(reading->ctl,
-                     "'%.100s' is no step; right are, say, 'if {a}x version 3', 'if {a}x = old', "
-                     "'if {a}x absent', 'put {a}x new value', 'append {a}x more', 'delete {a}x'",
+                     "invalid step '%.100s'; examples of valid steps: 'if {a}x version 3', 'if "
+                     "{a}x = old', 'if {a}x absent', 'put {a}x new value', 'append {a}x more', "
+                     "'delete {a}x'",
                      line);
 }
 
@@ -128,16 +129,17 @@ static int execute(struct reading *reading)
     bool has_step = result.version < reading->count;
     if (code == CTL_UNKNOWN) {
         return ctl_fail(ctl, code,
-                        "outcome unknown: %s; all of it may have been executed, or may yet be",
+                        "outcome unknown: %s; the whole transaction may have been executed or "
+                        "may still execute",
                         skv_code_text(result.code));
     }
     if (code == CTL_VERSION_MISMATCH && has_step) {
-        return ctl_fail(ctl, code, "nothing was changed, since this does not hold: %s",
+        return ctl_fail(ctl, code, "nothing was changed because this condition does not hold: %s",
                         reading->lines[result.version]);
     }
     if (result.code == SKV_TOO_LARGE && has_step) {
         return ctl_fail(ctl, code,
-                        "nothing was changed, since the value would be too large: %.100s",
+                        "nothing was changed because the value would be too large: %.100s",
                         reading->lines[result.version]);
     }
     if (code != CTL_DONE) {
@@ -172,17 +174,20 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "txn",
-        .summary = "change several keys at once, if conditions hold: all of it, or nothing",
+        .examples = "shardctl txn 'if {7}state absent' 'put {7}state open'\n"
+                    "shardctl txn 'if {7}state = open' 'put {7}state paid' 'append {7}log paid;'",
+        .summary = "run an atomic transaction on several keys",
         .usage = "STEP...",
-        .details = "Each STEP is one word for the shell. Without any, they are read from standard "
-                   "input, a line each.\n"
-                   "  'if KEY version N', 'if KEY = VALUE', 'if KEY exists', 'if KEY absent'\n"
-                   "  'put KEY VALUE', 'append KEY VALUE', 'delete KEY', 'put_ttl KEY MILLISECONDS "
-                   "VALUE'\n"
-                   "A value runs to the end of its step.\n"
-                   "  shardctl txn 'if {7}state = open' 'put {7}state paid' 'append {7}log paid;'\n"
-                   "It is fastest when the keys share a {tag}, as these do.\n"
-                   "Exit code 5: a condition does not hold, and nothing was changed.",
+        .details = "A STEP is a condition or a write, quoted as one argument. If all conditions "
+                   "hold, all writes\n"
+                   "are applied. Otherwise nothing changes and the exit code is 5.\n"
+                   "  Conditions: 'if KEY version N', 'if KEY = VALUE', 'if KEY exists', 'if KEY "
+                   "absent'\n"
+                   "  Writes:     'put KEY VALUE', 'append KEY VALUE', 'delete KEY',\n"
+                   "              'put_ttl KEY MILLISECONDS VALUE'\n"
+                   "A VALUE extends to the end of its step.\n"
+                   "Without arguments, txn reads one step per line from standard input.\n"
+                   "A transaction is fastest when all its keys share a {tag}.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .positional_min = 0,
@@ -198,14 +203,14 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
     reading->ctl = ctl;
     reading->encoding = hex ? ENCODING_HEX : base64 ? ENCODING_BASE64 : ENCODING_PLAIN;
     if (hex && base64) {
-        code = ctl_usage(ctl, "--hex and --base64 exclude each other");
+        code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");
     }
     for (int i = 0; i < count && code == CTL_DONE; i++) {
         code = take_step(reading, words[i]);
     }
     code = code == CTL_DONE && count == 0 ? take_lines(reading) : code;
     if (code == CTL_DONE && reading->count == 0) {
-        code = ctl_usage(ctl, "there is no step");
+        code = ctl_usage(ctl, "no steps given; pass them as arguments or on standard input");
     }
     code = code == CTL_DONE ? execute(reading) : code;
     reading_free(reading);

@@ -125,7 +125,7 @@ static int follow(struct watching *watching, struct skv_client *client, struct s
         }
         bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
         if (!told && !silent) {
-            fprintf(stderr, "note: %s; going on when it is back\n", skv_code_text(change->code));
+            fprintf(stderr, "note: %s; the watch will resume automatically\n", skv_code_text(change->code));
         }
         silent = !told;
     }
@@ -152,7 +152,7 @@ static int run(struct watching *watching, struct bytes name)
         if (encoding_decode(ENCODING_BASE64, bytes_of_string(watching->from), &token) != 0 ||
             token.size == 0) {
             buf_deinit(&token);
-            return ctl_usage(ctl, "--from wants a token that --tokens has printed");
+            return ctl_usage(ctl, "--from requires a resume token printed by --tokens");
         }
         options.token = token.data;
         options.token_size = token.size;
@@ -182,15 +182,15 @@ int ctl_watch(struct ctl *ctl, int argc, char **argv)
     struct watching watching = {.ctl = ctl};
     const struct flag rows[] = {
         {"prefix", FLAG_BOOL, &watching.prefix, 0, 0, false, NULL, NULL,
-         "All keys that begin with KEY."},
+         "Watch all keys with the prefix KEY."},
         {"tag", FLAG_BOOL, &watching.tag, 0, 0, false, NULL, NULL,
-         "All keys with the tag {KEY}, given without its braces."},
-        {"keys-only", FLAG_BOOL, &watching.keys_only, 0, 0, false, NULL, NULL, "No values."},
-        {"limit", FLAG_UINT, &watching.limit, 0, 0, false, NULL, "N", "End after N changes."},
+         "Watch all keys with the tag {KEY}. Omit the braces."},
+        {"keys-only", FLAG_BOOL, &watching.keys_only, 0, 0, false, NULL, NULL, "Omit the values."},
+        {"limit", FLAG_UINT, &watching.limit, 0, 0, false, NULL, "N", "Exit after N changes."},
         {"tokens", FLAG_BOOL, &watching.tokens, 0, 0, false, NULL, NULL,
-         "At the beginning and with each change also the place behind it, for --from."},
+         "Print a resume token for --from at the start and with each change."},
         {"from", FLAG_STRING, &watching.from, 0, 0, false, NULL, "TOKEN",
-         "Go on at such a place, with the same KEY and --prefix or --tag."},
+         "Resume after this token. Use the same KEY and --prefix or --tag as before."},
         {"hex", FLAG_BOOL, &watching.hex, 0, 0, false, NULL, NULL,
          "Keys and values are hexadecimal."},
         {"base64", FLAG_BOOL, &watching.base64, 0, 0, false, NULL, NULL,
@@ -198,15 +198,18 @@ int ctl_watch(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "watch",
-        .summary = "print changes of keys as they are made",
+        .examples = "shardctl watch greeting\n"
+                    "shardctl watch --prefix --tokens orders/",
+        .summary = "stream changes to keys",
         .usage = "KEY | --prefix KEY | --tag KEY",
         .details =
-            "put KEY and the new value on the next line, delete KEY, or expired KEY; with --json "
-            "an "
-            "object a line.\nEach change once, through changes of leaders and moves of shards. "
-            "lost "
-            "stands where changes are missing,\nas they are not kept any more: read the rows anew. "
-            "Runs until it is interrupted; --timeout is for the beginning.",
+            "Prints each change once, even across leader failover and shard migration:\n"
+            "  put KEY      the key was written; its value follows on the next line\n"
+            "  delete KEY   the key was deleted\n"
+            "  expired KEY  the key's TTL expired\n"
+            "  lost         some changes are no longer retained; read the keys again\n"
+            "With --json, prints one object per line.\n"
+            "The watch runs until it is interrupted. --timeout applies only to starting it.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
@@ -221,7 +224,7 @@ int ctl_watch(struct ctl *ctl, int argc, char **argv)
                             : watching.base64 ? ENCODING_BASE64
                                               : ENCODING_PLAIN;
         if ((watching.hex && watching.base64) || (watching.prefix && watching.tag)) {
-            code = ctl_usage(ctl, "%s exclude each other",
+            code = ctl_usage(ctl, "%s are mutually exclusive",
                              watching.hex ? "--hex and --base64" : "--prefix and --tag");
         } else if (encoding_decode(watching.encoding, bytes_of_string(words[0]), &name) != 0) {
             code = ctl_usage(ctl, "KEY is not %s", watching.hex ? "hexadecimal" : "base64");
