@@ -167,10 +167,10 @@ static void refuse_claim(const struct who *who, const struct claim *claim,
     const char *right = roles_rights_text(claim->right);
     if (prefix.size == 0 && claim->range.after.size == 0) {
         snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, "%s%s to %s all keys", name,
-                 who->user != NULL ? " has no right" : ": no right", right);
+                 who->user != NULL ? " has no permission" : ": no permission", right);
     } else {
         snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, "%s%s to %s '%s'", name,
-                 who->user != NULL ? " has no right" : ": no right", right, key);
+                 who->user != NULL ? " has no permission" : ": no permission", right, key);
     }
 }
 
@@ -181,9 +181,9 @@ static void refuse_right(const struct who *who, enum method_for whom, const char
     who_text(who, name);
     snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, "%s%s%s for %.80s", name,
              who->user != NULL ? " has no " : ": no ",
-             whom == METHOD_FOR_ADMIN || whom == METHOD_FOR_STAFF ? "admin right"
-             : whom == METHOD_FOR_NODE ? "node right, as servers of the cluster have it,"
-                                       : "right",
+             whom == METHOD_FOR_ADMIN || whom == METHOD_FOR_STAFF ? "admin permission"
+             : whom == METHOD_FOR_NODE ? "node permission (reserved for servers)"
+                                       : "permission",
              method);
 }
 

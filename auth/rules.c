@@ -174,8 +174,8 @@ void auth_take_roles(struct auth *auth, struct bytes roles)
         adopt(auth, &decoded, "controllers");
     } else if (next.version > known.version) {
         log_event(LOG_WARN, "roles.not_followed",
-                  "version=%" PRIu64 " goes_on_with=%" PRIu64
-                  " text=\"the controllers have lost these: shardctl auth restore\"",
+                  "version=%" PRIu64 " goes_on_with=%" PRIu64 " text=\"the controllers have lost "
+                  "these access rules; run 'shardctl auth restore'\"",
                   next.version, known.version);
     }
     pthread_mutex_unlock(&auth->take_mutex);

@@ -64,7 +64,8 @@ bool bytes_has_prefix(struct bytes a, struct bytes prefix)
 _Noreturn static void mem_exhausted(size_t size)
 {
     char message[96];
-    int length = snprintf(message, sizeof(message), "out of memory: %zu bytes refused\n", size);
+    int length = snprintf(message, sizeof(message), "out of memory: cannot allocate %zu bytes\n",
+                          size);
     if (length > 0) {
         ssize_t written = write(STDERR_FILENO, message, (size_t)length);
         (void)written;

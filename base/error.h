@@ -18,7 +18,7 @@ enum err_outcome { OUTCOME_DONE, OUTCOME_NOT_DONE, OUTCOME_UNKNOWN };
     X(INVALID,            1, NOT_DONE, "invalid argument")                                            \
     X(TOO_LARGE,          2, NOT_DONE, "too large")                                                   \
     X(NOT_FOUND,          3, NOT_DONE, "not found")                                                   \
-    X(EXISTS,             4, NOT_DONE, "exists already")                                              \
+    X(EXISTS,             4, NOT_DONE, "already exists")                                              \
     X(BUSY,               5, NOT_DONE, "busy: not executed, try again")                               \
     X(TIMEOUT,            6, UNKNOWN,  "deadline passed: outcome unknown")                            \
     X(CANCELED,           7, UNKNOWN,  "cancelled: outcome unknown")                                  \
@@ -29,8 +29,8 @@ enum err_outcome { OUTCOME_DONE, OUTCOME_NOT_DONE, OUTCOME_UNKNOWN };
     X(CORRUPT,           12, UNKNOWN,  "stored or received bytes are corrupt")                        \
     X(PROTOCOL,          13, NOT_DONE, "malformed message")                                           \
     X(UNSUPPORTED,       14, NOT_DONE, "not supported by this version")                               \
-    X(DENIED,            15, NOT_DONE, "no right to do this: not executed")                           \
-    X(SLOW_DOWN,         16, NOT_DONE, "over a quota of operations a second: not executed, try again")\
+    X(DENIED,            15, NOT_DONE, "permission denied: not executed")                             \
+    X(SLOW_DOWN,         16, NOT_DONE, "rate quota exceeded: not executed, try again")                \
     X(SNAPSHOT_LOST,     17, NOT_DONE, "the servers no longer have the snapshot: start again")        \
     X(NOT_LEADER,        20, NOT_DONE, "this replica is not the leader")                              \
     X(LEADER_LOST,       21, UNKNOWN,  "leadership was lost while the command was in flight")         \
@@ -40,17 +40,17 @@ enum err_outcome { OUTCOME_DONE, OUTCOME_NOT_DONE, OUTCOME_UNKNOWN };
     X(WRONG_REPLICA,     25, NOT_DONE, "replica identity does not match")                             \
     X(CONFIG_BEHIND,     26, NOT_DONE, "this group has not reached that config yet, try again")       \
     X(SESSION_EXPIRED,   30, UNKNOWN,  "client session expired: outcome unknown")                     \
-    X(SEQUENCE_STALE,    31, UNKNOWN,  "sequence was acknowledged or superseded before")              \
-    X(SEQUENCE_REUSED,   32, NOT_DONE, "sequence was used before with another command")               \
+    X(SEQUENCE_STALE,    31, UNKNOWN,  "sequence number was already acknowledged or superseded")      \
+    X(SEQUENCE_REUSED,   32, NOT_DONE, "sequence number was already used for another command")        \
     X(SESSIONS_FULL,     33, NOT_DONE, "too many live client sessions: not executed, try again")      \
     X(VERSION_MISMATCH,  40, NOT_DONE, "the key's version is not the expected one")                   \
     X(GROUP_UNKNOWN,     50, NOT_DONE, "no such group in the config")                                 \
-    X(GROUP_EXISTS,      51, NOT_DONE, "a group with this id is in the config already")               \
+    X(GROUP_EXISTS,      51, NOT_DONE, "a group with this id is already in the config")               \
     X(ADDRESS_IN_USE,    52, NOT_DONE, "the address is used twice or by another group")               \
     X(SHARD_RANGE,       53, NOT_DONE, "shard number out of range")                                   \
-    X(TABLE_FULL,        54, NOT_DONE, "the config's table is full")                                  \
+    X(TABLE_FULL,        54, NOT_DONE, "the config or its history has reached its size limit")        \
     X(CONFIG_UNKNOWN,    55, NOT_DONE, "no config with this number")                                  \
-    X(LAST_GROUP,        56, NOT_DONE, "this would leave no group: --force does it")                     \
+    X(LAST_GROUP,        56, NOT_DONE, "this would leave no group; use --force to proceed")           \
     X(MEMBERSHIP_BUSY,   60, NOT_DONE, "another membership change is in progress")                    \
     X(MEMBERSHIP_BAD,    61, NOT_DONE, "the membership change is not valid")                          \
     X(TRANSFER_FAILED,   62, NOT_DONE, "leadership was not transferred")                              \

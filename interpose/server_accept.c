@@ -23,7 +23,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-METRIC(server_connections_refused_count, COUNTER, "connections closed: too many files are open")
+METRIC(server_connections_refused_count, COUNTER,
+       "connections refused because of the open file limit")
 
 enum {
     /* A quarter of RLIMIT_NOFILE is reserved for files, but no more than this. */

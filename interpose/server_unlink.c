@@ -18,7 +18,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-METRIC(server_freed_gently_bytes, COUNTER, "bytes of deleted tables freed a piece at a time")
+METRIC(server_freed_gently_bytes, COUNTER,
+       "bytes of deleted SST files that were freed incrementally")
 
 enum { RESTS_TIMES = 16 }; /* as long as a piece took: several servers may share the disk */
 #define SPARE_BYTES (2ull * 1024 * 1024 * 1024)

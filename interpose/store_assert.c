@@ -27,9 +27,9 @@ __attribute__((visibility("default"))) void __assert_fail(const char *assertion,
     bool write_failed = strstr(file, "writable_file_writer") != NULL;
     int size = write_failed
                    ? snprintf(message, sizeof(message),
-                              "error: a file of the store %s could not be written before, most "
-                              "likely for want of space; make room on this disk, or replace it, "
-                              "and start again: nothing acknowledged is lost\n",
+                              "error: cannot write a file of the store %s, probably because the "
+                              "disk is full; free disk space or replace the disk, then restart; "
+                              "no acknowledged write is lost\n",
                               store_dir)
                    : snprintf(message, sizeof(message), "error: %s:%u: %s: assertion failed: %s\n",
                               file, line, function, assertion);

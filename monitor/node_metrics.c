@@ -12,7 +12,7 @@ enum { LABEL_BYTES = 96 };
 static void followers_text(const struct node_status *status, const char *group, struct buf *out)
 {
     metrics_head(out, FOLLOWER_LAG, METRIC_GAUGE,
-                 "told by a leader: entries that a member does not have on its disk yet");
+                 "log entries that a follower has not yet persisted; reported by the leader");
     for (size_t i = 0; i < status->progress_count; i++) {
         const struct raft_progress *progress = &status->progress[i];
         uint64_t last = status->raft.last.index;
@@ -43,18 +43,18 @@ void node_metrics_text(struct node *node, uint64_t group_id, struct buf *out)
         {"shardkv_raft_has_leader", "1 while this replica knows a leader",
          status.leader_address[0] != '\0'},
         {"shardkv_raft_is_sound",
-         "0 while something keeps this replica from being a full member: see shardctl status",
+         "0 while this replica needs attention; see shardctl status",
          status.attention == NODE_SOUND},
-        {"shardkv_raft_term", "elections of the group so far", raft->term},
-        {"shardkv_raft_last_index", "newest entry of the log", raft->last.index},
-        {"shardkv_raft_commit_index", "newest entry that is committed", raft->commit},
-        {"shardkv_raft_applied_index", "newest entry that is applied", raft->applied},
-        {"shardkv_raft_commit_lag_entries", "entries of the log that are not committed yet",
+        {"shardkv_raft_term", "current Raft term", raft->term},
+        {"shardkv_raft_last_index", "index of the last log entry", raft->last.index},
+        {"shardkv_raft_commit_index", "index of the last committed entry", raft->commit},
+        {"shardkv_raft_applied_index", "index of the last applied entry", raft->applied},
+        {"shardkv_raft_commit_lag_entries", "log entries that are not yet committed",
          raft->last.index > raft->commit ? raft->last.index - raft->commit : 0},
         {"shardkv_raft_apply_lag_entries", "committed entries that are not applied yet",
          raft->commit > raft->applied ? raft->commit - raft->applied : 0},
-        {"shardkv_raft_log_bytes", "size of the log on the disk", status.log_bytes},
-        {"shardkv_raft_members", "replicas of the group, learners among them",
+        {"shardkv_raft_log_bytes", "size of the Raft log on disk", status.log_bytes},
+        {"shardkv_raft_members", "replicas in the group, including learners",
          raft->membership.count},
     };
     for (size_t i = 0; i < sizeof(gauges) / sizeof(gauges[0]); i++) {

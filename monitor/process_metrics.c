@@ -26,9 +26,9 @@ static void memory_text(struct buf *out)
     (void)fclose(file);
     if (read) {
         double page_bytes = (double)sysconf(_SC_PAGESIZE);
-        metrics_one(out, "process_resident_memory_bytes", METRIC_GAUGE, "memory in use",
+        metrics_one(out, "process_resident_memory_bytes", METRIC_GAUGE, "resident memory size",
                     (double)resident_pages * page_bytes);
-        metrics_one(out, "process_virtual_memory_bytes", METRIC_GAUGE, "addresses in use",
+        metrics_one(out, "process_virtual_memory_bytes", METRIC_GAUGE, "virtual memory size",
                     (double)virtual_pages * page_bytes);
     }
 }
@@ -42,7 +42,7 @@ static void processor_text(struct buf *out)
 {
     struct rusage used;
     if (getrusage(RUSAGE_SELF, &used) == 0) {
-        metrics_one(out, "process_cpu_seconds_total", METRIC_COUNTER, "processor time used",
+        metrics_one(out, "process_cpu_seconds_total", METRIC_COUNTER, "CPU time used",
                     seconds_of(used.ru_utime) + seconds_of(used.ru_stime));
     }
 }
@@ -82,13 +82,14 @@ static void files_text(uint16_t port, struct buf *out)
         }
     }
     (void)closedir(files);
-    metrics_one(out, "process_open_fds", METRIC_GAUGE, "open files, connections among them",
+    metrics_one(out, "process_open_fds", METRIC_GAUGE,
+                "open file descriptors, including connections",
                 (double)count);
     metrics_one(out, "shardkv_connections", METRIC_GAUGE,
-                "connections to this server, of clients and of other servers", (double)connections);
+                "inbound connections from clients and other servers", (double)connections);
     struct rlimit limit;
     if (getrlimit(RLIMIT_NOFILE, &limit) == 0) {
-        metrics_one(out, "process_max_fds", METRIC_GAUGE, "files that may be open",
+        metrics_one(out, "process_max_fds", METRIC_GAUGE, "limit on open file descriptors",
                     (double)limit.rlim_cur);
     }
 }
@@ -98,9 +99,9 @@ static void disk_text(const char *data, struct buf *out)
     struct statvfs disk;
     if (statvfs(data, &disk) == 0) {
         metrics_one(out, "shardkv_disk_free_bytes", METRIC_GAUGE,
-                    "room that is left on the disk of --data",
+                    "free space on the data disk",
                     (double)disk.f_bavail * (double)disk.f_frsize);
-        metrics_one(out, "shardkv_disk_size_bytes", METRIC_GAUGE, "size of the disk of --data",
+        metrics_one(out, "shardkv_disk_size_bytes", METRIC_GAUGE, "size of the data disk",
                     (double)disk.f_blocks * (double)disk.f_frsize);
     }
 }
@@ -109,9 +110,11 @@ void process_metrics_text(const struct process_metrics *process, struct buf *out
 {
     char labels[128];
     (void)snprintf(labels, sizeof(labels), "version=\"%s\"", process->version);
-    metrics_head(out, "shardkv_build_info", METRIC_GAUGE, "always 1; which version runs");
+    metrics_head(out, "shardkv_build_info", METRIC_GAUGE,
+                 "always 1; the label gives the server version");
     metrics_line(out, "shardkv_build_info", labels, 1);
-    metrics_one(out, "process_start_time_seconds", METRIC_GAUGE, "when it started, since 1970",
+    metrics_one(out, "process_start_time_seconds", METRIC_GAUGE,
+                "process start time since the Unix epoch",
                 process->started_unix_s);
     memory_text(out);
     processor_text(out);

@@ -54,7 +54,8 @@ static void answer(struct bytes request, const struct msg_reflection_request *as
     case REFLECTION_EXTENSION:
         break;
     case REFLECTION_NOTHING:
-        msg_reflection_error_encode(request, GRPC_UNIMPLEMENTED, "this is not known here", out);
+        msg_reflection_error_encode(request, GRPC_UNIMPLEMENTED, "unsupported reflection request",
+                                    out);
         return;
     }
     msg_reflection_error_encode(request, GRPC_NOT_FOUND, "there is no such type or extension", out);

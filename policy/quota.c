@@ -72,21 +72,23 @@ int quotas_set(struct quotas *quotas, const char *user, struct bytes prefix, uin
         return FAIL(ERR_INVALID, "a quota is for a user or for a prefix, not for both");
     }
     if (prefix.size > QUOTA_PREFIX_BYTES_MAX) {
-        return FAIL(ERR_TOO_LARGE, "a prefix has at most %d bytes here", QUOTA_PREFIX_BYTES_MAX);
+        return FAIL(ERR_TOO_LARGE, "the prefix is too long: at most %d bytes are allowed",
+                    QUOTA_PREFIX_BYTES_MAX);
     }
     struct quota *known = quotas_find(quotas, user, prefix);
     uint64_t next_operations = changed(known != NULL ? known->operations : 0, operations);
     uint64_t next_bytes = changed(known != NULL ? known->bytes : 0, bytes);
     if (next_operations > QUOTA_OPERATIONS_MAX || next_bytes > QUOTA_BYTES_MAX) {
-        return FAIL(ERR_INVALID, "a quota has at most %llu operations a second and %llu PiB",
+        return FAIL(ERR_INVALID, "a quota can be at most %llu operations per second and %llu PiB",
                     QUOTA_OPERATIONS_MAX, QUOTA_BYTES_MAX >> 50);
     }
     if (next_operations == 0 && next_bytes == 0) {
-        return FAIL(ERR_INVALID, "nothing would be bounded: 'quota remove' ends a quota");
+        return FAIL(ERR_INVALID,
+                    "the quota sets no limit; to delete a quota, use 'shardctl quota remove'");
     }
     if (known == NULL) {
         if (quotas->count == QUOTAS_MAX) {
-            return FAIL(ERR_TABLE_FULL, "there are %d quotas already", QUOTAS_MAX);
+            return FAIL(ERR_TABLE_FULL, "the limit of %d quotas is reached", QUOTAS_MAX);
         }
         uint32_t slot = slot_of(quotas, user, prefix);
         quotas->all = mem_realloc(quotas->all, (quotas->count + 1) * sizeof(*quotas->all));

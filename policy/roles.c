@@ -302,13 +302,14 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
     struct roles_user *user = find_user(roles, change->user);
     if (change->kind == ROLES_USER_ADD) {
         if (!is_name(change->user)) {
-            return FAIL(ERR_INVALID, "a user's name has 1 to 255 printable characters, no blanks");
+            return FAIL(ERR_INVALID,
+                        "a user name must have 1 to 255 printable characters and no spaces");
         }
         if (user != NULL) {
-            return FAIL(ERR_EXISTS, "there is a user '%s' already", change->user);
+            return FAIL(ERR_EXISTS, "user '%s' already exists", change->user);
         }
         if (roles->user_count == ROLES_USERS_MAX) {
-            return FAIL(ERR_TABLE_FULL, "there are %d users already", ROLES_USERS_MAX);
+            return FAIL(ERR_TABLE_FULL, "the limit of %d users is reached", ROLES_USERS_MAX);
         }
         user_set_token(add_user(roles, change->user), change->token);
         return 0;
@@ -337,10 +338,10 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
         }
         user_drop_role(user, change->role);
     } else if (has_role(user, change->role)) {
-        return FAIL(ERR_EXISTS, "user '%.100s' has the role '%.100s' already", change->user,
+        return FAIL(ERR_EXISTS, "user '%.100s' already has the role '%.100s'", change->user,
                     change->role);
     } else if (user->role_count == ROLES_OF_USER_MAX) {
-        return FAIL(ERR_TABLE_FULL, "user '%.100s' has %d roles already", change->user,
+        return FAIL(ERR_TABLE_FULL, "user '%.100s' has reached the limit of %d roles", change->user,
                     ROLES_OF_USER_MAX);
     } else {
         user_take_role(user, change->role);
@@ -379,18 +380,19 @@ static int change_permission(struct roles_role *role, const struct roles_change 
     struct roles_permission *known = find_permission(role, change->prefix);
     if (change->rights == 0 || (change->rights & ~(uint32_t)(RIGHT_READ | RIGHT_WRITE)) != 0) {
         return FAIL(ERR_INVALID,
-                    "a permission is to read, to write or both; for others there are the "
-                    "roles 'admin' and 'node'");
+                    "a permission must be read, write or both; for other access, grant the role "
+                    "'admin' or 'node'");
     }
     if (change->prefix.size > ROLES_PREFIX_BYTES_MAX) {
-        return FAIL(ERR_TOO_LARGE, "a prefix has at most %d bytes here", ROLES_PREFIX_BYTES_MAX);
+        return FAIL(ERR_TOO_LARGE, "the prefix is too long: at most %d bytes are allowed",
+                    ROLES_PREFIX_BYTES_MAX);
     }
     if (change->kind == ROLES_ROLE_GRANT) {
         if (known != NULL) {
             known->rights |= change->rights;
         } else if (role->permission_count == ROLES_PERMISSIONS_MAX) {
-            return FAIL(ERR_TABLE_FULL, "role '%s' has %d permissions already", change->role,
-                        ROLES_PERMISSIONS_MAX);
+            return FAIL(ERR_TABLE_FULL, "role '%s' has reached the limit of %d permissions",
+                        change->role, ROLES_PERMISSIONS_MAX);
         } else {
             add_permission(role, change->rights, change->prefix);
         }
@@ -412,18 +414,19 @@ static int change_role(struct roles *roles, const struct roles_change *change, c
 {
     struct roles_role *role = find_role(roles, change->role);
     if (is_fixed(change->role)) {
-        return FAIL(ERR_INVALID, "the role '%s' is always there, and does not change",
+        return FAIL(ERR_INVALID, "the role '%s' is built in and cannot be changed",
                     change->role);
     }
     if (change->kind == ROLES_ROLE_ADD) {
         if (!is_name(change->role)) {
-            return FAIL(ERR_INVALID, "a role's name has 1 to 255 printable characters, no blanks");
+            return FAIL(ERR_INVALID,
+                        "a role name must have 1 to 255 printable characters and no spaces");
         }
         if (role != NULL) {
-            return FAIL(ERR_EXISTS, "there is a role '%s' already", change->role);
+            return FAIL(ERR_EXISTS, "role '%s' already exists", change->role);
         }
         if (roles->role_count == ROLES_ROLES_MAX) {
-            return FAIL(ERR_TABLE_FULL, "there are %d roles already", ROLES_ROLES_MAX);
+            return FAIL(ERR_TABLE_FULL, "the limit of %d roles is reached", ROLES_ROLES_MAX);
         }
         (void)add_role(roles, change->role);
         return 0;
@@ -515,14 +518,14 @@ static int restore(struct roles *roles, const struct roles_change *change, char 
 {
     uint64_t present = roles->version;
     if (roles_decode(change->state, roles) != 0 || roles->version > INT64_MAX) {
-        return FAIL(ERR_INVALID, "these are no users and roles as a server tells them");
+        return FAIL(ERR_INVALID, "the saved users and roles are malformed");
     }
     uint32_t rights = 0;
     for (uint32_t i = 0; i < roles->user_count; i++) {
         rights |= roles_rights(roles, &roles->users[i]);
     }
     if (roles->enabled && (rights & RIGHT_ADMIN) == 0) {
-        return FAIL(ERR_INVALID, "this would lock everybody out: no user has the role 'admin'");
+        return FAIL(ERR_INVALID, "this would lock all users out: no user has the role 'admin'");
     }
     roles->version = roles->version > present ? roles->version : present;
     roles->inherited_version = roles->version;
@@ -532,7 +535,7 @@ static int restore(struct roles *roles, const struct roles_change *change, char 
 static int make(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
 {
     if (change->token.size != 0 && change->token.size != ROLES_TOKEN_BYTES) {
-        return FAIL(ERR_INVALID, "a token's salt and hash have %d bytes", ROLES_TOKEN_BYTES);
+        return FAIL(ERR_INVALID, "a token's salt and hash must have %d bytes", ROLES_TOKEN_BYTES);
     }
     switch (change->kind) {
     case ROLES_ENABLE:
@@ -564,7 +567,8 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_RESTORE:
         return restore(roles, change, why, why_size);
     }
-    return FAIL(ERR_UNSUPPORTED, "this version knows no such change of users and roles");
+    return FAIL(ERR_UNSUPPORTED,
+                "this server version does not support the requested change to users and roles");
 }
 
 static bool is_admin(const struct roles *roles, const char *name)
@@ -574,10 +578,10 @@ static bool is_admin(const struct roles *roles, const char *name)
 
 int roles_change(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
 {
-    const char *by = change->by[0] != '\0' ? change->by : "nobody known";
+    const char *by = change->by[0] != '\0' ? change->by : "(unknown)";
     bool by_user = change->kind != ROLES_SET_HOSTS;
     if (by_user && roles->enabled && !is_admin(roles, change->by)) {
-        return FAIL(ERR_DENIED, "user '%s' has no admin right", by);
+        return FAIL(ERR_DENIED, "user '%s' has no admin permission", by);
     }
     /* On a copy, so that a refusal changes nothing. */
     struct buf bytes = {0};
@@ -604,7 +608,7 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
     buf_clear(&bytes);
     roles_encode(&next, &bytes);
     if (error == 0 && bytes.size > ROLES_BYTES_MAX) {
-        error = FAIL(ERR_TABLE_FULL, "users and roles would have more than %d MiB together",
+        error = FAIL(ERR_TABLE_FULL, "users and roles would exceed the size limit of %d MiB",
                      ROLES_BYTES_MAX >> 20);
     }
     buf_deinit(&bytes);
@@ -612,12 +616,12 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
         !is_admin(&next, change->by)) {
         error = change->kind == ROLES_ENABLE
                     ? FAIL(ERR_DENIED,
-                           "this would lock you out: you come as '%s', who has not the role "
-                           "'admin'",
+                           "this would lock you out: you are authenticated as '%s', which lacks "
+                           "the role 'admin'",
                            by)
                     : FAIL(ERR_INVALID,
-                           "this would take the admin right from you, '%s': let another "
-                           "administrator do it",
+                           "this would remove your own admin permission (user '%s'); ask another "
+                           "administrator to do it",
                            by);
     }
     if (error != 0) {

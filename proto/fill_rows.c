@@ -30,12 +30,13 @@ static const char *wrong_with(const struct fill_rows *rows, struct bytes key, ui
                               struct bytes prefix)
 {
     if (bytes_compare(key, rows->last_key) <= 0) {
-        return "keys must ascend, and none may be empty";
+        return "keys must be non-empty and in ascending order";
     }
     if (!bytes_has_prefix(key, prefix)) {
         return "all keys must begin with the prefix";
     }
-    return shard_of_key(key, shard_count) != rows->shard ? "all keys must be of the shard" : NULL;
+    return shard_of_key(key, shard_count) != rows->shard ? "all keys must belong to the shard"
+                                                         : NULL;
 }
 
 int fill_rows_check(struct fill_rows *rows, uint32_t shard_count, struct bytes prefix,
@@ -54,11 +55,13 @@ int fill_rows_check(struct fill_rows *rows, uint32_t shard_count, struct bytes p
         bytes += fill_row_bytes(row);
     }
     if (reader.failed) {
-        *why = "want rows as a sized key of up to 4096 bytes and a sized value of up to 8 MiB";
+        *why = "each row must be a length-prefixed key of up to 4096 bytes and a length-prefixed "
+               "value of up to 8 MiB";
         return ERR_PROTOCOL;
     }
     if (rows->count == 0 || bytes > FILL_BYTES_MAX) {
-        *why = "want one row at least, and 10 MiB at most, each counted with 32 bytes more";
+        *why = "the request must have at least one row and at most 10 MiB, counting 32 extra bytes "
+               "per row";
         return rows->count == 0 ? ERR_INVALID : ERR_TOO_LARGE;
     }
     return 0;

@@ -21,7 +21,7 @@
 #include "rpc/rpc_internal.h"
 #include <string.h>
 
-METRIC(rpc_answers_waited_count, COUNTER, "large answers let go of, to be made anew: no room")
+METRIC(rpc_answers_waited_count, COUNTER, "large responses deferred for lack of buffer memory")
 
 enum {
     READS_LOOKS = 3, /* who has read within so many looks, reads */

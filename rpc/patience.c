@@ -16,7 +16,8 @@
 #include <stdio.h>
 #include <string.h>
 
-METRIC(rpc_answers_ended_count, COUNTER, "streams and calls cancelled: their answers were not read")
+METRIC(rpc_answers_ended_count, COUNTER,
+       "streams and calls cancelled because the client did not read the responses")
 
 enum {
     LOOK_MS = 1000,
@@ -148,7 +149,7 @@ void rpc__answers_relieve(struct rpc_server *server)
         count = 1;
     }
     pthread_mutex_unlock(&server->lock);
-    tell_and_cancel(&ended, count, "the answers that wait for their clients fill the memory");
+    tell_and_cancel(&ended, count, "unread responses exceed the memory limit");
 }
 
 /* ---- looks ---- */
@@ -247,7 +248,7 @@ void rpc__look(void *context)
         rpc__look_soon(server);
     }
     pthread_mutex_unlock(&server->lock);
-    tell_and_cancel(ended, count, "reads nothing");
+    tell_and_cancel(ended, count, "the client stopped reading");
     free(ended);
     rpc__room_wake(server);
 }

@@ -19,8 +19,9 @@
 enum { TRACE_DIGITS = 32 };
 #define SLOW_TOLD_INTERVAL_NS (100 * NS_PER_MS)
 
-METRIC(rpc_server_call_refused_count, COUNTER, "unary calls refused: too many, or shutting down")
-METRIC(rpc_server_unknown_method_count, COUNTER, "calls to methods that are not there")
+METRIC(rpc_server_call_refused_count, COUNTER,
+       "unary calls refused because of overload or shutdown")
+METRIC(rpc_server_unknown_method_count, COUNTER, "calls to unknown methods")
 
 struct rpc_call {
     struct rpc_server *server;
@@ -197,7 +198,7 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
 {
     if (reply->size > RPC_MESSAGE_BYTES_MAX) {
         buf_deinit(reply);
-        rpc_call_fail(call, ERR_IO, "the answer is larger than a message may be");
+        rpc_call_fail(call, ERR_IO, "the response exceeds the maximum message size");
         return;
     }
     answer_uncount(call);
@@ -291,7 +292,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         return;
     }
     if (!rpc__buffer_is_plain(call->request)) {
-        rpc_call_fail(call, ERR_UNSUPPORTED, "compressed messages are not taken");
+        rpc_call_fail(call, ERR_UNSUPPORTED, "compressed messages are not supported");
         return;
     }
     if (!call_admit(call)) {

@@ -32,7 +32,7 @@ static void calls_text(const struct rpc_server *server, struct buf *out)
             outcomes_text(out, CALLS, label, &server->methods[i].calls);
         }
     }
-    metrics_head(out, SECONDS, METRIC_HISTOGRAM, "from a unary call's arrival to its answer");
+    metrics_head(out, SECONDS, METRIC_HISTOGRAM, "latency of unary calls");
     for (uint32_t i = 0; i < server->method_count; i++) {
         if (!server->methods[i].is_stream) {
             method_label(&server->methods[i], label);
@@ -58,6 +58,6 @@ void rpc_server_metrics(struct rpc_server *server, struct buf *out)
             metrics_line(out, STREAMS, label, counts[i]);
         }
     }
-    metrics_one(out, "shardkv_rpc_calls_unanswered", METRIC_GAUGE, "unary calls being worked on",
+    metrics_one(out, "shardkv_rpc_calls_unanswered", METRIC_GAUGE, "unary calls in progress",
                 atomic_load_explicit(&server->calls_unanswered, memory_order_relaxed));
 }

@@ -16,7 +16,7 @@
 #include "base/metrics.h"
 #include "rpc/rpc_internal.h"
 
-METRIC(rpc_stream_sent_count, COUNTER, "stream messages handed to the core")
+METRIC(rpc_stream_sent_count, COUNTER, "stream messages sent")
 METRIC(rpc_stream_received_count, COUNTER, "stream messages received")
 METRIC(rpc_stream_busy_count, COUNTER, "stream messages refused because the send queue was full")
 

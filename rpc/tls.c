@@ -300,7 +300,7 @@ static void look(struct rpc__tls *tls, bool asked)
         tls->complained = asked || texts_equal(&found, &tls->refused);
         if (tls->complained) {
             log_event(LOG_WARN, "tls.not_renewed",
-                      "certificate=%s error=\"%s\" goes_on_with=\"the former one\"",
+                      "certificate=%s error=\"%s\" goes_on_with=\"the previous certificate\"",
                       tls->certificate_file, why);
         }
         texts_free(&tls->refused);

@@ -70,7 +70,7 @@ static void request_run(struct rpc__tag *tag, bool ok)
         rpc__error_of_status(request->status, &request->trailing, request->details, cancelled_here);
     if (result.error == 0 && (request->reply == NULL || !rpc__buffer_is_plain(request->reply))) {
         result.error = ERR_IO;
-        snprintf(text, sizeof(text), "the server's answer is missing or compressed");
+        snprintf(text, sizeof(text), "the server's response is missing or compressed");
     }
     if (result.error != 0) {
         /* Trailing metadata proves an answer even if gRPC has forgotten the call's peer. */

@@ -49,14 +49,14 @@ static int survivor_open(const struct vfs *vfs, const char *dir, uint64_t seed,
     int error = vfs_path(wal_dir, dir, "wal");
     error = error != 0 ? error : identity_load(vfs, dir, &out->identity, why, why_size);
     if (error == ERR_NOT_FOUND) {
-        snprintf(why, why_size, "no replica has ever run here");
+        snprintf(why, why_size, "this is not a replica's data directory");
     }
     if (error != 0) {
         return error;
     }
     error = wal_open(vfs, wal_dir, &options, NULL, 0, &out->wal, &out->log, why, why_size);
     if (error == 0 && out->log.last.index == 0) {
-        snprintf(why, why_size, "this replica has no data: use the disk of another one");
+        snprintf(why, why_size, "this replica has no data: use another replica's disk");
         survivor_close(out);
         error = ERR_NOT_FOUND;
     }
@@ -187,7 +187,8 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct 
     struct raft_membership members;
     error = members_of_one(&survivor, foundation, &members);
     if (error != 0) {
-        snprintf(why, why_size, "this replica was removed from its group: use another one's disk");
+        snprintf(why, why_size,
+                 "this replica was removed from its group: use another replica's disk");
         goto out;
     }
     error = write_members(&survivor, &members, command);
@@ -273,7 +274,7 @@ static void tell(const char *dir, const struct recover_survey *survey, const cha
     printf("%s: replica %" PRIu64 " of %s, data up to %s (entry %" PRIu64 " of term %" PRIu64 ")\n",
            dir, survey->replica_id, group, written, survey->last.index, survey->last.term);
     if (damage_read(vfs_system(), dir, damage) == 0) {
-        printf("  damaged: %s. What cannot be read stays lost; look for a better disk first\n",
+        printf("  corrupt: %s. Unreadable data will be lost; look for an intact disk first\n",
                damage);
     }
     for (uint32_t i = 0; i < survey->members.count; i++) {
@@ -281,11 +282,12 @@ static void tell(const char *dir, const struct recover_survey *survey, const cha
         printf("  replica %" PRIu64 " at %s%s\n", member->id, member->address,
                member->id == survey->replica_id ? " (this one)" : "");
     }
-    printf("\nA new group will be made of this disk alone. What other replicas acknowledged after "
-           "its newest\n"
-           "entry is lost, and their data can never be joined to it again. Do this only when a "
-           "majority of them\n"
-           "is gone for good; of several survivors take the one with the highest term, then the "
+    printf("\nRecovery creates a new group from this disk alone. Writes acknowledged after its "
+           "last entry are\n"
+           "lost, and the other replicas' data can never rejoin the group. Continue only if a "
+           "majority of the\n"
+           "replicas is permanently lost. If several survive, use the one with the highest term, "
+           "then the\n"
            "highest entry.\n");
 }
 
@@ -295,7 +297,7 @@ static bool confirmed(const struct settings *settings, FILE *in)
     if (settings->confirm != NULL) {
         return strcmp(settings->confirm, word) == 0;
     }
-    printf("\nType %s to do it: ", word);
+    printf("\nType %s to continue: ", word);
     fflush(stdout);
     if (fgets(line, sizeof(line), in) == NULL) {
         printf("\n");
@@ -345,11 +347,11 @@ static int force(const char *dir, recover_encode_fn encode)
         noted) {
         (void)vfs->remove(vfs->context, note); /* the next start would put the data aside */
     }
-    printf("\nDone. Start this replica with the flags it always had. Then, on each other machine, "
-           "remove the\n"
-           "replica's data directory and start it with its flags, too: it gets the data and votes "
-           "again.\n"
-           "`shardctl health` says when all is well.\n");
+    printf("\nDone. Start this replica with its usual flags. Then, on each other machine, remove "
+           "the replica's\n"
+           "data directory and start it with its usual flags. It copies the data and becomes a "
+           "voter again.\n"
+           "Run `shardctl health` to check the result.\n");
     return SERVER_EXIT_OK;
 }
 
@@ -362,8 +364,8 @@ static int run(const struct settings *settings, FILE *in)
     int error = lock(dir);
     if (error != 0) {
         server_main_complain("--data=%s: %s", dir,
-                             error == ERR_BUSY ? "a process runs on this directory: stop it first"
-                             : error == ERR_NOT_FOUND ? "no replica has ever run here"
+                             error == ERR_BUSY ? "a process is using this directory: stop it first"
+                             : error == ERR_NOT_FOUND ? "this is not a replica's data directory"
                                                       : err_text(error));
         return (int)server_exit_of_error(error);
     }
@@ -392,22 +394,25 @@ int recover_main(const char *program, recover_encode_fn encode, int argc, char *
     struct settings settings = {.encode = encode};
     const struct flag flags[] = {
         {"data", FLAG_STRING, &settings.data, 0, 0, true, "SHARDKV_DATA", "DIR",
-         "the surviving replica's data directory; its process is stopped"},
+         "data directory of the surviving replica, which must be stopped"},
         {"dry-run", FLAG_BOOL, &settings.dry_run, 0, 0, false, NULL, NULL,
-         "only say what this disk holds and what would be done"},
+         "show what the disk holds and what recovery would do, without changing anything"},
         {"confirm", FLAG_STRING, &settings.confirm, 0, 0, false, NULL, "WORD",
-         "the word `recover`, for scripts; without it a person is asked to type it"},
+         "set to `recover` to skip the confirmation prompt"},
     };
     char name[64];
     snprintf(name, sizeof(name), "%s recover", program);
+    char examples[256];
+    snprintf(examples, sizeof(examples), "%s --data ./data --dry-run\n%s --data ./data", name,
+             name);
     const struct flag_set set = {
         .program = name,
-        .summary = "Makes a group out of one surviving disk, when a majority of its replicas is "
-                   "gone for good.",
+        .examples = examples,
+        .summary = "Rebuild a group from one surviving disk after a permanent loss of quorum.",
         .usage = "",
-        .details = "While a majority lives none of this is needed: a replica that starts with an "
-                   "empty data\n"
-                   "directory gets its data from the others by itself.",
+        .details = "You do not need this command while a majority of the replicas survives. A "
+                   "replica that starts\n"
+                   "with an empty data directory copies the data from its group automatically.",
         .flags = flags,
         .count = sizeof(flags) / sizeof(flags[0]),
     };

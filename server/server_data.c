@@ -25,7 +25,7 @@ static bool is_usable(const char *path)
                              errno == EROFS ? "read-only file system" : "permission denied",
                              (unsigned)geteuid());
     } else if (error != 0) {
-        server_main_complain("--data=%s: cannot make the directory: %s", path, err_text(error));
+        server_main_complain("--data=%s: cannot create the directory: %s", path, err_text(error));
     }
     return !denied && error == 0;
 }
@@ -38,7 +38,7 @@ static enum server_exit lock(const char *dir)
     error = error != 0 ? error : vfs->lock(vfs->context, path);
     if (error == ERR_BUSY) {
         server_main_complain(
-            "--data=%s: in use by another process: stop it, or give another directory", dir);
+            "--data=%s: in use by another process: stop it, or use another directory", dir);
         return SERVER_EXIT_LOCKED;
     }
     if (error != 0) {
@@ -63,16 +63,15 @@ static enum server_exit settle_damage(struct server *server)
         return SERVER_EXIT_OK;
     }
     if (error == 0 && server->peers.count == 1) {
-        server_main_complain("--data=%s: the data is damaged (%s), and this is the only replica "
-                             "that --peers names. If its group has others, name them there, and "
-                             "they give it the data again; else `recover --help` says what can be "
-                             "done",
+        server_main_complain("--data=%s: the data is corrupt (%s), and this is the only replica "
+                             "in --peers. If the group has other replicas, add them to --peers "
+                             "to fetch a copy; otherwise see `recover --help`",
                              dir, reason);
         return exit_of_lost_data();
     }
     error = error != 0 ? error : damage_set_aside(vfs_system(), dir);
     if (error != 0) {
-        server_main_complain("--data=%s: the data is damaged and cannot be put aside: %s", dir,
+        server_main_complain("--data=%s: the data is corrupt and cannot be set aside: %s", dir,
                              err_text(error));
         return SERVER_EXIT_DISK;
     }
@@ -89,10 +88,9 @@ enum server_exit server_main_cannot_open(const struct server *server, int error,
     if (error == ERR_CORRUPT && damage_note(vfs_system(), dir, what) == 0) {
         next =
             server->peers.count == 1
-                ? ". This is the only replica that --peers names: if its group has others, name "
-                  "them there, else `recover --help` says what can be done"
-                : ". The next start puts the data aside, and the other replicas of the group give "
-                  "this one its data again";
+                ? ". This is the only replica in --peers. If the group has other replicas, add "
+                  "them to --peers; otherwise see `recover --help`"
+                : ". Restart this replica to set the data aside and fetch a copy from its group";
     }
     server_main_complain("--data=%s: %s%s", dir, what, next);
     return error == ERR_CORRUPT && server->peers.count == 1 ? exit_of_lost_data()

@@ -35,12 +35,15 @@ enum {
 #define WHOLE_SECONDS(ns) ((double)(ns) / (double)NS_PER_S)
 
 const char server_main_exit_help[] =
-    "Exit codes: 0 told to stop and stopped in order; 1 other failure; 2 a flag is wrong or "
-    "missing;\n"
-    "3 cannot listen; 4 the data directory is in use by another process; 5 the data directory "
-    "belongs\n"
-    "to another cluster, group or replica; 6 the data directory is damaged, full or not readable;\n"
-    "7 under systemd, in place of 6: damaged, and no other replica has the data.";
+    "Exit codes:\n"
+    "  0  clean shutdown\n"
+    "  1  other failure\n"
+    "  2  invalid or missing flag\n"
+    "  3  cannot listen\n"
+    "  4  the data directory is in use by another process\n"
+    "  5  the data directory belongs to another cluster, group or replica\n"
+    "  6  the data directory is corrupt, full or unreadable\n"
+    "  7  under systemd, instead of 6: the data is corrupt and no other replica has a copy";
 
 enum server_exit server_exit_of_error(int error)
 {
@@ -88,7 +91,7 @@ static int peer_add(struct server_peers *out, const char *part, size_t size, cha
     memcpy(id_text, part, id_size);
     id_text[id_size] = '\0';
     if (parse_uint(id_text, &id) != 0 || id == 0) {
-        snprintf(why, why_size, "\"%s\" is not a replica id: a number from 1 on is needed",
+        snprintf(why, why_size, "\"%s\" is not a replica id: use a positive integer",
                  id_text);
         return ERR_INVALID;
     }
@@ -112,7 +115,7 @@ static int peer_add(struct server_peers *out, const char *part, size_t size, cha
     }
     for (size_t i = 0; i < out->count; i++) {
         if (out->members[i].id == id || strcmp(out->addresses[i], address) == 0) {
-            snprintf(why, why_size, "replica %llu: its id or its address %s is there twice",
+            snprintf(why, why_size, "replica %llu: its id or its address %s is listed twice",
                      (unsigned long long)id, address);
             return ERR_INVALID;
         }
@@ -186,83 +189,86 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
     const uint64_t mib = 1024 * 1024;
     const struct flag common[] = {
         {"config", FLAG_STRING, &config->path, 0, 0, false, NULL, "FILE",
-         "file with a line `name = value` for each flag, and comments from # on; the environment "
-         "and the command line overrule it"},
+         "config file with one `name = value` line per flag and # comments; environment "
+         "variables and the command line override it"},
         {"check", FLAG_BOOL, &config->check, 0, 0, false, NULL, NULL,
-         "only say whether the settings are right: nothing is opened"},
+         "validate the settings and exit without opening anything"},
         {"cluster", FLAG_STRING, &s->cluster, 0, 0, true, "SHARDKV_CLUSTER", "NAME",
-         "name of the cluster; a process of another cluster is refused"},
+         "cluster name; the server rejects processes of other clusters"},
         {"id", FLAG_UINT, &s->id, 1, UINT64_MAX, true, "SHARDKV_ID", "N",
-         "this replica's id within its group; never reused after it was removed"},
+         "this replica's id within its group; never reuse the id of a removed replica"},
         {"listen", FLAG_STRING, &s->listen, 0, 0, false, "SHARDKV_LISTEN", "ADDR",
-         "HOST:PORT to listen on; without it this replica's own address in --peers. gRPC's "
-         "health service and reflection answer there, too"},
+         "HOST:PORT to listen on, also for gRPC health checks and reflection; defaults to this "
+         "replica's address in --peers"},
         {"peers", FLAG_STRING, &s->peers, 0, 0, false, "SHARDKV_PEERS", "LIST",
-         "members a new group starts with, this one included: 1=HOST:PORT,2=HOST:PORT,...; "
-         "used while --data is new, and to find the others when the whole group has moved; "
-         "without it a new replica waits to be added. Names are looked up anew for each "
-         "connection"},
+         "initial members of the group, including this replica: 1=HOST:PORT,2=HOST:PORT,... Used "
+         "when --data is new, and to find the peers when all addresses have changed. Without it, "
+         "a new replica waits to be added. Names are resolved for each connection"},
         {"data", FLAG_STRING, &s->data, 0, 0, true, "SHARDKV_DATA", "DIR",
-         "directory of the log and the state; made if missing. What is in it is not encrypted: "
-         "that is for the disk below"},
+         "directory for the Raft log and the state, created if missing. Its contents are not "
+         "encrypted; use disk encryption"},
         {"log-level", FLAG_STRING, &s->log_level, 0, 0, false, "SHARDKV_LOG_LEVEL", "WORD",
-         "debug, info, warn or error; read again on SIGHUP"},
+         "log level: debug, info, warn or error; reloaded on SIGHUP"},
         {"log-format", FLAG_STRING, &s->log_format, 0, 0, false, "SHARDKV_LOG_FORMAT", "WORD",
-         "text, json (an object a line), or journal (systemd's, with fields)"},
+         "log format: text, json (one object per line) or journal (systemd journal, with fields)"},
         {"slow", FLAG_DURATION, &s->slow_ns, 0, 3600 * NS_PER_S, false, "SHARDKV_SLOW", "TIME",
-         "calls and writes that take longer get a line in the log, with where the time went; 0: "
-         "none do"},
+         "log calls and writes that take longer than this, with a latency breakdown; 0 disables"},
         {"metrics", FLAG_STRING, &s->metrics, 0, 0, false, "SHARDKV_METRICS", "ADDR",
-         "HOST:PORT where Prometheus finds metrics, at /metrics; without it there are none"},
+         "HOST:PORT on which to serve Prometheus metrics, at /metrics; disabled if not set"},
         {"metrics-tls", FLAG_BOOL, &s->metrics_tls, 0, 0, false, "SHARDKV_METRICS_TLS", NULL,
-         "serve them over HTTPS, with --tls-cert and --tls-key; whoever asks needs no certificate"},
+         "serve metrics over HTTPS, using --tls-cert and --tls-key; scrapers need no client "
+         "certificate"},
         {"tls-ca", FLAG_STRING, &s->tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
-         "PEM certificates a peer or client must be signed by; with --tls-cert and --tls-key"},
+         "PEM CA certificates for verifying peers and clients; requires --tls-cert and --tls-key"},
         {"tls-cert", FLAG_STRING, &s->tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
-         "PEM certificate of this process; all three files are read again every ten seconds, and "
+         "PEM certificate of this server; all three TLS files are reloaded every ten seconds and "
          "on SIGHUP"},
         {"tls-key", FLAG_STRING, &s->tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
-         "PEM key of this process"},
+         "PEM private key of this server"},
         {"tls-mode", FLAG_STRING, &s->tls_mode, 0, 0, false, "SHARDKV_TLS_MODE", "WORD",
-         "optional: also use plaintext, while a cluster switches to TLS; required: never. By "
-         "default, a server that last ran without TLS uses plaintext until all servers have TLS"},
+         "optional: also use plaintext, while a cluster switches to TLS; required: use only TLS. "
+         "By default, a server that last ran without TLS uses plaintext until all servers have "
+         "TLS"},
         {"audit-log", FLAG_STRING, &s->audit_log, 0, 0, false, "SHARDKV_AUDIT_LOG", "FILE",
-         "a JSON line for each administrative call and each refusal; -: standard error, where they "
-         "go anyway once `shardctl auth enable` was given"},
+         "file that receives a JSON record for each administrative call and each refusal; - "
+         "means standard error, the default after `shardctl auth enable`"},
         {"audit-writes", FLAG_BOOL, &s->audit_writes, 0, 0, false, NULL, NULL,
-         "also a line for each key that is written, without its value"},
+         "also audit each key that is written, without its value"},
         {"tick", FLAG_DURATION, &s->tick_ns, ms, 1000 * ms, false, NULL, "TIME",
-         "unit of the protocol's time; the next two are rounded to it"},
+         "Raft clock interval; --election-timeout and --heartbeat are rounded to it"},
         {"election-timeout", FLAG_DURATION, &s->election_timeout_ns, 10 * ms, 60 * NS_PER_S, false,
          NULL, "TIME",
-         "shortest silence after which a replica stands for election; the longest is twice this"},
+         "minimum time without a leader's message before a replica starts an election; the maximum "
+         "is twice this"},
         {"heartbeat", FLAG_DURATION, &s->heartbeat_ns, ms, 10 * NS_PER_S, false, NULL, "TIME",
-         "a leader says it is there this often; at most half of --election-timeout"},
+         "interval between the leader's heartbeats; at most half of --election-timeout"},
         {"lease-reads", FLAG_BOOL, &s->lease_reads, 0, 0, false, NULL, NULL,
-         "answer reads from the leader's lease; assumes that clocks drift apart by less than 1 in "
-         "10; all replicas of a group or none"},
-        {"keep-way-back", FLAG_BOOL, &s->keep_way_back, 0, 0, false, "SHARDKV_KEEP_WAY_BACK", NULL,
-         "in a group of an older version, write nothing that it cannot read, until `shardctl "
+         "serve reads under a leader lease; assumes that clock rates differ by less than 10 "
+         "percent. Set it on all replicas of a group or on none"},
+        {"allow-downgrade", FLAG_BOOL, &s->keep_way_back, 0, 0, false, "SHARDKV_ALLOW_DOWNGRADE",
+         NULL,
+         "after an upgrade, keep the data readable by the previous version until `shardctl "
          "upgrade finish`"},
         {"rpc-threads", FLAG_UINT, &s->rpc_threads, 1, 16, false, NULL, "N",
-         "threads that serve calls"},
+         "number of threads that serve calls"},
         {"mailbox-size", FLAG_BYTES, &s->mailbox_bytes, mib, 16384 * mib, false, NULL, "SIZE",
-         "commands and messages that wait for the node; over it a command is refused as busy"},
+         "size limit of the queue of commands and Raft messages; when it is full, commands fail as "
+         "busy"},
         {"log-cache-size", FLAG_BYTES, &s->log_cache_bytes, mib, 16384 * mib, false, NULL, "SIZE",
-         "newest log entries kept in memory"},
+         "memory for caching recent Raft log entries"},
         {"flush-log-size", FLAG_BYTES, &s->flush_log_bytes, mib, 1024 * 1024 * mib, false, NULL,
-         "SIZE", "flush the state and cut the log once it is this long"},
+         "SIZE", "flush the state and compact the Raft log when the log reaches this size"},
         {"segment-size", FLAG_BYTES, &s->segment_bytes, SEGMENT_BYTES_MIN, 1024 * mib, false, NULL,
-         "SIZE", "one file of the log; two more are prewritten ahead of it"},
+         "SIZE", "size of a Raft log segment file; two more segments are preallocated"},
         {"disk-reserve", FLAG_BYTES, &s->disk_reserve_bytes, 0, 1024 * 1024 * mib, false,
          "SHARDKV_DISK_RESERVE", "SIZE",
-         "with less than this left on the disk of --data (a twentieth of a small one) writes are "
-         "refused, while reads and deletes go on; 0: never, and a full disk ends the process"},
+         "refuse writes when the data disk has less free space than this (a twentieth of a small "
+         "disk); reads and deletes continue. With 0, the server exits when the disk is full"},
         {"stop-grace", FLAG_DURATION, &s->stop_grace_ns, 0, 600 * NS_PER_S, false, NULL, "TIME",
-         "what calls under way get when told to stop"},
+         "how long in-flight calls may run after a shutdown request"},
         {"cpu-priority", FLAG_UINT, &s->cpu_priority, 0, 20, false, NULL, "N",
-         "go before other processes of the machine by this much, where the system allows it; 0: "
-         "not at all"},
+         "raise the scheduling priority by this many nice levels, if the system permits; 0 "
+         "disables"},
     };
     static_assert(sizeof(common) / sizeof(common[0]) == SERVER_FLAG_COUNT,
                   "server_main.h counts them");
@@ -291,13 +297,13 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     struct server_settings *s = &server->settings;
     enum log_level level;
     if (!log_level_parse(s->log_level, &level)) {
-        snprintf(why, why_size, "--log-level=%s: one of debug, info, warn, error is needed",
+        snprintf(why, why_size, "--log-level=%s: use one of debug, info, warn, error",
                  s->log_level);
         return ERR_INVALID;
     }
     enum log_format format;
     if (!log_format_parse(s->log_format, &format)) {
-        snprintf(why, why_size, "--log-format=%s: one of text, json, journal is needed",
+        snprintf(why, why_size, "--log-format=%s: use one of text, json, journal",
                  s->log_format);
         return ERR_INVALID;
     }
@@ -310,34 +316,34 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     const char *own = server_peers_address(&server->peers, s->id);
     if (server->peers.count > 0 && own == NULL) {
         snprintf(why, why_size,
-                 "--peers: replica %llu (--id) is not among them; the list holds every member",
+                 "--peers: replica %llu (--id) is not in the list; include every member",
                  (unsigned long long)s->id);
         return ERR_INVALID;
     }
     server->listen = s->listen != NULL ? s->listen : own;
     if (server->listen == NULL) {
-        snprintf(why, why_size, "--listen=HOST:PORT is needed when there is no --peers");
+        snprintf(why, why_size, "--listen=HOST:PORT is required without --peers");
         return ERR_INVALID;
     }
     if (parse_listen_address(server->listen) != 0) {
-        snprintf(why, why_size, "--listen=%s: HOST:PORT is needed%s", server->listen,
+        snprintf(why, why_size, "--listen=%s: expected HOST:PORT%s", server->listen,
                  address_hint(server->listen));
         return ERR_INVALID;
     }
     if (s->metrics != NULL && parse_listen_address(s->metrics) != 0) {
-        snprintf(why, why_size, "--metrics=%s: HOST:PORT is needed%s", s->metrics,
+        snprintf(why, why_size, "--metrics=%s: expected HOST:PORT%s", s->metrics,
                  address_hint(s->metrics));
         return ERR_INVALID;
     }
     int tls_count = (s->tls_ca != NULL) + (s->tls_certificate != NULL) + (s->tls_key != NULL);
     if (tls_count != 0 && tls_count != 3) {
         snprintf(why, why_size,
-                 "--tls-ca, --tls-cert and --tls-key go together: give all three or none");
+                 "--tls-ca, --tls-cert and --tls-key must be used together: set all three or none");
         return ERR_INVALID;
     }
     if (s->metrics_tls && (s->metrics == NULL || tls_count == 0)) {
         snprintf(why, why_size,
-                 "--metrics-tls goes with --metrics, --tls-ca, --tls-cert and --tls-key");
+                 "--metrics-tls requires --metrics, --tls-ca, --tls-cert and --tls-key");
         return ERR_INVALID;
     }
     if (s->heartbeat_ns > s->election_timeout_ns / 2) {
@@ -348,8 +354,8 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     }
     if (s->election_timeout_ns / s->tick_ns < ELECTION_TICKS_MIN || s->heartbeat_ns < s->tick_ns) {
         snprintf(why, why_size,
-                 "--tick (%.3fs) is too long: at most --heartbeat, and --election-timeout holds at "
-                 "least %d",
+                 "--tick (%.3fs) is too long: it must not exceed --heartbeat, and "
+                 "--election-timeout must be at least %d ticks",
                  WHOLE_SECONDS(s->tick_ns), (int)ELECTION_TICKS_MIN);
         return ERR_INVALID;
     }
@@ -379,13 +385,14 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
     char details[2048];
     snprintf(details, sizeof(details), "%s%s%s%s", program->details == NULL ? "" : program->details,
              program->details == NULL ? "" : "\n\n",
-             "When a majority of a group's disks is lost, see `recover --help`.\n\n",
+             "If a group has lost a majority of its disks, see `recover --help`.\n\n",
              server_main_exit_help);
     struct flag_set set = {
         .program = program->name,
         .summary = program->summary,
         .usage = "",
         .details = details,
+        .examples = program->examples,
         .flags = rows,
         .count = row_count,
         .file = &server->config,
@@ -429,7 +436,7 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
         }
         *exit_code = SERVER_EXIT_USAGE;
     } else if (server->config.check) {
-        printf("%s: the settings are right\n",
+        printf("%s: the settings are valid\n",
                server->config.path != NULL ? server->config.path : program->name);
     }
     if (error != 0 || server->config.check) {
@@ -541,7 +548,7 @@ static enum server_exit rpc_open(struct server *server)
         error = rpc_server_create(server->rpc, &server_options, &server->rpc_server);
     }
     if (error != 0) {
-        server_main_complain("cannot make the rpc server for %s: %s", server->listen,
+        server_main_complain("cannot create the RPC server for %s: %s", server->listen,
                              err_text(error));
         code = SERVER_EXIT_FAILURE;
     }
@@ -627,7 +634,7 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
     }
     server_listen_choose(server);
     node_options_fill(server, group_id);
-    server_notify_status("opens the data in %s", server->settings.data);
+    server_notify_status("opening the data in %s", server->settings.data);
     enum server_exit code = server_data_open(server);
     server_room_fit_log(server);
     code = code != SERVER_EXIT_OK ? code : rpc_open(server);

@@ -89,6 +89,7 @@ struct server_program {
     const char *summary;
     const char *version;
     const char *details;      /* more for --help, or NULL */
+    const char *examples;     /* command lines for --help, one per line, or NULL */
     const struct flag *flags; /* the program's own */
     size_t flag_count;        /* at most SERVER_FLAGS_MAX - SERVER_FLAG_COUNT */
     /* What the program's own flags cannot see alone, with the flag's `--name` in `why`; or NULL. */

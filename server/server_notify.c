@@ -85,7 +85,7 @@ static void status_text(struct node *node, char *out, size_t size)
         snprintf(out, size, "follows replica %" PRIu64 " at %s", status.raft.leader,
                  status.leader_address);
     } else {
-        snprintf(out, size, "knows no leader: a majority of its group is needed");
+        snprintf(out, size, "has no leader: waiting for a quorum");
     }
 }
 
@@ -136,5 +136,6 @@ void server_notify_tend(struct server_notify *notify, struct node *node)
 
 void server_notify_stopping(void)
 {
-    tell("STOPPING=1\nSTATUS=hands over and stops");
+    tell("STOPPING=1\n"
+         "STATUS=shutting down");
 }

@@ -56,7 +56,7 @@ static void take(const struct flag *row, union value before, union value now)
             log_event(LOG_INFO, "reload.done", "log_level=%s", now.text);
         } else {
             log_event(LOG_ERROR, "reload.refused",
-                      "why=\"--log-level=%s: one of debug, info, warn, error is needed\"",
+                      "why=\"--log-level=%s: use one of debug, info, warn, error\"",
                       now.text);
         }
     } else if (!is_same(row, before, now)) {

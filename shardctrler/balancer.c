@@ -309,8 +309,8 @@ static void name_hot(struct balancer *balancer, const struct balance_shard *shar
     hot = all >= balancer->options.least.per_second ? hot : UINT32_MAX;
     if (hot != balancer->hot && hot != UINT32_MAX) {
         log_event(LOG_WARN, "balance.hot_shard",
-                  "shard=%" PRIu32 " group=%" PRIu64 " operations_per_second=%.0f "
-                  "text=\"no move makes it cooler, other tags for its keys do\"",
+                  "shard=%" PRIu32 " group=%" PRIu64 " operations_per_second=%.0f text=\"moving "
+                  "this shard would not help; spread its keys over more tags\"",
                   hot, look->config->owners[hot], shards[hot].per_second);
     }
     balancer->hot = hot;

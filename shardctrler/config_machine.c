@@ -59,8 +59,8 @@ static int load_state(struct config_machine *machine, char *why, size_t why_size
     }
     if (error == ERR_UNSUPPORTED) {
         snprintf(why, why_size,
-                 "%.150s was written by another version of shardctrler: nothing was changed; go on "
-                 "with that version",
+                 "%.150s was written by another version of shardctrler: nothing was changed; use "
+                 "that version",
                  path);
     } else if (error != 0) {
         snprintf(

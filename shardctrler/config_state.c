@@ -159,8 +159,8 @@ static int restore(struct config_state *state, const struct msg_restore_request 
     uint64_t present = history_latest(state->history)->number;
     if (request->replaces != present && !MUTANT(config_restore_overwrites_newer)) {
         snprintf(why, why_size,
-                 "the controllers' newest config is %" PRIu64 ", and %" PRIu64
-                 " was to be given up: look again",
+                 "the controllers' newest config is %" PRIu64 ", but the request replaces config "
+                 "%" PRIu64 "; check the current config and try again",
                  present, request->replaces);
         return ERR_EXISTS;
     }
@@ -168,8 +168,8 @@ static int restore(struct config_state *state, const struct msg_restore_request 
     int error = history_restore(request->configs, request->config_count, &history, why, why_size);
     if (error == 0 && history_latest(history)->number <= present) {
         snprintf(why, why_size,
-                 "the newest of these configs is %" PRIu64 ", and the controllers have %" PRIu64
-                 " already: only older ones are given up",
+                 "the newest of these configs is %" PRIu64 ", but the controllers already have "
+                 "%" PRIu64 "; only a newer history can replace theirs",
                  history_latest(history)->number, present);
         history_destroy(history);
         return ERR_EXISTS;

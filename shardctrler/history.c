@@ -446,7 +446,7 @@ static int restore_one(struct history *history, struct bytes bytes, char *why, s
 {
     struct config *config = NULL;
     if (config_decode(bytes, &config) != 0) {
-        snprintf(why, why_size, "the config after %llu is damaged",
+        snprintf(why, why_size, "the config after %llu is corrupt",
                  (unsigned long long)history->latest->number);
         return ERR_INVALID;
     }
@@ -456,11 +456,11 @@ static int restore_one(struct history *history, struct bytes bytes, char *why, s
                  (unsigned long long)config->number, (unsigned long long)history->latest->number);
         error = ERR_INVALID;
     } else if (config->number >= HISTORY_CONFIGS_MAX) {
-        snprintf(why, why_size, "config %llu: the history has room for %d",
+        snprintf(why, why_size, "config %llu: the history is limited to %d configs",
                  (unsigned long long)config->number, HISTORY_CONFIGS_MAX);
         error = ERR_TABLE_FULL;
     } else if (config->shard_count != history->latest->shard_count) {
-        snprintf(why, why_size, "config %llu has %u shards, those before it %u",
+        snprintf(why, why_size, "config %llu has %u shards, but earlier configs have %u",
                  (unsigned long long)config->number, config->shard_count,
                  history->latest->shard_count);
         error = ERR_INVALID;
@@ -486,7 +486,7 @@ int history_restore(const struct bytes *configs, size_t count, struct history **
 {
     struct config *first = NULL;
     if (count == 0 || config_decode(configs[0], &first) != 0) {
-        snprintf(why, why_size, count == 0 ? "no config was given" : "the first config is damaged");
+        snprintf(why, why_size, count == 0 ? "no config was given" : "the first config is corrupt");
         return ERR_INVALID;
     }
     struct history *history = history_create(first->shard_count);

@@ -148,13 +148,14 @@ static int check_numbers(const struct config *config, const struct msg_change_jo
                          char *why, size_t why_size)
 {
     if (request->action == MSG_JOB_HAND_OVER && request->job_count == 0) {
-        (void)snprintf(why, why_size, "HAND_OVER wants the numbers of the jobs that are ready");
+        (void)snprintf(why, why_size,
+                       "HAND_OVER requires the numbers of the migrations that are ready");
         return ERR_INVALID;
     }
     for (uint32_t i = 0; i < request->job_count; i++) {
         if (request->jobs[i] == 0 || request->jobs[i] > config->jobs_made) {
             (void)snprintf(why, why_size,
-                           "there never was a job %" PRIu64 "; the newest has number %" PRIu64,
+                           "migration %" PRIu64 " does not exist; the newest is %" PRIu64,
                            request->jobs[i], config->jobs_made);
             return ERR_NOT_FOUND;
         }
@@ -206,7 +207,8 @@ static int limit_group(const struct config *config, const struct msg_change_jobs
     if (listed == NULL || (request->from_group != 0 && request->to_group != 0)) {
         (void)snprintf(why, why_size,
                        listed == NULL ? "group %" PRIu64 " is not in config %" PRIu64
-                                      : "a limit is for what is copied from a group or to one",
+                                      : "a rate limit needs either a source group or a destination "
+                                        "group",
                        id, config->number);
         return listed == NULL ? ERR_GROUP_UNKNOWN : ERR_INVALID;
     }

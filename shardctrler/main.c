@@ -100,15 +100,19 @@ int main(int argc, char **argv)
          .min = 1,
          .max = SHARD_COUNT_MAX,
          .placeholder = "N",
-         .help = "number of shards of a new cluster; never changes after it was created"},
+         .help = "number of shards in a new cluster; cannot be changed later"},
     };
     const struct server_program program = {
         .name = "shardctrler",
-        .summary = "one replica of the shard controller, which says which group owns which shard",
+        .summary = "Run one replica of the shard controller, which assigns shards to groups.",
         .version = SHARDKV_VERSION,
-        .details = "Start three of them with the same --cluster and --peers, each with its own "
+        .examples = "shardctrler --cluster prod --id 1 --data /var/lib/shardctrler "
+                    "--peers 1=a:7000,2=b:7000,3=c:7000\n"
+                    "shardctrler --config /etc/shardkv/shardctrler.conf\n"
+                    "shardctrler --config /etc/shardkv/shardctrler.conf --check",
+        .details = "Start three replicas with the same --cluster and --peers, each with its own "
                    "--id and --data.\n"
-                   "Then join groups with shardctl.",
+                   "Then add groups with `shardctl join`.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
     };

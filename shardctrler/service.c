@@ -141,15 +141,16 @@ static void change_done(void *context, int error, struct raft_position position,
 }
 
 static const char NOT_ALL_READ[] =
-    "the controllers cannot do this before their upgrade is finished: start all servers with this "
-    "version, then `shardctl upgrade finish`";
+    "the controllers cannot do this before their upgrade is finished: upgrade all servers, then "
+    "run `shardctl upgrade finish`";
 
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
 {
     int error = check_cluster(service, header->cluster_id);
     if (error == 0 && header->client_id != 0 && header->sequence == 0) {
-        reply_change(service, call, ERR_INVALID, "a client_id needs a sequence from 1");
+        reply_change(service, call, ERR_INVALID,
+                     "a request with a client_id needs a sequence of at least 1");
         return;
     }
     if (error != 0) {

@@ -175,12 +175,13 @@ static int refuse_another(const struct config_group *group, const struct config_
     char leave[64] = "";
     if (!listed->departed) {
         snprintf(leave, sizeof(leave),
-                 ", or leave %" PRIu64 " first, with --force if its data is gone", group->id);
+                 ", or run 'shardctl leave %" PRIu64 "' first (--force if its data is lost)",
+                 group->id);
     }
     snprintf(why, why_size,
-             "group %" PRIu64 " is listed as another group%s, founded as %016" PRIx64
-             "; this one is %016" PRIx64 ": start it under an id of its own%s",
-             group->id, listed->departed ? " that has left and alone has some shards' data" : "",
+             "group %" PRIu64 " is listed as another group%s, with instance ID %016" PRIx64 "; "
+             "this one is %016" PRIx64 ": use a new group id%s",
+             group->id, listed->departed ? " that left with the only copy of some shards" : "",
              listed->foundation, group->foundation, leave);
     return ERR_GROUP_EXISTS;
 }
@@ -266,7 +267,7 @@ static int check_against(const struct config_group *group, const struct config_g
     if (other->id == group->id && (other_is_new || !other->departed)) {
         snprintf(why, why_size,
                  other_is_new ? "group %" PRIu64 " is given twice"
-                              : "group %" PRIu64 " is in the config already",
+                              : "group %" PRIu64 " is already in the config",
                  group->id);
         return ERR_GROUP_EXISTS;
     }
@@ -309,7 +310,7 @@ int transition_join(enum rebalance_rules rules, const struct config *config,
     }
     /* Departed groups may stay listed beside the new ones, so they count. */
     if (group_count > (size_t)GROUPS_MAX - config->group_count) {
-        snprintf(why, why_size, "a config has room for %d groups, and %" PRIu32 " are there",
+        snprintf(why, why_size, "a config is limited to %d groups and already has %" PRIu32,
                  GROUPS_MAX, config->group_count);
         return ERR_TABLE_FULL;
     }
@@ -354,8 +355,8 @@ int transition_leave(enum rebalance_rules rules, const struct config *config,
     if (group_count == active_count && !force && !MUTANT(last_group_leaves)) {
         free(active);
         snprintf(why, why_size,
-                 "this leaves no group: no shard would be served (its data stays, frozen); "
-                 "--force does it");
+                 "this leaves no group: no shard would be served (the data stays frozen); use "
+                 "--force to proceed");
         return ERR_LAST_GROUP;
     }
     size_t kept = 0;
@@ -415,7 +416,7 @@ int transition_update_members(const struct config *config, const struct config_g
     }
     const struct config_group *listed = config_find_group(config, members->id);
     if (listed == NULL && members->departed && config->group_count == GROUPS_MAX) {
-        snprintf(why, why_size, "a config has room for %d groups", GROUPS_MAX);
+        snprintf(why, why_size, "a config is limited to %d groups", GROUPS_MAX);
         return ERR_TABLE_FULL;
     }
     if (listed == NULL && !members->departed) {

@@ -218,7 +218,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         error = ERR_WRONG_CLUSTER;
     } else if (error == 0 && watcher->asked) {
         error = ERR_INVALID;
-        why = "one watch a stream: the request came twice";
+        why = "received a second request; a stream allows only one watch";
     } else if (error == 0 && !hub->leading) {
         error = ERR_NOT_LEADER;
     }

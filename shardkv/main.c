@@ -438,7 +438,7 @@ static void close_all(struct program *program)
         node_destroy(program->node);
     }
     if (program->machine != NULL && kv_machine_settle(program->machine) != 0) {
-        log_event(LOG_WARN, "store.not_settled", "next_start=applies the log again");
+        log_event(LOG_WARN, "store.not_settled", "next_start=replays the log");
     }
     kv_machine_destroy(program->machine);
     scrubber_destroy(scrubber);
@@ -490,28 +490,34 @@ int main(int argc, char **argv)
         {"controllers", FLAG_STRING, &program.controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
          "LIST", "addresses of the shard controllers: HOST:PORT,HOST:PORT,..."},
         {"new-group", FLAG_BOOL, &program.new_group, 0, 0, false, NULL, NULL,
-         "this group has never had data. Needed only for one that was joined before its first "
-         "start, while an upgrade of the controllers from 0.1.0 is not finished"},
+         "declare that this group has never had data. Needed only if the group joined before its "
+         "first start and the controllers' upgrade from 0.1.0 is not finalized"},
         {"memtable-size", FLAG_BYTES, &program.store_options.memtable_bytes, mib, 1024 * mib, false,
          NULL, "SIZE",
-         "newest rows kept in memory before they are written to a table; there may be two of them"},
+         "size of a memtable, which buffers writes until they are flushed to an SST file; up to "
+         "two exist at once"},
         {"block-cache-size", FLAG_BYTES, &program.store_options.block_cache_bytes, mib, 65536 * mib,
-         false, NULL, "SIZE", "table blocks, indexes and filters kept in memory"},
+         false, NULL, "SIZE", "memory for caching SST blocks, indexes and filters"},
         {"row-cache-size", FLAG_BYTES, &program.row_cache_bytes, mib, 65536 * mib, false, NULL,
-         "SIZE", "rows kept in memory; with room for all of them, reads search no table"},
+         "SIZE", "memory for caching rows; if all rows fit, reads do not search SST files"},
         {"watch-history-size", FLAG_BYTES, &program.watch_history_bytes, mib, 65536 * mib, false,
          NULL, "SIZE",
-         "newest changes of keys kept in memory for programs that watch them, while there are any"},
+         "memory for the log of recent key changes; used only while there are watchers"},
         {"scrub-rate", FLAG_BYTES, &program.scrub_rate_bytes, 0, 65536 * mib, false, NULL, "SIZE",
-         "bytes a second that are read to compare this replica's rows with the others'; 0: only "
-         "when somebody asks"},
+         "bytes per second that a scrub reads to compare this replica with the others; 0: scrub "
+         "only on request"},
         {"scrub-every", FLAG_DURATION, &program.scrub_every_ns, NS_PER_S, 8760 * 3600 * NS_PER_S,
-         false, NULL, "TIME", "from the beginning of one comparison to the next"},
+         false, NULL, "TIME", "interval between the starts of two scrubs"},
     };
     const struct server_program description = {
         .name = "shardkv",
-        .summary = "One replica of a shard group: stores keys of the shards its group owns.",
+        .summary = "Run one replica of a shard group, which stores the keys of the shards assigned "
+                   "to it.",
         .version = SHARDKV_VERSION,
+        .examples = "shardkv --cluster prod --group 1 --id 1 --data /var/lib/shardkv/1 "
+                    "--peers 1=a:7100,2=b:7100,3=c:7100 --controllers a:7000,b:7000,c:7000\n"
+                    "shardkv --config /etc/shardkv/1.conf\n"
+                    "shardkv --config /etc/shardkv/1.conf --check",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .check = check_controllers,

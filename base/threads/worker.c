@@ -12,8 +12,7 @@
 #include <stdlib.h>
 
 METRIC(background_rests_count, COUNTER,
-       "times that long work rested, such as counting a shard's rows, to leave programs the core "
-       "and the disk")
+       "pauses of background work, such as checksums, in favor of client requests")
 
 #define REST_MAX_NS (200 * NS_PER_MS) /* and so much later it ends when it is told to */
 

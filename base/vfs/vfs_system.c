@@ -30,7 +30,7 @@
 #define DIRECTORY_MODE         0750
 #define REMOVE_DESCRIPTORS_MAX 16
 
-METRIC_TIMES(disk_sync_seconds, "time that syncing a file took: nearly always the log's")
+METRIC_TIMES(disk_sync_seconds, "file sync latency, mostly of the Raft log")
 
 struct vfs_file {
     int descriptor;

@@ -39,7 +39,7 @@ static const char *options_fault(const struct raft_core_options *options)
     }
     if (options->uncommitted_bytes_max <= RAFT_ENTRY_OVERHEAD_BYTES ||
         options->chunk_bytes_max == 0) {
-        return "options: uncommitted_bytes_max and chunk_bytes_max must leave room for something";
+        return "options: uncommitted_bytes_max and chunk_bytes_max are too small";
     }
     return NULL;
 }

@@ -43,42 +43,43 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         return;
     case NODE_SEEKS_FIRST_MEMBER:
         snprintf(out, size,
-                 "is new and waits for replica %" PRIu64
-                 ": a group is founded once all members of --peers are there",
+                 "is new and waits for replica %" PRIu64 ": start all members of --peers to "
+                 "bootstrap the group",
                  peer);
         return;
     case NODE_ASKS_WHO_KNOWS:
         snprintf(out, size,
-                 "is new and waits for the controllers: they must say whether this group is "
-                 "there already");
+                 "is new and waits for the controllers to confirm that this group does not "
+                 "already exist");
         return;
     case NODE_KNOWN_ELSEWHERE:
         snprintf(out, size,
-                 "has no data, but the controllers know this group: bring back a data directory, "
-                 "or let the group leave (--force) and join anew");
+                 "has no data, but the controllers know this group: restore a data directory, or "
+                 "run 'shardctl leave --force' and join the group again");
         return;
     case NODE_PERHAPS_KNOWN:
         snprintf(out, size,
-                 "has no data, but the controllers list this group: bring back a data directory, "
-                 "or, if it never had any, start its replicas with --new-group");
+                 "has no data, but the controllers list this group: restore a data directory, "
+                 "or, if the group never had data, start its replicas with --new-group");
         return;
     case NODE_HAS_NOTHING:
         snprintf(out, size,
-                 "has no data; replica %" PRIu64
-                 " belongs to the group. A leader takes it back; without a majority see `recover`",
+                 "has no data; replica %" PRIu64 " belongs to the group. Wait for a leader to "
+                 "resynchronize this replica; if quorum is lost, see `recover --help`",
                  peer);
         return;
     case NODE_LIES_ASIDE:
         snprintf(
             out, size,
-            "its data was damaged and lies in its folder damaged-data; it waits for the others "
-            "of its group. Without a majority see `recover`");
+            "moved its corrupt data to the directory damaged-data and waits for a copy from its "
+            "group; if quorum is lost, see `recover --help`");
         return;
     case NODE_WAITS_TO_BE_ADDED:
-        snprintf(out, size, "has no data and waits to be added to its group (member add)");
+        snprintf(out, size,
+                 "has no data and waits to be added to its group; run 'shardctl member add'");
         return;
     case NODE_CATCHES_UP:
-        snprintf(out, size, "came back with an empty disk; it votes again when it has the data");
+        snprintf(out, size, "restarted with an empty disk; it votes again once it has caught up");
         return;
     case NODE_REPLACED:
         snprintf(out, size,
@@ -91,8 +92,8 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         return;
     case NODE_STRANGER:
         snprintf(out, size,
-                 "belongs to another group of this name than replica %" PRIu64
-                 ": the data directory of one of them is obsolete",
+                 "belongs to a different instance of this group than replica %" PRIu64 ": one of "
+                 "the two data directories is obsolete",
                  peer);
         return;
     }

@@ -215,7 +215,7 @@ static int lock_dir(const struct node_options *options, char *why, size_t why_si
     }
     if (error == ERR_BUSY) {
         snprintf(why, why_size,
-                 "%s is in use by another process: stop it, or give another directory",
+                 "%s is in use by another process: stop it, or use another directory",
                  options->dir);
     } else if (error != 0) {
         snprintf(why, why_size, "cannot open the directory %s: %s", options->dir, err_text(error));
@@ -474,7 +474,7 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     }
     if (out->attention[0] == '\0' && atomic_load(&node->room) != NODE_ROOM_ENOUGH) {
         snprintf(out->attention, sizeof(out->attention),
-                 "its disk is nearly full: make room there, or move shards away");
+                 "its disk is nearly full: free disk space or move shards away");
     }
     out->member_count = status.raft.membership.count;
     for (uint32_t i = 0; i < status.raft.membership.count; i++) {

@@ -21,8 +21,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-METRIC(peer_frames_sent_count, COUNTER, "frames given to peers' streams")
-METRIC(peer_frames_dropped_count, COUNTER, "frames dropped: no stream, or its queue was full")
+METRIC(peer_frames_sent_count, COUNTER, "Raft frames sent to peers")
+METRIC(peer_frames_dropped_count, COUNTER,
+       "Raft frames dropped because the stream was closed or its queue was full")
 
 enum {
     BACKOFF_FIRST_MS = 20,

@@ -20,9 +20,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-METRIC(raft_election_count, COUNTER, "elections that this replica stood for")
+METRIC(raft_election_count, COUNTER, "elections that this replica started")
 METRIC(raft_leader_change_count, COUNTER,
-       "times that a leader was there, after none or another one")
+       "leader changes that this replica observed")
 
 struct node_options node_options_default(void)
 {
@@ -183,14 +183,13 @@ static const char *disk_advice(int error)
 {
     switch (error) {
     case ERR_NO_SPACE:
-        return "make room on this disk and start again: nothing acknowledged is lost";
+        return "free disk space and restart; no acknowledged write is lost";
     case ERR_CORRUPT:
-        return "the data is damaged; the next start puts it aside, and the other replicas of the "
-               "group give this one its data again";
+        return "the data is corrupt; restart this replica to set the data aside and fetch a copy "
+               "from its group";
     default:
-        return "`vfs.failed` above says what the system answered: look at the disk and the "
-               "kernel's "
-               "log, or at the limit of open files, before starting again";
+        return "see the `vfs.failed` event for the system error; check the disk, the kernel log "
+               "and the open file limit before restarting";
     }
 }
 
@@ -460,8 +459,8 @@ static void tell_disk(struct replica *replica)
     replica->disk_handovers_told = replica->status.disk_handovers;
     log_event(
         LOG_WARN, "disk.slow",
-        "group=%" PRIu64 " replica=%" PRIu64 " hands_over_from_term=%" PRIu64
-        " advice=the_log_of_this_replica_is_written_more_slowly_than_the_others':look_at_its_disk",
+        "group=%" PRIu64 " replica=%" PRIu64 " hands_over_from_term=%" PRIu64 " "
+        "advice=this_replica_writes_its_log_more_slowly_than_its_peers:check_its_disk",
         replica->options.group_id, replica->options.replica_id, replica->status.term);
 }
 

@@ -231,7 +231,8 @@ static bool apply_entries(struct apply_job *job, const struct raft_entry *entrie
         size_t command_count;
         size_t taken = batch_entries(entries, count, &command_count);
         if (taken == 0) {
-            replica__fatal(replica, "entry %" PRIu64 " of the log in %s is of no known version",
+            replica__fatal(replica,
+                           "entry %" PRIu64 " of the log in %s has an unknown format version",
                            entries[0].position.index, replica->dir);
             return false;
         }

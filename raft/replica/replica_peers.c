@@ -25,7 +25,8 @@
 
 METRIC(peer_frames_received_count, COUNTER, "frames received from peers")
 METRIC(peer_frames_refused_count, COUNTER,
-       "frames refused: malformed, or of another cluster, group, replica or incarnation")
+       "Raft frames refused as malformed or meant for another cluster, group, replica or "
+       "incarnation")
 
 enum {
     REFUSAL_LOG_INTERVAL_S = 5,
@@ -293,7 +294,7 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
         int error = message_decode(frame->messages[i], owner, frame->from, frame->to, &decoded);
         if (error != 0) {
             refuse(replica, frame, err_name(error),
-                   "if_it_goes_on_the_network_or_a_version_is_bad");
+                   "if_this_persists_check_the_network_and_versions");
             return; /* what follows was sent after it: dropping all of it is like losing it */
         }
         if ((answers_too || !raft_message_is_reply(decoded.message.kind)) &&

@@ -237,8 +237,8 @@ static int run_install(struct replica *replica, struct persist_job *job)
     int error = snapshot_staging_finish(&worker->staging, snapshot, &job->ready_path);
     if (error == ERR_CORRUPT) {
         log_event(LOG_WARN, "snapshot.not_intact",
-                  "group=%" PRIu64 " replica=%" PRIu64 " index=%" PRIu64
-                  " advice=it_is_asked_for_anew",
+                  "group=%" PRIu64 " replica=%" PRIu64 " index=%" PRIu64 " "
+                  "advice=the_snapshot_is_requested_again",
                   replica->options.group_id, replica->options.replica_id, snapshot->position.index);
         job->install_failed = true;
         return 0;
@@ -366,7 +366,7 @@ static bool run_found(struct replica *replica, struct persist_job *job)
         error = identity_store(replica->env.vfs, replica->dir, &worker->stored);
     }
     if (error != 0) {
-        replica__disk_failed(replica, error, "founding the group");
+        replica__disk_failed(replica, error, "bootstrapping the group");
     }
     return error == 0;
 }

@@ -64,7 +64,7 @@ static int make_dirs(struct recovery *r)
     for (size_t i = 0; i < sizeof(dirs) / sizeof(dirs[0]); i++) {
         int error = vfs_make_dirs(vfs, dirs[i]);
         if (error != 0) {
-            snprintf(r->why, r->why_size, "cannot make the directory %s: %s", dirs[i],
+            snprintf(r->why, r->why_size, "cannot create the directory %s: %s", dirs[i],
                      err_text(error));
             return error;
         }
@@ -86,8 +86,8 @@ static int make_members(struct recovery *r, const struct replica_options *option
         const struct node_member *from = &options->members[i];
         if (from->id == 0 || strlen(from->address) >= RAFT_ADDRESS_BYTES_MAX ||
             raft_membership_find(membership, from->id) != NULL) {
-            return complain(r, ERR_INVALID, "the members are not right",
-                            "give each an id that is not 0 and not used twice, and an address");
+            return complain(r, ERR_INVALID, "the member list is invalid",
+                            "give each member an address and a unique id other than 0");
         }
         uint32_t place = membership->count++;
         while (place > 0 && membership->members[place - 1].id > from->id) {
@@ -298,9 +298,8 @@ static int compare_applied(struct recovery *r)
     char what[160];
     if (r->log.base.index > applied.index) {
         snprintf(what, sizeof(what),
-                 "the log begins after entry %" PRIu64
-                 " but the state machine holds only what is up to "
-                 "entry %" PRIu64,
+                 "the log begins after entry %" PRIu64 " but the state machine ends at entry "
+                 "%" PRIu64,
                  r->log.base.index, applied.index);
         return complain(r, ERR_CORRUPT, what, LEFT_ALONE);
     }
@@ -312,8 +311,8 @@ static int compare_applied(struct recovery *r)
     }
     if (term_at(&r->log, applied.index) != applied.term && !MUTANT(store_of_another_log_accepted)) {
         snprintf(what, sizeof(what),
-                 "entry %" PRIu64 " is of term %" PRIu64 " in the log, of term %" PRIu64
-                 " in the state machine",
+                 "entry %" PRIu64 " has term %" PRIu64 " in the log but term %" PRIu64 " in the "
+                 "state machine",
                  applied.index, term_at(&r->log, applied.index), applied.term);
         return complain(r, ERR_CORRUPT, what, LEFT_ALONE);
     }
@@ -325,7 +324,7 @@ static int sweep_attachments(struct recovery *r)
     const struct attached_log log = replica__log(r->replica);
     int error = attached_log_sweep(&log);
     return error == 0 ? 0
-                      : complain(r, error, "cannot remove files of entries that are gone",
+                      : complain(r, error, "cannot remove the files of discarded entries",
                                  err_text(error));
 }
 

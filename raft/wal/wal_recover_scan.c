@@ -179,7 +179,7 @@ static int wal_opening_sealed(struct wal_opening *opening, struct wal_segment *s
         }
         if (wal_group_is_mark(&check.header)) {
             return wal__refuse_segment(opening, ERR_CORRUPT, sequence, segment->end,
-                                       "a group that was synced is missing");
+                                       "a synced record group is missing");
         }
         error = wal_opening_replay(opening, segment, &check);
         if (error != 0) {
@@ -295,8 +295,9 @@ static int wal_opening_last(struct wal_opening *opening, struct wal_segment *seg
         uint64_t bad_at = check.valid ? segment->end : check.bad_at;
         const char *what = !check.valid ? check.what
                            : check.header.durable_to > segment->end
-                               ? "the log goes on behind this segment, and the next one is missing"
-                               : "a group that was synced is missing";
+                               ? "the log continues after this segment, but the next segment is "
+                                 "missing"
+                               : "a synced record group is missing";
         return wal__refuse_segment(opening, ERR_CORRUPT, segment->header.sequence, bad_at, what);
     }
     return wal_opening_torn_bytes(opening, segment, check.valid, &search);

@@ -218,7 +218,7 @@ int wal__opening_settle(struct wal_opening *opening, uint64_t first_sequence)
         error = wal_opening_leftovers(opening, first_sequence);
     }
     if (error != 0 && opening->why[0] == '\0') {
-        snprintf(opening->why, opening->why_size, "%s: the log is whole but cannot be written: %s",
+        snprintf(opening->why, opening->why_size, "%s: the log is intact but cannot be written: %s",
                  wal->dir, err_text(error));
     }
     return error;

@@ -79,7 +79,7 @@ static void wal_replay_tail_truncate(struct wal_replay *replay, uint64_t dropped
 static int wal_replay_truncate(struct wal_replay *replay, uint64_t from, uint64_t at)
 {
     if (from > replay->last.index) {
-        return wal_replay_bad(replay, at, "a truncation begins behind the last entry");
+        return wal_replay_bad(replay, at, "a truncation begins after the last entry");
     }
     struct wal_index *index = replay->index;
     uint64_t base = replay->base.position.index;

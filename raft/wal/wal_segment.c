@@ -19,8 +19,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-METRIC(wal_segments_inline_count, COUNTER, "log segments made while a write waited")
-METRIC(wal_segments_recycled_count, COUNTER, "log segments kept as spares")
+METRIC(wal_segments_inline_count, COUNTER, "log segments created while a write waited")
+METRIC(wal_segments_recycled_count, COUNTER, "log segments recycled")
 
 static_assert(WAL_PREWRITE_SYNC_BYTES <= WAL_WRITE_CHUNK_BYTES,
               "no write is larger than what is synced");

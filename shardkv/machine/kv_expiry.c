@@ -25,7 +25,7 @@
 #include "base/mutant.h"
 #include "shardkv/machine/expiry_index.h"
 
-METRIC(key_expired_count, COUNTER, "keys removed after their time to live");
+METRIC(key_expired_count, COUNTER, "keys removed because their TTL expired");
 
 void kv__let_rows_end(struct kv_machine *machine)
 {

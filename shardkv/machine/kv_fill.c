@@ -13,7 +13,7 @@
 #include "base/mutant.h"
 #include "proto/fill_rows.h"
 
-METRIC(fill_row_count, COUNTER, "rows that were restored as parts of whole tables")
+METRIC(fill_row_count, COUNTER, "rows restored by bulk load")
 
 /* Nobody may need to hear of each change: who watches, who copies the shard, who has locked a key. */
 static int check_shard(struct kv_machine *machine, uint32_t shard)

@@ -117,15 +117,15 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         error = kv__load_floor(machine);
     }
     if (error == 0) {
-        what = "whether deletes have numbers (mn)";
+        what = "the delete versioning flag (mn)";
         error = load_mark(machine, key_deletes_numbered(), &machine->deletes_numbered);
     }
     if (error == 0) {
-        what = "whether rows may expire (me)";
+        what = "the key expiry flag (me)";
         error = load_mark(machine, key_rows_end(), &machine->rows_end);
     }
     if (error == 0) {
-        what = "whether changes are kept (mw)";
+        what = "the change log flag (mw)";
         error = load_mark(machine, key_keeps_changes(), &machine->keeps_changes);
     }
     struct store_key from;
@@ -141,18 +141,18 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         error = load_rows(machine, &from, &to, load_pending_row);
     }
     if (error == 0) {
-        what = "a transaction over several shards (t)";
+        what = "a cross-shard transaction (t)";
         key_range_all_txns(&from, &to);
         error = load_rows(machine, &from, &to, load_txn_row);
     }
     if (error == 0) {
-        what = "the comparison of replicas (ms)";
+        what = "the scrub state (ms)";
         error = kv__load_scrub(machine);
     }
     atomic_store(&machine->txns_told,
                  machine->txns.prepared_count + machine->txns.decided_count > 0);
     if (error != 0) {
-        snprintf(why, why_size, "the store's row of %s cannot be read: %s", what, err_text(error));
+        snprintf(why, why_size, "cannot read %s from the store: %s", what, err_text(error));
     }
     return error;
 }

@@ -231,8 +231,8 @@ bool move__cannot_read(struct move_call *call, const struct kv_live_state *state
               " text=\"%s, and a replica of that group is too old to read them\"",
               (unsigned)request->shard, request->config_number, request->to_group,
               state->rows_end && !request->rows_end
-                  ? "keys of it expire"
-                  : "it has a part in transactions over several shards");
+                  ? "the shard has keys with a TTL"
+                  : "the shard has cross-shard transactions");
     move__finish(call, ERR_BUSY, NULL);
     return true;
 }

@@ -111,8 +111,8 @@ static void tell_open(const struct move_call *call, const struct group_sums *gro
     }
     group_sums_describe(group, others, sizeof(others));
     log_event(soon ? LOG_INFO : LOG_WARN, "move.not_confirmed",
-              "shard=%u config=%" PRIu64 " rows=%" PRIu64
-              " waits_for=\"another replica that counts the same\" others=\"%s\"",
+              "shard=%u config=%" PRIu64 " rows=%" PRIu64 " waits_for=\"another replica with the "
+              "same checksum\" others=\"%s\"",
               (unsigned)call->request.shard, call->request.config_number,
               group->replicas[0].sums.rows, others);
 }
@@ -137,7 +137,7 @@ static void compared(void *context, const struct group_sums *group)
     bool unmarked = call->request.mark_index != 0 && error != 0 && anybody_lacks_mark(group);
     if (verdict == SUMS_REFUTED) {
         char what[TEXT_BYTES_MAX];
-        snprintf(what, sizeof(what), "the rows of shard %u are not those of the other replicas",
+        snprintf(what, sizeof(what), "the rows of shard %u differ from those of the other replicas",
                  (unsigned)call->request.shard);
         error = store_failure_stop(ERR_CORRUPT, what);
     } else if (own->error == 0 && error != 0 && !unmarked) {

@@ -9,8 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-METRIC(move_call_count, COUNTER, "calls to source groups of moving shards");
-METRIC(move_call_failed_count, COUNTER, "of these, without a useful answer");
+METRIC(move_call_count, COUNTER, "calls to the source groups of migrations");
+METRIC(move_call_failed_count, COUNTER, "failed calls to the source groups of migrations");
 
 struct peer *mover__peer_of(struct mover *mover, uint64_t id)
 {

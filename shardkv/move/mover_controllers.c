@@ -155,7 +155,7 @@ bool mover__follows(struct mover *mover, struct config *config)
                      find_namesake(mover, config_share_get(mover->newest)) != NULL);
     char what[TEXT_BYTES_MAX];
     if (namesake && count_held(table) > 0) {
-        return refuse(mover, config, "it tells of another group under this one's id");
+        return refuse(mover, config, "it lists another group under this group's id");
     }
     if (namesake && !MUTANT(recreated_group_claims_shards)) {
         disown(mover, config);
@@ -168,8 +168,8 @@ bool mover__follows(struct mover *mover, struct config *config)
     for (uint32_t i = 0; table->config != NULL && i < table->shard_count; i++) {
         if (!shard_fits(mover, config, i) && !MUTANT(contradicting_config_applied)) {
             (void)snprintf(what, sizeof(what),
-                           "it gives shard %" PRIu32 " to group %" PRIu64
-                           " as if from group %" PRIu64,
+                           "it moves shard %" PRIu32 " to group %" PRIu64 " from an unexpected "
+                           "group, %" PRIu64,
                            i, config->owners[i], config->sources[i]);
             return refuse(mover, config, what);
         }
@@ -237,27 +237,24 @@ void mover_attention(const struct mover *mover, char *out, size_t size)
     }
     if (namesake != NULL) {
         (void)snprintf(out, size,
-                       "the controllers list group %" PRIu64
-                       " as another group, founded as %016" PRIx64 "; this one is %016" PRIx64
-                       ": start it under an id of its own",
+                       "the controllers list group %" PRIu64 " as another group, with instance "
+                       "ID %016" PRIx64 "; this one is %016" PRIx64 ": use a new group id",
                        mover->options.group_id, namesake->foundation, mover->foundation);
     } else if (mover->refused_number == table->config_number + 1) {
         (void)snprintf(out, size,
-                       "config %" PRIu64 " is not followed: %s. What this group has is served on: "
-                       "bring back the right configs with shardctl config restore or rebuild",
+                       "config %" PRIu64 " is rejected: %s. The group keeps serving its shards; "
+                       "repair the configs with shardctl config restore or rebuild",
                        mover->refused_number, mover->refused);
     } else if (mover__is_of_others(mover) && forgets_us(mover)) {
         (void)snprintf(out, size,
-                       "the controllers were founded anew and have config %" PRIu64
-                       ", this group %" PRIu64 ": its %" PRIu32
-                       " shards are served on, but bring the "
-                       "configs back with shardctl config restore or rebuild",
+                       "the controllers were re-created and have config %" PRIu64 ", but this "
+                       "group has %" PRIu64 ". It keeps serving its %" PRIu32 " shards; repair "
+                       "the configs with shardctl config restore or rebuild",
                        mover->latest, table->config_number, count_held(table));
     } else if ((lost = count_lost(mover, &first)) > 0) {
         (void)snprintf(out, size,
-                       "shard %" PRIu32 " (%" PRIu32
-                       " in all) cannot be fetched: the group it was to "
-                       "come from does not have it. See shardctl config rebuild --force --dry-run",
+                       "shard %" PRIu32 " (%" PRIu32 " in all) cannot be fetched: the source "
+                       "group does not have it. See shardctl config rebuild --force --dry-run",
                        first, lost);
     }
 }

@@ -18,9 +18,9 @@
 
 #define NS_TO_MS(NS) ((double)(NS) / (double)NS_PER_MS)
 
-METRIC(move_chunk_damaged_count, COUNTER, "chunks of a moving shard whose checksum was wrong");
-METRIC_TIMES(move_pause_seconds, "time that shards were served by nobody, from their source's "
-                                 "handing over until they were installed here")
+METRIC(move_chunk_damaged_count, COUNTER, "migration chunks received with a wrong checksum");
+METRIC_TIMES(move_pause_seconds, "time that a migrating shard was unavailable, from handover to "
+                                 "installation")
 
 /* A person who looks for the cause of a wait finds here which part of it took how long. */
 static void tell_times(struct task *task, uint64_t now_ns)
@@ -234,8 +234,8 @@ static bool is_outrun(const struct mover *mover, const struct task *task, bool e
 static void tell_outrun(const struct mover *mover, const struct task *task, const char *then)
 {
     log_event(LOG_INFO, "move.outrun",
-              "shard=%" PRIu32 " source=%" PRIu64 " bytes=%" PRIu64
-              " text=\"programs write to it as fast as it is copied: %s\"",
+              "shard=%" PRIu32 " source=%" PRIu64 " bytes=%" PRIu64 " text=\"clients write to "
+              "the shard as fast as it is copied: %s\"",
               task->shard, task->source, task->round_bytes, then);
     if (mover->options.outrun != NULL) {
         mover->options.outrun(mover->options.context, task->shard, task->number);
@@ -254,9 +254,9 @@ static bool is_near(const struct mover *mover, struct task *task, const struct m
     bool near = outrun ? !brakes : reply->end && task->round_bytes < NEAR_BYTES;
     if (outrun) {
         tell_outrun(mover, task,
-                    is_job   ? "the rest is copied without a limit"
-                    : brakes ? "their writes are slowed down"
-                             : "they wait for the rest");
+                    is_job   ? "the rest is copied without a rate limit"
+                    : brakes ? "writes are throttled"
+                             : "writes wait until the copy finishes");
     }
     if (reply->end || brakes) {
         task->last_round_bytes = brakes ? 0 : task->round_bytes;

@@ -10,11 +10,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-const char service_no_room_text[] = "the group's disks are nearly full: make room there, or move "
-                                    "shards away; gets and deletes go on";
+const char service_no_room_text[] = "the group's disks are nearly full: free disk space or move "
+                                    "shards away; gets and deletes still work";
 
-const char service_braked_text[] = "the shard moves, and is written faster than it is copied: "
-                                   "not executed, try again in some milliseconds";
+const char service_braked_text[] = "writes are throttled while the shard migrates: not executed, "
+                                   "try again in a few milliseconds";
 
 const char service_paused_text[] = "a snapshot is being taken: not executed, try again in a few "
                                    "milliseconds";

@@ -50,7 +50,7 @@ static void refuse(struct fill *fill, int error)
     finish(fill, error,
            error == ERR_UNSUPPORTED ? "keys are watched or locked, or the shard is being copied: "
                                       "put the rows one by one"
-           : error == ERR_VERSION_MISMATCH ? "the shard was written to meanwhile"
+           : error == ERR_VERSION_MISMATCH ? "the shard was modified concurrently"
                                            : NULL);
 }
 
@@ -63,7 +63,7 @@ static bool compare_job(void *context, bool stopping)
     int error = stopping ? ERR_SHUTDOWN : kv_fill_compare(machine, &fill->rows, &fill->same);
     fill->same = store_failure_stop(error, "fill") == 0 && fill->same;
     finish(fill, fill->outcome,
-           fill->outcome != 0 ? "the shard has rows from the first of these keys to the last"
+           fill->outcome != 0 ? "the shard already has rows in this key range"
                               : NULL);
     return true;
 }
@@ -91,7 +91,7 @@ static int check_rows(struct fill *fill, const char **why)
     kv_table_unref(table);
     if (error == 0 &&
         crc32c_extend(0, request->rows.data, request->rows.size) != request->rows_crc32c) {
-        *why = "rows_crc32c is not that of the rows";
+        *why = "rows_crc32c does not match the rows";
         error = ERR_INVALID;
     }
     fill->rows = (struct fill_rows){.packed = request->rows, .shard = request->shard};

@@ -76,8 +76,8 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
         return ERR_NOT_LEADER;
     }
     if (service__check_level(hold->service, NODE_LEVEL_V0_2) != 0) {
-        *text = "the group cannot hold a moment before its upgrade is finished: start all servers "
-                "with this version, then `shardctl upgrade finish`";
+        *text = "the group cannot pin a snapshot before its upgrade is finished: upgrade all "
+                "servers, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
     return service__propose(
@@ -108,7 +108,8 @@ static void compared(void *context, const struct group_sums *group)
         case SUMS_CONFIRMED:
             break;
         case SUMS_REFUTED:
-            snprintf(text, sizeof(text), "the rows of shard %u are not those of the other replicas",
+            snprintf(text, sizeof(text),
+                     "the rows of shard %u differ from those of the other replicas",
                      (unsigned)hold->shard);
             error = store_failure_stop(ERR_CORRUPT, text);
             break;

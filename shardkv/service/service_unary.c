@@ -165,7 +165,7 @@ static int check_header(const struct kv_service *service, const struct msg_reque
         return error;
     }
     if (header->sequence == 0) {
-        *text = "a client_id needs a sequence from 1";
+        *text = "a request with a client_id needs a sequence of at least 1";
         return ERR_INVALID;
     }
     if (header->acked_below > header->sequence) {
@@ -214,7 +214,7 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     int error = check_header(service, header, op->kind, &text);
     if (error == 0 && !op_number_is_right(op->kind, op->ttl_ms)) {
         error = ERR_INVALID;
-        text = "ttl_ms is 1 to 3153600000000 (100 years); Persist lets a key stay for good";
+        text = "ttl_ms must be 1 to 3153600000000 (100 years); use Persist to remove a TTL";
     }
     error = error != 0 ? error : service__check_level(service, op_level(op->kind));
     if (error == 0) {

@@ -594,7 +594,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     }
     error = error != 0 ? error : vfs_system()->remove_tree(vfs_system()->context, db->table_path);
     if (error != 0) {
-        snprintf(why, why_size, "%s: cannot clear away what a crash broke off: %s", dir,
+        snprintf(why, why_size, "%s: cannot remove files left by a crash: %s", dir,
                  err_text(error));
     } else {
         error = open_db(db, why, why_size);
@@ -602,7 +602,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     if (error == 0) {
         error = sync_parent(db->path); /* RocksDB makes the directory, but not its name durable */
         if (error != 0) {
-            snprintf(why, why_size, "%s: cannot sync the directory above it: %s", dir,
+            snprintf(why, why_size, "%s: cannot sync the parent directory: %s", dir,
                      err_text(error));
         }
     }

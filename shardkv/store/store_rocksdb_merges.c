@@ -16,7 +16,7 @@
 #include <time.h>
 
 METRIC(store_merge_rests_count, COUNTER,
-       "times that a merge rested, to leave programs the core and the disk")
+       "pauses of compactions in favor of client requests")
 
 enum { SLICE_BYTES = 256 * 1024 };
 #define REST_MAX_NS (20 * NS_PER_MS) /* and so much later the store closes */

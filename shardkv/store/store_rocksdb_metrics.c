@@ -13,25 +13,25 @@ static const struct {
     const char *help;
 } properties[] = {
     {"rocksdb.is-write-stopped", "shardkv_rocksdb_write_stopped",
-     "1 while RocksDB takes no rows, as merging is too far behind"},
+     "1 while RocksDB has stopped writes because compaction is behind"},
     {"rocksdb.actual-delayed-write-rate", "shardkv_rocksdb_write_limit_bytes_per_second",
-     "what RocksDB slows writes down to; 0: it does not"},
+     "rate to which RocksDB throttles writes; 0 if not throttled"},
     {"rocksdb.estimate-pending-compaction-bytes", "shardkv_rocksdb_compaction_pending_bytes",
-     "what has to be merged until every level has its size"},
+     "estimated compaction backlog"},
     {"rocksdb.num-running-compactions", "shardkv_rocksdb_compactions_running",
-     "merges that are under way"},
-    {"rocksdb.total-sst-files-size", "shardkv_rocksdb_tables_bytes", "tables on the disk"},
+     "compactions in progress"},
+    {"rocksdb.total-sst-files-size", "shardkv_rocksdb_tables_bytes", "size of SST files"},
     {"rocksdb.total-blob-file-size", "shardkv_rocksdb_values_bytes",
-     "files of large values on the disk"},
+     "size of blob files, which hold large values"},
     {"rocksdb.estimate-num-keys", "shardkv_rocksdb_rows",
-     "rows in tables, estimated: keys of clients, sessions and records"},
-    {"rocksdb.block-cache-usage", "shardkv_rocksdb_cache_bytes", "blocks of tables in memory"},
+     "estimated rows in SST files, including sessions and metadata"},
+    {"rocksdb.block-cache-usage", "shardkv_rocksdb_cache_bytes", "block cache usage"},
     {"rocksdb.block-cache-capacity", "shardkv_rocksdb_cache_size_bytes",
-     "bound of the blocks in memory"},
+     "block cache capacity"},
     {"rocksdb.num-snapshots", "shardkv_rocksdb_views",
-     "moments that are kept for backups, moves and comparisons, with all rows as they were then"},
+     "snapshots pinned, such as for backups, migrations and scrubs"},
     {"rocksdb.background-errors", "shardkv_rocksdb_background_errors",
-     "flushes and merges that failed since the store was opened"},
+     "flushes and compactions that failed since the store was opened"},
 };
 
 static const struct {
@@ -41,16 +41,16 @@ static const struct {
     double unit;
 } tickers[] = {
     {"rocksdb.stall.micros", "shardkv_rocksdb_stall_seconds_total",
-     "time that writes were held up, as merging was behind", 1e-6},
+     "time that writes stalled because compaction was behind", 1e-6},
     {"rocksdb.compact.read.bytes", "shardkv_rocksdb_compaction_read_bytes_total",
-     "bytes read by merges", 1},
+     "bytes read by compactions", 1},
     {"rocksdb.compact.write.bytes", "shardkv_rocksdb_compaction_written_bytes_total",
-     "bytes written by merges", 1},
+     "bytes written by compactions", 1},
     {"rocksdb.number.keys.read", "shardkv_rocksdb_reads_total",
-     "rows looked for in tables, as they were not in memory", 1},
-    {"rocksdb.block.cache.hit", "shardkv_rocksdb_cache_hits_total", "blocks found in memory", 1},
+     "row lookups that reached RocksDB", 1},
+    {"rocksdb.block.cache.hit", "shardkv_rocksdb_cache_hits_total", "block cache hits", 1},
     {"rocksdb.block.cache.miss", "shardkv_rocksdb_cache_misses_total",
-     "blocks that had to be read from the disk", 1},
+     "block cache misses", 1},
 };
 
 /* "<ticker> COUNT : 17" on a line of its own. */

@@ -17,8 +17,8 @@
 #include <unistd.h>
 
 METRIC(store_table_shared_count, COUNTER,
-       "restored tables that were taken in without being written again")
-METRIC(store_table_copied_count, COUNTER, "restored tables that had to be written again")
+       "restored SST files ingested without rewriting")
+METRIC(store_table_copied_count, COUNTER, "restored SST files that had to be rewritten")
 
 /* ---- making ---- */
 

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 
 METRIC(store_iterators_resumed_count, COUNTER,
-       "pieces of a shard that were read with the iterator of the piece before")
+       "shard pages read by reusing the previous page's iterator")
 
 enum {
     /* of each table that a long iterator goes through; block by block, the calls would cost a quarter of its time */

@@ -28,7 +28,7 @@
 #include <string.h>
 
 METRIC_TIMES(store_stall_seconds,
-             "time that writes waited, as the rows in memory could not get to the disk fast enough")
+             "time that writes waited for a memtable flush")
 
 enum {
     /* Leaves room for the open table, and for one that is closed after a failure. */

@@ -25,7 +25,7 @@ int damage_read(const struct vfs *vfs, const char *dir, char reason[DAMAGE_REASO
     int error = vfs_path(path, dir, file_name);
     error = error != 0 ? error : vfs_read_all(vfs, path, DAMAGE_REASON_BYTES_MAX - 1, &file);
     if (error == ERR_TOO_LARGE) { /* no note of ours, and no reason to trust the rest */
-        buf_append_bytes(&file, bytes_of_string("its own note about the damage is damaged"));
+        buf_append_bytes(&file, bytes_of_string("the corruption marker is itself corrupt"));
         error = 0;
     }
     if (error == 0) {

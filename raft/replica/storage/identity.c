@@ -74,7 +74,7 @@ int identity_load(const struct vfs *vfs, const char *dir, struct identity *out, 
     }
     buf_deinit(&file);
     if (error == ERR_CORRUPT) {
-        snprintf(why, why_size, "%s/%s is damaged: nothing was changed", dir, file_name);
+        snprintf(why, why_size, "%s/%s is corrupt: nothing was changed", dir, file_name);
     } else if (error == ERR_UNSUPPORTED) {
         snprintf(why, why_size, "%s/%s was written by a newer version: use that version", dir,
                  file_name);
@@ -118,16 +118,15 @@ int identity_check(const struct identity *identity, uint64_t cluster_id, uint64_
 {
     if (identity->cluster_id != cluster_id) {
         snprintf(why, why_size,
-                 "the directory belongs to a cluster of another name than --cluster says: give the "
-                 "name that it was first started with, or another directory");
+                 "the directory belongs to another cluster: set --cluster to the name that it "
+                 "was created with, or use another directory");
         return ERR_WRONG_CLUSTER;
     }
     if (identity->group_id != group_id ||
         (identity->replica_id != replica_id && !MUTANT(foreign_directory_opened))) {
         snprintf(why, why_size,
-                 "the directory belongs to replica %" PRIu64 " of group %" PRIu64
-                 ", not replica %" PRIu64 " of group %" PRIu64
-                 ": give its own ids, or another directory",
+                 "the directory belongs to replica %" PRIu64 " of group %" PRIu64 ", not replica "
+                 "%" PRIu64 " of group %" PRIu64 ": use those ids or another directory",
                  identity->replica_id, identity->group_id, replica_id, group_id);
         return ERR_WRONG_REPLICA;
     }

@@ -278,7 +278,7 @@ static void find_each(void *context, const char *name)
                name_begins(name, "ready-")) {
         buf_append(&found->leftovers, name, strlen(name) + 1);
     } else {
-        log_event(LOG_WARN, "snapshot.stranger", "name=%s advice=not_ours_left_alone", name);
+        log_event(LOG_WARN, "snapshot.stranger", "name=%s advice=unknown_file_ignored", name);
     }
 }
 
@@ -334,7 +334,7 @@ int snapshot_store_open(const struct vfs *vfs, const char *dir, struct snapshot_
     }
     buf_deinit(&found.leftovers);
     if (error != 0) {
-        snprintf(why, why_size, "cannot tidy %s: %s", dir, err_text(error));
+        snprintf(why, why_size, "cannot clean up %s: %s", dir, err_text(error));
         return error;
     }
     if (found.ready[0] == '\0') {

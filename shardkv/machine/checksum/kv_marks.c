@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-METRIC(scrub_bytes, COUNTER, "bytes read to compare this replica's rows with the others'");
+METRIC(scrub_bytes, COUNTER, "bytes read to compare checksums between replicas");
 
 enum { PIECE_ROWS = 2048 }; /* of those in memory, that one iterator counts */
 

@@ -78,8 +78,8 @@ static void stop_if_refuted(struct kv_machine *machine, uint32_t shard,
     }
     char what[160];
     snprintf(what, sizeof(what),
-             "shard %u has %" PRIu64 " rows on this disk that are not the %" PRIu64
-             " rows most replicas have",
+             "shard %u has %" PRIu64 " rows on this disk, which differ from the %" PRIu64 " rows "
+             "on most replicas",
              (unsigned)shard, own.all.rows, judgement->all.rows);
     if (!MUTANT(divergent_replica_keeps_running)) {
         (void)!store_failure_stop(ERR_CORRUPT, what);

@@ -16,10 +16,10 @@
 
 #include <inttypes.h>
 
-METRIC(move_rows_count, COUNTER, "rows received of moving shards");
-METRIC(move_bytes, COUNTER, "bytes of rows received of moving shards");
+METRIC(move_rows_count, COUNTER, "rows received in shard migrations");
+METRIC(move_bytes, COUNTER, "bytes of rows received in shard migrations");
 METRIC(move_installed_count, COUNTER, "shards installed");
-METRIC(move_restart_count, COUNTER, "pulls begun again because the rows did not add up");
+METRIC(move_restart_count, COUNTER, "shard copies restarted after a checksum mismatch");
 
 struct chunk_sum {
     uint64_t rows;

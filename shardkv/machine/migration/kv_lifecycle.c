@@ -21,10 +21,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-METRIC(config_applied_count, COUNTER, "configs taken by this group");
+METRIC(config_applied_count, COUNTER, "configs applied by this group");
 METRIC(shard_frozen_count, COUNTER, "shards frozen");
 METRIC(shard_dropped_count, COUNTER, "shards dropped with all their rows");
-METRIC(session_expired_count, COUNTER, "client sessions forgotten after their time");
+METRIC(session_expired_count, COUNTER, "client sessions expired");
 
 static void trace(const struct kv_machine *machine, uint32_t shard, const char *event)
 {

@@ -34,8 +34,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-METRIC(shard_handed_over_count, COUNTER, "shards that were copied while they were served");
-METRIC(move_changes_count, COUNTER, "changes received of shards that their source still serves");
+METRIC(shard_handed_over_count, COUNTER, "shards handed over after a live migration");
+METRIC(move_changes_count, COUNTER, "changes received during live migrations");
 
 enum {
     CHANGES_LOOKED_AT_MAX = 16 * 1024

@@ -18,7 +18,7 @@
 #include <stdlib.h>
 
 METRIC(move_notes_given_up_count, COUNTER,
-       "notes of changes that were given up while a shard's copy stood still")
+       "times that change tracking was abandoned because a migration stalled")
 
 enum { WORTH_A_COMMAND = 64 }; /* changes, as a part of those that may be noted */
 

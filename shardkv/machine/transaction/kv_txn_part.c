@@ -20,9 +20,9 @@
 
 #include <string.h>
 
-METRIC(txn_part_prepared_count, COUNTER, "parts of transactions over several shards prepared");
+METRIC(txn_part_prepared_count, COUNTER, "parts of cross-shard transactions prepared");
 METRIC(txn_part_given_up_count, COUNTER,
-       "transactions over several shards ended undecided because their owner was gone");
+       "undecided cross-shard transactions aborted because their client was gone");
 
 bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op)
 {

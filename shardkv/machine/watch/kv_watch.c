@@ -22,7 +22,7 @@
 
 #include <stdlib.h>
 
-METRIC(watch_change_count, COUNTER, "changes of keys that were kept for those who watch");
+METRIC(watch_change_count, COUNTER, "key changes recorded for watchers");
 
 void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *change,
                      const struct overlay_row *row, uint64_t number)

@@ -218,7 +218,7 @@ void group_sums_describe(const struct group_sums *group, char *out, size_t size)
         const struct replica_sums *other = &group->replicas[i];
         const char *what = !other->answered    ? "has not answered"
                            : other->error != 0 ? err_text(other->error)
-                                               : "has other rows";
+                                               : "has different rows";
         int more = snprintf(out + used, size - used, "%sreplica %" PRIu64 ": %s",
                             used == 0 ? "" : "; ", other->id, what);
         used += more < 0 ? 0 : (size_t)more;

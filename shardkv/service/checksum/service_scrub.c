@@ -75,8 +75,8 @@ static int scrub_start(struct kv_service *service, struct rpc_call *call, const 
         return ERR_NOT_LEADER;
     }
     if (!scrub_is_possible(options->node)) {
-        *text = "the group cannot compare its rows before its upgrade is finished: start all "
-                "servers with this version, then `shardctl upgrade finish`";
+        *text = "the group cannot compare its rows before its upgrade is finished: upgrade all "
+                "servers, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
     struct kv_command command;

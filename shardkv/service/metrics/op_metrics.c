@@ -240,13 +240,13 @@ void op_metrics_sum(const struct op_metrics *metrics, struct msg_operation_count
 void op_metrics_text(const struct op_metrics *metrics, struct buf *out)
 {
     metrics_head(out, OPERATIONS_TOTAL, METRIC_COUNTER,
-                 "operations on keys that this replica answered, alone or in blocks");
+                 "key operations that this replica answered, including batched ones");
 #define LINES(NAME, number, word, Method, access, arguments, level, others, help, more)            \
     outcomes_text(out, OPERATIONS_TOTAL, "operation=\"" #word "\"", &metrics->kinds[OP_##NAME]);
     OPERATIONS(LINES)
 #undef LINES
     metrics_head(out, OPERATION_SECONDS, METRIC_HISTOGRAM,
-                 "from an operation's arrival to its answer");
+                 "latency of key operations");
 #define LINES(NAME, number, word, Method, access, arguments, level, others, help, more)            \
     metrics_histogram(out, OPERATION_SECONDS, "operation=\"" #word "\"",                           \
                       &metrics->kinds[OP_##NAME].seconds);

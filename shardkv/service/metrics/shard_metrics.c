@@ -74,8 +74,8 @@ static void states_text(const struct kv_table *table, struct buf *out)
     static const enum shard_state states[] = {SHARD_SERVING, SHARD_PULLING, SHARD_FROZEN,
                                               SHARD_DROPPING};
     metrics_head(out, "shardkv_shards", METRIC_GAUGE,
-                 "shards of this group by state; one that leaves serves until it is handed over; "
-                 "copies that are made before a config gives the shard do not count");
+                 "shards of this group by state; an outgoing shard counts as serving until "
+                 "handover, and copies made before a config assigns the shard are excluded");
     for (size_t i = 0; i < sizeof(states) / sizeof(states[0]); i++) {
         uint32_t count = 0;
         for (uint32_t shard = 0; shard < table->shard_count; shard++) {
@@ -111,7 +111,7 @@ void shard_metrics_text(struct shard_metrics *metrics, struct buf *out)
 {
     struct kv_table *table = kv_machine_table(metrics->machine);
     look_at_sizes(metrics, table);
-    metrics_one(out, "shardkv_config_number", METRIC_GAUGE, "config that this group works under",
+    metrics_one(out, "shardkv_config_number", METRIC_GAUGE, "number of the group's current config",
                 (double)table->config_number);
     states_text(table, out);
     const struct {
@@ -121,11 +121,11 @@ void shard_metrics_text(struct shard_metrics *metrics, struct buf *out)
         const char *help;
     } families[] = {
         {SHARD_OPERATIONS, METRIC_COUNTER, "shardkv_shard_operations_total",
-         "operations that this replica answered from the shard's rows"},
+         "operations that this replica served from the shard"},
         {SHARD_BYTES, METRIC_GAUGE, "shardkv_shard_bytes",
-         "what the shard takes on the disk, estimated every half minute"},
+         "disk space that the shard uses, estimated every 30 seconds"},
         {SHARD_KEYS, METRIC_GAUGE, "shardkv_shard_keys",
-         "keys, as counted when the replicas last compared the shard: see shardctl scrub"},
+         "keys in the shard at the last scrub"},
     };
     for (size_t i = 0; i < sizeof(families) / sizeof(families[0]); i++) {
         metrics_head(out, families[i].name, families[i].kind, families[i].help);
@@ -134,6 +134,6 @@ void shard_metrics_text(struct shard_metrics *metrics, struct buf *out)
     kv_table_unref(table);
     (void)kv_machine_session_count(metrics->machine, &metrics->session_count);
     metrics_one(out, "shardkv_sessions", METRIC_GAUGE,
-                "sessions of clients, one for each shard that a client wrote to",
+                "client sessions, one per client and shard written to",
                 (double)metrics->session_count);
 }

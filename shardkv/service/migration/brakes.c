@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 METRIC(move_writes_slowed_count, COUNTER,
-       "writes that had to be sent again, so that the copy of their shard could catch up");
+       "writes throttled so that a migration could catch up");
 
 struct brake {
     uint32_t shard;

@@ -335,7 +335,7 @@ static void say_full(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_M
     size_text(entry->quota.bytes, bound);
     size_text(used_bytes(entry), used);
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
-                   "the quota of %s is full: %s of %s are used; delete some, or raise it with "
+                   "the quota of %s is full: %s of %s are used; delete keys, or raise it with "
                    "'shardctl quota set'",
                    name, used, bound);
 }
@@ -346,7 +346,7 @@ static void say_slow(const struct entry *entry, uint32_t wait_ms,
     char name[QUOTA_NAME_TEXT_BYTES];
     quota_name(&entry->quota, name);
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
-                   "the quota of %s is %llu operations a second: slow down, try again in %u ms",
+                   "the quota of %s is %llu operations per second: slow down, try again in %u ms",
                    name, (unsigned long long)entry->quota.operations, wait_ms);
 }
 

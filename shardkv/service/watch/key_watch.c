@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-METRIC(watched_keys, GAUGE, "keys, and shards of prefixes, that are watched here")
+METRIC(watched_keys, GAUGE, "active watches: one per key, and one per shard for a prefix")
 
 enum { REQUESTS_RESUME = 512 }; /* below REQUESTS_MAX of watch_stream.c */
 

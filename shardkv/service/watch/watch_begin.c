@@ -88,7 +88,7 @@ static int check(const struct key_watch *hub, const struct kv_table *table,
         (hub->watch_count >= max || hub->name_bytes + request->name.size > WATCH_NAMES_BYTES_MAX)) {
         (void)snprintf(
             text, TEXT_BYTES_MAX,
-            "%u keys and shards of prefixes are watched here, and no more are taken than "
+            "too many watches: this server has %u (keys and shards of prefixes); the limit is "
             "%" PRIu64 ", or 64 MiB of names",
             (unsigned)hub->watch_count, max);
         error = ERR_BUSY;
@@ -302,10 +302,11 @@ void watch__begin_asked(struct key_watch *hub)
     } else if (node_members_level(hub->options.node) < NODE_LEVEL_V0_2) {
         refuse_all(
             hub, &hub->asked, table, ERR_UNSUPPORTED,
-            "not every replica of the group may keep changes yet: start all of them with this "
-            "version, then `shardctl upgrade finish`");
+            "not all replicas of the group support watches yet: upgrade all servers, then run "
+            "`shardctl upgrade finish`");
     } else if (!table->deletes_numbered) {
-        refuse_all(hub, &hub->asked, table, ERR_CONFIG_BEHIND, "the group has only just begun");
+        refuse_all(hub, &hub->asked, table, ERR_CONFIG_BEHIND,
+                   "the group is still initializing, try again");
     } else if (!table->keeps_changes) {
         int error = propose_keep(hub, true);
         if (error != 0) {

@@ -10,8 +10,8 @@
 
 #include <stdlib.h>
 
-METRIC(watch_told_count, COUNTER, "changes that were sent to those who watch")
-METRIC(watch_lost_count, COUNTER, "watches whose next change was not kept any more")
+METRIC(watch_told_count, COUNTER, "changes sent to watchers")
+METRIC(watch_lost_count, COUNTER, "watches whose next change was no longer in the change log")
 
 enum {
     PIECES_A_TURN = 16,
