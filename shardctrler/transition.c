@@ -172,7 +172,7 @@ static bool is_another(const struct config_group *group, const struct config_gro
 static int refuse_another(const struct config_group *group, const struct config_group *listed,
                           char *why, size_t why_size)
 {
-    char leave[64] = "";
+    char leave[96] = "";
     if (!listed->departed) {
         snprintf(leave, sizeof(leave),
                  ", or run 'shardctl leave %" PRIu64 "' first (--force if its data is lost)",
