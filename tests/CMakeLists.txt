@@ -9,6 +9,6 @@ if(NOT SHARDKV_SANITIZE STREQUAL "address")  # which keeps -Og: at -O1, its inst
     add_compile_options(-O1)
 endif()
 add_compile_options(-g1)
-foreach(directory unit sim fuzz integration fault compat packaging mutants structure)
+foreach(directory unit sim fuzz integration fault compat packaging mutants structure docs)
     add_subdirectory(${directory})
 endforeach()
