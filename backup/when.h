@@ -7,7 +7,7 @@
 
 #define WHEN_FORMS                                                                                 \
     "2026-12-19T14:05, 2026-12-19 14:05:30.250 UTC, 2026-12-19 14:05+01:00, Unix milliseconds, "   \
-    "what `date` prints, or 10m ago"
+    "the output of `date`, or 10m ago"
 
 /* Accepts every format in which shardkv prints a time, and some more:
  *   - ISO 8601 with an offset, "Z" or "UTC", or without a zone for local time

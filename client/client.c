@@ -433,7 +433,7 @@ const char *skv_code_text(int code)
     case SKV_NOT_FOUND:
         return "key not found";
     case SKV_BUSY:
-        return "too much in flight";
+        return "too many requests in flight";
     case SKV_TIMEOUT:
         return "deadline passed";
     case SKV_SNAPSHOT_LOST:
@@ -445,7 +445,8 @@ const char *skv_code_text(int code)
     case SKV_SHUTDOWN:
         return "the client is closing";
     case SKV_UNSUPPORTED:
-        return "not supported by the servers' version, or not before `shardctl upgrade finish`";
+        return "not supported by the servers' version; upgrade them and run `shardctl upgrade "
+               "finish`";
     case SKV_SESSION_EXPIRED:
         return "client session expired";
     default:
@@ -471,7 +472,7 @@ static int make_router(const struct skv_options *options, struct skv_client *cli
         router_options.outstanding_bytes_max = options->outstanding_bytes_max;
     }
     if (router_options.outstanding_max > SESSION_OUTSTANDING_MAX) {
-        (void)snprintf(why, why_size, "outstanding_max is %u, at most %d is possible",
+        (void)snprintf(why, why_size, "outstanding_max is %u, but the maximum is %d",
                        router_options.outstanding_max, SESSION_OUTSTANDING_MAX);
         return ERR_INVALID;
     }
@@ -500,7 +501,7 @@ static int learn_config(struct skv_client *client, uint64_t deadline_ns, char *w
             pthread_mutex_unlock(&client->mutex);
         }
         if (error != 0) {
-            (void)snprintf(why, why_size, "the controllers' config cannot be read: %s",
+            (void)snprintf(why, why_size, "cannot read the configuration from the controllers: %s",
                            err_text(error));
         }
     } else if (why_size > 0 && why[0] == '\0') {
@@ -621,8 +622,8 @@ static bool may_open(char *why, size_t why_size)
     (void)pthread_once(&once, watch_forks);
     if (atomic_load(&forked_amid)) {
         (void)snprintf(why, why_size,
-                       "this process was forked while its parent had a client open: fork first and "
-                       "open clients then, or start the program anew with exec");
+                       "this process was forked while its parent had a client open; fork first "
+                       "and then open clients, or call exec in the child");
         return false;
     }
     return true;
@@ -659,7 +660,7 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
         options->controllers != NULL ? options->controllers : getenv("SHARDKV_CONTROLLERS");
     if (addresses == NULL || addresses[0] == '\0') {
         (void)snprintf(why, why_size,
-                       "no controllers given, and SHARDKV_CONTROLLERS is not set; want "
+                       "no controllers given, and SHARDKV_CONTROLLERS is not set; expected "
                        "\"host:port,host:port\"");
         return SKV_INVALID;
     }

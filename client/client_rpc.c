@@ -19,7 +19,7 @@ static int read_pem(const char *path, struct buf *out, char *why, size_t why_siz
     }
     put_u8(out, 0);
     if (strstr((const char *)out->data, "-----BEGIN ") == NULL) {
-        (void)snprintf(why, why_size, "%.150s holds no PEM: a line -----BEGIN ... is wanted", path);
+        (void)snprintf(why, why_size, "%.150s is not a PEM file: it has no -----BEGIN line", path);
         return ERR_INVALID; /* gRPC would take it, and never connect */
     }
     return 0;
@@ -55,8 +55,7 @@ static int read_token(const struct client_tls_files *files, struct buf *out, cha
     memmove(out->data, out->data + begin, out->size - begin);
     if (error != 0 || out->size - begin > TOKEN_FILE_BYTES_MAX) {
         (void)snprintf(why, why_size,
-                       "that is no token: it is one word, as `shardctl user token` "
-                       "prints it");
+                       "invalid token: expected one word, as printed by `shardctl user token`");
         return ERR_INVALID;
     }
     return 0;
@@ -89,8 +88,8 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
     }
     if (error == 0 && given == 0 && (files->token != NULL || files->token_file != NULL)) {
         (void)snprintf(why, why_size,
-                       "a token is sent over TLS only: CA, certificate and key are "
-                       "needed with it");
+                       "a token is sent over TLS only; also give the CA, certificate and key "
+                       "files");
         error = ERR_INVALID;
     }
     if (error == 0) {

@@ -262,7 +262,7 @@ class rows
 {
   public:
     /* The next row, good until the next call; nullptr at the end. Throws error when none came in
-     * time; the next call, or a new loop, goes on behind the last row given. */
+     * time; the next call, or a new loop, resumes after the last row given. */
     row *next()
     {
         const skv_row *given = skv_scan_next(scan_.get(), timeout_ms_);
@@ -305,7 +305,7 @@ class rows
         return {this, nullptr};
     }
 
-    /* The place behind the last row given, for scan_options::cursor, perhaps in another process. */
+    /* The position after the last row given, for scan_options::cursor, perhaps in another process. */
     std::string cursor()
     {
         std::size_t size = 0;
@@ -355,7 +355,7 @@ class changes
         }
         return std::nullopt;
     }
-    /* The place behind the last change given, for watch_options::token, perhaps in another process. */
+    /* The position after the last change given, for watch_options::token, perhaps in another process. */
     std::string token()
     {
         std::size_t size = 0;

@@ -236,9 +236,9 @@ static void emit_combined(struct mr_emit *emit, struct mr_bytes key, struct mr_b
     struct combined *combined = (struct combined *)emit;
     const struct entry *entry = combined->entry;
     if (!bytes_equal(bytes_of(key.data, key.size), bytes_of(entry->key, entry->key_size))) {
-        combined->groups->error = "its combine function emits another key than it was given";
+        combined->groups->error = "the combine function emitted a key other than its input key";
     } else if (value.size > GROUPS_ROW_BYTES_MAX - combined->values.size) {
-        combined->groups->error = "its combine function emits more than 16 MiB for a key";
+        combined->groups->error = "the combine function emitted more than 16 MiB for a key";
     } else {
         put_sized(&combined->values, bytes_of(value.data, value.size));
     }
@@ -267,7 +267,7 @@ static void combine(struct groups *groups, struct entry *entry)
     while (reader_left(&reader) > 0) {
         struct bytes value = get_sized(&reader, GROUPS_ROW_BYTES_MAX);
         if (!add_value(groups, entry, value, groups->bytes_max + SLACK_BYTES)) {
-            groups->error = "its combine function emits more than it is given";
+            groups->error = "the combine function emitted more data than it received";
             break;
         }
     }

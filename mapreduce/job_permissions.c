@@ -79,7 +79,7 @@ int job_check_permissions(struct skv_client *client, const char *id, const json_
         if (needs[i][1] != NULL) {
             code = job_query_permission(client, id, user, needs[i][0], needs[i][1]);
             (void)snprintf(why, SKV_ERROR_TEXT_BYTES,
-                           "user '%.64s' has no right to %s keys with the prefix '%.100s'", user,
+                           "user '%.64s' has no permission to %s the prefix '%.100s'", user,
                            needs[i][0], needs[i][1]);
         }
     }

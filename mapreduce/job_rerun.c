@@ -110,8 +110,8 @@ int job_rerun_maps(struct skv_client *client, const struct task_name *reduce, co
     if (lost.too_often) {
         char text[256];
         (void)snprintf(text, sizeof(text),
-                       "what map tasks left with workers was lost %d times, at last with %s: can "
-                       "workers reach each other?",
+                       "map output was lost %d times, most recently on %s; check that the "
+                       "workers can reach each other",
                        (int)RERUNS_MAX, worker);
         return job_end(client, reduce->job, "failed", text);
     }

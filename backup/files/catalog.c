@@ -246,7 +246,8 @@ const struct catalog_entry *catalog_find(const struct catalog *catalog, const ch
         const struct catalog_entry *entry = &catalog->entries[i];
         if (entry->error == 0 && is_named(entry, name)) {
             if (found != NULL) {
-                (void)snprintf(why, why_size, "'%s' begins both %s and %s: name one of them", name,
+                (void)snprintf(why, why_size,
+                               "'%s' matches both %s and %s; give the full backup name", name,
                                found->name, entry->name);
                 return NULL;
             }
@@ -255,7 +256,8 @@ const struct catalog_entry *catalog_find(const struct catalog *catalog, const ch
     }
     if (found == NULL) {
         (void)snprintf(why, why_size,
-                       "there is no backup '%s': shardctl backup ls %s shows their names", name,
+                       "there is no backup '%s'; list the backups with 'shardctl backup ls %s'",
+                       name,
                        catalog->place->path);
     }
     return found;
@@ -280,10 +282,10 @@ size_t catalog_chain(const struct catalog *catalog, const struct catalog_entry *
         const struct catalog_entry *parent = catalog_parent(catalog, entry);
         if (parent == NULL || count == BACKUP_CHAIN_MAX) {
             (void)snprintf(why, why_size,
-                           parent == NULL ? "backup %s stands on the one with the id %016" PRIx64
-                                            ", which is missing"
-                                          : "backup %s (%016" PRIx64
-                                            ") stands on more backups than it can",
+                           parent == NULL ? "backup %s depends on the backup with ID "
+                                            "%016" PRIx64 ", which is missing"
+                                          : "backup %s (%016" PRIx64 ") depends on too many "
+                                            "earlier backups",
                            entry->name, entry->manifest.parent);
             return 0;
         }

@@ -45,8 +45,8 @@ bool backup_check_shard(struct place *place, const char *folder, const struct ma
     if (!backup_sums_equal(&reader.sums, &wanted->stored) || reader.offset != wanted->file_bytes) {
         char what[BACKUP_WHY_BYTES];
         (void)snprintf(what, sizeof(what),
-                       "it has %" PRIu64 " rows in %" PRIu64 " bytes, and the manifest names other "
-                       "%" PRIu64 " in %" PRIu64,
+                       "the file (%" PRIu64 " rows, %" PRIu64 " bytes) does not match the "
+                       "manifest (%" PRIu64 " rows, %" PRIu64 " bytes) in size or checksum",
                        reader.sums.rows, reader.offset, wanted->stored.rows, wanted->file_bytes);
         watcher->fault(watcher->context, name, what);
         return false;
@@ -64,7 +64,7 @@ bool backup_look_at_shard(struct place *place, const char *folder, const struct 
     bool good = shard_reader_open(&reader, place, folder, id_of(manifest, shard));
     if (good && reader.source->size != wanted) {
         (void)snprintf(reader.why, sizeof(reader.why),
-                       "it has %" PRIu64 " bytes, and the manifest says %" PRIu64,
+                       "the file has %" PRIu64 " bytes, but the manifest says %" PRIu64,
                        reader.source->size, wanted);
         good = false;
     }
@@ -108,7 +108,7 @@ bool backup_check_foreign(struct place *place, const char *folder, const struct 
             buf_printf(&path, "%s%s%s", folder, folder[0] != '\0' ? "/" : "", names.items[i]);
             buf_append(&path, "", 1);
             watcher->fault(watcher->context, (const char *)path.data,
-                           "this is no part of the backup");
+                           "the file is not part of the backup");
             buf_deinit(&path);
             good = false;
         }

@@ -146,7 +146,7 @@ static bool next_file(struct journal_walk *walk)
     if (!joins(&walk->now, &walk->reader.head)) {
         if (walk->why[0] == '\0') {
             (void)snprintf(walk->why, sizeof(walk->why),
-                           "%s: it does not begin where the file before ends",
+                           "%s: the file does not begin where the previous file ends",
                            walk->journal->names[walk->at]);
         }
         return false;
@@ -169,7 +169,8 @@ static bool pass_item(struct journal_walk *walk, const struct journal_item *item
         place->after = item->number;
     } else {
         (void)snprintf(walk->why, sizeof(walk->why),
-                       "%s: change %" PRIu64 " of shard %" PRIu32 " follows on %" PRIu64,
+                       "%s: change %" PRIu64 " of shard %" PRIu32 " is out of sequence after "
+                       "change %" PRIu64,
                        walk->journal->names[walk->at], item->number, item->shard, place->after);
         return false;
     }

@@ -228,7 +228,7 @@ static enum journal_step cut(struct journal_reader *reader, uint64_t offset, con
 
 static enum journal_step cut_short(struct journal_reader *reader, uint64_t offset)
 {
-    (void)cut(reader, offset, "the file ends at %" PRIu64 ", within what begins here",
+    (void)cut(reader, offset, "truncated data: the file ends at %" PRIu64,
               reader->offset);
     reader->fault = JOURNAL_FAULT_NONE;
     return JOURNAL_CUT;
@@ -293,17 +293,18 @@ static bool read_head(struct journal_reader *reader)
     }
     uint32_t size = load_u32(fixed + MAGIC_BYTES + 4);
     if (memcmp(fixed, magic, MAGIC_BYTES) != 0) {
-        (void)cut(reader, 0, "this is no file of a journal");
+        (void)cut(reader, 0, "not a journal file");
         return false;
     }
     if (load_u32(fixed + MAGIC_BYTES) != JOURNAL_FORMAT) {
-        (void)cut(reader, 0, "it has format %" PRIu32 ", and this program reads up to %d",
+        (void)cut(reader, 0,
+                  "the file has format %" PRIu32 ", but this shardctl supports formats up to %d",
                   load_u32(fixed + MAGIC_BYTES), JOURNAL_FORMAT);
         reader->fault = JOURNAL_FAULT_UNREADABLE;
         return false;
     }
     if (size > HEAD_BYTES_MAX) {
-        (void)cut(reader, 0, "the head has no possible size");
+        (void)cut(reader, 0, "the header has an invalid size");
         return false;
     }
     buf_clear(&reader->body);
@@ -313,7 +314,7 @@ static bool read_head(struct journal_reader *reader)
     uint32_t crc = crc32c_extend(crc32c_extend(0, fixed, sizeof(fixed)), reader->body.data, size);
     if (crc != load_u32(reader->body.data + size) ||
         !decode_head(bytes_of(reader->body.data, size), &reader->head)) {
-        (void)cut(reader, 0, "the head fails its checksum");
+        (void)cut(reader, 0, "the header fails its checksum");
         return false;
     }
     reader->ahead = mem_calloc(reader->head.shard_count, sizeof(*reader->ahead));
@@ -348,7 +349,7 @@ static enum journal_step next_block(struct journal_reader *reader)
     uint32_t items = load_u32(header + 4);
     /* Before its checksum is known, its size need not be true. */
     if (size > JOURNAL_BLOCK_BYTES && (size > ITEM_BYTES_MAX || items != 1)) {
-        return cut(reader, offset, "the block has no possible size");
+        return cut(reader, offset, "the block has an invalid size");
     }
     buf_clear(&reader->body);
     if (!take(reader, offset, buf_reserve(&reader->body, size), size)) {
@@ -398,7 +399,7 @@ static enum journal_step next_stored(struct journal_reader *reader, struct journ
     reader->items_left--;
     if (!take_item(&body, reader->head.shard_count, item) ||
         (reader->items_left == 0) != (reader_left(&body) == 0)) {
-        return cut(reader, reader->offset, "the block before has items that cannot be");
+        return cut(reader, reader->offset, "the previous block contains invalid records");
     }
     reader->at = reader->body.size - reader_left(&body);
     return JOURNAL_ITEM;

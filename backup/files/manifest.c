@@ -237,13 +237,14 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
     if (good && format != BACKUP_FORMAT && format != BACKUP_FORMAT_CHANGES) {
         json_decref(header);
         return say(ERR_UNSUPPORTED, why, why_size,
-                   "the backup has format %" PRIu64 ", and this program reads up to %d", format,
+                   "the backup has format %" PRIu64 ", but this shardctl supports formats up to "
+                   "%d", format,
                    BACKUP_FORMAT_CHANGES);
     }
     good = good && take_header(header, format, out);
     json_decref(header);
     if (!good) {
-        return say(ERR_INVALID, why, why_size, "line 1 is not that of a backup's manifest");
+        return say(ERR_INVALID, why, why_size, "line 1 is not a valid manifest header");
     }
     for (uint32_t i = 0; i < out->shard_count; i++) {
         json_t *line = next_object(text, &at);
@@ -252,13 +253,15 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
         good = good && (out->parent == 0 || take_stored(line, &out->shards[i]));
         json_decref(line);
         if (!good) {
-            return say(ERR_INVALID, why, why_size, "line %" PRIu32 " is not that of shard %" PRIu32,
+            return say(ERR_INVALID, why, why_size,
+                       "line %" PRIu32 " is not a valid entry for shard %" PRIu32,
                        i + 2, i);
         }
     }
     return at == last_line(text)
                ? 0
-               : say(ERR_INVALID, why, why_size, "line %" PRIu32 " is more than its shards",
+               : say(ERR_INVALID, why, why_size,
+                     "unexpected line %" PRIu32 " after the last shard",
                      out->shard_count + 2);
 }
 
@@ -278,12 +281,11 @@ int manifest_decode(struct bytes text, struct manifest *out, char *why, size_t w
     static const char start[] = "{\"shardkv_backup\":";
     *out = (struct manifest){0};
     if (!bytes_has_prefix(text, bytes_of_string(start))) {
-        return say(ERR_INVALID, why, why_size, "this is no manifest of a backup");
+        return say(ERR_INVALID, why, why_size, "not a backup manifest");
     }
     if (!checksum_is_right(text) && !MUTANT(backup_manifest_not_verified)) {
         return say(ERR_INVALID, why, why_size,
-                   "the checksum in the last line is not that of the lines before: the file was "
-                   "cut or changed");
+                   "checksum mismatch: the file was truncated or modified");
     }
     int error = take_lines(text, out, why, why_size);
     if (error != 0) {

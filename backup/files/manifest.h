@@ -32,7 +32,7 @@
 /* What ERR_NOT_FOUND of manifest_read means to people. */
 #define BACKUP_NO_MANIFEST                                                                         \
     "there is no file '" BACKUP_MANIFEST_NAME                                                      \
-    "', which is written last: this is no backup, or one that did not get to its end"
+    "': the backup is incomplete, or this is not a backup destination"
 
 struct manifest_shard {
     uint64_t file_bytes;

@@ -184,7 +184,7 @@ static bool take(struct shard_reader *reader, uint64_t offset, void *out, size_t
     if (got < 0) {
         (void)broken(reader, offset, "cannot read: %s", reader->source->place->why);
     } else if ((size_t)got < size) {
-        (void)broken(reader, offset, "the file ends at %" PRIu64 ", within what begins here",
+        (void)broken(reader, offset, "truncated data: the file ends at %" PRIu64,
                      reader->offset);
     }
     return reader->source != NULL;
@@ -206,18 +206,20 @@ static bool check_header(struct shard_reader *reader)
     uint32_t format = load_u32(header + MAGIC_BYTES);
     uint32_t shard = load_u32(header + MAGIC_BYTES + 4);
     if (memcmp(header, magic, MAGIC_BYTES) != 0) {
-        (void)broken(reader, 0, "this is no shard's file of a backup");
+        (void)broken(reader, 0, "not a backup shard file");
     } else if (crc32c_extend(0, header, HEADER_BYTES - 4) != load_u32(header + HEADER_BYTES - 4)) {
         (void)broken(reader, 0, "the header fails its checksum");
     } else if (format != BACKUP_FORMAT && format != BACKUP_FORMAT_CHANGES) {
-        (void)broken(reader, 0, "it has format %" PRIu32 ", and this program reads up to %d",
+        (void)broken(reader, 0,
+                     "the file has format %" PRIu32 ", but this shardctl supports formats up to "
+                     "%d",
                      format, BACKUP_FORMAT_CHANGES);
     } else if (shard != reader->id.shard) {
-        (void)broken(reader, 0, "these are the rows of shard %" PRIu32, shard);
+        (void)broken(reader, 0, "the file belongs to shard %" PRIu32, shard);
     } else if (load_u64(header + MAGIC_BYTES + 8) != reader->id.backup) {
-        (void)broken(reader, 0, "it belongs to another backup");
+        (void)broken(reader, 0, "the file belongs to another backup");
     } else {
-        (void)broken(reader, 0, "it has %s, and the manifest says %s",
+        (void)broken(reader, 0, "the file contains %s, but the manifest says %s",
                      reader->id.changes ? "all rows" : "changes",
                      reader->id.changes ? "changes" : "all rows");
     }
@@ -248,7 +250,7 @@ static enum shard_step end_file(struct shard_reader *reader, uint64_t offset)
     sums.sum = get_u64(&body);
     if (!reader_done(&body) ||
         (!backup_sums_equal(&sums, &reader->sums) && !MUTANT(backup_blocks_reordered))) {
-        return broken(reader, offset, "the rows before are not those that were written");
+        return broken(reader, offset, "the rows do not match the file's row count or checksum");
     }
     uint8_t more;
     uint64_t end = reader->offset;
@@ -257,7 +259,7 @@ static enum shard_step end_file(struct shard_reader *reader, uint64_t offset)
         return broken(reader, end, "cannot read: %s", reader->source->place->why);
     }
     if (got > 0) {
-        return broken(reader, end, "there is something behind the end");
+        return broken(reader, end, "unexpected data after the end marker");
     }
     shard_reader_close(reader);
     return SHARD_FILE_END;
@@ -275,7 +277,7 @@ static enum shard_step next_block(struct shard_reader *reader)
     uint32_t rows = load_u32(header + 4);
     /* Before its checksum is known, its size need not be true. */
     if (size > BACKUP_BLOCK_BYTES && (size > ROW_BYTES_MAX || rows != 1)) {
-        return broken(reader, offset, "the block has no possible size");
+        return broken(reader, offset, "the block has an invalid size");
     }
     buf_clear(&reader->body);
     if (!take(reader, offset, buf_reserve(&reader->body, size), size)) {

@@ -85,8 +85,8 @@ enum shard_step shard_rows_next(struct shard_rows *rows, struct shard_row *row)
     }
     if (!backup_sums_equal(&rows->sums, &rows->wanted)) {
         (void)snprintf(rows->why, sizeof(rows->why),
-                       "shard %" PRIu32 ": its files have %" PRIu64 " rows together, and the "
-                       "manifest names other %" PRIu64,
+                       "shard %" PRIu32 ": the %" PRIu64 " rows in its files do not match the "
+                       "%" PRIu64 " rows in the manifest",
                        rows->layers[0].reader.id.shard, rows->sums.rows, rows->wanted.rows);
         return SHARD_FILE_BROKEN;
     }

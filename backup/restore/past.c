@@ -242,7 +242,8 @@ static enum found take_change(struct reading *reading, struct journal_item *item
     }
     struct past_change *change = change_create(past, item);
     if (change == NULL) {
-        (void)snprintf(why, why_size, "cannot keep what was changed in TMPDIR: %s",
+        (void)snprintf(why, why_size,
+                       "cannot write journal changes to a temporary file in TMPDIR: %s",
                        strerror(errno));
         return FOUND_GAP;
     }
@@ -360,12 +361,12 @@ static enum found read_once(struct reading *reading, const struct journal *journ
         found = walk_changes(reading, &walk, why, why_size);
     } else {
         (void)snprintf(why, why_size, "cannot read the journal: %s",
-                       walk.why[0] != '\0' ? walk.why : "it changed meanwhile");
+                       walk.why[0] != '\0' ? walk.why : "it changed while it was read");
         found = FOUND_GAP;
     }
     if (found == FOUND && walk.now.whole_ms < reading->past->at_ms) {
         char until[PAST_TIME_BYTES];
-        (void)snprintf(why, why_size, "the journal has all changes only up to %s%s%s",
+        (void)snprintf(why, why_size, "the journal is complete only up to %s%s%s",
                        past_time_text(walk.now.whole_ms, until), walk.why[0] != '\0' ? ": " : "",
                        walk.why);
         found = FOUND_GAP;
@@ -424,7 +425,7 @@ static void tell_spans(const struct journal_spans *spans, uint64_t at_ms, char *
     char from[PAST_TIME_BYTES];
     char to[PAST_TIME_BYTES];
     size_t size = (size_t)snprintf(
-        why, why_size, "there is nothing to tell the rows of %s: ", past_time_text(at_ms, from));
+        why, why_size, "cannot restore to %s: ", past_time_text(at_ms, from));
     size_t told = 0;
     for (size_t i = spans->count; i-- > 0 && size < why_size;) {
         const struct journal_span *span = &spans->items[i];
@@ -432,14 +433,13 @@ static void tell_spans(const struct journal_spans *spans, uint64_t at_ms, char *
             continue;
         }
         size += (size_t)snprintf(why + size, why_size - size, "%s from %s to %s",
-                                 told++ == 0 ? "the journal goes" : ", and",
+                                 told++ == 0 ? "the journal covers the time" : ", and",
                                  past_time_text(span->first->manifest.ended_ms, from),
                                  past_time_text(span->to_ms, to));
     }
     if (told == 0 && size < why_size) {
         (void)snprintf(why + size, why_size - size,
-                       "there is no journal that goes on from a backup. shardctl backup --follow "
-                       "writes one");
+                       "no journal follows a backup; record one with 'shardctl backup --follow'");
     }
 }
 
@@ -465,8 +465,8 @@ static bool find(struct past *past, const struct journal *journal, const struct 
     if (found == FOUND_NEWER && newer != NULL) {
         (void)snprintf(
             why, why_size,
-            "backup %s was taken before that by the clock of its machine, and after it by "
-            "those of the servers: a later moment will do",
+            "the clocks of the backup machine and the servers disagree on whether backup %s "
+            "precedes that time; choose a later time",
             newer->name);
     } else if (found == FOUND_NEWER) {
         tell_spans(&spans, past->at_ms, why, why_size);
@@ -569,8 +569,9 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
                             change->value_size - rows->value.size,
                             (off_t)(change->value_at + rows->value.size));
         if (got <= 0 && errno != EINTR) {
-            (void)snprintf(rows->why, sizeof(rows->why), "cannot read what was kept in TMPDIR: %s",
-                           got == 0 ? "it was cut" : strerror(errno));
+            (void)snprintf(rows->why, sizeof(rows->why),
+                           "cannot read a temporary file in TMPDIR: %s",
+                           got == 0 ? "the file is truncated" : strerror(errno));
             return false;
         }
         rows->value.size += got > 0 ? (size_t)got : 0;

@@ -14,7 +14,8 @@ static struct place *open_storage(const struct place_address *address, bool make
     }
     if (address->endpoint != NULL) {
         (void)snprintf(why, why_size,
-                       "--endpoint is for a bucket, and %s is none: s3://bucket/prefix",
+                       "--endpoint applies only to buckets, but %s is not of the form "
+                       "s3://bucket/prefix",
                        address->path);
         return NULL;
     }
@@ -58,7 +59,7 @@ bool place_read_all(struct place *place, const char *name, size_t bytes_max, str
     }
     place->ops->read_close(source);
     if (got >= 0 && out->size - start > bytes_max) {
-        return place_fail(place, "it has more than %zu bytes", bytes_max);
+        return place_fail(place, "the file is larger than %zu bytes", bytes_max);
     }
     return got >= 0;
 }

@@ -216,7 +216,7 @@ static bool fetch(struct place *place, struct bucket_source *source)
     uint64_t wanted = left < source->piece_bytes ? left : source->piece_bytes;
     if (bucket->reply.status != 206 || total == 0 || bucket->reply.body.size != wanted ||
         (source->offset > 0 && total != source->base.size)) {
-        return place_fail(place, "the server gave other bytes than those that were asked for");
+        return place_fail(place, "the server returned the wrong byte range");
     }
     source->base.size = total;
     buf_clear(&source->piece);
@@ -287,7 +287,7 @@ static bool begin_upload(struct place *place, struct bucket_sink *sink)
         return false;
     }
     sink->upload = s3_xml_text(buf_view(&bucket_of(place)->reply.body), "UploadId");
-    return sink->upload != NULL || place_fail(place, "the server began an upload without an id");
+    return sink->upload != NULL || place_fail(place, "the server did not return an upload ID");
 }
 
 static bool send_part(struct place *place, struct bucket_sink *sink)
@@ -347,7 +347,7 @@ static bool check_size(struct place *place, const struct bucket_sink *sink)
         return false;
     }
     return bucket->reply.total_bytes == sink->bytes ||
-           place_fail(place, "the server has %llu bytes of it, and %llu were sent",
+           place_fail(place, "the server stored %llu bytes, but %llu were sent",
                       (unsigned long long)bucket->reply.total_bytes,
                       (unsigned long long)sink->bytes);
 }
@@ -465,7 +465,7 @@ struct place *place_bucket_open(const char *path, const char *endpoint, char *wh
     char *name = NULL;
     char *prefix = NULL;
     if (!split(path, &name, &prefix)) {
-        (void)snprintf(why, why_size, "%s names no bucket: want s3://bucket/prefix", path);
+        (void)snprintf(why, why_size, "%s has no bucket name; use s3://bucket/prefix", path);
         return NULL;
     }
     struct bucket *bucket = NULL;

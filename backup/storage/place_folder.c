@@ -55,12 +55,13 @@ static bool claim(struct place *place)
 {
     struct folder_place *folder = (struct folder_place *)(void *)place;
     if (folder->fd < 0 && mkdir(place->path, 0700) != 0 && errno != EEXIST) {
-        return place_fail(place, "cannot make the folder %s: %s", place->path, strerror(errno));
+        return place_fail(place, "cannot create the directory %s: %s",
+                          place->path, strerror(errno));
     }
     folder->fd =
         folder->fd < 0 ? open(place->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : folder->fd;
     if (folder->fd < 0) {
-        return place_fail(place, "cannot open the folder %s: %s", place->path, strerror(errno));
+        return place_fail(place, "cannot open the directory %s: %s", place->path, strerror(errno));
     }
     if (flock(folder->fd, LOCK_EX | LOCK_NB) == 0) {
         return true;
@@ -140,7 +141,7 @@ static struct place_source *read_open(struct place *place, const char *name)
     }
     if (fstat(fd, &status) != 0 || !S_ISREG(status.st_mode)) {
         place->absent = false;
-        (void)place_fail(place, "this is no plain file");
+        (void)place_fail(place, "not a regular file");
         (void)close(fd);
         return NULL;
     }
@@ -375,7 +376,7 @@ struct place *place_folder_open(const char *path, bool make, char *why, size_t w
     };
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0 && !(make && errno == ENOENT)) {
-        (void)snprintf(why, why_size, "cannot open the folder %s: %s", path, strerror(errno));
+        (void)snprintf(why, why_size, "cannot open the directory %s: %s", path, strerror(errno));
         return NULL;
     }
     struct folder_place *folder = mem_calloc(1, sizeof(*folder));

@@ -193,9 +193,9 @@ bool s3_access_credentials(const struct s3_access *access, struct s3_credentials
     bool good = find_key(&files, out) || find_temporary_key(&files, access, out, why, why_size);
     if (good && (out->key_id == NULL || out->secret == NULL)) {
         (void)snprintf(why, why_size,
-                       "there is no key for the bucket: set AWS_ACCESS_KEY_ID and "
-                       "AWS_SECRET_ACCESS_KEY, or give profile %s in ~/.aws keys, a "
-                       "credential_process or a web_identity_token_file",
+                       "no credentials for the bucket: set AWS_ACCESS_KEY_ID and "
+                       "AWS_SECRET_ACCESS_KEY, or add keys, a credential_process or a "
+                       "web_identity_token_file to profile %s in ~/.aws",
                        files.profile);
         good = false;
     } else if (good && (has_line_break(out->key_id) || has_line_break(out->token) ||
@@ -345,12 +345,12 @@ bool s3_access_find(const char *endpoint, struct s3_access *out, char *why, size
     find_place(&files, endpoint, out);
     if (out->endpoint == NULL) {
         (void)snprintf(why, why_size,
-                       "--endpoint=URL is missing: where the bucket's server is, as "
+                       "--endpoint=URL is missing: give the S3 server, such as "
                        "https://s3.eu-central-1.amazonaws.com");
     } else if (!is_endpoint(out->endpoint)) {
         (void)snprintf(why, why_size,
-                       "--endpoint=%s: want a server without a path, as https://host or "
-                       "http://host:port",
+                       "invalid --endpoint=%s: give a URL without a path, such as https://host "
+                       "or http://host:port",
                        out->endpoint);
     } else {
         drop_default_port(out->endpoint);

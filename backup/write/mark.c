@@ -27,7 +27,7 @@ static void check_skew(struct mark_source *source, uint64_t began_ms, uint64_t s
     if (skew_ms > SKEW_REPORTED_MS && !source->reported_skew) {
         fprintf(stderr,
                 "warning: a server's clock is %" PRIu64 " ms %s this machine's clock, which "
-                "restore --until goes by; synchronize the clocks\n",
+                "restore --until uses; synchronize the clocks\n",
                 skew_ms, server_ms < began_ms ? "behind" : "ahead of");
         source->reported_skew = true;
     } else if (skew_ms == 0) {

@@ -163,7 +163,7 @@ static int try_open(struct moment *moment, const struct moment_wanted *wanted)
         client__group_use(moment->client, moment->shard, wanted->shard_count, &moment->group);
     if (error != 0) {
         moment->group = NULL;
-        (void)snprintf(moment->why, sizeof(moment->why), "no group serves it");
+        (void)snprintf(moment->why, sizeof(moment->why), "no group serves the shard");
         return error;
     }
     if (wanted->index != 0 && moment->group->id == wanted->group) {
@@ -222,7 +222,7 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
     moment->pinned = true;
     /* With index 0, Kv.Scan would return the current rows. */
     if (shard >= snapshot->shard_count || snapshot->shards[shard].index == 0) {
-        (void)snprintf(moment->why, sizeof(moment->why), "it is not part of the snapshot");
+        (void)snprintf(moment->why, sizeof(moment->why), "the shard is not part of the snapshot");
         return ERR_INVALID;
     }
     moment->index = snapshot->shards[shard].index;
@@ -263,7 +263,7 @@ static int check_rows(struct moment *moment)
         good = bytes_compare(rows->rows[i - 1].key, rows->rows[i].key) < 0;
     }
     if (!good) {
-        (void)snprintf(moment->why, sizeof(moment->why), "a piece of rows is not in order");
+        (void)snprintf(moment->why, sizeof(moment->why), "the server returned rows out of order");
     }
     return good ? 0 : ERR_PROTOCOL;
 }

@@ -32,7 +32,7 @@ bool shard_copy_open(struct shard_copy *copy, const struct catalog *catalog,
     }
     if (copy->before.count == BACKUP_CHAIN_MAX) {
         (void)snprintf(copy->why, sizeof(copy->why),
-                       "its rows lie in %d backups already, and more would make a restore slow",
+                       "it already spans %d backups, and a longer chain would slow down a restore",
                        BACKUP_CHAIN_MAX);
         return false;
     }
@@ -63,8 +63,8 @@ bool shard_copy_put(struct shard_copy *copy, const struct shard_row *row)
         backup_sums_add(&copy->sums, &copy->before.last);
     } else if (row->version <= copy->known_version && row->ttl_ms == 0) {
         (void)snprintf(copy->why, sizeof(copy->why),
-                       "it has rows that are older than the backup before, and are not in that: "
-                       "the shard has another history");
+                       "its history has diverged: it has rows that predate the previous backup "
+                       "but are missing from it");
         return false;
     } else {
         const struct backup_sums sums = shard_writer_put(&copy->writer, row);

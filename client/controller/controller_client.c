@@ -222,7 +222,7 @@ static int expired_error(struct controller_call *call)
                        : error == ERR_TIMEOUT    ? "no answer in time from"
                        : error == ERR_NOT_LEADER ? "no leader at"
                        : error == ERR_NO_QUORUM  ? "refused by the leader of"
-                                                 : "nobody could take it at";
+                                                 : "the request was not accepted by";
     const char *addresses = call->client->addresses;
     size_t size = strlen(addresses);
     const char *why = last[0] != '\0' ? last : err_text(error);
@@ -330,7 +330,8 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
         return VERDICT_NEXT;
     case ERR_NO_QUORUM: /* a leader's word, who may soon hear more of its members */
         (void)snprintf(call->text, sizeof(call->text),
-                       "too few of the members that would stay answer it; start them first");
+                       "too few of the remaining members are reachable for a quorum; start them "
+                       "first");
         return VERDICT_BACK_OFF;
     case ERR_SHUTDOWN:
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);

@@ -75,7 +75,7 @@ static char *copy(const void *bytes, size_t size)
 {
     char *made = malloc(size + 1);
     if (made == NULL) {
-        err(1, "no memory for a row");
+        err(1, "cannot allocate a row");
     }
     if (size > 0) {
         memcpy(made, bytes, size);
@@ -89,7 +89,7 @@ static struct row *add(struct cache *cache, const void *key, size_t size)
         cache->capacity = cache->capacity == 0 ? 64 : 2 * cache->capacity;
         cache->rows = realloc(cache->rows, cache->capacity * sizeof(*cache->rows));
         if (cache->rows == NULL) {
-            err(1, "no memory for %zu rows", cache->capacity);
+            err(1, "cannot allocate %zu rows", cache->capacity);
         }
     }
     size_t at = place_of(cache, key, size);

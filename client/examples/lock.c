@@ -116,7 +116,7 @@ static void take(struct lock *lock)
             return;
         }
         if (taken.code != SKV_VERSION_MISMATCH) { /* that is: somebody was faster */
-            warnx("cannot take %s yet: %s", lock->key, skv_code_text(taken.code));
+            warnx("cannot acquire %s yet: %s", lock->key, skv_code_text(taken.code));
         }
     }
 }
@@ -186,14 +186,14 @@ int main(int count, char **arguments)
 {
     struct lock lock = {0};
     if (count < 3 || arguments[1][0] == '\0' || strlen(arguments[1]) > 200) {
-        errx(EXIT_USAGE, "use: lock NAME COMMAND...   (a name has 1 to 200 bytes)");
+        errx(EXIT_USAGE, "usage: lock NAME COMMAND...   (NAME has 1 to 200 bytes)");
     }
     snprintf(lock.key, sizeof(lock.key), "lock:%s", arguments[1]);
     char host[65] = "";
     unsigned long long random;
     gethostname(host, sizeof(host) - 1);
     if (getentropy(&random, sizeof(random)) != 0) {
-        err(EXIT_USAGE, "no random numbers");
+        err(EXIT_USAGE, "cannot generate a random number");
     }
     snprintf(lock.owner, sizeof(lock.owner), "%s %ld %016llx", host, (long)getpid(), random);
     static char token[64] = "LOCK_TOKEN="; /* in the environment before there are other threads */

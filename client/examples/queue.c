@@ -115,7 +115,7 @@ static void add(struct skv_client *client, const char *queue, char **texts, size
         skv_txn(client, steps, 2 * count + 2, sizeof(*steps), ANSWER_MS, &result);
     } while (result.code == SKV_VERSION_MISMATCH); /* somebody else has added some meanwhile */
     if (result.outcome == SKV_UNKNOWN) { /* to add it again could add it twice: the user decides */
-        errx(EXIT_UNKNOWN, "no answer: all of it may have been added, or may yet be");
+        errx(EXIT_UNKNOWN, "outcome unknown: the items may have been added, or may be added later");
     }
     if (result.outcome == SKV_NOT_DONE) {
         errx(EXIT_CLUSTER, "nothing was added: %s", skv_code_text(result.code));
@@ -229,7 +229,7 @@ static void finish(struct worker *worker, const struct claim *claim)
     struct skv_result result;
     skv_txn(worker->client, steps, 3, sizeof(*steps), ANSWER_MS, &result);
     if (result.outcome != SKV_DONE) {
-        errx(EXIT_LOST, "%s is done, but may be worked at again: %s", text,
+        errx(EXIT_LOST, "%s is done, but may be processed again: %s", text,
              skv_code_text(result.code));
     }
 }
@@ -257,7 +257,7 @@ static int work(struct worker *worker, char **command, char **text)
             }
             finish(worker, &claim);
         } else if (code != SKV_VERSION_MISMATCH) { /* that is: somebody was faster */
-            warnx("cannot take %s yet: %s", claim.key, skv_code_text(code));
+            warnx("cannot claim %s yet: %s", claim.key, skv_code_text(code));
         }
         free(*text);
     }
@@ -269,14 +269,14 @@ int main(int count, char **arguments)
     if (count < 4 || (!adds && strcmp(arguments[1], "work") != 0) || strlen(arguments[2]) > 200 ||
         strpbrk(arguments[2], "{}") != NULL || (adds && count - 3 > TEXTS_MAX)) {
         errx(EXIT_USAGE,
-             "use: queue add NAME TEXT... (up to %d), or: queue work NAME COMMAND...; "
-             "a name has up to 200 bytes, and no braces",
+             "usage: queue add NAME TEXT... (up to %d), or queue work NAME COMMAND...; NAME has "
+             "up to 200 bytes and no braces",
              TEXTS_MAX);
     }
     struct worker worker = {.queue = arguments[2]};
     unsigned long long random;
     if (getentropy(&random, sizeof(random)) != 0) {
-        err(EXIT_USAGE, "no random numbers");
+        err(EXIT_USAGE, "cannot generate a random number");
     }
     snprintf(worker.id, sizeof(worker.id), "%ld %016llx", (long)getpid(), random);
     static char number[64] = "QUEUE_ITEM="; /* in the environment before there are other threads */

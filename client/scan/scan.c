@@ -308,14 +308,16 @@ static int take_options(const struct skv_scan_options *given, struct skv_scan_op
         return 0;
     }
     if (given->size < offsetof(struct skv_scan_options, consistent)) { /* the first with scans */
-        (void)snprintf(why, why_size, "options.size is %zu, want sizeof(struct skv_scan_options)",
+        (void)snprintf(why, why_size,
+                       "options.size is %zu; set it to sizeof(struct skv_scan_options)",
                        given->size);
         return ERR_INVALID;
     }
     const uint8_t *bytes = (const uint8_t *)given;
     for (size_t i = sizeof(*out); i < given->size; i++) {
         if (bytes[i] != 0) {
-            (void)snprintf(why, why_size, "this libshardkv, %s, does not know all of the options",
+            (void)snprintf(why, why_size,
+                           "libshardkv %s does not support all of the options; upgrade it",
                            SHARDKV_VERSION);
             return ERR_INVALID;
         }
@@ -386,7 +388,8 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
             scan_cursor_decode(&scan->range, bytes_of(options.cursor, options.cursor_size), &last);
         if (error != 0) {
             (void)snprintf(why, why_size,
-                           "the cursor is not one of a scan with these bounds, tag and direction");
+                           "the cursor does not belong to a scan with these bounds, tag and "
+                           "direction");
         }
     }
     if (error != 0) {
@@ -403,7 +406,7 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     scan->references = 1;
     create_merge(scan, &options, last, only);
     if (scan->consistent && (error = start_pin(scan)) != 0) {
-        (void)snprintf(why, why_size, "no thread could be started for the scan's snapshot");
+        (void)snprintf(why, why_size, "cannot start a thread for the scan's snapshot");
         skv_scan_close(scan);
         return client__code(error);
     }

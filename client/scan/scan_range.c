@@ -49,11 +49,11 @@ static void key_behind(struct bytes prefix, struct buf *out)
 static int check_bytes(const char *what, const void *data, size_t size, char *why, size_t why_size)
 {
     if (data == NULL && size > 0) {
-        (void)snprintf(why, why_size, "%s is NULL, its size is %zu", what, size);
+        (void)snprintf(why, why_size, "%s is NULL, but its size is %zu", what, size);
         return ERR_INVALID;
     }
     if (size > KEY_BYTES_MAX) {
-        (void)snprintf(why, why_size, "%s has %zu bytes, a key has at most %d", what, size,
+        (void)snprintf(why, why_size, "%s has %zu bytes, but a key has at most %d", what, size,
                        KEY_BYTES_MAX);
         return ERR_TOO_LARGE;
     }
@@ -74,7 +74,7 @@ static int check_options(const struct skv_scan_options *options, char *why, size
     }
     if (error == 0 && options->tag_size > 0 &&
         memchr(options->tag, '}', options->tag_size) != NULL) {
-        (void)snprintf(why, why_size, "a tag ends at the first }, so it has none inside");
+        (void)snprintf(why, why_size, "a tag cannot contain '}'; give it without its braces");
         error = ERR_INVALID;
     }
     return error;

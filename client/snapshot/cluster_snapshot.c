@@ -36,7 +36,7 @@ int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapsh
     pthread_mutex_unlock(&client->mutex);
     *out = (struct cluster_snapshot){0};
     if (shard_count == 0) {
-        (void)snprintf(why, why_size, "no controller has told the shard map yet");
+        (void)snprintf(why, why_size, "no controller has returned the shard map yet");
         return ERR_UNAVAILABLE;
     }
     *out = (struct cluster_snapshot){.shard_count = shard_count,

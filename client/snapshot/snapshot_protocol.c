@@ -448,8 +448,8 @@ static void note_failure(struct run *run, enum outcome outcome)
         run->error = ERR_TIMEOUT;
         (void)snprintf(run->why, sizeof(run->why), "%s",
                        outcome == OUTCOME_CONFLICT
-                           ? "every attempt met a conflicting write or a migration; try again, or "
-                             "with a longer timeout"
+                           ? "every attempt met a conflicting write or a migration; try again, "
+                             "or use a longer timeout"
                            : "a committed transaction is not complete in all its shards yet; see "
                              "'shardctl health'");
     }

@@ -101,14 +101,16 @@ static int take_options(const struct skv_watch_options *given, struct skv_watch_
         return 0;
     }
     if (given->size < sizeof(*out)) { /* those of the first version with watches */
-        (void)snprintf(why, why_size, "options.size is %zu, want sizeof(struct skv_watch_options)",
+        (void)snprintf(why, why_size,
+                       "options.size is %zu; set it to sizeof(struct skv_watch_options)",
                        given->size);
         return ERR_INVALID;
     }
     const uint8_t *bytes = (const uint8_t *)given;
     for (size_t i = sizeof(*out); i < given->size; i++) {
         if (bytes[i] != 0) {
-            (void)snprintf(why, why_size, "this libshardkv, %s, does not know all of the options",
+            (void)snprintf(why, why_size,
+                           "libshardkv %s does not support all of the options; upgrade it",
                            SHARDKV_VERSION);
             return ERR_INVALID;
         }
@@ -123,7 +125,7 @@ static int take_name(struct skv_watch *watch, const struct skv_watch_options *op
     struct bytes name = BYTES_EMPTY;
     watch->what = WATCH_PREFIX;
     if ((options->key != NULL) + (options->prefix != NULL) + (options->tag != NULL) > 1) {
-        (void)snprintf(why, why_size, "a watch is of a key, or of a prefix, or of a tag");
+        (void)snprintf(why, why_size, "a watch takes only one of key, prefix and tag");
         return ERR_INVALID;
     }
     if (options->key != NULL) {
@@ -140,12 +142,13 @@ static int take_name(struct skv_watch *watch, const struct skv_watch_options *op
         return ERR_INVALID;
     }
     if (name.size > KEY_BYTES_MAX) {
-        (void)snprintf(why, why_size, "%zu bytes are more than a key can have: %d", name.size,
+        (void)snprintf(why, why_size,
+                       "the key, prefix or tag has %zu bytes, but the maximum is %d", name.size,
                        KEY_BYTES_MAX);
         return ERR_TOO_LARGE;
     }
     if (watch->what == WATCH_TAG && memchr(name.data, '}', name.size) != NULL) {
-        (void)snprintf(why, why_size, "a tag has no '}' in it, and is given without its braces");
+        (void)snprintf(why, why_size, "a tag cannot contain '}'; give it without its braces");
         return ERR_INVALID;
     }
     buf_append_bytes(&watch->name, name);
@@ -197,7 +200,8 @@ static int wait_for_places(struct skv_watch *watch, uint64_t deadline_ns, char *
         (void)snprintf(why, why_size, "%s", watch->refusal_text);
         return watch->refusal;
     }
-    (void)snprintf(why, why_size, "%u of %u shards that may have such keys have nobody who answers",
+    (void)snprintf(why, why_size,
+                   "%u of %u watched shards are unreachable; check 'shardctl health'",
                    (unsigned)watch->unplaced, (unsigned)watch->part_count);
     return ERR_TIMEOUT;
 }
@@ -235,7 +239,7 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
         error = watch__token_decode(watch, cluster, bytes_of(options.token, options.token_size));
         if (error != 0) {
             (void)snprintf(why, why_size,
-                           "the token is not one of a watch of these keys in this cluster");
+                           "the token does not belong to a watch of these keys in this cluster");
             free(watch->parts);
             watch->parts = NULL;
             watch->part_count = 0;

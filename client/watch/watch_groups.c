@@ -140,8 +140,8 @@ static void group_closed(void *context, struct rpc_stream *stream, int error, co
         if (unsupported) {
             part->watch->refusal = error;
             (void)snprintf(part->watch->refusal_text, sizeof(part->watch->refusal_text),
-                           "a server of group %llu is of an earlier version, which cannot tell "
-                           "changes",
+                           "a server of group %llu runs an earlier version without watches; "
+                           "upgrade it",
                            (unsigned long long)group->id);
             pthread_cond_signal(&part->watch->changed);
         }

@@ -236,7 +236,8 @@ static bool sees_folder(const struct claim *claim)
     static _Thread_local uint64_t last_ns;
     if (log_rate_limit(&last_ns, clock_now_ns(clock_system()), 60 * NS_PER_S)) {
         log_event(LOG_WARN, "job.left_out",
-                  "job=%s reason=\"its folder %s is not here, or not ours\"", claim->job, work);
+                  "job=%s reason=\"its directory %s is missing or inaccessible on this worker\"",
+                  claim->job, work);
     }
     return false;
 }

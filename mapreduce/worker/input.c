@@ -35,10 +35,10 @@ static const uint8_t *map_file(struct task *task, const char *path, size_t size)
         task_fail(task, "cannot read %s: %s; %s", path, strerror(errno),
                   errno == EACCES && task->broker >= 0
                       ? "file permissions or the worker's sandbox forbid it"
-                      : "every worker must see the job's input");
+                      : "every worker needs access to the job's input");
     }
     if ((size_t)stat.st_size != size) {
-        task_fail(task, "%s had %zu bytes when the job was submitted, and has %lld now", path, size,
+        task_fail(task, "%s had %zu bytes when the job was submitted, but now has %lld", path, size,
                   (long long)stat.st_size);
     }
     const uint8_t *bytes = size > 0 ? mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0) : NULL;
@@ -228,7 +228,7 @@ static void read_shards(struct task *task, input_row_fn each, void *context)
     size_t i;
     /* Better no output than one without some of the rows. */
     if (json_array_size(shards) == 0 || !json_is_string(json_object_get(task->input, "prefix"))) {
-        task_fail(task, "the job is of another version than this worker");
+        task_fail(task, "the job's version is incompatible with this worker");
     }
     atomic_store(&task->page->total, (uint64_t)number_of(task, "bytes"));
     if (task->broker >= 0) {

@@ -19,8 +19,9 @@ static void write_part(struct program *program, struct bytes part, const char *b
 {
     for (const char *c = bad; *c != '\0'; c++) {
         if (part.size > 0 && memchr(part.data, *c, part.size) != NULL) {
-            task_fail(program->task, "a row has a %s, which no line can tell: use --format=json",
-                      *c == '\t' ? "tab in its key" : "newline in it");
+            task_fail(program->task,
+                      "a row has a %s, which TSV cannot represent; use --format=json",
+                      *c == '\t' ? "tab in its key" : "newline");
         }
     }
     if (part.size > 0) {
@@ -63,11 +64,11 @@ static void take_json(const struct program *program, struct bytes line)
     struct jsonl_row row = {0};
     char why[256];
     if (jsonl_parse_as(JSONL_JOB, line, &row, why, sizeof(why)) != 0) {
-        task_fail(program->task, "the program wrote a line that is no row: %s", why);
+        task_fail(program->task, "the program wrote a line that is not a valid row: %s", why);
     }
     if (row.ignored[0] != '\0') {
         task_fail(program->task,
-                  "the program wrote a row with a member \"%s\", which would be lost: a row has a "
+                  "the program wrote a row with the unsupported member \"%s\"; a row has only a "
                   "key and a value",
                   row.ignored);
     }

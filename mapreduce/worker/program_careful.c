@@ -63,7 +63,7 @@ static void begin_anew(struct careful *careful, FILE *file)
 {
     rewind(file);
     if (ftruncate(fileno(file), 0) != 0) {
-        task_fail(careful->task, "cannot empty a file: %s", strerror(errno));
+        task_fail(careful->task, "cannot truncate a file: %s", strerror(errno));
     }
 }
 
@@ -77,7 +77,7 @@ static void copy_input(void *context, FILE *input)
         size_t wanted = careful->to - at < COPY_BYTES ? (size_t)(careful->to - at) : COPY_BYTES;
         ssize_t size = pread(fileno(careful->input), bytes, wanted, at);
         if (size <= 0) {
-            task_fail(careful->task, "cannot read what was written: %s", strerror(errno));
+            task_fail(careful->task, "cannot read a temporary file: %s", strerror(errno));
         }
         (void)fwrite(bytes, 1, (size_t)size, input);
         at += size;
@@ -108,7 +108,7 @@ static void take_output(struct careful *careful)
     size_t capacity = 0;
     ssize_t size;
     if (fflush(careful->output) != 0) {
-        task_fail(careful->task, "cannot keep the program's output: %s", strerror(errno));
+        task_fail(careful->task, "cannot buffer the program's output: %s", strerror(errno));
     }
     rewind(careful->output);
     while ((size = getline(&line, &capacity, careful->output)) > 0) {
@@ -134,7 +134,7 @@ static void blame_unit(struct careful *careful, const char *why)
     if (!json_is_true(json_object_get(careful->task->job, "skip_bad"))) {
         task_fail(careful->task, "%s; at row %s%s", why, shown, size > SHOWN_BYTES ? "..." : "");
     }
-    fprintf(stderr, "left out: %s%s: %s\n", shown, size > SHOWN_BYTES ? "..." : "", why);
+    fprintf(stderr, "skipped: %s%s: %s\n", shown, size > SHOWN_BYTES ? "..." : "", why);
     task_count(careful->task, "skipped rows", 1);
 }
 
@@ -171,7 +171,7 @@ static bool run_units(struct careful *careful, struct units units)
 static void run_piece(struct careful *careful)
 {
     if (fflush(careful->input) != 0) {
-        task_fail(careful->task, "cannot keep the program's input: %s", strerror(errno));
+        task_fail(careful->task, "cannot buffer the program's input: %s", strerror(errno));
     }
     if (careful->count > 0) {
         (void)run_units(careful, (struct units){0, careful->count, false});

@@ -39,7 +39,7 @@ static void start(struct running *running)
     struct task *task = process->task;
     int in[2], out[2];
     if (pipe2(in, O_CLOEXEC) != 0 || pipe2(out, O_CLOEXEC) != 0) {
-        task_fail(task, "no pipes: %s", strerror(errno));
+        task_fail(task, "cannot create a pipe: %s", strerror(errno));
     }
     (void)fcntl(in[1], F_SETPIPE_SZ, PIPE_BYTES); /* fewer switches; a smaller one does as well */
     (void)fcntl(out[0], F_SETPIPE_SZ, PIPE_BYTES);
@@ -67,7 +67,7 @@ static void start(struct running *running)
     running->input = fdopen(in[1], "w");
     running->output = out[0];
     if (running->input == NULL) {
-        task_fail(task, "no pipes: %s", strerror(errno));
+        task_fail(task, "cannot create a pipe: %s", strerror(errno));
     }
     (void)setvbuf(running->input, NULL, _IOFBF, READ_BYTES);
 }
@@ -230,14 +230,14 @@ static bool judge(const struct running *running, bool unread, char *why)
                        "'program %s' has neither read nor written for %.1f s (--hang-timeout)",
                        verb, (double)running->process->task->timeout_ns / NS_PER_S);
     } else if (WIFSIGNALED(status)) {
-        (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' was ended by signal %d (%s)", verb,
+        (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' was killed by signal %d (%s)", verb,
                        WTERMSIG(status), strsignal(WTERMSIG(status)));
     } else if (WEXITSTATUS(status) != 0) {
-        (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' ended with exit code %d", verb,
+        (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' failed with exit code %d", verb,
                        WEXITSTATUS(status));
     } else if (unread) {
         (void)snprintf(why, PROGRAM_WHY_BYTES,
-                       "'program %s' ended before it had read all of its input", verb);
+                       "'program %s' exited before it had read all of its input", verb);
     }
     return why[0] == '\0';
 }

@@ -94,7 +94,7 @@ static json_t *find_runs(struct worker *worker, const struct claim *claim, struc
     json_int_t wanted = json_integer_value(json_object_get(claim->spec, maps ? "maps" : "parts"));
     if (code == SKV_OK && list.tasks + open < wanted) {
         (void)snprintf(ending->error, sizeof(ending->error),
-                       "the cluster has results of %lld tasks, and there were %lld",
+                       "the cluster has the results of %lld tasks; expected %lld",
                        (long long)list.tasks, (long long)wanted);
     }
     if (code != SKV_OK || list.tasks != wanted) {
@@ -114,7 +114,8 @@ static json_t *make_order(struct worker *worker, const struct claim *claim, stru
     char folder[FOLDER_PATH_BYTES + JOB_ID_BYTES];
     (void)snprintf(folder, sizeof(folder), "%s/%s", worker->folder, claim->job);
     if (mkdir(folder, 0700) != 0 && errno != EEXIST) {
-        (void)snprintf(ending->error, sizeof(ending->error), "the worker cannot make a folder: %s",
+        (void)snprintf(ending->error, sizeof(ending->error),
+                       "the worker cannot create a directory: %s",
                        strerror(errno));
         return NULL;
     }
@@ -279,12 +280,12 @@ static void judge(struct ending *ending, int status)
     ending->stopped = ending->stopped || page->lost[0] != '\0' || page->snapshot_lost;
     if (ending->hung) {
         (void)snprintf(ending->error, sizeof(ending->error),
-                       "it did nothing for as long as --hang-timeout allows");
+                       "the task made no progress within --hang-timeout");
     } else if (page->error[0] != '\0') {
         (void)snprintf(ending->error, sizeof(ending->error), "%.*s", TASK_TEXT_BYTES - 1,
                        page->error);
     } else if (WIFSIGNALED(status)) {
-        (void)snprintf(ending->error, sizeof(ending->error), "ended by signal %d (%s)",
+        (void)snprintf(ending->error, sizeof(ending->error), "killed by signal %d (%s)",
                        WTERMSIG(status), strsignal(WTERMSIG(status)));
     } else {
         (void)snprintf(ending->error, sizeof(ending->error), "the application called exit(%d)",

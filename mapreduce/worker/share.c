@@ -190,8 +190,7 @@ static int listen_at(struct share *share, const struct share_options *options, c
         (void)snprintf(listened, sizeof(listened), is_v6 ? "[%s]:0" : "%s:0", host);
     } else {
         (void)snprintf(why, why_size,
-                       "cannot tell by which address others reach this worker: say "
-                       "it with --address=HOST:PORT");
+                       "cannot determine this worker's address; set --address=HOST:PORT");
         return ERR_UNAVAILABLE;
     }
     const struct rpc_server_options server = rpc_server_options_default(listened);
@@ -201,7 +200,7 @@ static int listen_at(struct share *share, const struct share_options *options, c
     error = error != 0 ? error : rpc_server_start(share->server);
     if (error != 0) {
         (void)snprintf(why, why_size, "cannot listen at %s: %s", listened,
-                       error == ERR_EXISTS ? "the address is taken" : err_text(error));
+                       error == ERR_EXISTS ? "the address is already in use" : err_text(error));
         return error;
     }
     (void)snprintf(share->address, sizeof(share->address), "%.*s:%u",

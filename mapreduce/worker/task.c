@@ -48,7 +48,7 @@ void task_count(struct task *task, const char *name, uint64_t more)
         at++;
     }
     if (at == TASK_COUNTERS_MAX) {
-        task_fail(task, "counter '%s' is one too many: there may be 24", name);
+        task_fail(task, "cannot add counter '%s': the limit is 24 counters", name);
     }
     if (at == page->counter_count) {
         (void)snprintf(page->counters[at].name, TASK_COUNTER_NAME_BYTES, "%s", name);

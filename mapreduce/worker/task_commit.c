@@ -92,11 +92,11 @@ static void commit_files(struct task *task, const char *output)
     (void)snprintf(folder, sizeof(folder), "%s/commit-%s", task->work, task->attempt);
     if (!is_in_place(task, name)) {
         if (mkdir(folder, 0777) != 0) {
-            task_fail(task, "cannot make %s%s: %s", parent, folder, strerror(errno));
+            task_fail(task, "cannot create %s%s: %s", parent, folder, strerror(errno));
         }
         link_parts(task, folder);
         if (rename(folder, name) != 0 && !is_in_place(task, name)) {
-            task_fail(task, "cannot give the output its name, %s: %s", output, strerror(errno));
+            task_fail(task, "cannot rename the output to %s: %s", output, strerror(errno));
         }
     }
     sync_folder(task, ".");
@@ -152,7 +152,8 @@ static void batch_add(struct batch *batch, struct bytes prefix, struct bytes key
     buf_append_bytes(&name, prefix);
     buf_append_bytes(&name, key);
     if (name.size == 0 || name.size > SKV_KEY_BYTES_MAX) {
-        task_fail(batch->task, "with its prefix a key has %zu bytes; it may have 1 to 4096",
+        task_fail(batch->task,
+                  "an output key has %zu bytes including its prefix; it must have 1 to 4096",
                   name.size);
     }
     if (bytes_has_prefix(buf_view(&name), bytes_of_string(JOB_OWN_PREFIX))) {
@@ -194,7 +195,7 @@ static void commit_rows(struct task *task, const char *prefix)
         uint32_t key_size = get_u32(&reader), value_size = get_u32(&reader);
         struct bytes key = get_bytes(&reader, key_size), value = get_bytes(&reader, value_size);
         if (reader.failed) {
-            task_fail(task, "%s is damaged", name);
+            task_fail(task, "%s is corrupt", name);
         }
         batch_add(batch, bytes_of_string(prefix), key, value);
         atomic_store_explicit(&task->page->at, (uint64_t)(reader.at - file), memory_order_relaxed);

@@ -28,7 +28,8 @@ int task_unnamed_file(struct task *task)
                    folder != NULL ? folder : "/var/tmp");
     int fd = mkostemp(path, O_CLOEXEC);
     if (fd < 0) {
-        task_fail(task, "cannot write %s: %s; TMPDIR names another folder", path, strerror(errno));
+        task_fail(task, "cannot write %s: %s; set TMPDIR to another directory",
+                  path, strerror(errno));
     }
     (void)unlink(path);
     return fd;

@@ -48,7 +48,8 @@ static void add_row(struct task *task, struct groups *groups, struct bytes key, 
 static void check_size(struct task *task, struct bytes key, struct bytes value)
 {
     if (key.size > GROUPS_ROW_BYTES_MAX || value.size > GROUPS_ROW_BYTES_MAX - key.size) {
-        task_fail(task, "map emits a row of %zu bytes; it may have 16 MiB", key.size + value.size);
+        task_fail(task, "map emitted a row of %zu bytes; the limit is 16 MiB",
+                  key.size + value.size);
     }
 }
 

@@ -29,8 +29,8 @@ static void write_part(struct reducer *reducer, struct bytes part, const char *b
     for (const char *c = bad; *c != '\0'; c++) {
         if (part.size > 0 && memchr(part.data, *c, part.size) != NULL) {
             task_fail(reducer->task,
-                      "an output row has a %s, which no line can tell: use --format=json",
-                      *c == '\t' ? "tab in its key" : "newline in it");
+                      "an output row has a %s, which TSV cannot represent; use --format=json",
+                      *c == '\t' ? "tab in its key" : "newline");
         }
     }
     if (part.size > 0) {
@@ -47,7 +47,7 @@ static void write_output(struct reducer *reducer, struct bytes key, struct bytes
         if (key.size > SKV_KEY_BYTES_MAX || value.size > SKV_VALUE_BYTES_MAX) {
             task_fail(
                 reducer->task,
-                "an output row has a key of %zu bytes and a value of %zu: the cluster takes 4 "
+                "an output row has a key of %zu bytes and a value of %zu bytes; the limits are 4 "
                 "KiB and 8 MiB",
                 key.size, value.size);
         }

@@ -112,7 +112,7 @@ static struct rpc_channel *find_channel(struct fetcher *fetcher, const char *add
     }
     source = mem_calloc(1, sizeof(*source));
     if (rpc_channel_create(fetcher->rpc, address, &source->channel) != 0) {
-        task_fail(task, "%s is no address of a worker", address);
+        task_fail(task, "invalid worker address %s", address);
     }
     source->address = mem_strdup(address);
     source->next = fetcher->sources;
@@ -163,7 +163,7 @@ static int fetch(struct fetcher *fetcher, const json_t *run)
     int fd = task_unnamed_file(task);
     FILE *file = fdopen(dup(fd), "we");
     if (file == NULL) {
-        task_fail(task, "cannot copy a run: %s", strerror(errno));
+        task_fail(task, "cannot copy map output: %s", strerror(errno));
     }
     uint64_t done = 0;
     do {
@@ -173,7 +173,7 @@ static int fetch(struct fetcher *fetcher, const json_t *run)
         part.to = load_u64(reply.data);
         part.sum = load_u32(reply.data + 8);
         if (size > part.to - done || (size == 0 && done < part.to)) {
-            task_lose_runs(task, run, "it answers with too much, or with nothing");
+            task_lose_runs(task, run, "the worker's response is empty or too large");
         }
         sum = crc32c_extend(sum, data, size);
         (void)fwrite(data, 1, size, file);
@@ -181,13 +181,14 @@ static int fetch(struct fetcher *fetcher, const json_t *run)
     } while (done < part.to);
     buf_deinit(&reply);
     if (sum != part.sum) {
-        task_lose_runs(task, run, "it is damaged");
+        task_lose_runs(task, run, "the data is corrupt");
     }
     run_write_end(file, &part);
     errno = EIO;
     bool failed = ferror(file) != 0;
     if (fclose(file) != 0 || failed) {
-        task_fail(task, "cannot copy a run: %s; TMPDIR names another folder", strerror(errno));
+        task_fail(task, "cannot copy map output: %s; set TMPDIR to another directory",
+                  strerror(errno));
     }
     return fd;
 }

@@ -87,7 +87,8 @@ static int open_folder(const struct settings *settings, struct worker *worker, s
     char parent[PATH_MAX]; /* absolute, because user code may change its directory */
     if (realpath(find_parent(settings), parent) == NULL ||
         folder_create(parent, worker->folder) != 0) {
-        fprintf(stderr, "shardkv-worker: cannot write to %s: %s; --dir names another folder\n",
+        fprintf(stderr,
+                "shardkv-worker: cannot write to %s: %s; choose another directory with --dir\n",
                 find_parent(settings), strerror(errno));
         return EXIT_USAGE;
     }
@@ -186,24 +187,22 @@ static int start(const struct settings *settings)
     return code;
 }
 
+static const char examples[] =
+    "shardkv-worker --controllers=127.0.0.1:7001\n"
+    "shardkv-worker --controllers=10.0.0.1:7001 --slots=8 --address=10.0.0.5:7300";
+
 static const char details[] =
-    "Start one on each machine that has processors to spare. `shardctl job run` submits jobs; "
-    "each\n"
-    "slot runs one task at a time, in a process of its own. Workers need no coordinator: the state "
-    "of\n"
-    "jobs is in the cluster, and when a worker dies, others take its tasks after 10 seconds.\n"
-    "\n"
-    "A job that writes files has a folder beside its output, which its workers must see and be "
-    "allowed\n"
-    "to write to, under the same path. A worker that does not see it leaves that job to others. "
-    "Jobs from\n"
-    "rows to rows need no common disk. What is between map and reduce stays with the worker that "
-    "made it,\n"
-    "in --dir, and others fetch it over gRPC.\n"
-    "\n"
-    "SIGTERM gives the tasks back at once, and ends it.\n"
-    "Exit codes: 0 stopped, 2 the command line is wrong or the sandbox is unavailable,\n"
-    "6 the cluster cannot be reached.";
+    "Start a worker on each machine that has spare CPUs, and submit jobs with\n"
+    "'shardctl job run'. Each slot runs one task at a time, in a separate process.\n"
+    "The cluster stores the job state, so workers need no coordinator. If a worker\n"
+    "dies, other workers take over its tasks after 10 seconds.\n\n"
+    "A job that writes files uses a work directory next to its output. Workers need\n"
+    "write access to it under the same path; a worker without access skips the job.\n"
+    "Jobs that read and write only rows need no shared file system. Each worker stores\n"
+    "its map output in --dir, and other workers fetch it over gRPC.\n\n"
+    "On SIGTERM, the worker releases its tasks immediately and exits.\n"
+    "Exit codes: 0 stopped, 2 invalid command line or sandbox unavailable,\n"
+    "6 cluster unreachable.";
 
 int main(int argc, char **argv)
 {
@@ -213,22 +212,22 @@ int main(int argc, char **argv)
     struct settings settings = {.slots = 2, .sandbox = true, .log_level = "info"};
     const struct flag rows[] = {
         {"controllers", FLAG_STRING, &settings.controllers, 0, 0, true, "SHARDKV_CONTROLLERS",
-         "ADDR,...", "Addresses of the controllers, host:port."},
+         "ADDR,...", "Controller addresses, as host:port."},
         {"cluster", FLAG_STRING, &settings.cluster, 0, 0, false, "SHARDKV_CLUSTER", "NAME",
-         "Name of the cluster; servers of another one refuse."},
+         "Cluster name. Servers of other clusters reject the worker."},
         {"slots", FLAG_UINT, &settings.slots, 1, SLOTS_MAX, false, NULL, "N",
-         "Tasks at a time; as many as there are processors is a good number."},
+         "Number of concurrent tasks. One per CPU is recommended."},
         {"address", FLAG_STRING, &settings.address, 0, 0, false, NULL, "HOST:PORT",
-         "Where other workers reach this one. Without it: any port of the address from which it "
-         "reaches the controllers."},
+         "Address at which other workers reach this one. By default, a free port on the "
+         "interface that reaches the controllers."},
         {"dir", FLAG_STRING, &settings.folder, 0, 0, false, NULL, "DIR",
-         "For what is between map and reduce. Without it TMPDIR, or /var/tmp."},
+         "Directory for map output. By default, TMPDIR or /var/tmp."},
         {"tls-ca", FLAG_STRING, &settings.tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
-         "PEM file of the authority that signed the servers' certificates."},
+         "PEM file of the CA that signed the servers' certificates."},
         {"tls-cert", FLAG_STRING, &settings.tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT",
          "FILE", "PEM file of this worker's certificate."},
         {"tls-key", FLAG_STRING, &settings.tls_key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
-         "PEM file of its key."},
+         "PEM file of this worker's private key."},
         {"token-file", FLAG_STRING, &settings.token_file, 0, 0, false, NULL, "FILE",
          "File with the token of the worker's user; or set SHARDKV_TOKEN."},
         {"sandbox", FLAG_BOOL, &settings.sandbox, 0, 0, false, NULL, NULL,
@@ -241,9 +240,10 @@ int main(int argc, char **argv)
          "One of debug, info, warn, error."},
     };
     const struct flag_set set = {.program = "shardkv-worker",
-                                 .summary = "runs tasks of MapReduce jobs",
+                                 .summary = "run the tasks of MapReduce jobs",
                                  .usage = "",
                                  .details = details,
+                                 .examples = examples,
                                  .flags = rows,
                                  .count = sizeof(rows) / sizeof(rows[0])};
     char message[512];
@@ -263,7 +263,8 @@ int main(int argc, char **argv)
     }
     if (error == 0 && count > 0) {
         error = ERR_INVALID;
-        (void)snprintf(message, sizeof(message), "it takes flags only; see --help");
+        (void)snprintf(message, sizeof(message),
+                       "unexpected argument: only flags are accepted; see --help");
     }
     if (error == 0 && !log_level_parse(settings.log_level, &level)) {
         error = ERR_INVALID;

@@ -5,24 +5,34 @@
 #include <stdlib.h>
 #include <string.h>
 
+static const char examples[] =
+    "shardctl backup /backups/prod\n"
+    "shardctl backup /backups/prod --follow\n"
+    "shardctl backup s3://backups/prod --full --endpoint=https://s3.example.com\n"
+    "shardctl backup verify /backups/prod\n"
+    "shardctl backup ls /backups/prod\n"
+    "shardctl backup prune /backups/prod --keep=7 --keep-within=30d";
+
 static const char details[] =
-    "Programs go on writing. All shards are saved from one consistent snapshot of the cluster; "
-    "a shard's rows\nare those that the replicas of its group count on their own disks. DIR is a "
-    "folder, "
-    "new, empty, or with\nearlier backups of the cluster: then only what changed since the newest "
-    "of them is written. It is a\nbackup only when the command ends with 0: the file 'manifest' is "
-    "written last. shardctl restore brings\nit back.\n\n"
-    "--follow runs until it is ended, and can be started again at any time. Beside the backups it "
-    "keeps each change\nwith its time, on disk within a second, and restore --until=TIME brings "
-    "the rows back as they were then.\nOther backups into DIR, and prune, go on meanwhile.\n\n"
-    "DIR may also be s3://bucket/prefix, on any server that speaks S3, which --endpoint names. The "
-    "key comes from\nAWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials; "
-    "AWS_REGION, AWS_PROFILE and\nAWS_CA_BUNDLE mean what they always do.\n\n"
-    "backup verify DIR reads all backups there, without a cluster, and names each file that is not "
-    "as it was\nwritten, and where. Exit code 0 only when all of it is.\n\n"
-    "backup ls DIR shows them. backup prune DIR removes the backups and journal files that neither "
-    "--keep nor\n--keep-within needs. It always keeps the newest backup, and removes nothing if a "
-    "read fails.";
+    "Saves all shards from one consistent snapshot while clients keep writing, and\n"
+    "checks the rows against the replicas' checksums. If DIR is new or empty, the backup\n"
+    "is full. If DIR contains earlier backups of the cluster, it is incremental. A backup\n"
+    "is complete only if the command exits with 0; the file 'manifest' is written last.\n"
+    "To restore it, use 'shardctl restore'.\n\n"
+    "--follow records every change in a journal, on disk within a second, for\n"
+    "point-in-time recovery with 'shardctl restore --until=TIME'. It runs until you stop\n"
+    "it, and you can restart it at any time. Other backups and prune can use DIR while\n"
+    "it runs.\n\n"
+    "DIR is a directory, or s3://bucket/prefix on the S3-compatible server given by\n"
+    "--endpoint. Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or\n"
+    "from ~/.aws/credentials. AWS_REGION, AWS_PROFILE and AWS_CA_BUNDLE also apply.\n\n"
+    "Subcommands:\n"
+    "  verify DIR  Read all backups and report each corrupt file. Needs no cluster.\n"
+    "              Exits with 0 only if all files are intact.\n"
+    "  ls DIR      List the backups and the periods that the journal covers.\n"
+    "  prune DIR   Remove the backups and journal files that neither --keep nor\n"
+    "              --keep-within needs. Always keeps the newest backup, and removes\n"
+    "              nothing if a read fails.";
 
 struct flags {
     const char *rate;
@@ -54,7 +64,7 @@ static int run_prune(struct ctl *ctl, const struct place_address *address,
     struct retention_policy policy = {.keep_count = flags->keep,
                                       .now_ms = clock_wall_ns(ctl->clock) / NS_PER_MS};
     if (flags->keep == 0 && flags->keep_within == NULL) {
-        return ctl_usage(ctl, "backup prune wants --keep=N or --keep-within=AGE, or both");
+        return ctl_usage(ctl, "backup prune requires --keep=N or --keep-within=AGE, or both");
     }
     if (flags->keep_within != NULL && !parse_age(flags->keep_within, &policy)) {
         return ctl_usage(ctl, "invalid --keep-within '%s': give an age such as 36h or 30d",
@@ -72,16 +82,17 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(words[0], verbs[i]) == 0 && count != 2) {
             return ctl_usage(ctl,
-                             "backup %s wants the backup's folder; one that is named %s is ./%s",
+                             "backup %s requires a directory; to back up into a directory named "
+                             "%s, use ./%s",
                              verbs[i], verbs[i], verbs[i]);
         }
     }
     bool prunes = strcmp(words[0], "prune") == 0;
     if (!prunes && (flags->keep != 0 || flags->keep_within != NULL || flags->dry_run)) {
-        return ctl_usage(ctl, "--keep, --keep-within and --dry-run are for backup prune");
+        return ctl_usage(ctl, "--keep, --keep-within and --dry-run apply only to backup prune");
     }
     if (flags->follow && count == 2) {
-        return ctl_usage(ctl, "--follow is for a backup, not for backup %s", words[0]);
+        return ctl_usage(ctl, "--follow does not apply to backup %s", words[0]);
     }
     if (prunes) {
         return run_prune(ctl, &address, flags);
@@ -92,7 +103,9 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
                                                : ctl_want(ctl, spec);
     }
     if (rate_parse(flags->rate, &options.rate) != 0) {
-        return ctl_usage(ctl, "--rate=%s: want bytes a second, as 50MB/s or 64MiB/s, or none",
+        return ctl_usage(ctl,
+                         "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s, "
+                         "or none",
                          flags->rate);
     }
     return flags->follow ? backup_follow(ctl, &address, &options)
@@ -104,17 +117,16 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
     struct flags flags = {.rate = "50MB/s"};
     const struct flag rows[] = {
         {"rate", FLAG_STRING, &flags.rate, 0, 0, false, NULL, "50MB/s",
-         "Read no faster than that, and down to a tenth of it while programs have to wait; none: "
-         "as "
-         "fast as it goes."},
+         "Read rate limit, or none. The backup slows to as little as a tenth of it while clients "
+         "are delayed."},
         {"endpoint", FLAG_STRING, &flags.endpoint, 0, 0, false, NULL, "URL",
-         "Of the server that has the bucket, when DIR is s3://bucket/prefix."},
-        {"whole", FLAG_BOOL, &flags.whole, 0, 0, false, NULL, NULL,
-         "Save all rows again: later backups then do not need those before."},
+         "URL of the S3 server, when DIR is s3://bucket/prefix."},
+        {"full", FLAG_BOOL, &flags.whole, 0, 0, false, NULL, NULL,
+         "Take a full backup, which does not depend on earlier ones."},
         {"follow", FLAG_BOOL, &flags.follow, 0, 0, false, NULL, NULL,
-         "Then go on, and write every change down as it is made: for restore --until."},
+         "Keep running and record every change, for restore --until."},
         {"keep", FLAG_UINT, &flags.keep, 1, UINT32_MAX, false, NULL, "N",
-         "With prune: how many backups stay."},
+         "With prune: number of newest backups to keep."},
         {"keep-within", FLAG_STRING, &flags.keep_within, 0, 0, false, NULL, "AGE",
          "With prune: keep everything needed to restore any time in this period, such as 30d."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
@@ -124,9 +136,10 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "backup",
-        .summary = "save all rows, or what changed since the last time, in a folder or bucket",
+        .summary = "take, verify, list or prune full and incremental backups",
         .usage = "DIR | verify DIR | ls DIR | prune DIR [--keep=N] [--keep-within=AGE]",
         .details = details,
+        .examples = examples,
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

@@ -92,8 +92,8 @@ static void end(struct follower *follower, int code)
 static void end_old_server(struct follower *follower)
 {
     end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE,
-                           "a server of an earlier version does not tell when changes were made: "
-                           "finish the upgrade"));
+                           "a server runs an earlier version that does not report the times of "
+                           "changes; finish the upgrade"));
 }
 
 /* ---- files ----------------------------------------------------------------------------------- */
@@ -166,8 +166,8 @@ static void lose(struct follower *follower, uint32_t shard, uint64_t number)
     follower->txn_changes[shard] = number;
     if (!follower->broken) {
         fprintf(stderr,
-                "note: changes are missing from %s on, as the servers did not keep them for so "
-                "long; a new backup follows\n",
+                "note: changes are missing from %s on, because the servers no longer have them; "
+                "taking a new backup\n",
                 past_time_text(follower->now.whole_ms, until));
         close_file(follower);
         follower->broken = true;
@@ -252,8 +252,8 @@ static void check_clock(struct follower *follower, uint64_t mark_ms)
 {
     if (mark_ms + CLOCK_BACK_MS < follower->now.whole_ms) {
         fprintf(stderr,
-                "note: this machine's clock is %" PRIu64 " s behind the end of the journal; a new "
-                "journal begins\n",
+                "note: this machine's clock is %" PRIu64 " s behind the end of the journal; "
+                "starting a new journal\n",
                 (follower->now.whole_ms - mark_ms) / 1000);
         close_file(follower);
         follower->now.whole_ms = mark_ms;
@@ -356,7 +356,8 @@ static void *record(void *context)
             end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "%s",
                                    ctl_reason(follower->client, SKV_DENIED, why)));
         } else if (!told && !follower->silent) {
-            fprintf(stderr, "note: %s; going on when it is back\n", skv_code_text(change->code));
+            fprintf(stderr, "note: %s; recording resumes when the cluster is available\n",
+                    skv_code_text(change->code));
             follower->silent = true;
         }
         uint64_t now_ns = clock_now_ns(follower->ctl->clock);
@@ -523,7 +524,7 @@ static int open_watch(struct follower *follower, const struct config *config)
         follower->txn_changes[i] = follower->now.places[i].after;
     }
     follower->wants_snapshot = has_open_txns(follower);
-    fprintf(stderr, "every change %s%s is written down in %s/" JOURNAL_FOLDER "\n",
+    fprintf(stderr, "every change %s%s is recorded in %s/" JOURNAL_FOLDER "\n",
             goes_on ? "since " : "from now on",
             goes_on ? past_time_text(follower->now.whole_ms, until) : "", follower->address->path);
     return CTL_DONE;

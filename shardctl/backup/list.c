@@ -42,7 +42,7 @@ static void print_entry(const struct catalog *catalog, const struct catalog_entr
     char stored[32];
     if (entry->error != 0) {
         printf("%-25s  %s\n", entry->name[0] != '\0' ? entry->name : "(the first)",
-               entry->error == ERR_NOT_FOUND ? "did not get to its end, or has lost its manifest"
+               entry->error == ERR_NOT_FOUND ? "incomplete, or its manifest is missing"
                                              : entry->why);
         return;
     }
@@ -50,9 +50,9 @@ static void print_entry(const struct catalog *catalog, const struct catalog_entr
     printf("%-25s  %-27s  %12" PRIu64 "  %10s  %10s  %s%s%s%s\n", entry->name, moment,
            manifest->total.rows, ctl_size_text(manifest->total.bytes, bytes),
            ctl_size_text(manifest_file_bytes(manifest), stored),
-           manifest->parent == 0 ? "all rows"
-           : parent != NULL      ? "changes since "
-                                 : "changes since a backup that is missing",
+           manifest->parent == 0 ? "full"
+           : parent != NULL      ? "incremental since "
+                                 : "incremental; its parent backup is missing",
            parent != NULL ? parent->name : "", manifest->consistent ? "" : " (per-shard snapshots)",
            manifest->policy.data.size > 0 ? "" : " (without users)");
 }
@@ -112,7 +112,7 @@ int backup_list(struct ctl *ctl, const struct place_address *address)
             print_entry(&catalog, &catalog.entries[i]);
         }
         if (spans.size > 1) {
-            printf("rows of any moment (restore --until)%s\n", (const char *)spans.data);
+            printf("point-in-time recovery (restore --until)%s\n", (const char *)spans.data);
         }
     } else if (code == CTL_DONE) {
         printf("%s has no backup\n", address->path);

@@ -16,7 +16,9 @@ int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
     const struct catalog_entry *newest = catalog_newest(catalog);
     const char *path = catalog->place->path;
     if (newest == NULL && catalog->stray != NULL) {
-        return ctl_usage(ctl, "%s has '%s' in it: a backup wants a folder of its own, new or empty",
+        return ctl_usage(ctl,
+                         "%s contains '%s', which is not part of a backup; use a new or empty "
+                         "directory",
                          path, catalog->stray);
     }
     if (!catalog_check_key(catalog)) {
@@ -24,7 +26,9 @@ int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
     }
     const char *cluster = newest != NULL ? newest->manifest.cluster : NULL;
     if (cluster != NULL && ctl->cluster != NULL && strcmp(cluster, ctl->cluster) != 0) {
-        return ctl_usage(ctl, "%s has backups of cluster %s, and this is %s: name another place",
+        return ctl_usage(ctl,
+                         "%s has backups of cluster %s, but this is cluster %s; choose another "
+                         "destination",
                          path, cluster, ctl->cluster);
     }
     return CTL_DONE;
@@ -43,7 +47,7 @@ static int backup_clear(struct ctl *ctl, struct catalog *catalog)
             continue;
         }
         if (!backup_remove(place, entry->folder)) {
-            return ctl_usage(ctl, "cannot take away what an interrupted backup left in %s: %s",
+            return ctl_usage(ctl, "cannot remove the files of an interrupted backup in %s: %s",
                              place->path, place->why);
         }
     }

@@ -139,11 +139,11 @@ static void print_plan(const struct restorer *restorer, const struct pass_counts
                        FILE *out)
 {
     fprintf(out,
-            "%" PRIu64 " rows as of %s: the cluster has %" PRIu64 " of them, %" PRIu64
-            " are absent, %" PRIu64 " have another TTL, and %" PRIu64
-            " keys have another value%s%s\n",
+            "%" PRIu64 " rows as of %s: the cluster has %" PRIu64 " of them, %" PRIu64 " are "
+            "absent, %" PRIu64 " have a different TTL, and %" PRIu64 " keys have a different "
+            "value%s%s\n",
             compared->rows, restorer->point, compared->done, compared->absent, compared->other_ttl,
-            compared->other, compared->other > 0 ? ", one is " : "", compared->other_key);
+            compared->other, compared->other > 0 ? ", such as " : "", compared->other_key);
     if (restorer->flags->rollback) {
         fprintf(out, "would delete %" PRIu64 " keys that did not exist then%s%s\n",
                 restorer->extra.count, restorer->extra.count > 0 ? ", such as " : "",
@@ -170,8 +170,8 @@ static int refuse(struct restorer *restorer, const struct pass_counts *compared)
 {
     char why[512];
     (void)snprintf(why, sizeof(why),
-                   "%" PRIu64 " of %" PRIu64 " keys have another value in the cluster, one is %s. "
-                   "Nothing was written; --overwrite replaces what they have",
+                   "%" PRIu64 " of %" PRIu64 " keys have a different value in the cluster, such "
+                   "as %s. Nothing was written; add --overwrite to replace them",
                    compared->other, compared->rows, compared->other_key);
     if (restorer->policy.action == POLICY_RESTORE) {
         restorer->policy.action = POLICY_KEEP;
@@ -185,9 +185,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
     if (compared->absent > 0 || compared->other > 0) {
         char why[512];
         (void)snprintf(why, sizeof(why),
-                       "%" PRIu64 " of %" PRIu64 " rows were put, but now %" PRIu64
-                       " keys are absent and %" PRIu64 " have another value, one is %s: programs "
-                       "write to them",
+                       "%" PRIu64 " of %" PRIu64 " rows were written, but now %" PRIu64 " keys "
+                       "are absent and %" PRIu64 " have a different value, such as %s; stop the "
+                       "clients that write to them and restore again",
                        added->done, compared->rows, compared->absent, compared->other,
                        compared->other > 0 ? compared->other_key : compared->absent_key);
         return fail_with_counts(restorer, added, compared, why);
@@ -211,8 +211,8 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
     if (restorer->flags->rollback) {
         printf("%" PRIu64 " keys deleted\n", restorer->deleted);
     }
-    printf("%" PRIu64 " rows put, %" PRIu64 " were there; all %" PRIu64
-           " were read back and are those of %s (%.1f s)\n",
+    printf("%" PRIu64 " rows written, %" PRIu64 " already present; all %" PRIu64 " were read "
+           "back and match the state at %s (%.1f s)\n",
            added->done, compared->rows - added->done, compared->rows, restorer->point, seconds);
     return CTL_DONE;
 }
@@ -244,7 +244,7 @@ static int write_rows(struct restorer *restorer, struct pass_counts *added)
         restorer->deleted = restorer->extra.deleted;
     }
     enum pass_kind kind = restorer->flags->overwrite ? PASS_OVERWRITE : PASS_ADD;
-    return code == CTL_DONE ? run(restorer, kind, "rows put", added) : code;
+    return code == CTL_DONE ? run(restorer, kind, "rows written", added) : code;
 }
 
 static int apply(struct restorer *restorer)
@@ -260,8 +260,8 @@ static int apply(struct restorer *restorer)
     code = code == CTL_DONE ? policy_restore_quotas(&restorer->policy, restorer->ctl) : code;
     if (code != CTL_DONE) {
         fprintf(stderr,
-                "the restore is incomplete: at least %" PRIu64 " rows were put and %" PRIu64
-                " deleted. To resume, run it again with %s='%s'\n",
+                "the restore is incomplete: at least %" PRIu64 " rows were written and "
+                "%" PRIu64 " deleted. To resume, run it again with %s='%s'\n",
                 added.done, restorer->deleted, point_flag(restorer), restorer->point);
         return code;
     }
@@ -293,9 +293,8 @@ static int restore_rows(struct restorer *restorer)
     }
     if (!flags->overwrite && compared.other_ttl > 0) {
         fprintf(stderr,
-                "warning: %" PRIu64
-                " keys have another TTL in the cluster. Those that have none in "
-                "the backup keep it, unless you add --overwrite\n",
+                "warning: %" PRIu64 " keys have a different TTL in the cluster. Keys without a "
+                "TTL in the backup keep their current TTL unless you add --overwrite\n",
                 compared.other_ttl);
     }
     if (flags->rollback) {
@@ -333,8 +332,8 @@ static int look_at_files(struct ctl *ctl, const struct catalog *catalog,
     }
     return good ? CTL_DONE
                 : ctl_fail(ctl, CTL_NOT_DONE,
-                           "the backup is damaged, and nothing was written (shardctl backup verify "
-                           "%s reads all of it)",
+                           "the backup is corrupt, and nothing was written; check all its files "
+                           "with 'shardctl backup verify %s'",
                            path);
 }
 
@@ -395,7 +394,7 @@ static void tell_unfinished(const struct catalog *catalog)
     for (size_t i = 0; i < catalog->count; i++) {
         if (catalog->entries[i].error == ERR_NOT_FOUND) {
             fprintf(stderr,
-                    "%s/%s has no manifest, and is not looked at: it did not get to its end\n",
+                    "%s/%s has no manifest; skipping this incomplete backup\n",
                     catalog->place->path, catalog->entries[i].folder);
         }
     }
@@ -428,7 +427,9 @@ static int find_point(struct ctl *ctl, const struct catalog *catalog,
     } else if (when_parse(flags->until, clock_wall_ns(ctl->clock) / NS_PER_MS, &at_ms)) {
         found = point_find_at(point, catalog, at_ms);
     } else {
-        return ctl_usage(ctl, "--until=%s: want a moment, as latest, a backup's name, " WHEN_FORMS,
+        return ctl_usage(ctl,
+                         "invalid --until=%s: give a point in time, such as latest, a backup's "
+                         "name, " WHEN_FORMS,
                          flags->until);
     }
     return found ? CTL_DONE
@@ -466,13 +467,20 @@ static bool parse_users(const char *text, enum policy_mode *out)
     return *out != POLICY_AUTO || strcmp(text, "auto") == 0;
 }
 
+static const char examples[] =
+    "shardctl restore /backups/prod\n"
+    "shardctl restore /backups/prod --until='5m ago' --rollback\n"
+    "shardctl restore /backups/prod --prefix=orders/ --overwrite\n"
+    "shardctl restore /backups/prod --backup=latest --dry-run";
+
 static const char details[] =
-    "Restores the newest point: the last backup and what backup --follow has recorded since. The "
-    "cluster may have\nother groups and another number of shards. If a key has another value "
-    "there, nothing is written without\n--overwrite or --rollback. Exit code 0 means that all rows "
-    "were read back and match. To resume after an\ninterruption, run the command again with the "
-    "point that it printed as --until.\n\nA restore is fastest while the cluster has no writers, "
-    "watches or quotas.";
+    "By default, restores the newest backup and the changes that 'backup --follow' has\n"
+    "recorded since. The target cluster may have different groups and a different number\n"
+    "of shards. If any key has a different value there, the command writes nothing unless\n"
+    "you add --overwrite or --rollback.\n\n"
+    "Exit code 0 means that all rows were read back and match. To resume after an\n"
+    "interruption, run the command again and pass the printed restore point to --until.\n\n"
+    "A restore is fastest while the cluster has no writers, watches or quotas.";
 
 int ctl_restore(struct ctl *ctl, int argc, char **argv)
 {
@@ -483,16 +491,16 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
     struct restore_flags flags = {.prefix = "", .backup = ""};
     const struct flag rows[] = {
         {"prefix", FLAG_STRING, &flags.prefix, 0, 0, false, NULL, "TEXT",
-         "Only keys that begin with it."},
+         "Restore only the keys with this prefix."},
         {"backup", FLAG_STRING, &flags.backup, 0, 0, false, NULL, "NAME",
-         "Restore this backup without the journal: its name, the beginning of that, its time, or "
-         "latest."},
+         "Restore this backup without the journal. Give its name, a prefix of its name, its "
+         "time, or latest."},
         {"until", FLAG_STRING, &flags.until, 0, 0, false, NULL, "TIME",
          "The point to restore: latest (the default), a backup's name, " WHEN_FORMS "."},
         {"endpoint", FLAG_STRING, &endpoint, 0, 0, false, NULL, "URL",
-         "Of the server that has the bucket, when DIR is s3://bucket/prefix."},
+         "URL of the S3 server, when DIR is s3://bucket/prefix."},
         {"key-file", FLAG_STRING, &key_file, 0, 0, false, "SHARDKV_BACKUP_KEY_FILE", "FILE",
-         "The key of an encrypted backup."},
+         "File with the key of an encrypted backup."},
         {"overwrite", FLAG_BOOL, &flags.overwrite, 0, 0, false, NULL, NULL,
          "Replace the rows whose value or TTL differs from the backup."},
         {"rollback", FLAG_BOOL, &flags.rollback, 0, 0, false, NULL, NULL,
@@ -503,13 +511,14 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "Only compare the backup with the cluster."},
         {"rate", FLAG_STRING, &rate, 0, 0, false, NULL, "50MB/s",
-         "Read and write no faster than that."},
+         "Rate limit for reads and writes."},
     };
     const struct ctl_spec spec = {
         .name = "restore",
-        .summary = "put the rows of a backup into the cluster",
+        .summary = "restore a backup or a point in time into the cluster",
         .usage = "DIR",
         .details = details,
+        .examples = examples,
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
@@ -526,9 +535,11 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         } else if (flags.yes && !flags.rollback) {
             code = ctl_usage(ctl, "--yes applies only to --rollback");
         } else if (rate != NULL && rate_parse(rate, &flags.rate) != 0) {
-            code = ctl_usage(ctl, "--rate=%s: want bytes a second, as 50MB/s or 64MiB/s", rate);
+            code = ctl_usage(ctl,
+                             "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s",
+                             rate);
         } else if (flags.until != NULL && flags.backup[0] != '\0') {
-            code = ctl_usage(ctl, "--until finds the backup by itself: leave out --backup");
+            code = ctl_usage(ctl, "--until selects the backup automatically; leave out --backup");
         } else {
             code = restore_from(ctl, &(struct place_address){words[0], endpoint, key_file}, &flags);
         }

@@ -19,11 +19,12 @@ static void print_whole(const struct backup_summary *summary)
     uint32_t count = 0;
     for (uint32_t i = 0; i < summary->manifest->shard_count; i++) {
         if (summary->whole_why[i] != NULL && count++ < SHOWN_MAX) {
-            printf("shard %" PRIu32 " was saved whole again: %s\n", i, summary->whole_why[i]);
+            printf("shard %" PRIu32 " needed a full backup: %s\n", i, summary->whole_why[i]);
         }
     }
     if (count > SHOWN_MAX) {
-        printf("so were %" PRIu32 " more shards (--json names all)\n", count - SHOWN_MAX);
+        printf("%" PRIu32 " more shards needed a full backup (--json lists all)\n",
+               count - SHOWN_MAX);
     }
 }
 
@@ -61,14 +62,14 @@ void backup_summary_print(const struct backup_summary *summary, bool as_json)
         ctl_print_json(backup_add_json(json, manifest));
         return;
     }
-    printf("%" PRIu64 " rows of %" PRIu32 " shards, %s, in %s: %s, and counted by its "
-           "group's replicas\n",
+    printf("%" PRIu64 " rows of %" PRIu32 " shards, %s, in %s: %s, verified against the "
+           "replicas' checksums\n",
            manifest->total.rows, manifest->shard_count, ctl_size_text(manifest->total.bytes, size),
            summary->path,
-           manifest->consistent ? "one consistent snapshot" : "each shard as of one moment");
+           manifest->consistent ? "one consistent snapshot" : "a separate snapshot per shard");
     if (manifest->parent != 0) {
         (void)past_time_text(manifest_time_ms(&summary->parent->manifest), moment);
-        printf("%s were written: what changed since the backup of %s\n",
+        printf("%s written: incremental since the backup of %s\n",
                ctl_size_text(manifest_file_bytes(manifest), written), moment);
     }
     print_whole(summary);

@@ -101,12 +101,11 @@ static int fail_shard(struct taker *taker, uint32_t shard, int error, const char
     struct ctl *ctl = taker->ctl;
     progress_end(&taker->progress);
     if (error == ERR_UNSUPPORTED && strstr(why, "no such method") != NULL) {
-        why = "its servers are older than this program and cannot hold a moment: start them with "
-              "its version";
+        why = "its servers are older than this shardctl and cannot pin a snapshot; upgrade them";
     }
     return ctl_fail(ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
                     "shard %" PRIu32 ": %s. %" PRIu32 " of %" PRIu32 " shards had been saved; %s "
-                    "has no %sbackup, and the same command begins anew",
+                    "has no %sbackup. Run the command again to start over",
                     shard, why[0] != '\0' ? why : err_text(error), taker->saved_count,
                     taker->manifest.shard_count, taker->path,
                     catalog_newest(&taker->catalog) != NULL ? "new " : "");
@@ -389,8 +388,8 @@ static int settle_oldest(struct taker *taker)
     } else if ((error == 0 || can_replace_view(taker, error)) && oldest.tries + 1 < TRIES_MAX) {
         if (error == 0 && shard->changes && !oldest.reused) {
             give_up_changes(taker, oldest.turn->shard,
-                            "with its changes, the backup before did not have the rows that its "
-                            "group counts");
+                            "the previous backup plus the changes did not match the group's "
+                            "checksum");
         }
         code = copy_shard(taker, oldest.turn, oldest.tries + 1);
         put_last_first(taker); /* if it is wrong again, the others need not be read for nothing */
@@ -399,8 +398,8 @@ static int settle_oldest(struct taker *taker)
     } else {
         char why[160];
         (void)snprintf(why, sizeof(why),
-                       "%" PRIu64 " rows were read, and group %" PRIu64 " has other %" PRIu64
-                       ": shardctl scrub finds the replica whose disk is wrong",
+                       "the %" PRIu64 " rows read fail the checksum of group %" PRIu64
+                       " (%" PRIu64 " rows); shardctl scrub finds the corrupt replica",
                        shard->sums.rows, shard->group, counted.rows);
         code = fail_shard(taker, oldest.turn->shard, ERR_CORRUPT, why);
     }
@@ -515,7 +514,7 @@ static void find_parent(struct taker *taker, bool whole)
         taker->manifest.parent = newest->manifest.id;
     } else if (!whole && newest != NULL) {
         for (uint32_t i = 0; i < shard_count; i++) {
-            give_up_changes(taker, i, "the backup before is of a cluster with other shards");
+            give_up_changes(taker, i, "the previous backup is of a cluster with different shards");
         }
     }
     /* A clock that was set back must not make it older than those before. */
@@ -571,8 +570,7 @@ static int seal(struct taker *taker)
     if (has_lost_parent(taker)) {
         return ctl_fail(
             taker->ctl, CTL_NOT_DONE,
-            "backup %s, whose changes were to be saved, was removed meanwhile: the same "
-            "command begins anew",
+            "the parent backup %s was removed during this backup; run the command again",
             taker->parent->name);
     }
     manifest->ended_ms = clock_wall_ns(taker->ctl->clock) / NS_PER_MS;
@@ -599,7 +597,7 @@ static int take_all(struct taker *taker, bool whole)
         backup_name(manifest->begun_ms, manifest->id, taker->folder);
     }
     if (taker->folder[0] != '\0' && !taker->place->ops->make_folder(taker->place, taker->folder)) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "cannot make the folder %s/%s: %s", taker->path,
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot create the directory %s/%s: %s", taker->path,
                         taker->folder, taker->place->why);
     }
     taker->progress = progress_start("rows", start_ns);
@@ -627,11 +625,13 @@ static int check_owners(struct ctl *ctl, const struct config *config)
     for (uint32_t i = 0; i < config->shard_count; i++) {
         if (config->owners[i] == 0 && config->sources[i] != 0) {
             return ctl_fail(ctl, CTL_UNREACHABLE,
-                            "no group owns shard %" PRIu32 ": shardctl join one", i);
+                            "shard %" PRIu32 " is not assigned to a group; add one with "
+                            "'shardctl join'", i);
         }
         served = served || config->owners[i] != 0;
     }
-    return served ? CTL_DONE : ctl_fail(ctl, CTL_NOT_FOUND, "there is no group: shardctl join one");
+    return served ? CTL_DONE : ctl_fail(ctl, CTL_NOT_FOUND,
+                                        "the cluster has no groups; add one with 'shardctl join'");
 }
 
 static void free_taker(struct taker *taker)

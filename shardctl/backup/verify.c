@@ -12,7 +12,7 @@
 #include <string.h>
 
 static const char no_manifest[] =
-    "the file is missing: the backup did not get to its end, or has lost it";
+    "the file is missing: the backup is incomplete, or the file was lost";
 
 struct verifier {
     struct ctl *ctl;
@@ -150,7 +150,7 @@ static void check_chain(struct verifier *verifier, const struct journal *journal
             tell_fault(verifier, walk.why, what + 2);
         } else if (what != NULL) {
             progress_end(&verifier->progress);
-            fprintf(stderr, "note: %s/%s. The changes before that are whole\n", verifier->path,
+            fprintf(stderr, "note: %s/%s. The earlier changes are intact\n", verifier->path,
                     walk.why);
         }
         start = walk.at > start ? walk.at : start + 1;
@@ -208,7 +208,7 @@ static void tell_whole(const struct verifier *verifier, const struct manifest *m
     char size[32];
     char moment[PAST_TIME_BYTES];
     (void)past_time_text(manifest_time_ms(manifest), moment);
-    printf("%s is whole: %" PRIu64 " rows of %" PRIu32 " shards, %s, saved %s%s%s", verifier->path,
+    printf("%s is intact: %" PRIu64 " rows of %" PRIu32 " shards, %s, saved %s%s%s", verifier->path,
            manifest->total.rows, manifest->shard_count, ctl_size_text(manifest->total.bytes, size),
            moment, manifest->cluster != NULL ? " from cluster " : "",
            manifest->cluster != NULL ? manifest->cluster : "");
@@ -216,13 +216,14 @@ static void tell_whole(const struct verifier *verifier, const struct manifest *m
         printf("; and %zu earlier backups", verifier->catalog.count - 1);
     }
     if (verifier->spans.size > 1) {
-        printf("; and each change%s", (const char *)verifier->spans.data);
+        printf("; and a journal%s", (const char *)verifier->spans.data);
     }
     printf("\n");
     printf("the newest backup %s users, roles and quotas\n",
            manifest->policy.data.size > 0 ? "includes the" : "does not include");
     if (!manifest->consistent) {
-        printf("its shards are of separate snapshots, so it may contain part of a transaction\n");
+        printf("its shards come from separate snapshots, so it may contain part of a "
+               "transaction\n");
     }
 }
 
@@ -245,8 +246,8 @@ static int report(struct verifier *verifier, const struct manifest *manifest)
     if (faults > 0) {
         (void)fflush(stdout);
         fprintf(stderr,
-                "error: backup verify: %zu faults; %" PRIu64 " of %" PRIu64
-                " rows%s are in files that are right\n",
+                "error: backup verify: %zu faults; %" PRIu64 " of %" PRIu64 " rows%s are in "
+                "intact files\n",
                 faults, verifier->rows, manifest->total.rows,
                 verifier->catalog.count > 1 ? " of the newest backup" : "");
     }

@@ -24,9 +24,11 @@ static int cancel(struct ctl *ctl, struct skv_client *client, const char *id)
     int code = job_end(client, id, "canceled", "");
     return code == SKV_OK     ? say_done(ctl, id, "canceled")
            : code == SKV_BUSY ? ctl_fail(ctl, CTL_NOT_DONE,
-                                         "too late: the output of %s is being put in its place", id)
+                                         "too late to cancel: job %s is already committing its "
+                                         "output", id)
            : code == SKV_NOT_FOUND
-               ? ctl_fail(ctl, CTL_NOT_FOUND, "there is no job %s that has not ended", id)
+               ? ctl_fail(ctl, CTL_NOT_FOUND,
+                          "there is no running job %s; see 'shardctl job status'", id)
                : job_fail_code(ctl, code, "canceling");
 }
 
@@ -37,7 +39,8 @@ static int forget(struct ctl *ctl, struct skv_client *client, const char *id)
            : code == SKV_BUSY
                ? ctl_fail(
                      ctl, CTL_NOT_DONE,
-                     "%s has not ended, or its files are still being deleted (by shardkv-worker)",
+                     "job %s is still running, or shardkv-worker is still deleting its files; "
+                     "try again later",
                      id)
            : code == SKV_NOT_FOUND ? ctl_fail(ctl, CTL_NOT_FOUND, "there is no job %s", id)
                                    : job_fail_code(ctl, code, "forgetting");
@@ -71,30 +74,29 @@ static int dispatch(struct ctl *ctl, const struct ctl_spec *spec, const struct j
     return code;
 }
 
+static const char examples[] =
+    "shardctl job run wc --input 'books/*.txt' --output out\n"
+    "shardctl job run ./count.py --input key:orders/ --output key:by-customer/\n"
+    "shardctl job status\n"
+    "shardctl job logs \"$JOB_ID\"\n"
+    "shardctl job cancel \"$JOB_ID\"\n"
+    "shardctl job forget \"$JOB_ID\"";
+
 static const char details[] =
-    "job run wc --input 'books/*.txt' --output out       counts words; out has files part-00000, "
-    "...\n"
-    "job run ./count.py --input key:orders/ --output key:by-customer/     rows in, rows out\n"
-    "job status                  all jobs; with ID one of them, with counters and the slowest "
-    "tasks\n"
-    "job logs ID                 errors with the rows they happened at, and what user code "
-    "printed\n"
-    "job cancel ID               ends it, without any output\n"
-    "job forget ID               one that has ended is listed no more\n"
-    "\n"
-    "PROGRAM is wc, indexer, a shared object (.so, see mapreduce.h), or any program. That is run "
-    "as\n"
-    "`PROGRAM map`, which reads lines of input and writes rows, and as `PROGRAM reduce`, which "
-    "reads rows\n"
-    "in the order of their keys. A row is a line `key TAB value`, or with --format=json an "
-    "object.\n"
-    "\n"
-    "Tasks are run by shardkv-worker, on as many machines as there are. For files they must see "
-    "the input,\n"
-    "and the folder of the output, under the same paths; for rows they need nothing but the "
-    "cluster.\n"
-    "Output is there as a whole or not at all; rows come one after the other once all have been\n"
-    "computed. `run` may be stopped: the job goes on.";
+    "Subcommands:\n"
+    "  run PROGRAM  Submit a job and wait for it. Interrupting run does not stop the job.\n"
+    "  status [ID]  List all jobs, or show one with its counters and slowest tasks.\n"
+    "  logs ID      Show errors, the rows that caused them, and what user code printed.\n"
+    "  cancel ID    Stop a job and discard its output.\n"
+    "  forget ID    Remove a finished job from the list.\n\n"
+    "PROGRAM is wc, indexer, a shared object (.so, see mapreduce.h), or an executable.\n"
+    "Workers run an executable as `PROGRAM map`, which reads input lines and writes rows,\n"
+    "and as `PROGRAM reduce`, which reads rows in key order. A row is a line\n"
+    "`key TAB value`, or a JSON object with --format=json.\n\n"
+    "shardkv-worker processes run the tasks. For files, all workers need access to the\n"
+    "input and the output directory under the same paths. For rows, they need only the\n"
+    "cluster. Output files (part-00000, ...) appear atomically. Output rows appear\n"
+    "gradually, after all of them have been computed.";
 
 static int run_command(struct ctl *ctl, int argc, char **argv)
 {
@@ -108,41 +110,43 @@ static int run_command(struct ctl *ctl, int argc, char **argv)
                               .wait = true};
     const struct flag rows[] = {
         {"input", FLAG_STRING, &flags.input, 0, 0, false, NULL, "FILES|key:PREFIX",
-         "run: files by a pattern in quotes, or rows whose keys begin with PREFIX."},
+         "run: input files, as a quoted glob pattern, or the rows whose keys begin with PREFIX."},
         {"output", FLAG_STRING, &flags.output, 0, 0, false, NULL, "DIR|key:PREFIX",
-         "run: a new folder, or what the keys of new rows begin with."},
+         "run: a new output directory, or the key prefix of the output rows."},
         {"format", FLAG_STRING, &flags.format, 0, 0, false, NULL, "tsv|json",
-         "run: lines of programs and of output files."},
+         "run: row format for executables and output files."},
         {"whole-files", FLAG_BOOL, &flags.whole_files, 0, 0, false, NULL, NULL,
-         "run: map gets whole files instead of lines."},
+         "run: pass entire files to map instead of lines."},
         {"parts", FLAG_UINT, &flags.parts, 1, PARTS_MAX, false, NULL, "N",
-         "run: parts of the output, each a reduce task."},
+         "run: number of output partitions, each with one reduce task."},
         {"split-size", FLAG_BYTES, &flags.split_bytes, 1, 1ull << 40, false, NULL, "SIZE",
-         "run: larger files and shards are given to several map tasks."},
+         "run: split files and shards above this size among several map tasks."},
         {"memory", FLAG_BYTES, &flags.memory_bytes, GROUPS_BYTES_MIN, 16ull << 30, false, NULL,
-         "SIZE", "run: of each map task, for what it emits."},
+         "SIZE", "run: output buffer size of each map task."},
         {"attempts", FLAG_UINT, &flags.attempts, 1, 1000, false, NULL, "N",
-         "run: the job has failed when one task failed so often."},
+         "run: fail the job when one task has failed this many times."},
         {"skip-bad", FLAG_BOOL, &flags.skip_bad, 0, 0, false, NULL, NULL,
-         "run: leave out rows at which user code failed three times, and count them."},
+         "run: skip and count the rows on which user code failed three times."},
         {"combine", FLAG_BOOL, &flags.combine, 0, 0, false, NULL, NULL,
-         "run: `PROGRAM combine` gets what a map task emits, as reduce would, and writes fewer "
-         "rows."},
+         "run: pre-aggregate the output of each map task with `PROGRAM combine`, which reads "
+         "rows as reduce does."},
         {"hang-timeout", FLAG_DURATION, &flags.timeout_ns, 0, 0, false, NULL, "TIME",
-         "run: user code that does nothing for so long has failed; 0s: it may take its time."},
-        {"second-runners", FLAG_BOOL, &flags.second_runners, 0, 0, false, NULL, NULL,
-         "run: slow tasks get a second runner when nothing else is to be done."},
+         "run: fail a task whose user code makes no progress for this long; 0s disables the "
+         "limit."},
+        {"speculative", FLAG_BOOL, &flags.second_runners, 0, 0, false, NULL, NULL,
+         "run: let idle workers run a second copy of slow tasks."},
         {"work", FLAG_STRING, &flags.work, 0, 0, false, NULL, "DIR",
-         "run: with --output=key:..., a folder that all workers see, for files meanwhile. Without "
-         "it they are in the cluster."},
+         "run: with --output=key:..., a shared directory for temporary files. By default, the "
+         "cluster stores them."},
         {"wait", FLAG_BOOL, &flags.wait, 0, 0, false, NULL, NULL,
-         "run: wait for the end. With --no-wait it prints the job's id."},
+         "run: wait until the job finishes. --no-wait prints the job ID and returns."},
     };
     const struct ctl_spec spec = {.name = "job",
-                                  .summary = "run programs over files or rows on many machines",
+                                  .summary = "run and manage MapReduce jobs over files or rows",
                                   .usage =
                                       "run PROGRAM | status [ID] | logs ID | cancel ID | forget ID",
                                   .details = details,
+                                  .examples = examples,
                                   .flags = rows,
                                   .flag_count = sizeof(rows) / sizeof(rows[0]),
                                   .positional_min = 1,
@@ -160,6 +164,6 @@ static int run_command(struct ctl *ctl, int argc, char **argv)
 __attribute__((constructor)) static void add_command(void)
 {
     static const struct ctl_command command = {
-        "job", "run programs over files or rows on many machines", run_command};
+        "job", "run and manage MapReduce jobs over files or rows", run_command};
     ctl_add_command(&command);
 }

@@ -22,7 +22,8 @@ static int add_file(struct ctl *ctl, const struct job_flags *flags, const char *
     if (path == NULL || stat(path, &found) != 0 || !S_ISREG(found.st_mode)) {
         int error = errno;
         int code = ctl_usage(ctl, "cannot read %s: %s", name,
-                             path != NULL ? "it is no file; for those in a folder say 'FOLDER/*'"
+                             path != NULL ? "not a regular file; for the files in a directory, "
+                                            "use 'DIR/*'"
                                           : strerror(error));
         free(path);
         return code;
@@ -49,8 +50,8 @@ static int find_files(struct ctl *ctl, const struct job_flags *flags, json_t *ta
     int error = glob(flags->input, GLOB_BRACE | GLOB_TILDE, NULL, &found);
     if (error != 0) {
         return ctl_usage(ctl, "--input=%s: %s", flags->input,
-                         error == GLOB_NOMATCH ? "no file has such a name"
-                                               : "cannot read a folder of it");
+                         error == GLOB_NOMATCH ? "no file matches the pattern"
+                                               : "cannot read a directory in the pattern");
     }
     int code = CTL_DONE;
     for (size_t i = 0; i < found.gl_pathc && code == CTL_DONE; i++) {
@@ -187,7 +188,7 @@ static int find_shards(struct ctl *ctl, struct skv_client *client, const struct 
             continue; /* nobody ever had it, so it is empty */
         }
         int error = add_shard(&input, i);
-        code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "looking at the input");
+        code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "reading the input");
     }
     free(input.shared);
     view_deinit(&view);

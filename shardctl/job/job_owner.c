@@ -111,7 +111,7 @@ int job_set_owner(struct ctl *ctl, struct skv_client *client, char id[JOB_ID_BYT
     json_decref(names);
     if (code == SKV_DENIED) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "no right to submit jobs: that requires readwrite permission for the "
+                        "no permission to submit jobs: that requires readwrite access to the "
                         "prefix '" JOB_OWN_PREFIX "'");
     }
     return code == SKV_OK ? CTL_DONE : job_fail_code(ctl, code, "checking permissions");

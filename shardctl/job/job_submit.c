@@ -26,7 +26,8 @@ static int find_program(struct ctl *ctl, const char *program, char path[PATH_BYT
     if (strchr(program, '/') != NULL) {
         (void)snprintf(path, PATH_BYTES, "%s", program);
     } else if (readlink("/proc/self/exe", own, sizeof(own) - 1) < 0 || strrchr(own, '/') == NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "cannot tell where shardctl is: %s", strerror(errno));
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot locate the shardctl executable: %s",
+                        strerror(errno));
     } else {
         *strrchr(own, '/') = '\0';
         (void)snprintf(path, PATH_BYTES, "%s/%s/%s.so", own, SHARDKV_APPLICATIONS, program);
@@ -35,8 +36,8 @@ static int find_program(struct ctl *ctl, const char *program, char path[PATH_BYT
         return strchr(program, '/') != NULL
                    ? ctl_usage(ctl, "cannot read %s: %s", path, strerror(errno))
                    : ctl_usage(ctl,
-                               "there is no application '%s' (%s); a program of your own needs a "
-                               "path: ./%s",
+                               "there is no application '%s' (%s); to run your own program, give "
+                               "its path: ./%s",
                                program, path, program);
     }
     return CTL_DONE;
@@ -88,7 +89,9 @@ static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *
                                        .keys_only = 1};
     struct skv_scan *scan;
     if (prefix[0] == '\0' || strncmp(prefix, JOB_OWN_PREFIX, strlen(JOB_OWN_PREFIX)) == 0) {
-        return ctl_usage(ctl, "--output=key:%s: want a prefix of your own, as in key:by-customer/",
+        return ctl_usage(ctl,
+                         "invalid --output=key:%s: give a prefix of your own, such as "
+                         "key:by-customer/",
                          prefix);
     }
     if (skv_scan_open(client, &options, &scan, why, sizeof(why)) != SKV_OK) {
@@ -100,9 +103,9 @@ static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *
            : code == SKV_OK
                ? ctl_fail(
                      ctl, CTL_NOT_DONE,
-                     "there are rows below key:%s already: choose another prefix, or delete them",
+                     "rows already exist under key:%s; choose another prefix, or delete them",
                      prefix)
-               : job_fail_code(ctl, code, "looking at the output");
+               : job_fail_code(ctl, code, "checking the output");
 }
 
 /* An empty folder can be replaced as one that is not there. */
@@ -133,7 +136,7 @@ static int find_folder(struct ctl *ctl, const char *output, char path[PATH_BYTES
     char *slash = strrchr(copy, '/');
     const char *name = slash != NULL ? slash + 1 : copy;
     if (name[0] == '\0' || strcmp(name, ".") == 0 || strcmp(name, "..") == 0) {
-        return ctl_usage(ctl, "--output=%s: want the name of a new folder", output);
+        return ctl_usage(ctl, "invalid --output=%s: give the name of a new directory", output);
     }
     if (slash != NULL) {
         *slash = '\0';
@@ -144,7 +147,7 @@ static int find_folder(struct ctl *ctl, const char *output, char path[PATH_BYTES
     (void)snprintf(path, PATH_BYTES, "%s/%s", strcmp(parent, "/") == 0 ? "" : parent, name);
     return is_free(path) ? CTL_DONE
                          : ctl_fail(ctl, CTL_NOT_DONE,
-                                    "%s exists already: choose another name, or delete it", path);
+                                    "%s already exists; choose another name, or delete it", path);
 }
 
 /* ---- others' output ---- */
@@ -197,11 +200,11 @@ static int check_rivals(struct ctl *ctl, struct skv_client *client, const json_t
     int code = job_scan(client, JOB_TAG "live/", look_at_rival, &rivals);
     code = code == SKV_OK ? rivals.code : code;
     if (code != SKV_OK) {
-        return job_fail_code(ctl, code, "looking at other jobs");
+        return job_fail_code(ctl, code, "checking other jobs");
     }
     if (rivals.id[0] != '\0') {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "job %s writes to the same place: wait for its end, or cancel it",
+                        "job %s writes to the same output; wait for it to finish, or cancel it",
                         rivals.id);
     }
     return prefix != NULL ? check_prefix(ctl, client, prefix) : CTL_DONE;
@@ -238,7 +241,9 @@ static int find_output(struct ctl *ctl, struct skv_client *client, const struct 
         }
         (void)json_object_set_new(job, "output_prefix", json_string(prefix));
     } else if (flags->work != NULL) {
-        code = ctl_usage(ctl, "--work is for --output=key:...; files are made beside the output");
+        code = ctl_usage(ctl,
+                         "--work applies only to --output=key:...; file output is staged next to "
+                         "the output directory");
     } else {
         code = find_folder(ctl, flags->output, path);
         if (code == CTL_DONE) {
@@ -250,7 +255,7 @@ static int find_output(struct ctl *ctl, struct skv_client *client, const struct 
     }
     if (code == CTL_DONE && work[0] != '\0' &&
         json_object_set_new(job, "work", json_string(work)) != 0) {
-        code = ctl_usage(ctl, "a folder's name is not UTF-8: %s", work);
+        code = ctl_usage(ctl, "a directory name is not UTF-8: %s", work);
     }
     return code;
 }
@@ -322,7 +327,7 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
         return code;
     }
     if (mkdir(work, 0777) != 0) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "cannot make %s: %s", work, strerror(errno));
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot create %s: %s", work, strerror(errno));
     }
     return copy_program(ctl, path, work);
 }
@@ -380,7 +385,8 @@ static int submit(struct ctl *ctl, struct skv_client *client, const char *path, 
         error = error == SKV_OK ? add_tasks(client, id, job, maps) : error;
         code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "submitting the job");
     }
-    if (code != CTL_DONE && job_end(client, id, "failed", "it could not be submitted") == SKV_OK &&
+    if (code != CTL_DONE &&
+        job_end(client, id, "failed", "the job could not be submitted") == SKV_OK &&
         job_clean(client, id) == SKV_OK) {
         (void)job_forget(client, id);
     }
@@ -396,12 +402,14 @@ static int check_flags(struct ctl *ctl, const struct job_flags *flags, bool obje
         return ctl_usage(ctl, "--format=%s: must be tsv or json", flags->format);
     }
     if (flags->combine && object) {
-        return ctl_usage(ctl, "--combine is for programs: a shared object has its combine function "
-                              "in MR_APPLICATION");
+        return ctl_usage(ctl,
+                         "--combine applies only to executables; a shared object sets its "
+                         "combine function in MR_APPLICATION");
     }
     if (flags->whole_files && !object && strcmp(flags->format, "json") != 0) {
-        return ctl_usage(
-            ctl, "--whole-files needs --format=json with a program, as files have newlines");
+        return ctl_usage(ctl,
+                         "--whole-files needs --format=json with an executable, because files "
+                         "contain newlines");
     }
     return CTL_DONE;
 }

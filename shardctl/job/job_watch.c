@@ -270,8 +270,8 @@ static int tell_end(struct ctl *ctl, const char *id, const struct job_state *sta
     bool done = strcmp(state->phase, "done") == 0;
     const char *error = json_string_value(json_object_get(state->totals, "error"));
     if (!done) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "%s has %s%s%s; `shardctl job logs %s` has more", id,
-                        strcmp(state->phase, "failed") == 0 ? "failed" : "been canceled",
+        return ctl_fail(ctl, CTL_NOT_DONE, "%s has %s%s%s; see `shardctl job logs %s` for details",
+                        id, strcmp(state->phase, "failed") == 0 ? "failed" : "been canceled",
                         error != NULL && error[0] != '\0' ? ": " : "", error != NULL ? error : "",
                         id);
     }
@@ -293,8 +293,8 @@ static void show_progress(const struct ctl *ctl, const struct job_state *state, 
                   now_ms - number_of(state->job, "submitted_ms") > LONELY_MS;
     if (lonely && !*missed) {
         fprintf(stderr,
-                "no worker has taken a task yet: start shardkv-worker where the folder of the "
-                "output is seen\n");
+                "no worker has taken a task yet; start shardkv-worker on a machine with access "
+                "to the job's output\n");
         *missed = true;
     }
     if (isatty(STDERR_FILENO)) {
@@ -323,7 +323,7 @@ int job_wait(struct ctl *ctl, struct skv_client *client, const char *id)
         } else if (code == SKV_DENIED) {
             return job_fail_code(ctl, code, "waiting for the job");
         } else if (now_ns - heard_ns > AWAY_MS * NS_PER_MS) {
-            return job_fail_code(ctl, code, "waiting for the job, which goes on");
+            return job_fail_code(ctl, code, "waiting for the job, which keeps running");
         }
         if (look && get_state(client, id, &state) == SKV_OK) {
             shown_ns = now_ns;

@@ -45,7 +45,7 @@ def count(key: str, name: str, steps: int) -> int:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Many processes count with one key.")
+    parser = argparse.ArgumentParser(description="Increment one counter from many processes.")
     parser.add_argument("--processes", type=int, default=8)
     parser.add_argument("--steps", type=int, default=100)
     parser.add_argument("--key", default="counter")
@@ -58,7 +58,7 @@ def main() -> None:
         lost = [one.result() for one in work]
     with shardkv.connect() as db:
         steps, _ = read(db, options.key)
-    print(f"{sum(steps.values())} steps of {options.processes} processes; {sum(lost)} times somebody else was faster")
+    print(f"{sum(steps.values())} steps of {options.processes} processes; {sum(lost)} conflicts were retried")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""shardkv from Python.
+"""Python client for shardkv.
 
     import shardkv
 
@@ -16,8 +16,8 @@
         async for change in db.watch(prefix="user:"):
             print(change.kind, change.key, change.value)
 
-A command returns when it was executed, exactly once. Else it raises NotDone (surely not executed, now or later) or Unknown
-(it may have been). Wrong arguments raise TypeError or ValueError before anything is sent.
+A command that returns was executed exactly once. Otherwise it raises NotDone (it was not executed and never will be) or
+Unknown (it may have been executed). Invalid arguments raise TypeError or ValueError before anything is sent.
 """
 from ._async import AsyncClient, AsyncScan, connect_async
 from ._async_watch import AsyncWatch

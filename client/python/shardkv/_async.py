@@ -55,14 +55,14 @@ class Waiting:
 
 
 class AsyncClient:
-    """What shardkv.connect_async gives: the methods of Client, to be awaited, in one event loop.
+    """The asyncio client that connect_async returns. It has the methods of Client and belongs to one event loop.
 
-    Thousands of commands may be under way at a time:
+    Thousands of commands can be in flight at a time:
 
     await asyncio.gather(*(db.put(f"user:{i}", "x") for i in range(10_000)))
 
-    Nothing orders them, even on one key: await a command before you start one that must come after it. Cancelling a task does
-    not take back the command that it sent.
+    Concurrent commands are unordered, even on one key. To order two commands, await the first before you start the
+    second. Cancelling a task does not cancel a command that it has sent.
     """
 
     def __init__(self, options: Options, timeout: float, login: Login | None = None) -> None:
@@ -91,21 +91,21 @@ class AsyncClient:
         return self
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:
-        """Without a with block: db = await shardkv.connect_async(...), and at the end await db.close()."""
+        """Connects without a with block: db = await shardkv.connect_async(...). Call await db.close() when done."""
         return self.__aenter__().__await__()
 
     # ---- commands
 
     async def get(self, key: Text, *, timeout: float | None = None) -> Row | None:
-        """The row, or None when there is no such key: row = await db.get("name")"""
+        """Returns the row, or None if the key does not exist: row = await db.get("name")"""
         return to_row(key, await self._run(_library.GET, key, b"", 0, timeout))
 
     async def get_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
-        """The same of many keys: name, mail = await db.get_many(["user:7:name", "user:7:mail"])"""
+        """Reads several keys concurrently: name, mail = await db.get_many(["user:7:name", "user:7:mail"])"""
         return await self._read_many(keys, False, timeout)
 
     async def snapshot(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
-        """The same with all rows as of one moment; see Client.snapshot: rows = await db.snapshot(["account:1", "account:2"])"""
+        """Reads up to 1024 keys from one snapshot: rows = await db.snapshot(["account:1", "account:2"])"""
         return await self._read_many(keys, True, timeout)
 
     async def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: float | None) -> list[Row | None]:
@@ -117,39 +117,39 @@ class AsyncClient:
         return to_rows(given, await answers)
 
     async def put(self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None) -> int:
-        """Sets it, whatever it was, and returns its new version: await db.put("name", "value", ttl=30)"""
+        """Sets the value and returns the key's new version: await db.put("name", "value", ttl=30)"""
         op, ttl_ms = to_put(ttl)
         return to_version(op, await self._run(op, key, value, ttl_ms, timeout))
 
     async def append(self, key: Text, value: Text, *, timeout: float | None = None) -> int:
-        """Adds to the end of the value, and returns the new version: await db.append("log", "one more line\\n")"""
+        """Appends to the value and returns the key's new version: await db.append("log", "paid;")"""
         return to_version(_library.APPEND, await self._run(_library.APPEND, key, value, 0, timeout))
 
     async def delete(self, key: Text, *, timeout: float | None = None) -> None:
-        """Afterwards there is no such key, whether there was one or not: await db.delete("name")"""
+        """Deletes the key. A missing key is not an error: await db.delete("name")"""
         to_version(_library.DELETE, await self._run(_library.DELETE, key, b"", 0, timeout))
 
     async def cas(self, key: Text, value: Text, *, version: int, timeout: float | None = None) -> int:
-        """Sets it if its version is this one, or with 0 if there is no such key; else raises VersionMismatch.
+        """Sets the value if the key has this version (0: the key is absent). Otherwise raises VersionMismatch.
 
         await db.cas("name", "first", version=0)
         """
         return to_version(_library.CAS, await self._run(_library.CAS, key, value, version, timeout))
 
     async def ttl(self, key: Text, *, timeout: float | None = None) -> float | None:
-        """Seconds left; math.inf: it does not expire; None: no such key: await db.ttl("session")"""
+        """Returns the TTL in seconds (math.inf: no TTL; None: no such key): await db.ttl("session")"""
         return to_ttl(await self._run(_library.TTL, key, b"", 0, timeout))
 
     async def touch(self, key: Text, ttl: float, *, timeout: float | None = None) -> int:
-        """The key is gone after so many seconds from now; see Client.touch: await db.touch("session", 30)"""
+        """Sets the key's TTL in seconds; see Client.touch: await db.touch("session", 30)"""
         return to_version(_library.TOUCH, await self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
 
     async def persist(self, key: Text, *, timeout: float | None = None) -> int:
-        """The key stays for good; see Client.persist: await db.persist("session")"""
+        """Removes the key's TTL; see Client.persist: await db.persist("session")"""
         return to_version(_library.PERSIST, await self._run(_library.PERSIST, key, b"", 0, timeout))
 
     async def txn(self, *steps: Step, timeout: float | None = None) -> int:
-        """All of the steps at one moment, or nothing; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
+        """Runs an atomic transaction; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
         key, packed = pack(steps)
         return to_outcome(steps, await self._run(_library.TXN, key, packed, 0, timeout))
 
@@ -231,7 +231,7 @@ class AsyncClient:
         bytes_max: int = 0,
         timeout: float | None = None,
     ) -> AsyncScan:
-        """Rows in the order of their keys, with the arguments of Client.scan.
+        """Iterates over rows in key order. Takes the arguments of Client.scan.
 
         async for row in db.scan(prefix="user:"):
             print(row.key, row.value)
@@ -250,9 +250,9 @@ class AsyncClient:
         bytes_max: int = 0,
         timeout: float | None = None,
     ) -> AsyncWatch:
-        """Every change of keys, with the arguments of Client.watch. Any number of tasks may watch.
+        """Watches keys for changes. Takes the arguments of Client.watch. Any number of tasks may watch.
 
-        async for change in db.watch(prefix="user:"):       # waits for the next one, for ever
+        async for change in db.watch(prefix="user:"):       # waits indefinitely for the next change
             print(change.kind, change.key, change.value)
         """
         options = to_watch_options(key, prefix, tag, token, bytes_max)
@@ -262,7 +262,7 @@ class AsyncClient:
     # ---- its end
 
     async def close(self) -> None:
-        """Waits for the commands that were sent, each of which ends by its timeout. All others raise NotDone."""
+        """Closes the client after the commands in flight finish or time out. Unsent commands raise NotDone."""
         connection = self._connection
         if connection is None or connection.forked:
             return
@@ -300,7 +300,7 @@ def tell(loop: asyncio.AbstractEventLoop, future: asyncio.Future[Any], result: o
 
 
 class AsyncScan(AsyncIterator[Row]):
-    """What db.scan gives: an asynchronous iterator over rows. It is closed like a Scan; close() is to be awaited."""
+    """The asynchronous iterator over rows that AsyncClient.scan returns. See Scan; close() must be awaited."""
 
     def __init__(self, scan: Scan, timeout_s: float, threads: ThreadPoolExecutor) -> None:
         self._scan = scan
@@ -342,7 +342,7 @@ class AsyncScan(AsyncIterator[Row]):
 
     @property
     def cursor(self) -> bytes:
-        """The place behind the last row given: see Scan.cursor."""
+        """The position after the last row returned; see Scan.cursor."""
         return self._scan.cursor if self._next is None else self._cursor
 
     @property
@@ -351,7 +351,7 @@ class AsyncScan(AsyncIterator[Row]):
         return self._scan.changed
 
     async def close(self) -> None:
-        """Gives its memory back."""
+        """Closes the scan and frees its memory."""
         await asyncio.get_running_loop().run_in_executor(None, self._scan.close)
 
     async def __aenter__(self) -> AsyncScan:

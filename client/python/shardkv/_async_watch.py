@@ -21,13 +21,13 @@ def wake(loop: asyncio.AbstractEventLoop, news: asyncio.Event) -> None:
 
 
 class AsyncWatch(AsyncIterator[Change]):
-    """What db.watch of an AsyncClient gives: an asynchronous iterator over changes, without an end but for that of a Watch.
+    """The asynchronous iterator over changes that AsyncClient.watch returns. See Watch.
 
-    It begins when it is first awaited. To have it begun before something else is done, await it, or use it in a with block:
+    The watch starts when it is first awaited. To start it before another operation, await it or use a with block:
 
     async with db.watch("name") as watch:
         await db.put("name", "value")
-        change = await watch.next(timeout=5)        # None when nothing was changed for so long
+        change = await watch.next(timeout=5)        # None if nothing changes in 5 seconds
     """
 
     def __init__(self, begin: Callable[[Callable[[], object]], Watch], threads: Executor) -> None:
@@ -74,7 +74,7 @@ class AsyncWatch(AsyncIterator[Change]):
         return change
 
     async def next(self, timeout: float) -> Change | None:
-        """The next change, or None when there is none within so many seconds, or the watch is closed."""
+        """Returns the next change, or None if none arrives within `timeout` seconds or the watch is closed."""
         try:
             return await asyncio.wait_for(self._take(), to_seconds("timeout", timeout))
         except asyncio.TimeoutError:
@@ -82,12 +82,12 @@ class AsyncWatch(AsyncIterator[Change]):
 
     @property
     def token(self) -> bytes:
-        """The place behind the last change given: see Watch.token. b"" before it has begun."""
+        """The position after the last change returned, or b"" before the watch starts; see Watch.token."""
         begun = self._begun
         return begun.result().token if begun is not None and begun.done() and begun.exception() is None else b""
 
     async def close(self) -> None:
-        """Ends it; `token` stays."""
+        """Closes the watch. `token` remains available."""
         self._closed = True
         self._news.set()
         if self._begun is not None:
@@ -95,7 +95,7 @@ class AsyncWatch(AsyncIterator[Change]):
             await asyncio.get_running_loop().run_in_executor(None, watch.close)
 
     def __await__(self) -> Generator[Any, None, AsyncWatch]:
-        """watch = await db.watch("name"): it has begun."""
+        """Starts the watch: watch = await db.watch("name")"""
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> AsyncWatch:

@@ -51,7 +51,7 @@ def to_options(
         if text is not None and not isinstance(text, str):
             raise TypeError(f"{name} is of type {type(text).__name__}; give str")
         if text is not None and "\0" in text:
-            raise ValueError(f"{name} has a NUL in it")
+            raise ValueError(f"{name} contains a NUL character")
     return Options(
         controllers=controllers.encode() if controllers is not None else None,
         cluster=cluster.encode() if cluster is not None else None,
@@ -82,9 +82,9 @@ def check_opened(code: int, why: str) -> None:
 
 
 class Client:
-    """What shardkv.connect gives. Any number of threads may use one at the same time.
+    """The blocking client that shardkv.connect returns. It is thread-safe.
 
-    Every method takes `timeout`, in seconds; without it, that of connect holds.
+    Every command takes `timeout`, in seconds. The default is the timeout given to connect.
     """
 
     def __init__(self, options: Options, timeout: float, login: Login | None = None) -> None:
@@ -102,7 +102,7 @@ class Client:
     # ---- commands
 
     def get(self, key: Text, *, timeout: float | None = None) -> Row | None:
-        """The row, or None when there is no such key.
+        """Returns the row, or None if the key does not exist.
 
         row = db.get("name")
         if row is not None:
@@ -111,14 +111,14 @@ class Client:
         return to_row(key, self._run(_library.GET, key, b"", 0, timeout))
 
     def get_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
-        """The same of many keys, which takes hardly longer than one.
+        """Reads several keys concurrently and returns a row or None for each. For an atomic read, use snapshot.
 
         name, mail = db.get_many(["user:7:name", "user:7:mail"])
         """
         return self._read_many(keys, False, timeout)
 
     def snapshot(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
-        """The same with all rows as of one moment, wherever the keys lie, and while others change them. Up to 1024 keys.
+        """Reads up to 1024 keys, in any shards, from one consistent snapshot. Returns a row or None for each.
 
         total = sum(int(row.value) for row in db.snapshot(["account:1", "account:2"]))
         """
@@ -132,7 +132,7 @@ class Client:
         return to_rows(given, answers.get())
 
     def put(self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None) -> int:
-        """Sets it, whatever it was, and returns its new version. With `ttl`, the key is gone after so many seconds.
+        """Sets the value and returns the new version. The key expires after `ttl` seconds, or never without `ttl`.
 
         db.put("name", "value")
         db.put(b"\\x00\\xff", b"any bytes", timeout=0.5)
@@ -142,32 +142,32 @@ class Client:
         return to_version(op, self._run(op, key, value, ttl_ms, timeout))
 
     def append(self, key: Text, value: Text, *, timeout: float | None = None) -> int:
-        """Adds to the end of the value; of an absent key, to nothing. Returns the new version.
+        """Appends to the value, creating the key if necessary. Returns the new version.
 
         db.append("log", "one more line\\n")
         """
         return to_version(_library.APPEND, self._run(_library.APPEND, key, value, 0, timeout))
 
     def delete(self, key: Text, *, timeout: float | None = None) -> None:
-        """Afterwards there is no such key, whether there was one or not.
+        """Deletes the key. A missing key is not an error.
 
         db.delete("name")
         """
         to_version(_library.DELETE, self._run(_library.DELETE, key, b"", 0, timeout))
 
     def cas(self, key: Text, value: Text, *, version: int, timeout: float | None = None) -> int:
-        """Compare and set: sets it if its version is this one, or with 0 if there is no such key. Returns the new version.
+        """Compare and set: sets the value if the key has this version (0: it is absent). Returns the new version.
 
         row = db.get("name")
         try:
             db.cas("name", row.value.upper(), version=row.version)
         except shardkv.VersionMismatch as error:
-            print("somebody was faster; it has version", error.version)
+            print("conflict; the current version is", error.version)
         """
         return to_version(_library.CAS, self._run(_library.CAS, key, value, version, timeout))
 
     def ttl(self, key: Text, *, timeout: float | None = None) -> float | None:
-        """How many seconds the key will still be there: math.inf if it does not expire, None when there is no such key.
+        """Returns the remaining TTL in seconds, math.inf if the key has no TTL, or None if it does not exist.
 
         db.put("session", "1", ttl=30)
         db.ttl("session")  # 29.998
@@ -175,22 +175,23 @@ class Client:
         return to_ttl(self._run(_library.TTL, key, b"", 0, timeout))
 
     def touch(self, key: Text, ttl: float, *, timeout: float | None = None) -> int:
-        """The key is gone after so many seconds from now, whether it would have expired or not. Returns its new version.
+        """Makes the key expire `ttl` seconds from now, replacing any earlier TTL. Returns the new version.
 
         db.touch("session", 30)  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
         return to_version(_library.TOUCH, self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
 
     def persist(self, key: Text, *, timeout: float | None = None) -> int:
-        """The key stays for good. Returns its version.
+        """Removes the key's TTL and returns its version.
 
         db.persist("session")  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
         return to_version(_library.PERSIST, self._run(_library.PERSIST, key, b"", 0, timeout))
 
     def txn(self, *steps: Step, timeout: float | None = None) -> int:
-        """Conditions and changes of any keys: all of it at one moment, or nothing. It is fastest when they share a {tag}.
-        Returns the version of the last row that was put or appended to.
+        """Runs a transaction: if all conditions hold, applies all changes atomically. It is fastest when the keys share
+        a {tag}. Returns the version of the last row that was put or appended to, which may be 0 (unknown) across
+        shards.
 
         db.txn(
             shardkv.if_value("{7}state", "open"),
@@ -198,7 +199,8 @@ class Client:
             shardkv.then_append("{7}log", "paid;"),
         )
 
-        Raises ConditionFailed when a condition does not hold; conditions see the rows as they were before.
+        Raises ConditionFailed if a condition does not hold. Conditions see the rows as they were before the
+        transaction.
         """
         key, packed = pack(steps)
         return to_outcome(steps, self._run(_library.TXN, key, packed, 0, timeout))
@@ -229,16 +231,16 @@ class Client:
         bytes_max: int = 0,
         timeout: float | None = None,
     ) -> Scan:
-        """Rows in the order of their keys, as bytes, over all shards. All bounds that are given hold.
+        """Iterates over the rows of all shards in bytewise key order. A row must satisfy all given bounds.
 
         for row in db.scan(prefix="user:"):
             print(row.key, row.value)
         for row in db.scan(from_="a", to="b", backward=True, limit=10): ...     # from "a" on, before "b"
         for row in db.scan(tag="user1", keys_only=True): ...                    # keys with {user1} in them; values are b""
 
-        `timeout` is for each row. `cursor` goes on where another scan was: see Scan.cursor. `bytes_max` bounds the memory for
-        rows that are read ahead; 0 is 64 MiB. With `consistent`, all rows come from one snapshot of the cluster, which has
-        each transaction whole or not at all.
+        `timeout` applies to each row. `cursor` resumes an earlier scan; see Scan.cursor. `bytes_max` limits the read-
+        ahead memory (0: 64 MiB). With `consistent`, all rows come from one snapshot of the cluster, which never
+        contains part of a transaction.
         """
         options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
         timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
@@ -254,13 +256,13 @@ class Client:
         bytes_max: int = 0,
         timeout: float | None = None,
     ) -> Watch:
-        """Every change of a key, of the keys with a prefix or with a {tag}, or of all: once, and in order for each key.
+        """Watches a key, a prefix, a {tag}, or all keys. Delivers each change once, in order for each key.
 
-        for change in db.watch(prefix="user:"):     # waits for the next one, for ever
+        for change in db.watch(prefix="user:"):     # waits indefinitely for the next change
             print(change.kind, change.key, change.value)
 
-        It begins now, or behind the place of `token`: see Watch.token. `timeout` is for the beginning. `bytes_max` bounds the
-        memory for changes that nobody has taken yet; 0 is 16 MiB.
+        The watch starts now, or resumes after `token`; see Watch.token. `timeout` applies only to opening the watch.
+        `bytes_max` limits the memory for unread changes (0: 16 MiB).
         """
         options = to_watch_options(key, prefix, tag, token, bytes_max)
         timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
@@ -269,7 +271,7 @@ class Client:
     # ---- its end
 
     def close(self) -> None:
-        """Waits for the commands under way, each of which ends by its timeout. Later ones raise NotDone."""
+        """Closes the client after the commands in flight finish or time out. Later commands raise NotDone."""
         self._connection.close()
 
     def __enter__(self) -> Client:
@@ -304,11 +306,13 @@ def connect(
     with shardkv.connect("127.0.0.1:7001", timeout=2.5) as db:
         db.put("name", "value")
 
-    Without controllers those in the environment variable SHARDKV_CONTROLLERS are meant. `cluster` is a name that every server
-    checks. `timeout` is that of each command, `open_timeout` that of connecting, both in seconds. `outstanding_max` commands
-    (0: 4096) of `outstanding_bytes_max` bytes (0: 64 MiB) are under way at a time; further ones wait. The three files of TLS are
-    PEM. Where the cluster has users, `token` is what 'shardctl user token' printed, or `token_file` has it; without either it is
-    in the environment variable SHARDKV_TOKEN, or the certificate says who connects. Tokens are sent over TLS only.
+    `controllers` defaults to the environment variable SHARDKV_CONTROLLERS. Every server checks the name in `cluster`.
+    `timeout` applies to each command and `open_timeout` to connecting, both in seconds. `outstanding_max` (0: 4096) and
+    `outstanding_bytes_max` (0: 64 MiB) limit the commands in flight; further commands wait.
+
+    The three TLS files are in PEM format. To authenticate, pass the output of 'shardctl user token' as `token` or in
+    `token_file`. The default is the environment variable SHARDKV_TOKEN. Without a token, the certificate identifies the
+    user. Tokens are sent over TLS only.
     """
     options = to_options(
         controllers,

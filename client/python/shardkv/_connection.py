@@ -63,8 +63,8 @@ class Connection:
     def __init__(self) -> None:
         if _forked_too_late:
             raise NotDone(
-                "not connected: this process was forked after its parent had connected, and what they share would break both; "
-                "fork first and connect then, or start processes with multiprocessing.get_context('spawn')",
+                "not connected: this process was forked after its parent had connected, and they cannot share gRPC state; "
+                "fork first and then connect, or start processes with multiprocessing.get_context('spawn')",
                 Code.SHUTDOWN,
             )
         self.library = _library.library()
@@ -172,7 +172,7 @@ class Connection:
         """For an argument of a call; never keep it in a variable."""
         if self.forked:
             raise NotDone(
-                "this client was connected before fork(), and works in the parent only: fork first and connect then",
+                "this client was connected before fork(), and works in the parent only: fork first and then connect",
                 Code.SHUTDOWN,
             )
         try:

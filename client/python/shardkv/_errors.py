@@ -1,11 +1,11 @@
-"""How a command can end other than well."""
+"""Exceptions and result codes."""
 from __future__ import annotations
 
 import enum
 
 
 class Code(enum.IntEnum):
-    """Why, with the numbers of shardkv.h."""
+    """Result codes, with the same numbers as in shardkv.h."""
 
     OK = 0
     INVALID = 1
@@ -33,37 +33,37 @@ class Code(enum.IntEnum):
 
 # Why a command was not done, and what helps.
 REASONS = {
-    Code.INVALID: "the servers refuse it as malformed: are they of another version?",
+    Code.INVALID: "the servers rejected the request as malformed: check that their version is compatible",
     Code.NOT_FOUND: "there is no such key",
     Code.TOO_LARGE: "the value would have more than 8 MiB: spread it over several keys",
-    Code.BUSY: "too much is under way: try again later, or with a longer timeout",
-    Code.TIMEOUT: "it did not get its turn in time: try again, or with a longer timeout",
-    Code.UNAVAILABLE: "no leader could be reached, or the key's shard has no owner: try again, and see what "
-    "'shardctl health' says",
+    Code.BUSY: "too many requests are in flight: try again later, or use a longer timeout",
+    Code.TIMEOUT: "the request timed out before it could run: try again, or use a longer timeout",
+    Code.UNAVAILABLE: "no leader could be reached, or the key's shard has no owner: try again, and check "
+    "'shardctl health'",
     Code.SHUTDOWN: "this client is closed: connect again",
     Code.IO: "a file could not be read: check the paths of the TLS files",
-    Code.NO_SPACE: "the disk of the key's group is full: make room there, then try again",
-    Code.UNSUPPORTED: "the servers speak another version: upgrade them (shardctl upgrade finish), or use their libshardkv",
-    Code.DENIED: "this user has no right to it, which an administrator can grant with 'shardctl role'; or a quota of "
-    "bytes is full: see 'shardctl quota list'",
-    Code.SLOW_DOWN: "a quota of operations a second is used up: ask less often, or with a longer timeout; see "
+    Code.NO_SPACE: "the disk of the key's group is full: free some space, then try again",
+    Code.UNSUPPORTED: "the servers' version does not support this request: upgrade them (shardctl upgrade finish), or use their libshardkv",
+    Code.DENIED: "the user lacks permission, which an administrator can grant with 'shardctl role'; or a storage "
+    "quota is full: see 'shardctl quota list'",
+    Code.SLOW_DOWN: "a rate limit quota was exceeded: send fewer requests, or use a longer timeout; see "
     "'shardctl quota list'",
-    Code.SNAPSHOT_LOST: "the servers no longer have the snapshot of this scan, as after restarts: start the scan again",
-    Code.WRONG_CLUSTER: "these are the servers of another cluster: check the addresses and cluster=",
+    Code.SNAPSHOT_LOST: "the servers no longer have the snapshot of this scan: start the scan again",
+    Code.WRONG_CLUSTER: "the servers belong to another cluster: check the addresses and cluster=",
     Code.SESSION_EXPIRED: "the client's session has expired: try again",
 }
 
 
 class ShardkvError(Exception):
-    """Whatever goes wrong with the cluster or the library. Wrong arguments are TypeError and ValueError instead."""
+    """Base class of cluster and library errors. Invalid arguments raise TypeError or ValueError instead."""
 
 
 class LibraryError(ShardkvError):
-    """There is no libshardkv, or one that is too old. The text says where it was looked for."""
+    """libshardkv is missing or too old. The message names the path that was tried."""
 
 
 class NotDone(ShardkvError):
-    """Surely not executed, now or later; so trying again is safe. The text says why and what to do.
+    """The command was not executed and never will be, so a retry is safe. `code` gives the reason.
 
     try:
         db.put("name", "value")
@@ -80,7 +80,7 @@ class NotDone(ShardkvError):
 
 
 class VersionMismatch(NotDone):
-    """The key has another version than cas expected, and is as it was. `version` is the present one; 0: no such key."""
+    """cas found a different version and changed nothing. `version` is the current version (0: no such key)."""
 
     def __init__(self, text: str, version: int) -> None:
         super().__init__(text, Code.VERSION_MISMATCH)
@@ -89,7 +89,7 @@ class VersionMismatch(NotDone):
 
 
 class ConditionFailed(NotDone):
-    """Nothing of a transaction was done. `step` is the number of the one that stood in the way, from 0."""
+    """The transaction changed nothing. `step` is the zero-based index of the step that failed."""
 
     def __init__(self, text: str, step: int, code: int = Code.VERSION_MISMATCH) -> None:
         super().__init__(text, code)
@@ -98,12 +98,12 @@ class ConditionFailed(NotDone):
 
 
 class Unknown(ShardkvError):
-    """It may have been executed, or may yet be. Read the key to see; do not just repeat an append.
+    """The command may have been executed, or may be executed later. Read the key before you repeat an append.
 
     try:
         db.append("log", "line\\n")
     except shardkv.Unknown:
-        ...  # look whether the line is there
+        ...  # check whether the line was appended
     """
 
     def __init__(self, text: str, code: int = Code.TIMEOUT) -> None:

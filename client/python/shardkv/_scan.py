@@ -41,7 +41,7 @@ def to_scan_options(
         consistent=bool(consistent),
     )
     if cursor is not None and not isinstance(cursor, bytes):
-        raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes that scan.cursor gave")
+        raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes from scan.cursor")
     texts = {"prefix": prefix, "from_": from_, "to": to, "tag": tag, "cursor": cursor}
     for name, text in texts.items():
         if text is not None:
@@ -52,10 +52,11 @@ def to_scan_options(
 
 
 class Scan(Iterator[Row]):
-    """What db.scan gives: an iterator over rows.
+    """The iterator over rows that Client.scan returns.
 
-    It reads ahead within bounded memory. When no row comes within the timeout it raises NotDone, and next() goes on where it
-    was. It is closed at its end, by close(), at the end of a with block, or when nobody has it any more.
+    It reads ahead within a memory limit. If no row arrives within the timeout, it raises NotDone, and the next call
+    continues from the same position. It closes after the last row, on close(), at the end of a with block, or when it
+    is garbage collected.
     """
 
     def __init__(self, connection: Connection, owner: object, options: ScanOptions, timeout_s: float) -> None:
@@ -105,7 +106,7 @@ class Scan(Iterator[Row]):
         return self._connection.reason(code) if self._handle is not None else b""
 
     def next_within(self, seconds: float) -> Row | int | None:
-        """The next row; None at the end; or a Code: why none came."""
+        """Returns the next row, None at the end, or a Code that explains why no row arrived."""
         if self._connection.forked:
             self._connection.handle()  # says what is wrong
         if self._connection.closing and not self._end:
@@ -134,7 +135,7 @@ class Scan(Iterator[Row]):
 
     @property
     def cursor(self) -> bytes:
-        """The place behind the last row given, for scan(cursor=...) with the same bounds, perhaps in another process.
+        """The position after the last row returned. Any process can pass it to a scan with the same bounds.
 
         page = db.scan(prefix="user:", limit=20)
         rows = list(page)
@@ -145,7 +146,7 @@ class Scan(Iterator[Row]):
 
     @property
     def changed(self) -> int:
-        """How many shards changed, or may have, while they were read in several pieces. 0: each is as of one moment."""
+        """The number of shards that may have changed between pages. 0: each shard was read at one point in time."""
         self._look()
         return self._changed
 
@@ -164,7 +165,7 @@ class Scan(Iterator[Row]):
     # ---- its end
 
     def close(self) -> None:
-        """Gives its memory back. `cursor` and `changed` stay."""
+        """Closes the scan and frees its memory. `cursor` and `changed` remain available."""
         if not self._connection.forked:
             with self._lock:
                 self._close_locked()

@@ -1,4 +1,4 @@
-"""Steps of a transaction, as the servers read them (docs/PROTOCOL.md, "Several keys at once")."""
+"""Transaction steps and their wire encoding (see docs/reference/grpc-api.md)."""
 from __future__ import annotations
 
 from typing import NamedTuple
@@ -12,7 +12,7 @@ IF_VERSION, IF_VALUE, IF_PRESENT, PUT, APPEND, DELETE, PUT_TTL = 1, 2, 3, 16, 17
 
 
 class Step(NamedTuple):
-    """Made by the functions below."""
+    """A transaction step, created by an if_* or then_* function."""
 
     key: bytes
     packed: bytes
@@ -41,34 +41,39 @@ def _sized(value: Text) -> bytes:
 
 
 def if_version(key: Text, version: int) -> Step:
-    """The key has this version, which get told; 0: there is no such key."""
+    """Condition: the key has this version. Version 0 means that the key does not exist."""
     return _step(IF_VERSION, "if_version", key, _varint(to_count("version", version)))
 
 
 def if_absent(key: Text) -> Step:
+    """Condition: the key does not exist."""
     return _step(IF_VERSION, "if_absent", key, _varint(0))
 
 
 def if_present(key: Text) -> Step:
+    """Condition: the key exists."""
     return _step(IF_PRESENT, "if_present", key)
 
 
 def if_value(key: Text, value: Text) -> Step:
+    """Condition: the key exists and has this value."""
     return _step(IF_VALUE, "if_value", key, _sized(value))
 
 
 def then_put(key: Text, value: Text, *, ttl: float | None = None) -> Step:
-    """With `ttl`, the key is gone after so many seconds: db.txn(if_absent("lock"), then_put("lock", "me", ttl=10))"""
+    """Change: sets the value, with an optional TTL in seconds: then_put("lock", "me", ttl=10)"""
     if ttl is not None:
         return _step(PUT_TTL, "then_put", key, _varint(to_ttl_ms(ttl)) + _sized(value))
     return _step(PUT, "then_put", key, _sized(value))
 
 
 def then_append(key: Text, value: Text) -> Step:
+    """Change: appends to the value, creating the key if necessary."""
     return _step(APPEND, "then_append", key, _sized(value))
 
 
 def then_delete(key: Text) -> Step:
+    """Change: deletes the key."""
     return _step(DELETE, "then_delete", key)
 
 
@@ -76,18 +81,18 @@ def pack(steps: tuple[Step, ...]) -> tuple[bytes, bytes]:
     """The key that says where it goes, and the packed steps."""
     for step in steps:
         if not isinstance(step, Step):
-            raise TypeError(f"a step is of type {type(step).__name__}; give what if_version, then_put, ... return")
+            raise TypeError(f"a step is of type {type(step).__name__}; create steps with if_version, then_put, ...")
     if not 1 <= len(steps) <= STEPS_MAX:
         raise ValueError(f"{len(steps)} steps; give 1 to {STEPS_MAX}")
     packed = _varint(len(steps)) + b"".join(step.packed for step in steps)
     if len(packed) > _library.VALUE_BYTES_MAX:
-        raise ValueError(f"the steps have {len(packed)} bytes together; give at most {_library.VALUE_BYTES_MAX}")
+        raise ValueError(f"the steps have {len(packed)} bytes in total; give at most {_library.VALUE_BYTES_MAX}")
     return steps[0].key, packed
 
 
 def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:
     if answer.outcome == _library.UNKNOWN:
-        raise Unknown("all of the transaction may have been executed, or may yet be; read a key to see", answer.code)
+        raise Unknown("the transaction may have been executed, or may be executed later; read a key to check", answer.code)
     if answer.code in (Code.VERSION_MISMATCH, Code.TOO_LARGE) and answer.version < len(steps):
         why = "does not hold" if answer.code == Code.VERSION_MISMATCH else "would make the value too large"
         raise ConditionFailed(f"nothing was changed: {steps[answer.version].text} {why}", answer.version, answer.code)

@@ -24,12 +24,13 @@ KINDS: dict[int, Kind] = {1: "put", 2: "delete", 3: "expired", 4: "lost"}
 
 @dataclass(frozen=True)
 class Change:
-    """What became of a key. `kind` is "put", "delete" or "expired"; `version` grows with every change of the key.
+    """A change to a key. `kind` is "put", "delete", "expired" or "lost". `version` grows with each change of the key.
 
-    `time`: when, as time.time() tells it, by the clock of the group's leader; None: its servers are too old to say. `ttl`, of a
-    put: the seconds that the key had to live then; math.inf: it does not expire.
+    `time` is the Unix time in seconds on the group's leader, or None if the servers are too old to report it. For a
+    put, `ttl` is the key's TTL in seconds at that time, or math.inf if it had none.
 
-    "lost", without a key: changes are missing here, as the servers do not keep them any more. Read the rows again, and go on.
+    A "lost" change has no key. It means that the servers no longer have some changes. Read the rows again, then
+    continue.
     """
 
     kind: Kind
@@ -45,7 +46,7 @@ def to_watch_options(
 ) -> WatchOptions:
     options = WatchOptions(size=ctypes.sizeof(WatchOptions), bytes_max=to_count("bytes_max", bytes_max))
     if token is not None and not isinstance(token, bytes):
-        raise TypeError(f"token is of type {type(token).__name__}; give the bytes that watch.token gave")
+        raise TypeError(f"token is of type {type(token).__name__}; give the bytes from watch.token")
     for name, text in {"key": key, "prefix": prefix, "tag": tag, "token": token}.items():
         if text is not None:
             given = to_bytes(name, text)
@@ -55,12 +56,12 @@ def to_watch_options(
 
 
 class Watch(Iterator[Change]):
-    """What db.watch gives: an iterator over changes that has no end, but for close(), the end of a with block, or of its client.
+    """The iterator over changes that Client.watch returns. It runs until the watch or its client is closed.
 
     It raises NotDone with Code.DENIED once the client has lost access. A new watch can resume from its `token`.
 
     with db.watch("name") as watch:
-        change = watch.next(timeout=5)              # None when nothing was changed for so long
+        change = watch.next(timeout=5)              # None if nothing changes in 5 seconds
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Watch(Iterator[Change]):
         timeout_s: float,
         ready: Callable[[], object] | None = None,
     ) -> None:
-        """`ready` is called from any thread when something has come, or the watch is closed, since next_within found nothing."""
+        """After next_within finds nothing, any thread may call `ready` when a change arrives or the watch closes."""
         self._connection = connection
         self._ready = ready
         self._ready_function = None if ready is None else connection.ready_function(ready)
@@ -110,7 +111,7 @@ class Watch(Iterator[Change]):
                 raise StopIteration
 
     def next(self, timeout: float) -> Change | None:
-        """The next change, or None when there is none within so many seconds, or the watch is closed."""
+        """Returns the next change, or None if none arrives within `timeout` seconds or the watch is closed."""
         end = time.monotonic() + to_seconds("timeout", timeout)
         while True:
             left = end - time.monotonic()
@@ -121,7 +122,7 @@ class Watch(Iterator[Change]):
                 return None
 
     def next_within(self, seconds: float) -> Change | int | None:
-        """None when it is closed; or a Code: why none came."""
+        """Returns the next change, None if the watch is closed, or a Code that explains why no change arrived."""
         if self._connection.forked:
             self._connection.handle()  # says what is wrong
         with self._lock:
@@ -145,7 +146,7 @@ class Watch(Iterator[Change]):
 
     @property
     def token(self) -> bytes:
-        """The place behind the last change given, for watch(token=...) of the same keys, perhaps in another process."""
+        """The position after the last change returned. Any process can pass it to a watch of the same keys."""
         if not self._connection.forked:
             with self._lock:
                 self._look_locked()
@@ -158,7 +159,7 @@ class Watch(Iterator[Change]):
             self._token = ctypes.string_at(token, size.value)
 
     def close(self) -> None:
-        """Ends it; `token` stays."""
+        """Closes the watch. `token` remains available."""
         if not self._connection.forked:
             with self._lock:
                 self._look_locked()

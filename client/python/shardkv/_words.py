@@ -35,11 +35,11 @@ class Row(_Row):
 
     row = db.get("name")
     row.value         # b"value"
-    str(row)          # "value"; a value that is no UTF-8 raises UnicodeDecodeError
+    str(row)          # "value"; a value that is not UTF-8 raises UnicodeDecodeError
     db.cas("name", "new", version=row.version)
 
-    `ttl`, of a row that scan gave: seconds until the key expires, from when it was read; math.inf: it does not. None of
-    other rows: db.ttl tells it.
+    For a row from a scan, `ttl` is the remaining TTL in seconds when the row was read, or math.inf if it has none. For
+    other rows it is None; use db.ttl.
     """
 
     ttl: float | None = None
@@ -127,12 +127,12 @@ def to_version(op: int, answer: Answer) -> int:
     name = NAMES[op]
     if answer.outcome == _library.UNKNOWN:
         raise Unknown(
-            f"{name} may have been executed, or may yet be: its answer did not come in time; read the key to see",
+            f"{name} may have been executed, or may be executed later: no response arrived in time; read the key to check",
             answer.code,
         )
     if answer.code == Code.VERSION_MISMATCH:
         present = f"has version {answer.version}" if answer.version else "does not exist"
-        raise VersionMismatch(f"{name} was not done: the key {present}; read it again and decide anew", answer.version)
+        raise VersionMismatch(f"{name} was not done: the key {present}; read it again before you retry", answer.version)
     if answer.outcome != _library.DONE:
         raise not_done(name, answer.code, answer.value)
     return answer.version
@@ -145,7 +145,7 @@ def to_row(key: Text, answer: Answer) -> Row | None:
 
 def to_keys(keys: Iterable[Text]) -> list[bytes]:
     if isinstance(keys, (str, bytes)):
-        raise TypeError(f"keys is of type {type(keys).__name__}; give a list of them")
+        raise TypeError(f"keys is of type {type(keys).__name__}; give a list of keys")
     return [to_key(key) for key in keys]
 
 
