@@ -100,14 +100,15 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
         .name = "cert",
         .summary = "revoke certificates",
         .usage = "revoke|unrevoke|list [FILE]",
-.examples = "shardctl cert revoke alice.pem\n"
-"shardctl cert revoke --serial=5F3A09\n"
-"shardctl cert unrevoke alice.pem\n"
-"shardctl cert list",
+        .examples = "shardctl cert revoke alice.pem\n"
+                    "shardctl cert revoke --serial=5F3A09\n"
+                    "shardctl cert unrevoke alice.pem\n"
+                    "shardctl cert list",
         .details =
-            "All servers refuse a revoked certificate, even on open connections and while authorization\n"
-"is off. 'shardctl auth status' shows whether they have applied the change.\n"
-"FILE revokes the key, including all renewals; --serial does not cover renewals.",
+            "All servers refuse a revoked certificate, even on open connections and while "
+            "authorization\n"
+            "is off. 'shardctl auth status' shows whether they have applied the change.\n"
+            "FILE revokes the key, including all renewals; --serial does not cover renewals.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

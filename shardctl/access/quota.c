@@ -53,7 +53,8 @@ static int read_change(const struct ctl *ctl, const char *verb, const struct quo
     }
     if (flags->user != NULL &&
         (flags->user[0] == '\0' || strlen(flags->user) >= sizeof(change->user))) {
-        return ctl_usage(ctl, "a user name must have 1 to %zu characters", sizeof(change->user) - 1);
+        return ctl_usage(ctl, "a user name must have 1 to %zu characters",
+                         sizeof(change->user) - 1);
     }
     (void)snprintf(change->user, sizeof(change->user), "%s",
                    flags->user != NULL ? flags->user : "");
@@ -63,7 +64,8 @@ static int read_change(const struct ctl *ctl, const char *verb, const struct quo
                          flags->operations, QUOTA_OPERATIONS_MAX);
     }
     if (flags->bytes != NULL && !parse_bytes(flags->bytes, &change->bytes)) {
-        return ctl_usage(ctl, "invalid --bytes=%s: use a size such as 10GiB, or 'none'", flags->bytes);
+        return ctl_usage(ctl, "invalid --bytes=%s: use a size such as 10GiB, or 'none'",
+                         flags->bytes);
     }
     return CTL_DONE;
 }
@@ -104,7 +106,8 @@ static void print_quota(const struct quota *quota, const struct quota_use *use)
     quota_name(quota, name);
     printf("%s\n", name);
     if (quota->operations > 0) {
-        printf("    %llu operation%s per second", (unsigned long long)quota->operations, quota->operations == 1 ? "" : "s");
+        printf("    %llu operation%s per second", (unsigned long long)quota->operations,
+               quota->operations == 1 ? "" : "s");
         if (use != NULL) {
             printf("; currently %llu served, %llu throttled", (unsigned long long)use->done,
                    (unsigned long long)(use->asked - use->done));
@@ -178,7 +181,8 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
 {
     struct quota_flags given = {0};
     const struct flag rows[] = {
-        {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME", "The user to whom the quota applies."},
+        {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME",
+         "The user to whom the quota applies."},
         {"prefix", FLAG_STRING, &given.prefix, 0, 0, false, NULL, "PREFIX",
          "The key prefix to which the quota applies; '' means all keys."},
         {"ops", FLAG_STRING, &given.operations, 0, 0, false, NULL, "RATE",
@@ -190,16 +194,18 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
         .name = "quota",
         .summary = "manage rate limits and storage quotas of users and prefixes",
         .usage = "set|list|remove",
-.examples = "shardctl quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"
-"shardctl quota set --user=shop --ops=200/s\n"
-"shardctl quota list\n"
-"shardctl quota remove --user=shop",
+        .examples = "shardctl quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"
+                    "shardctl quota set --user=shop --ops=200/s\n"
+                    "shardctl quota list\n"
+                    "shardctl quota remove --user=shop",
         .details = "Actions:\n"
-"  set     Set the limits of a user or a prefix. A limit that you omit keeps its value.\n"
-"  list    List the quotas and their current usage.\n"
-"  remove  Remove the quota of a user or a prefix.\n\n"
-"Clients that exceed a rate limit are throttled. When a storage quota is exceeded, the servers\n"
-"refuse puts but still serve gets and deletes.",
+                   "  set     Set the limits of a user or a prefix. A limit that you omit keeps "
+                   "its value.\n"
+                   "  list    List the quotas and their current usage.\n"
+                   "  remove  Remove the quota of a user or a prefix.\n\n"
+                   "Clients that exceed a rate limit are throttled. When a storage quota is "
+                   "exceeded, the servers\n"
+                   "refuse puts but still serve gets and deletes.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

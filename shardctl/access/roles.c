@@ -129,13 +129,15 @@ static int show_status(struct ctl *ctl, const struct roles *roles)
         return CTL_DONE;
     }
     printf("authorization is %s; %u user%s, %u role%s\n", roles->enabled ? "on" : "off",
-           roles->user_count, roles->user_count == 1 ? "" : "s", roles->role_count, roles->role_count == 1 ? "" : "s");
+           roles->user_count, roles->user_count == 1 ? "" : "s", roles->role_count,
+           roles->role_count == 1 ? "" : "s");
     if (followers.behind > 0) {
-        printf("%zu of %zu server%s did not confirm these rules yet: %s%s\n",
-               followers.behind, followers.all, followers.all == 1 ? "" : "s", followers.first,
+        printf("%zu of %zu server%s did not confirm these rules yet: %s%s\n", followers.behind,
+               followers.all, followers.all == 1 ? "" : "s", followers.first,
                followers.behind > 1 ? ", ..." : "");
     } else if (followers.ahead > 0) {
-        printf("newer rules are in effect on %zu of %zu server%s; if the controllers have lost them, run 'shardctl auth restore'\n",
+        printf("newer rules are in effect on %zu of %zu server%s; if the controllers have lost "
+               "them, run 'shardctl auth restore'\n",
                followers.ahead, followers.all, followers.all == 1 ? "" : "s");
     } else {
         printf("all %zu servers have these rules\n", followers.all);
@@ -153,9 +155,10 @@ static int wait_for_all(struct ctl *ctl, const struct roles *roles)
            followers.behind > 0) {
         if (clock_now_ns(ctl->clock) >= deadline_ns) {
             return ctl_fail(ctl, CTL_NOT_SETTLED,
-                            "the change is saved, but not yet confirmed by %zu of %zu server%s: %s%s; see 'shardctl auth status'",
-                            followers.behind, followers.all, followers.all == 1 ? "" : "s", followers.first,
-                            followers.behind > 1 ? ", ..." : "");
+                            "the change is saved, but not yet confirmed by %zu of %zu server%s: "
+                            "%s%s; see 'shardctl auth status'",
+                            followers.behind, followers.all, followers.all == 1 ? "" : "s",
+                            followers.first, followers.behind > 1 ? ", ..." : "");
         }
         (void)nanosleep(&(struct timespec){.tv_nsec = ROLES_LOOK}, NULL);
     }
@@ -171,7 +174,8 @@ static int check_heard(const struct ctl *ctl, const struct view *view)
     }
     return ctl_fail(ctl, CTL_NOT_DONE, "%s",
                     view->config->group_count == 0
-                        ? "the controllers know no groups; recover groups, users and roles with 'shardctl config restore' or 'shardctl config rebuild'"
+                        ? "the controllers know no groups; recover groups, users and roles with "
+                          "'shardctl config restore' or 'shardctl config rebuild'"
                         : "no replica of any group answered; see 'shardctl status'");
 }
 
@@ -193,8 +197,11 @@ static int run_restore(struct ctl *ctl)
             json_pack("{s:s, s:o}", "outcome", "done", "rights", roles_lost_json(&lost)));
     } else if (code == CTL_DONE) {
         roles_lost_show(&lost);
-        printf("%s\n",
-               lost.version != 0 ? "OK" : "nothing to restore: the controllers have all rules that the replicas reported");
+        printf(
+            "%s\n",
+            lost.version != 0
+                ? "OK"
+                : "nothing to restore: the controllers have all rules that the replicas reported");
     }
     roles_deinit(&lost);
     view_deinit(&view);
@@ -213,7 +220,8 @@ static int run_auth(struct ctl *ctl, char **words, int count)
     if (strcmp(words[0], "disable") == 0) {
         change.kind = ROLES_DISABLE;
     } else if (!status && strcmp(words[0], "enable") != 0) {
-        return ctl_usage(ctl, "unknown action '%s': use enable, disable, status or restore", words[0]);
+        return ctl_usage(ctl, "unknown action '%s': use enable, disable, status or restore",
+                         words[0]);
     }
     int code = ctl_connect(ctl);
     if (code == CTL_DONE && !status) {
@@ -351,8 +359,9 @@ static int run_user(struct ctl *ctl, char **words, int count, const struct user_
         }
     }
     if (!list && wanted == 0) {
-        return ctl_usage(ctl, "unknown action '%s': use add, delete, list, grant-role, revoke-role or token",
-                         words[0]);
+        return ctl_usage(
+            ctl, "unknown action '%s': use add, delete, list, grant-role, revoke-role or token",
+            words[0]);
     }
     if (count - 1 != wanted) {
         return ctl_usage(ctl, "usage: shardctl user %s%s", words[0],
@@ -437,8 +446,10 @@ static int run_role(struct ctl *ctl, char **words, int count)
         permission = true;
         change.kind = verb[0] == 'g' ? ROLES_ROLE_GRANT : ROLES_ROLE_REVOKE;
     } else if (!list) {
-        return ctl_usage(ctl, "unknown action '%s': use add, delete, list, grant-permission or revoke-permission",
-                         verb);
+        return ctl_usage(
+            ctl,
+            "unknown action '%s': use add, delete, list, grant-permission or revoke-permission",
+            verb);
     }
     if (permission ? count < 3 || count > 4 : count != (list ? 1 : 2)) {
         return ctl_usage(ctl, "usage: shardctl role %s%s", verb,
@@ -451,7 +462,8 @@ static int run_role(struct ctl *ctl, char **words, int count)
         change.rights = rights_named(words[2]);
         change.prefix = count == 4 ? bytes_of_string(words[3]) : BYTES_EMPTY;
         if (change.rights == 0) {
-            code = ctl_usage(ctl, "invalid permission '%s': use read, write or readwrite", words[2]);
+            code =
+                ctl_usage(ctl, "invalid permission '%s': use read, write or readwrite", words[2]);
         }
     }
     code = code == CTL_DONE ? ctl_connect(ctl) : code;
@@ -470,19 +482,23 @@ int ctl_auth(struct ctl *ctl, int argc, char **argv)
         .name = "auth",
         .summary = "enable, disable or inspect authorization",
         .usage = "enable|disable|status|restore",
-.examples = "shardctl auth enable\n"
-"shardctl auth status\n"
-"shardctl auth disable\n"
-"shardctl auth restore",
-        .details =
-            "Authorization is off in a new cluster, so every client that can connect has full access.\n\n"
-"Actions:\n"
-"  enable   Enforce permissions. You must connect as a user with the admin role. Create one with\n"
-"           'shardctl user add NAME --role=admin', where NAME is your certificate's common name.\n"
-"  disable  Stop enforcing permissions.\n"
-"  status   Show whether authorization is on and whether all servers have the current rules.\n"
-"  restore  Copy users, roles and quotas from the groups to controllers that have lost them.\n\n"
-"Servers authenticate with their certificates and need no user.",
+        .examples = "shardctl auth enable\n"
+                    "shardctl auth status\n"
+                    "shardctl auth disable\n"
+                    "shardctl auth restore",
+        .details = "Authorization is off in a new cluster, so every client that can connect has "
+                   "full access.\n\n"
+                   "Actions:\n"
+                   "  enable   Enforce permissions. You must connect as a user with the admin "
+                   "role. Create one with\n"
+                   "           'shardctl user add NAME --role=admin', where NAME is your "
+                   "certificate's common name.\n"
+                   "  disable  Stop enforcing permissions.\n"
+                   "  status   Show whether authorization is on and whether all servers have the "
+                   "current rules.\n"
+                   "  restore  Copy users, roles and quotas from the groups to controllers that "
+                   "have lost them.\n\n"
+                   "Servers authenticate with their certificates and need no user.",
         .positional_min = 1,
         .positional_max = 1,
     };
@@ -500,7 +516,8 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
 {
     struct user_flags given = {0};
     const struct flag rows[] = {
-        {"role", FLAG_STRING, &given.role, 0, 0, false, NULL, "ROLE", "With add: grant this role to the new user."},
+        {"role", FLAG_STRING, &given.role, 0, 0, false, NULL, "ROLE",
+         "With add: grant this role to the new user."},
         {"token", FLAG_BOOL, &given.token, 0, 0, false, NULL, NULL,
          "With add: also create a token and print it."},
         {"ttl", FLAG_DURATION, &given.ttl_ns, NS_PER_S, 36500 * 86400ull * NS_PER_S, false, NULL,
@@ -510,14 +527,16 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
         .name = "user",
         .summary = "manage users, their roles and their tokens",
         .usage = "add|delete|list|grant-role|revoke-role|token [USER [ROLE]]",
-.examples = "shardctl user add alice --role=admin\n"
-"shardctl user grant-role alice orders\n"
-"shardctl user token alice --ttl=90d\n"
-"shardctl user delete alice",
-        .details =
-            "A client authenticates as a user with the user's token, or with a certificate whose common name\n"
-"or subject alternative name is the user name. The roles admin and node are built in.\n\n"
-"'user token' creates a token, prints it once, and invalidates the user's previous token.",
+        .examples = "shardctl user add alice --role=admin\n"
+                    "shardctl user grant-role alice orders\n"
+                    "shardctl user token alice --ttl=90d\n"
+                    "shardctl user delete alice",
+        .details = "A client authenticates as a user with the user's token, or with a certificate "
+                   "whose common name\n"
+                   "or subject alternative name is the user name. The roles admin and node are "
+                   "built in.\n\n"
+                   "'user token' creates a token, prints it once, and invalidates the user's "
+                   "previous token.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
@@ -540,12 +559,13 @@ int ctl_role(struct ctl *ctl, int argc, char **argv)
         .summary = "manage roles and their permissions on key prefixes",
         .usage = "add|delete|list|grant-permission|revoke-permission [ROLE "
                  "[read|write|readwrite [PREFIX]]]",
-.examples = "shardctl role add orders\n"
-"shardctl role grant-permission orders readwrite orders/\n"
-"shardctl role revoke-permission orders write orders/\n"
-"shardctl role list",
-        .details = "A permission applies to all keys that start with PREFIX. Without PREFIX, it applies to all keys.\n"
-"Assign a role to a user with 'shardctl user grant-role'.",
+        .examples = "shardctl role add orders\n"
+                    "shardctl role grant-permission orders readwrite orders/\n"
+                    "shardctl role revoke-permission orders write orders/\n"
+                    "shardctl role list",
+        .details = "A permission applies to all keys that start with PREFIX. Without PREFIX, it "
+                   "applies to all keys.\n"
+                   "Assign a role to a user with 'shardctl user grant-role'.",
         .positional_min = 1,
         .positional_max = 4,
     };

@@ -2,8 +2,8 @@
  * believes any controllers. So they are gone through from the oldest on, and taken as a server would. */
 #include "shardctl/access/roles_lost.h"
 
-#include "shardctl/access/roles.h"
 #include "proto/methods.h"
+#include "shardctl/access/roles.h"
 
 /* Who has the oldest that are newer than `version`; NULL: nobody. */
 static const struct view_replica *next_after(const struct view *view, uint64_t version)
@@ -88,9 +88,11 @@ int roles_lost_restore(struct ctl *ctl, const struct roles *lost)
 void roles_lost_show(const struct roles *lost)
 {
     if (lost->version != 0) {
-        printf("the groups' rules replace the controllers': %u user%s, %u role%s, %u quota%s; authorization is %s\n",
-               lost->user_count, lost->user_count == 1 ? "" : "s", lost->role_count, lost->role_count == 1 ? "" : "s", lost->quotas.count, lost->quotas.count == 1 ? "" : "s",
-               lost->enabled ? "on" : "off");
+        printf("the groups' rules replace the controllers': %u user%s, %u role%s, %u quota%s; "
+               "authorization is %s\n",
+               lost->user_count, lost->user_count == 1 ? "" : "s", lost->role_count,
+               lost->role_count == 1 ? "" : "s", lost->quotas.count,
+               lost->quotas.count == 1 ? "" : "s", lost->enabled ? "on" : "off");
     }
 }
 

@@ -1,8 +1,8 @@
 /* balance: moves shards so that groups have even shares of what is stored and asked. Looks at the servers twice,
  * since operations a second are a difference, shows what would come of it, and asks for the moves, which are
  * jobs like any other. Thread: main. */
-#include "shardctl/cluster/moves.h"
 #include "policy/balance_plan.h"
+#include "shardctl/cluster/moves.h"
 
 #include "proto/methods.h"
 #include <stdlib.h>
@@ -87,15 +87,17 @@ static int take_groups(struct balance *balance, const struct config *config)
             continue;
         }
         if (view_leader(&balance->looks[1], group->id) == NULL) {
-            return ctl_fail(balance->ctl, CTL_NOT_DONE,
-                            "cannot measure the load of group %llu: no leader responds; run 'shardctl health'",
-                            (unsigned long long)group->id);
+            return ctl_fail(
+                balance->ctl, CTL_NOT_DONE,
+                "cannot measure the load of group %llu: no leader responds; run 'shardctl health'",
+                (unsigned long long)group->id);
         }
         balance->groups[balance->group_count++] = group->id;
     }
     return balance->group_count > 0
                ? CTL_DONE
-               : ctl_fail(balance->ctl, CTL_NOT_DONE, "the cluster has no groups; add one with 'shardctl join'");
+               : ctl_fail(balance->ctl, CTL_NOT_DONE,
+                          "the cluster has no groups; add one with 'shardctl join'");
 }
 
 /* Shards that nobody owns, or that a leaving group has, are no business of this command. */
@@ -111,7 +113,9 @@ static int take_shards(struct balance *balance, const struct config *config)
         shard->stays = job != NULL;
         if (config->owners[i] == 0 || shard->group == balance->group_count) {
             return ctl_fail(balance->ctl, CTL_NOT_DONE,
-                            "shard %u is not assigned to a group that stays in the cluster; check 'shardctl query'", i);
+                            "shard %u is not assigned to a group that stays in the cluster; check "
+                            "'shardctl query'",
+                            i);
         }
         for (uint32_t k = 0; leader != NULL && k < leader->status->shard_count; k++) {
             if (leader->status->shards[k].shard == i) {
@@ -180,7 +184,8 @@ static void print_text(const struct balance *balance, uint32_t hot)
                then.per_second);
     }
     if (hot != UINT32_MAX) {
-        printf("shard %u is a hot spot (%.0f operations per second) that no migration can relieve; spread its keys over more {tags}\n",
+        printf("shard %u is a hot spot (%.0f operations per second) that no migration can relieve; "
+               "spread its keys over more {tags}\n",
                hot, balance->before[hot].per_second);
     }
 }
@@ -252,8 +257,7 @@ static int switch_auto(struct ctl *ctl, bool on)
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(json_pack("{s:s, s:b}", "outcome", "done", "auto", (int)on));
     } else if (code == CTL_DONE) {
-        printf("%s\n", on ? "automatic balancing is on"
-                          : "automatic balancing is off");
+        printf("%s\n", on ? "automatic balancing is on" : "automatic balancing is off");
     }
     return code;
 }
@@ -306,7 +310,7 @@ static int run(struct balance *balance, uint64_t interval_ns, bool dry_run)
     if (code == CTL_DONE && !balance->ctl->json) {
         printf("%s\n", balance->move_count == 0 ? "no migration would improve the balance"
                        : dry_run                ? "nothing was changed"
-                                                : "migrations started; follow them with 'shardctl moves'");
+                                 : "migrations started; follow them with 'shardctl moves'");
     }
     if (code == CTL_DONE && !balance->ctl->json && balance->by_itself) {
         printf("automatic balancing is on; turn it off with 'shardctl balance --auto=off'\n");
@@ -331,13 +335,16 @@ int ctl_balance(struct ctl *ctl, int argc, char **argv)
         .name = "balance",
         .summary = "balance data size and load across groups",
         .usage = "",
-.examples = "shardctl balance --dry-run\n"
-"shardctl balance --interval=1m\n"
-"shardctl balance --auto",
-        .details = "'join' and 'leave' balance the number of shards. This command balances bytes stored and\n"
-"operations per second. A later 'join' or 'leave' may move the shards again.\n\n"
-"With --auto, the controllers check every five minutes and move shards when a group is more\n"
-"than 20% above its share. They wait while a migration is in progress or a replica is unhealthy.",
+        .examples = "shardctl balance --dry-run\n"
+                    "shardctl balance --interval=1m\n"
+                    "shardctl balance --auto",
+        .details = "'join' and 'leave' balance the number of shards. This command balances bytes "
+                   "stored and\n"
+                   "operations per second. A later 'join' or 'leave' may move the shards again.\n\n"
+                   "With --auto, the controllers check every five minutes and move shards when a "
+                   "group is more\n"
+                   "than 20% above its share. They wait while a migration is in progress or a "
+                   "replica is unhealthy.",
         .flags = rows,
         .flag_count = 3,
     };
@@ -347,9 +354,8 @@ int ctl_balance(struct ctl *ctl, int argc, char **argv)
     bool parsed = ctl_parse(ctl, &spec, argc, argv, words, &count, &code);
     free(words);
     if (parsed && is_named(argc, argv, "auto")) {
-        return dry_run
-                   ? ctl_usage(ctl, "--auto cannot be combined with --dry-run")
-                   : switch_auto(ctl, by_itself);
+        return dry_run ? ctl_usage(ctl, "--auto cannot be combined with --dry-run")
+                       : switch_auto(ctl, by_itself);
     }
     if (!parsed) {
         return code;

@@ -180,8 +180,8 @@ static int report(const struct ctl *ctl, const struct targets *targets)
                                  (json_int_t)freed, "replicas", replicas));
     } else {
         char size[32];
-        printf("compacted %zu of %zu replica%s, freed %s\n", done, targets->list.count, targets->list.count == 1 ? "" : "s",
-               ctl_size_text(freed, size));
+        printf("compacted %zu of %zu replica%s, freed %s\n", done, targets->list.count,
+               targets->list.count == 1 ? "" : "s", ctl_size_text(freed, size));
     }
     json_decref(replicas);
     return code;
@@ -233,10 +233,12 @@ int ctl_compact(struct ctl *ctl, int argc, char **argv)
         .name = "compact",
         .summary = "free the disk space of deleted and overwritten rows now",
         .usage = "[GROUP ...]",
-.examples = "shardctl compact\n"
-"shardctl compact 1 2",
-        .details = "Compacts every replica of the given groups (default: all groups) and prints its size before\n"
-"and after. Reads and writes continue. Replicas also compact automatically within minutes.",
+        .examples = "shardctl compact\n"
+                    "shardctl compact 1 2",
+        .details = "Compacts every replica of the given groups (default: all groups) and prints "
+                   "its size before\n"
+                   "and after. Reads and writes continue. Replicas also compact automatically "
+                   "within minutes.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .positional_max = GROUPS_MAX,

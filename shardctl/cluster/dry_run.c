@@ -2,9 +2,9 @@
  * owners with those of the config before it. Sizes are what the groups' leaders say. Thread: main. */
 #include "shardctl/cluster/dry_run.h"
 
+#include "proto/methods.h"
 #include "shardctl/cluster/moves_time.h"
 #include "shardctl/view.h"
-#include "proto/methods.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -38,7 +38,8 @@ static int ask_plan(struct ctl *ctl, enum msg_change change, struct bytes change
     int code = CTL_DONE;
     if (unknown_method) { /* they have just given a config, so they are controllers */
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the controllers run an earlier version that does not support --dry-run; nothing was changed");
+                        "the controllers run an earlier version that does not support --dry-run; "
+                        "nothing was changed");
     } else if (error != 0) {
         code = ctl_fail_error(ctl, error, true, text);
     } else {
@@ -66,7 +67,8 @@ static int ask_both(struct ctl *ctl, enum msg_change change, struct bytes reques
         code = ctl_query(ctl, (*next)->number - 1, present);
     }
     if (code == CTL_DONE && (*next)->shard_count != (*present)->shard_count) {
-        code = ctl_fail(ctl, CTL_NOT_DONE, "the configs were replaced by a restore while this command ran; try again");
+        code = ctl_fail(ctl, CTL_NOT_DONE,
+                        "the configs were replaced by a restore while this command ran; try again");
     }
     return code;
 }
@@ -176,8 +178,8 @@ static void print_text(const struct config *present, const struct config *next,
     if (estimate_time(present, next, sizes, &estimate) && estimate.seconds > 0) {
         print_time(&estimate);
     }
-    printf("%u of %u shard%s would move in config %llu", moves, next->shard_count, next->shard_count == 1 ? "" : "s",
-           (unsigned long long)next->number);
+    printf("%u of %u shard%s would move in config %llu", moves, next->shard_count,
+           next->shard_count == 1 ? "" : "s", (unsigned long long)next->number);
     if (moves > 0 && sum.known) {
         printf(": about %llu key%s, %s", (unsigned long long)sum.keys, sum.keys == 1 ? "" : "s",
                ctl_size_text(sum.bytes, bytes));

@@ -9,7 +9,8 @@ static int judge(const struct ctl *ctl, struct config_group *group,
     uint64_t foundation = replica->error == 0 ? replica->status->foundation : 0;
     if (foundation != 0 && group->foundation != 0 && foundation != group->foundation) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "group %llu: %s belongs to a different group instance than the replicas listed before it (instance IDs %016llx and %016llx); check the addresses",
+                        "group %llu: %s belongs to a different group instance than the replicas "
+                        "listed before it (instance IDs %016llx and %016llx); check the addresses",
                         (unsigned long long)group->id, replica->address,
                         (unsigned long long)foundation, (unsigned long long)group->foundation);
     }
@@ -26,10 +27,12 @@ static int check_past(struct ctl *ctl, const struct config_group *group, uint64_
     struct config *config = NULL;
     int code = had_config == 0 ? CTL_DONE : ctl_query(ctl, UINT64_MAX, &config);
     if (code == CTL_DONE && config != NULL && config->number == 0) {
-        code = ctl_fail(
-            ctl, CTL_NOT_DONE,
-            "group %llu has held shards since config %llu, but the controllers have no config: they lost their data, or the group joined other controllers. Run 'shardctl config restore' or 'shardctl config rebuild', or use --force to start without the old configs",
-            (unsigned long long)group->id, (unsigned long long)had_config);
+        code = ctl_fail(ctl, CTL_NOT_DONE,
+                        "group %llu has held shards since config %llu, but the controllers have no "
+                        "config: they lost their data, or the group joined other controllers. Run "
+                        "'shardctl config restore' or 'shardctl config rebuild', or use --force to "
+                        "start without the old configs",
+                        (unsigned long long)group->id, (unsigned long long)had_config);
     }
     config_free(config);
     return code;

@@ -173,7 +173,8 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
         }
         if (error == ERR_PROTOCOL && wish->moved != NULL) {
             (void)snprintf(text, sizeof(text),
-                           "the group's leader runs release 0.1.0, which does not support this command; upgrade it first");
+                           "the group's leader runs release 0.1.0, which does not support this "
+                           "command; upgrade it first");
         }
         code = tell_outcome(ctl, error, text, already ? wish->already : NULL);
     }
@@ -209,7 +210,8 @@ static void explain_membership(const struct msg_status_response *leader, const v
         (void)snprintf(why, why_size, "replica %llu is not a member; add it first", id);
     } else if (member == NULL && change->kind == MSG_MEMBER_SET_ADDRESS) {
         (void)snprintf(why, why_size,
-                       "replica %llu is not a member; check 'shardctl member list', or add it with 'shardctl member add'",
+                       "replica %llu is not a member; check 'shardctl member list', or add it with "
+                       "'shardctl member add'",
                        id);
     } else if (change->kind == MSG_MEMBER_SET_ADDRESS) {
         return; /* whose address it is was looked at before */
@@ -218,9 +220,9 @@ static void explain_membership(const struct msg_status_response *leader, const v
         (void)snprintf(why, why_size, "replica %llu is already a member, at %s; use a new ID", id,
                        member->address);
     } else if (member != NULL && member->learner && change->kind == MSG_MEMBER_PROMOTE) {
-        (void)snprintf(why, why_size,
-                       "replica %llu has not caught up yet; repeat this command until it is a voter",
-                       id);
+        (void)snprintf(
+            why, why_size,
+            "replica %llu has not caught up yet; repeat this command until it is a voter", id);
     } else if (member != NULL && change->kind == MSG_MEMBER_ADD_VOTER) {
         (void)snprintf(why, why_size, "replica %llu is already a learner; promote it", id);
     } else if (member != NULL && change->kind == MSG_MEMBER_REMOVE &&
@@ -261,7 +263,8 @@ static int list_members(struct ctl *ctl, uint64_t group_id)
     const struct view_replica *leader = view_leader(&view, group_id);
     if (leader == NULL) {
         bool known = group_id == 0 || config_find_group(view.config, group_id) != NULL;
-        code = known ? ctl_fail(ctl, CTL_UNREACHABLE, "no leader of that group responds; run 'shardctl health'")
+        code = known ? ctl_fail(ctl, CTL_UNREACHABLE,
+                                "no leader of that group responds; run 'shardctl health'")
                      : ctl_fail(ctl, CTL_NOT_FOUND, "there is no group %llu in the config",
                                 (unsigned long long)group_id);
     }
@@ -354,7 +357,8 @@ static int check_moved(struct ctl *ctl, uint64_t group_id,
     } else if (there.error != 0 && !force) {
         code =
             ctl_fail(ctl, CTL_NOT_DONE,
-                     "replica %llu does not answer at %s (%s); start it there with its data first, or use --force to set the address anyway",
+                     "replica %llu does not answer at %s (%s); start it there with its data first, "
+                     "or use --force to set the address anyway",
                      id, there.address, there.text[0] != '\0' ? there.text : err_text(there.error));
     } else if (there.error == 0 &&
                (there.status->group_id != group_id || there.status->replica_id != id)) {
@@ -368,7 +372,8 @@ static int check_moved(struct ctl *ctl, uint64_t group_id,
     } else if (there.error == 0 && foundation != 0 && there.status->foundation != 0 &&
                there.status->foundation != foundation) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "replica %llu at %s belongs to a different group instance with the same group number; check its --data",
+                        "replica %llu at %s belongs to a different group instance with the same "
+                        "group number; check its --data",
                         id, there.address);
     }
     view_replica_deinit(&there);
@@ -435,7 +440,8 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
     } else if (strcmp(verb, "remove") == 0) {
         change.kind = MSG_MEMBER_REMOVE;
     } else if (strcmp(verb, "list") != 0) {
-        return ctl_usage(ctl, "unknown action '%s': use add, promote, remove, set-address or list", verb);
+        return ctl_usage(ctl, "unknown action '%s': use add, promote, remove, set-address or list",
+                         verb);
     }
     bool list = change.kind == MSG_MEMBER_NONE;
     if (count != (list ? 2 : 3)) {
@@ -462,9 +468,10 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
     if (code == CTL_DONE) {
         struct buf request = {0};
         msg_change_member_request_encode(&change, &request);
-        const struct wish wish = {
-            &change, membership_reached, explain_membership,
-            change.kind == MSG_MEMBER_REMOVE ? "the replica is not a member" : "no change needed", NULL};
+        const struct wish wish = {&change, membership_reached, explain_membership,
+                                  change.kind == MSG_MEMBER_REMOVE ? "the replica is not a member"
+                                                                   : "no change needed",
+                                  NULL};
         code = call_group(ctl, group_id, METHOD_ADMIN_CHANGE_MEMBER, &request, &wish);
     }
     return code;
@@ -484,17 +491,16 @@ int ctl_member(struct ctl *ctl, int argc, char **argv)
         .name = "member",
         .summary = "list or change the replicas of a group and their addresses",
         .usage = "add|promote|remove|set-address|list GROUP|controllers [ID=HOST:PORT|ID]...",
-.examples = "shardctl member add 2 4=10.0.0.7:7000\n"
-"shardctl member promote 2 4\n"
-"shardctl member remove 2 1\n"
-"shardctl member set-address 2 4=10.0.0.8:7000",
-        .details =
-            "Actions:\n"
-"  add          Add a learner, which receives all data but does not vote.\n"
-"  promote      Make a learner a voter once it has caught up.\n"
-"  remove       Remove a replica. You can then stop its server.\n"
-"  set-address  Record the new address of a replica that moved with its data.\n"
-"  list         List the members as the leader sees them.",
+        .examples = "shardctl member add 2 4=10.0.0.7:7000\n"
+                    "shardctl member promote 2 4\n"
+                    "shardctl member remove 2 1\n"
+                    "shardctl member set-address 2 4=10.0.0.8:7000",
+        .details = "Actions:\n"
+                   "  add          Add a learner, which receives all data but does not vote.\n"
+                   "  promote      Make a learner a voter once it has caught up.\n"
+                   "  remove       Remove a replica. You can then stop its server.\n"
+                   "  set-address  Record the new address of a replica that moved with its data.\n"
+                   "  list         List the members as the leader sees them.",
         .flags = rows,
         .flag_count = 2,
         .positional_min = 2,
@@ -617,7 +623,8 @@ static int transfer_leadership(struct ctl *ctl, uint64_t group_id, uint64_t want
         state = look_at_transfer(ctl, &transfer, why, sizeof(why));
         if (state == TRANSFER_REACHED) {
             return tell_outcome(ctl, 0, NULL,
-                                wanted != 0 && round == 1 ? "the replica is already the leader" : NULL);
+                                wanted != 0 && round == 1 ? "the replica is already the leader"
+                                                          : NULL);
         }
         if (state == TRANSFER_HOPELESS || error != ERR_TRANSFER_FAILED ||
             round == TRANSFER_ROUNDS || clock_now_ns(ctl->clock) >= deadline_ns) {
@@ -638,8 +645,8 @@ int ctl_transfer(struct ctl *ctl, int argc, char **argv)
         .name = "transfer",
         .summary = "transfer a group's leadership to another replica",
         .usage = "GROUP|controllers",
-.examples = "shardctl transfer 2\n"
-"shardctl transfer controllers --to=3",
+        .examples = "shardctl transfer 2\n"
+                    "shardctl transfer controllers --to=3",
         .flags = rows,
         .flag_count = 1,
         .positional_min = 1,

@@ -2,9 +2,9 @@
  * Thread: main. */
 #include "shardctl/cluster/moves.h"
 
+#include "proto/methods.h"
 #include "shardctl/cluster/moves_history.h"
 #include "shardctl/cluster/moves_time.h"
-#include "proto/methods.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -179,7 +179,8 @@ static void print_limits(const struct config *config)
 {
     char size[32];
     if (config->copy_bytes_per_s == CONFIG_COPY_FULL_SPEED) {
-        printf("migrations are not throttled for client traffic; undo this with 'shardctl moves limit none'\n");
+        printf("migrations are not throttled for client traffic; undo this with 'shardctl moves "
+               "limit none'\n");
     } else if (config->copy_bytes_per_s != 0) {
         printf("migration rate limit for each group: %s/s\n",
                ctl_size_text(config->copy_bytes_per_s, size));
@@ -247,8 +248,8 @@ static void print_text(const struct view *view, const struct move_pace *paces)
             continue;
         }
         if (count++ == 0) {
-            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "id",
-                   "why", "copied", "rate", "eta", "state");
+            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "id", "why",
+                   "copied", "rate", "eta", "state");
         }
         char number[24] = "-";
         if (move.job != NULL) {
@@ -361,7 +362,8 @@ int moves_ask_change(struct ctl *ctl, struct msg_change_jobs_request *request,
     buf_deinit(&bytes);
     if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "no controller at %s supports managing migrations; check --controllers, or upgrade the controllers",
+                        "no controller at %s supports managing migrations; check --controllers, or "
+                        "upgrade the controllers",
                         ctl->controllers);
     }
     if (error != 0) {
@@ -431,7 +433,8 @@ static int set_limit(struct ctl *ctl, char **words, int count, const struct limi
     bool right = count == 2 && (strcmp(words[1], "none") == 0 || strcmp(words[1], "0") == 0 ||
                                 parse_rate(words[1], &request.copy_bytes_per_s));
     if (limited->from != 0 && limited->to != 0) {
-        return ctl_usage(ctl, "--from and --to cannot be combined; set each limit with its own command");
+        return ctl_usage(ctl,
+                         "--from and --to cannot be combined; set each limit with its own command");
     }
     if (count == 2 && strcmp(words[1], "max") == 0) {
         if (limited->from != 0 || limited->to != 0) {
@@ -468,8 +471,9 @@ static int change_jobs(struct ctl *ctl, char **words, int count, const struct li
                          words[0]);
     }
     for (int i = 1; i < count && code == CTL_DONE; i++) {
-        code = ctl_number(ctl, words[i], "migration ID", &request.jobs[request.job_count++]) ? CTL_DONE
-                                                                                    : CTL_USAGE;
+        code = ctl_number(ctl, words[i], "migration ID", &request.jobs[request.job_count++])
+                   ? CTL_DONE
+                   : CTL_USAGE;
     }
     code = code == CTL_DONE ? ctl_connect(ctl) : code;
     code = code == CTL_DONE ? send_change(ctl, &request) : code;
@@ -518,24 +522,28 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
     const struct ctl_spec spec = {
         .name = "moves",
         .summary = "show and control shard migrations",
-        .usage =
-            "[cancel|pause|resume [ID ...] | limit RATE|none|max | history [COUNT] | undo ID]",
-.examples = "shardctl moves --watch\n"
-"shardctl moves cancel 7\n"
-"shardctl moves limit 50MB/s\n"
-"shardctl moves history 10",
-        .details =
-            "A migration copies a shard to another group. The source group serves the shard until the copy\n"
-"is nearly complete, then hands it over. Without an action, the command lists the migrations.\n\n"
-"Actions:\n"
-"  cancel   Cancel migrations before their handover. The shards stay in the source group.\n"
-"  pause    Pause migrations.\n"
-"  resume   Resume paused migrations.\n"
-"  limit    Set each group's rate limit for current and future migrations; 0 or none removes it.\n"
-"           Migrations also slow down when they delay clients; max turns that off too.\n"
-"  history  List past migrations and how long each handover blocked requests.\n"
-"  undo     Move the shard of a completed migration back, including all later writes.\n\n"
-"Without an ID, cancel, pause and resume apply to all migrations.",
+        .usage = "[cancel|pause|resume [ID ...] | limit RATE|none|max | history [COUNT] | undo ID]",
+        .examples = "shardctl moves --watch\n"
+                    "shardctl moves cancel 7\n"
+                    "shardctl moves limit 50MB/s\n"
+                    "shardctl moves history 10",
+        .details = "A migration copies a shard to another group. The source group serves the shard "
+                   "until the copy\n"
+                   "is nearly complete, then hands it over. Without an action, the command lists "
+                   "the migrations.\n\n"
+                   "Actions:\n"
+                   "  cancel   Cancel migrations before their handover. The shards stay in the "
+                   "source group.\n"
+                   "  pause    Pause migrations.\n"
+                   "  resume   Resume paused migrations.\n"
+                   "  limit    Set each group's rate limit for current and future migrations; 0 or "
+                   "none removes it.\n"
+                   "           Migrations also slow down when they delay clients; max turns that "
+                   "off too.\n"
+                   "  history  List past migrations and how long each handover blocked requests.\n"
+                   "  undo     Move the shard of a completed migration back, including all later "
+                   "writes.\n\n"
+                   "Without an ID, cancel, pause and resume apply to all migrations.",
         .positional_max = SHARD_COUNT_MAX,
         .flags = flags,
         .flag_count = 3,

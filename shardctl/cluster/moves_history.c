@@ -133,8 +133,11 @@ int moves_history(struct ctl *ctl, char **words, int count)
 {
     uint64_t wanted = SHOWN_DEFAULT;
     if (count > 1 || (count == 1 && !ctl_number(ctl, words[0], "number of migrations", &wanted))) {
-        return count > 1 ? ctl_usage(ctl, "'moves history' takes one argument: the number of migrations to show")
-                         : CTL_USAGE;
+        return count > 1
+                   ? ctl_usage(
+                         ctl,
+                         "'moves history' takes one argument: the number of migrations to show")
+                   : CTL_USAGE;
     }
     if (wanted == 0 || wanted > MOVES_HISTORY_MAX) {
         return ctl_usage(ctl, "'moves history' shows 1 to %d migrations", MOVES_HISTORY_MAX);
@@ -192,16 +195,21 @@ static int check_undo(const struct ctl *ctl, const struct config *newest, uint64
 {
     for (uint32_t i = 0; i < newest->job_count; i++) {
         if (newest->jobs[i].number == number) {
-            return ctl_fail(ctl, CTL_NOT_DONE, "migration %llu is still in progress; cancel it with 'shardctl moves cancel %llu'",
-                            (unsigned long long)number, (unsigned long long)number);
+            return ctl_fail(
+                ctl, CTL_NOT_DONE,
+                "migration %llu is still in progress; cancel it with 'shardctl moves cancel %llu'",
+                (unsigned long long)number, (unsigned long long)number);
         }
     }
     if (past == NULL) {
-        return ctl_fail(ctl, CTL_NOT_FOUND, "there is no migration %llu among the last %d; see 'shardctl moves history'",
-                        (unsigned long long)number, MOVES_HISTORY_MAX);
+        return ctl_fail(
+            ctl, CTL_NOT_FOUND,
+            "there is no migration %llu among the last %d; see 'shardctl moves history'",
+            (unsigned long long)number, MOVES_HISTORY_MAX);
     }
     if (!past->done) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "nothing to undo: migration %llu was cancelled, so shard %u did not move",
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "nothing to undo: migration %llu was cancelled, so shard %u did not move",
                         (unsigned long long)number, past->job.shard);
     }
     if (newest->owners[past->job.shard] != past->job.to ||

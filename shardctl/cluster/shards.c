@@ -1,9 +1,9 @@
 /* join, leave, move, query: what the controllers decide. Thread: main. */
-#include "shardctl/ctl.h"
 #include "shardctl/cluster/dry_run.h"
 #include "shardctl/cluster/join_check.h"
-#include "shardctl/settle.h"
 #include "shardctl/cluster/shard_floor.h"
+#include "shardctl/ctl.h"
+#include "shardctl/settle.h"
 #include "shardctl/view.h"
 
 #include "proto/methods.h"
@@ -163,10 +163,10 @@ static int check_runs(struct ctl *ctl, const struct config_group *group, uint64_
     }
     return code != CTL_UNREACHABLE
                ? code
-               : ctl_fail(
-                     ctl, CTL_NOT_DONE,
-                     "group %llu has no leader that answers, so it cannot receive shards; start its servers, or use --force to let the migrations wait for it",
-                     (unsigned long long)group->id);
+               : ctl_fail(ctl, CTL_NOT_DONE,
+                          "group %llu has no leader that answers, so it cannot receive shards; "
+                          "start its servers, or use --force to let the migrations wait for it",
+                          (unsigned long long)group->id);
 }
 
 static int run_join(struct ctl *ctl, char **words, int count, const struct change_flags *flags)
@@ -230,9 +230,12 @@ static void tell_what_leave_needs(struct ctl *ctl, bool waited)
         is_last = is_last && config->groups[i].departed;
     }
     if (is_last) {
-        fprintf(stderr, "note: the groups that left hold the only copy of the data; keep their disks until another group has joined and fetched it\n");
+        fprintf(stderr, "note: the groups that left hold the only copy of the data; keep their "
+                        "disks until another group has joined and fetched it\n");
     } else if (!waited) {
-        fprintf(stderr, "note: keep the servers of the leaving groups running until 'shardctl wait' reports that no shard is moving; the other groups copy the data from them\n");
+        fprintf(stderr,
+                "note: keep the servers of the leaving groups running until 'shardctl wait' "
+                "reports that no shard is moving; the other groups copy the data from them\n");
     }
     config_free(config);
 }
@@ -323,50 +326,54 @@ static int run(struct ctl *ctl, int argc, char **argv, struct ctl_spec spec,
 
 int ctl_join(struct ctl *ctl, int argc, char **argv)
 {
-    return run(ctl, argc, argv,
-               (struct ctl_spec){
-                   .name = "join",
-                   .summary = "add groups and migrate shards to them",
-                   .usage = "GROUP=ADDR,ADDR,... ...",
-.examples = "shardctl join 1=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 --wait\n"
-"shardctl join 2=10.0.0.4:7101,10.0.0.5:7101,10.0.0.6:7101 --dry-run",
-                   .details =
-                       "Replicas get the IDs 1, 2, ... in the order given; write ID@ADDR to choose an ID.\n"
-"All groups in one command join in a single config, so shards move only once.\n"
-"The controllers move as few shards as possible.",
-                   .positional_min = 1,
-                   .positional_max = GROUPS_MAX},
-               run_join, "Join a group that is not running yet. Migrations to it wait until it starts.");
+    return run(
+        ctl, argc, argv,
+        (struct ctl_spec){
+            .name = "join",
+            .summary = "add groups and migrate shards to them",
+            .usage = "GROUP=ADDR,ADDR,... ...",
+            .examples = "shardctl join 1=10.0.0.1:7101,10.0.0.2:7101,10.0.0.3:7101 --wait\n"
+                        "shardctl join 2=10.0.0.4:7101,10.0.0.5:7101,10.0.0.6:7101 --dry-run",
+            .details =
+                "Replicas get the IDs 1, 2, ... in the order given; write ID@ADDR to choose an "
+                "ID.\n"
+                "All groups in one command join in a single config, so shards move only once.\n"
+                "The controllers move as few shards as possible.",
+            .positional_min = 1,
+            .positional_max = GROUPS_MAX},
+        run_join, "Join a group that is not running yet. Migrations to it wait until it starts.");
 }
 
 int ctl_leave(struct ctl *ctl, int argc, char **argv)
 {
-    return run(
-        ctl, argc, argv,
-        (struct ctl_spec){
-            .name = "leave",
-            .summary = "remove groups and migrate their shards to the others",
-            .usage = "GROUP ...",
-.examples = "shardctl leave 3 --dry-run\n"
-"shardctl leave 3 --wait",
-            .details = "Keep the group's servers running until 'shardctl wait' reports that no shard is moving.",
-            .positional_min = 1,
-            .positional_max = GROUPS_MAX},
-        run_leave,
-        "Proceed even if a destination group is down or no group would remain. The data stays on the leaving groups until another group fetches it.");
+    return run(ctl, argc, argv,
+               (struct ctl_spec){.name = "leave",
+                                 .summary = "remove groups and migrate their shards to the others",
+                                 .usage = "GROUP ...",
+                                 .examples = "shardctl leave 3 --dry-run\n"
+                                             "shardctl leave 3 --wait",
+                                 .details = "Keep the group's servers running until 'shardctl "
+                                            "wait' reports that no shard is moving.",
+                                 .positional_min = 1,
+                                 .positional_max = GROUPS_MAX},
+               run_leave,
+               "Proceed even if a destination group is down or no group would remain. The data "
+               "stays on the leaving groups until another group fetches it.");
 }
 
 int ctl_move(struct ctl *ctl, int argc, char **argv)
 {
-    return run(ctl, argc, argv,
-               (struct ctl_spec){.name = "move",
-                                 .summary = "move one shard to a group",
-                                 .usage = "SHARD GROUP",
-.examples = "shardctl move 11 2 --wait",
-                                 .details = "A later 'join' or 'leave' may move the shard again to balance the groups.",
-                                 .positional_min = 2,
-                                 .positional_max = 2},
-               run_move, "Proceed even if the group is down. The migration waits until it starts.");
+    return run(
+        ctl, argc, argv,
+        (struct ctl_spec){
+            .name = "move",
+            .summary = "move one shard to a group",
+            .usage = "SHARD GROUP",
+            .examples = "shardctl move 11 2 --wait",
+            .details = "A later 'join' or 'leave' may move the shard again to balance the groups.",
+            .positional_min = 2,
+            .positional_max = 2},
+        run_move, "Proceed even if the group is down. The migration waits until it starts.");
 }
 
 /* ---- query ---- */
@@ -451,7 +458,8 @@ static uint32_t count_owned(const struct config *config, uint64_t owner)
 static void print_config(const struct config *config)
 {
     printf("config %llu, %u shard%s, %u group%s\n", (unsigned long long)config->number,
-           config->shard_count, config->shard_count == 1 ? "" : "s", config->group_count, config->group_count == 1 ? "" : "s");
+           config->shard_count, config->shard_count == 1 ? "" : "s", config->group_count,
+           config->group_count == 1 ? "" : "s");
     if (config->group_count > 0) {
         printf("%7s %7s  %s\n", "GROUP", "COUNT", "SHARDS");
     }
@@ -475,7 +483,8 @@ static void print_config(const struct config *config)
         print_ranges(config, 0);
     }
     if (config->job_count > 0) {
-        printf("%u shard%s still served by the previous group; see 'shardctl moves'\n", config->job_count, config->job_count == 1 ? " is" : "s are");
+        printf("%u shard%s still served by the previous group; see 'shardctl moves'\n",
+               config->job_count, config->job_count == 1 ? " is" : "s are");
     }
 }
 
@@ -501,14 +510,15 @@ int ctl_query_command(struct ctl *ctl, int argc, char **argv)
     uint64_t number = UINT64_MAX;
     const char *wanted = "newest";
     const struct flag rows[] = {
-        {"config", FLAG_STRING, &wanted, 0, 0, false, NULL, "N", "Show the config with this number instead of the latest."},
+        {"config", FLAG_STRING, &wanted, 0, 0, false, NULL, "N",
+         "Show the config with this number instead of the latest."},
     };
     const struct ctl_spec spec = {
         .name = "query",
         .summary = "show the shard map: which group owns each shard",
         .usage = "",
-.examples = "shardctl query\n"
-"shardctl query --config=3 --json",
+        .examples = "shardctl query\n"
+                    "shardctl query --config=3 --json",
         .flags = rows,
         .flag_count = 1,
     };

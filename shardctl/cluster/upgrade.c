@@ -145,8 +145,8 @@ static void tell(const struct ctl *ctl, const struct group_stand *groups, size_t
     if (ctl->json) {
         ctl_print_json(json_pack("{s:s, s:O}", "outcome", "done", "groups", list));
     } else if (is_kept) {
-        printf(
-            "\nRun 'shardctl upgrade finish' to enable the new features. You cannot downgrade afterwards.\n");
+        printf("\nRun 'shardctl upgrade finish' to enable the new features. You cannot downgrade "
+               "afterwards.\n");
     }
     json_decref(list);
 }
@@ -195,8 +195,10 @@ static int finish(struct ctl *ctl)
             return code;
         }
         if (clock_now_ns(ctl->clock) >= deadline_ns) {
-            return ctl_fail(ctl, CTL_UNKNOWN, "%zu group%s not finalized the upgrade yet; see 'shardctl upgrade status'",
-                            left, left == 1 ? " has" : "s have");
+            return ctl_fail(
+                ctl, CTL_UNKNOWN,
+                "%zu group%s not finalized the upgrade yet; see 'shardctl upgrade status'", left,
+                left == 1 ? " has" : "s have");
         }
         (void)nanosleep(&pause, NULL);
     }
@@ -220,12 +222,14 @@ int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
         .name = "upgrade",
         .summary = "show the progress of an upgrade, or finalize it",
         .usage = "status|finish",
-.examples = "shardctl upgrade status\n"
-"shardctl upgrade finish",
-        .details = "Until you run 'shardctl upgrade finish', upgraded groups write only formats that the previous\n"
-"version can read, and they refuse requests that need new features. During that time you can\n"
-"downgrade, one replica at a time.\n\n"
-"'finish' fails while any replica is unreachable or runs an older version.",
+        .examples = "shardctl upgrade status\n"
+                    "shardctl upgrade finish",
+        .details = "Until you run 'shardctl upgrade finish', upgraded groups write only formats "
+                   "that the previous\n"
+                   "version can read, and they refuse requests that need new features. During that "
+                   "time you can\n"
+                   "downgrade, one replica at a time.\n\n"
+                   "'finish' fails while any replica is unreachable or runs an older version.",
         .positional_min = 1,
         .positional_max = 1,
     };

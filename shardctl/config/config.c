@@ -3,13 +3,13 @@
  *
  * What is sent is what config_plan.h makes of the saved configs and of what the groups say; the
  * controllers take it whole or not at all, and only in the place of what was shown here. */
+#include "shardctl/access/roles_lost.h"
 #include "shardctl/config/config_file.h"
 #include "shardctl/config/config_groups.h"
-#include "shardctl/access/roles_lost.h"
 
 #include "base/vfs/vfs.h"
-#include "proto/methods.h"
 #include "policy/roles.h"
+#include "proto/methods.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -50,7 +50,8 @@ static int fetch(struct ctl *ctl, struct config_file *out)
         if (code == CTL_DONE && config->foundation != newest->foundation) {
             config_free(config);
             code = ctl_fail(ctl, CTL_NOT_DONE,
-                            "the controllers were replaced while this command ran; nothing was saved, try again");
+                            "the controllers were replaced while this command ran; nothing was "
+                            "saved, try again");
         } else if (code == CTL_DONE) {
             out->configs[out->config_count++] = config;
         }
@@ -92,7 +93,9 @@ static int check_former(const struct ctl *ctl, const char *path, const struct co
     if (former_newest > newest || (former.foundation != 0 && file->foundation != 0 &&
                                    former.foundation != file->foundation)) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "refusing to overwrite %s: it holds configs up to %" PRIu64 " from other controllers, and these controllers are at config %" PRIu64 "; choose another file",
+                        "refusing to overwrite %s: it holds configs up to %" PRIu64
+                        " from other controllers, and these controllers are at config %" PRIu64
+                        "; choose another file",
                         path, former_newest, newest);
     }
     config_file_deinit(&former);
@@ -134,8 +137,8 @@ static int run_save(struct ctl *ctl, const char *path)
                                  (json_int_t)file.configs[file.config_count - 1]->number, "file",
                                  path));
     } else if (code == CTL_DONE) {
-        printf("saved configs up to %" PRIu64 " to %s\n", file.configs[file.config_count - 1]->number,
-               path);
+        printf("saved configs up to %" PRIu64 " to %s\n",
+               file.configs[file.config_count - 1]->number, path);
     }
     config_file_deinit(&file);
     return code;
@@ -194,7 +197,8 @@ static void show_plan(const struct config_plan *plan)
 {
     if (plan->config_count > 0) {
         const struct config *newest = plan->configs[plan->config_count - 1];
-        printf("config %" PRIu64 ", %" PRIu32 " shard%s", newest->number, newest->shard_count, newest->shard_count == 1 ? "" : "s");
+        printf("config %" PRIu64 ", %" PRIu32 " shard%s", newest->number, newest->shard_count,
+               newest->shard_count == 1 ? "" : "s");
         for (uint32_t i = 0; i < newest->group_count; i++) {
             printf(", group %" PRIu64 ": %" PRIu32 "%s", newest->groups[i].id,
                    count_owned(newest, newest->groups[i].id),
@@ -213,7 +217,8 @@ static void show_plan(const struct config_plan *plan)
         printf("and %zu more\n", plan->problems_found - plan->problem_count);
     }
     if (plan->shards_missing > 0) {
-        printf("shards that no group holds are unavailable, and start empty when assigned to a group; if there are more groups, name a replica of each with --from\n");
+        printf("shards that no group holds are unavailable, and start empty when assigned to a "
+               "group; if there are more groups, name a replica of each with --from\n");
     }
 }
 
@@ -245,18 +250,21 @@ static int check_present(struct ctl *ctl, const struct config_flags *flags,
     uint64_t newest =
         saved->config_count > 0 ? saved->configs[saved->config_count - 1]->number : UINT64_MAX;
     if (number >= newest && saved->foundation != 0 && saved->foundation == (*present)->foundation) {
-        return ctl_fail(
-            ctl, CTL_NOT_DONE,
-            "nothing to restore: the file was saved from these controllers, which still have configs up to %" PRIu64,
-            number);
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "nothing to restore: the file was saved from these controllers, which "
+                        "still have configs up to %" PRIu64,
+                        number);
     }
     if (number > 0 && !flags->force && !flags->dry_run) {
         return ctl_fail(ctl, CTL_NOT_DONE,
-                        "the controllers already have configs up to %" PRIu64 "; check them with 'shardctl query', and use --force to discard them",
+                        "the controllers already have configs up to %" PRIu64
+                        "; check them with 'shardctl query', and use --force to discard them",
                         number);
     }
     if (saved->config_count == 0 && flags->from == NULL && (*present)->group_count == 0) {
-        return ctl_usage(ctl, "the controllers know no groups; name a replica of each group with --from=ADDR,...");
+        return ctl_usage(
+            ctl,
+            "the controllers know no groups; name a replica of each group with --from=ADDR,...");
     }
     return CTL_DONE;
 }
@@ -452,7 +460,8 @@ static int run(struct ctl *ctl, char **words, int count, struct config_flags *fl
                          rebuild ? " [--from=ADDR,...]" : " FILE");
     }
     if (save && (flags->from != NULL || flags->without != NULL || flags->dry_run || flags->force)) {
-        return ctl_usage(ctl, "'config save' does not accept --from, --without, --dry-run or --force");
+        return ctl_usage(ctl,
+                         "'config save' does not accept --from, --without, --dry-run or --force");
     }
     if (!rebuild && flags->without != NULL) {
         return ctl_usage(ctl, "--without applies only to 'config rebuild'");
@@ -468,9 +477,11 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
     struct config_flags flags = {0};
     const struct flag rows[] = {
         {"from", FLAG_STRING, &flags.from, 0, 0, false, NULL, "ADDR,...",
-         "With rebuild: at least one replica of each group. With restore: replicas to query in addition to those in the file."},
+         "With rebuild: at least one replica of each group. With restore: replicas to query in "
+         "addition to those in the file."},
         {"without", FLAG_STRING, &flags.without, 0, 0, false, NULL, "GROUP,...",
-         "With rebuild: groups that are permanently lost, with their data. The other groups stop waiting for them."},
+         "With rebuild: groups that are permanently lost, with their data. The other groups stop "
+         "waiting for them."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "Show the resulting config without changing the controllers."},
         {"force", FLAG_BOOL, &flags.force, 0, 0, false, NULL, NULL,
@@ -480,18 +491,21 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
         .name = "config",
         .summary = "save, restore or rebuild the controllers' configs",
         .usage = "save FILE | restore FILE | rebuild [--from=ADDR,...]",
-.examples = "shardctl config save configs.jsonl\n"
-"shardctl config restore configs.jsonl\n"
-"shardctl config rebuild --from=10.0.0.1:7101,10.0.0.4:7101 --dry-run",
+        .examples = "shardctl config save configs.jsonl\n"
+                    "shardctl config restore configs.jsonl\n"
+                    "shardctl config rebuild --from=10.0.0.1:7101,10.0.0.4:7101 --dry-run",
         .details =
             "Actions:\n"
-"  save     Write all configs to FILE, with a checksum. Run this daily.\n"
-"  restore  Load FILE into newly bootstrapped controllers that have no configs.\n"
-"  rebuild  Reconstruct the configs from the groups, without a file. The command queries the\n"
-"           groups in --from and all groups that the controllers list.\n\n"
-"'restore' and 'rebuild' also recover users, roles and quotas from the groups, which keep serving\n"
-"requests. If the result discards anything or differs from the original, both ask for a\n"
-"confirmation phrase on standard input.",
+            "  save     Write all configs to FILE, with a checksum. Run this daily.\n"
+            "  restore  Load FILE into newly bootstrapped controllers that have no configs.\n"
+            "  rebuild  Reconstruct the configs from the groups, without a file. The command "
+            "queries the\n"
+            "           groups in --from and all groups that the controllers list.\n\n"
+            "'restore' and 'rebuild' also recover users, roles and quotas from the groups, which "
+            "keep serving\n"
+            "requests. If the result discards anything or differs from the original, both ask for "
+            "a\n"
+            "confirmation phrase on standard input.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

@@ -257,9 +257,7 @@ int config_file_decode(struct bytes bytes, struct config_file *out, char *why, s
     }
     int error = take_configs(bytes, &at, &header, out, why, why_size);
     if (error == 0 && !checksum_is_right(bytes, at)) {
-        (void)snprintf(
-            why, why_size,
-            "checksum mismatch: the file was truncated or modified");
+        (void)snprintf(why, why_size, "checksum mismatch: the file was truncated or modified");
         error = ERR_INVALID;
     }
     if (error != 0) {

@@ -132,13 +132,15 @@ static void check_group(struct planner *planner, size_t at)
     if (listed != NULL && listed->foundation != 0 && group->group.foundation != 0 &&
         listed->foundation != group->group.foundation) {
         complain(planner, PLAN_CONTRADICTION,
-                 "group %" PRIu64 " has instance ID %016" PRIx64 " in the saved configs, but the running group is another instance, %016" PRIx64,
+                 "group %" PRIu64 " has instance ID %016" PRIx64
+                 " in the saved configs, but the running group is another instance, %016" PRIx64,
                  group->group.id, listed->foundation, group->group.foundation);
     }
     if (group->cluster_shards != 0 && planner->shard_count != 0 &&
         group->cluster_shards != planner->shard_count) {
         complain(planner, PLAN_CONTRADICTION,
-                 "group %" PRIu64 " belongs to a cluster of %" PRIu32 " shards, but others report %" PRIu32,
+                 "group %" PRIu64 " belongs to a cluster of %" PRIu32
+                 " shards, but others report %" PRIu32,
                  group->group.id, group->cluster_shards, planner->shard_count);
     }
     planner->shard_count = planner->shard_count == 0 ? group->cluster_shards : planner->shard_count;
@@ -173,7 +175,8 @@ static void add_return(struct planner *planner, const struct plan_group *group,
                        const struct msg_shard_status *shard)
 {
     complain(planner, PLAN_NOTE,
-             "shard %" PRIu32 " is waiting to move from group %" PRIu64 " to group %" PRIu64 ", which did not answer; it is reassigned to group %" PRIu64,
+             "shard %" PRIu32 " is waiting to move from group %" PRIu64 " to group %" PRIu64
+             ", which did not answer; it is reassigned to group %" PRIu64,
              shard->shard, group->group.id, shard->peer_group, group->group.id);
     add_fact(planner, shard->shard, UINT64_MAX, group->group.id, true);
 }
@@ -334,11 +337,15 @@ static void check_facts(struct planner *planner, uint32_t shard)
         if (before != NULL && before->told && before->number == fact->number &&
             before->owner != fact->owner) {
             complain(planner, PLAN_CLAIMED_TWICE,
-                     "in config %" PRIu64 ", shard %" PRIu32 " is claimed by both group %" PRIu64 " and group %" PRIu64 "; try again, and check that both belong to the same cluster",
+                     "in config %" PRIu64 ", shard %" PRIu32 " is claimed by both group %" PRIu64
+                     " and group %" PRIu64
+                     "; try again, and check that both belong to the same cluster",
                      fact->number, shard, before->owner, fact->owner);
         } else if (saved != NULL && saved->owners[shard] != fact->owner) {
             complain(planner, PLAN_CONTRADICTION,
-                     "the saved config %" PRIu64 " assigns shard %" PRIu32 " to group %" PRIu64 ", but the groups report group %" PRIu64 " as its owner; use 'shardctl config rebuild'",
+                     "the saved config %" PRIu64 " assigns shard %" PRIu32 " to group %" PRIu64
+                     ", but the groups report group %" PRIu64
+                     " as its owner; use 'shardctl config rebuild'",
                      fact->number, shard, saved->owners[shard], fact->owner);
         }
     }
@@ -421,7 +428,9 @@ static void check_owner(struct planner *planner, uint32_t shard)
     planner->plan->shards_moving += status == NULL || status->state != SHARD_SERVING;
     if (source != 0) {
         complain(planner, PLAN_NOTE,
-                 "shard %" PRIu32 " in group %" PRIu64 " is waiting for data from group %" PRIu64 ", which did not answer (use --without=%" PRIu64 " if that group is permanently lost)",
+                 "shard %" PRIu32 " in group %" PRIu64 " is waiting for data from group %" PRIu64
+                 ", which did not answer (use --without=%" PRIu64
+                 " if that group is permanently lost)",
                  shard, owner, source, source);
     }
 }
@@ -433,7 +442,8 @@ static void check_silent_groups(struct planner *planner)
         const struct config_group *group = &saved->groups[i];
         if (!group->departed && find_answer(planner, group->id) == NULL) {
             complain(planner, PLAN_SILENT,
-                     "group %" PRIu64 " did not answer; if it has applied a config after %" PRIu64 ", it will not follow new configs",
+                     "group %" PRIu64 " did not answer; if it has applied a config after %" PRIu64
+                     ", it will not follow new configs",
                      group->id, saved->number);
         }
     }
@@ -571,7 +581,8 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
         check_group(&planner, i);
     }
     if (planner.shard_count == 0 || planner.newest == 0) {
-        complain(&planner, PLAN_CONTRADICTION, "none of the groups that answered has ever received a config");
+        complain(&planner, PLAN_CONTRADICTION,
+                 "none of the groups that answered has ever received a config");
         return;
     }
     for (size_t i = 0; i < input->group_count; i++) {

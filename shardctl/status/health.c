@@ -248,7 +248,8 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
 static int tell_silent(struct ctl *ctl, const struct view_replica *replica)
 {
     if (replica->error == ERR_WRONG_CLUSTER && ctl->cluster != NULL) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "the server at %s does not belong to cluster '%s'; check --cluster",
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "the server at %s does not belong to cluster '%s'; check --cluster",
                         replica->address, ctl->cluster);
     }
     return ctl_fail(ctl, replica->error == ERR_WRONG_CLUSTER ? CTL_NOT_DONE : CTL_UNREACHABLE,
@@ -290,15 +291,18 @@ int ctl_health(struct ctl *ctl, int argc, char **argv)
         .name = "health",
         .summary = "check the health of all servers, or of one",
         .usage = "[ADDR]",
-.examples = "shardctl health\n"
-"shardctl health 10.0.0.1:7101",
+        .examples = "shardctl health\n"
+                    "shardctl health 10.0.0.1:7101",
         .details =
-            "A replica is healthy if its leader lists it as a member, it keeps up with the log, it has its\n"
-"data, its rows match those of its peers, and 10% or 10 GiB of its disk is free.\n\n"
-"The exit code is 0 if all replicas are healthy. Otherwise it is 1, and the command prints one\n"
-"line per problem that names the replica and what to do.\n\n"
-"With ADDR, the command checks one server. It also queries that server's leader and peers, but\n"
-"needs no controllers. The exit code is 6 if the server does not answer.",
+            "A replica is healthy if its leader lists it as a member, it keeps up with the log, it "
+            "has its\n"
+            "data, its rows match those of its peers, and 10% or 10 GiB of its disk is free.\n\n"
+            "The exit code is 0 if all replicas are healthy. Otherwise it is 1, and the command "
+            "prints one\n"
+            "line per problem that names the replica and what to do.\n\n"
+            "With ADDR, the command checks one server. It also queries that server's leader and "
+            "peers, but\n"
+            "needs no controllers. The exit code is 6 if the server does not answer.",
         .flags = rows,
         .flag_count = 1,
         .positional_max = 1,

@@ -68,14 +68,16 @@ static bool is_stranger(struct judgement *judgement, const struct view_replica *
     const struct msg_status_response *leader = judgement->leader->status;
     if (status->group_id != judgement->group_id) {
         add(judgement, replica, PROBLEM,
-            "the server at this address is replica %llu of group %llu; check its --listen, --group and --data",
+            "the server at this address is replica %llu of group %llu; check its --listen, --group "
+            "and --data",
             (unsigned long long)replica->id, (unsigned long long)status->group_id);
         return true;
     }
     if (status->foundation != 0 && leader->foundation != 0 &&
         status->foundation != leader->foundation) {
         add(judgement, replica, PROBLEM,
-            "belongs to a different group instance with the same group number; stop it before it accepts writes, and check its --data");
+            "belongs to a different group instance with the same group number; stop it before it "
+            "accepts writes, and check its --data");
         return true;
     }
     return false;
@@ -88,7 +90,8 @@ static void add_replace(struct judgement *judgement, const struct view_replica *
     char group[32];
     group_word(judgement->group_id, group);
     add(judgement, replica, weight,
-        "%s; to replace it, run 'shardctl member remove %s %llu', start it with an empty --data and a new ID, then run 'shardctl member add'",
+        "%s; to replace it, run 'shardctl member remove %s %llu', start it with an empty --data "
+        "and a new ID, then run 'shardctl member add'",
         what, group, (unsigned long long)replica->id);
 }
 
@@ -101,7 +104,8 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
     group_word(judgement->group_id, group);
     if (member == NULL) {
         add(judgement, replica, PROBLEM,
-            "%sis not a member of its group according to the leader, replica %llu%s%s; stop it, or run 'shardctl member add %s %llu=%s' if that ID was never used",
+            "%sis not a member of its group according to the leader, replica %llu%s%s; stop it, or "
+            "run 'shardctl member add %s %llu=%s' if that ID was never used",
             status->leader_id == 0 ? "knows no leader and " : "",
             (unsigned long long)judgement->leader->id,
             status->attention[0] != '\0' ? "; it reports: " : "", status->attention, group,
@@ -120,7 +124,8 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
             "it");
     } else if (status->leader_id == 0) {
         add(judgement, replica, PASSING_PROBLEM,
-            "is a %s and knows no leader, although replica %llu is the leader: its peers cannot reach it, or refuse it",
+            "is a %s and knows no leader, although replica %llu is the leader: its peers cannot "
+            "reach it, or refuse it",
             status->role, (unsigned long long)judgement->leader->id);
     } else if (!member->active && replica != judgement->leader) {
         add(judgement, replica, PASSING_PROBLEM,
@@ -129,8 +134,8 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
     } else if (status->applied < judgement->goal) {
         (void)snprintf(what, sizeof(what), "is behind: it has applied %llu of %llu log entries",
                        (unsigned long long)status->applied, (unsigned long long)judgement->goal);
-        add(judgement, replica, PASSING_PROBLEM, "%s; if it does not catch up, check its disk and its log",
-            what);
+        add(judgement, replica, PASSING_PROBLEM,
+            "%s; if it does not catch up, check its disk and its log", what);
     } else if (member->learner) {
         add(judgement, replica, PASSING_PROBLEM,
             "is a learner and cannot vote; run 'shardctl member promote %s %llu'", group,
@@ -147,7 +152,8 @@ static void judge_disk(struct judgement *judgement, const struct view_replica *r
     if (total_bytes > 0 && free_bytes < total_bytes / DISK_FREE_SHARE &&
         free_bytes < DISK_FREE_BYTES_MIN) {
         add(judgement, replica, PROBLEM,
-            "disk is nearly full (%s of %s free); free up space or move shards away, because the replica stops storing data below --disk-reserve",
+            "disk is nearly full (%s of %s free); free up space or move shards away, because the "
+            "replica stops storing data below --disk-reserve",
             ctl_size_text(free_bytes, free_text), ctl_size_text(total_bytes, total_text));
     }
 }
@@ -170,7 +176,8 @@ static bool has_no_majority(struct judgement *judgement)
         uint32_t shard = leader->scrub.differences[i].shard;
         if (2 * count_differing(&leader->scrub, shard) >= leader->member_count) {
             add(judgement, NULL, PROBLEM,
-                "no majority of replicas agrees on the rows of shard %u, so the correct rows are unknown; keep every disk, and compare the rows with a backup",
+                "no majority of replicas agrees on the rows of shard %u, so the correct rows are "
+                "unknown; keep every disk, and compare the rows with a backup",
                 shard);
             return true;
         }
@@ -209,9 +216,10 @@ static bool judge_rows(struct judgement *judgement, const struct view_replica *r
         }
     }
     if (count > 0) {
-        (void)snprintf(what, sizeof(what),
-                       "has rows on disk that differ from the majority in %u shard%s (first: shard %u)",
-                       count, count == 1 ? "" : "s", first);
+        (void)snprintf(
+            what, sizeof(what),
+            "has rows on disk that differ from the majority in %u shard%s (first: shard %u)", count,
+            count == 1 ? "" : "s", first);
         add_replace(judgement, replica, PROBLEM, what);
     }
     return count > 0;
@@ -228,11 +236,13 @@ static void judge_silent(struct judgement *judgement, const struct view_replica 
     }
     if (member != NULL && member->active) {
         add(judgement, replica, PASSING_PROBLEM,
-            "does not answer at this address (%s), but is in contact with its group; if it has moved, run 'shardctl member set-address %s %llu=HOST:PORT'",
+            "does not answer at this address (%s), but is in contact with its group; if it has "
+            "moved, run 'shardctl member set-address %s %llu=HOST:PORT'",
             why, group_word(judgement->group_id, group), (unsigned long long)member->id);
     } else {
         add(judgement, replica, PASSING_PROBLEM,
-            "does not answer (%s); start it, or replace it while the other replicas are healthy", why);
+            "does not answer (%s); start it, or replace it while the other replicas are healthy",
+            why);
     }
 }
 
@@ -286,10 +296,12 @@ static void judge_silence(struct judgement *judgement)
     }
     if (knows == NULL) {
         add(judgement, NULL, PASSING_PROBLEM,
-            "knows no leader: a quorum (a majority of its replicas) must be running and able to reach each other");
+            "knows no leader: a quorum (a majority of its replicas) must be running and able to "
+            "reach each other");
     } else {
         add(judgement, NULL, PASSING_PROBLEM,
-            "its leader, replica %llu (%s), is unreachable from this machine, so the replicas cannot be checked",
+            "its leader, replica %llu (%s), is unreachable from this machine, so the replicas "
+            "cannot be checked",
             (unsigned long long)knows->leader_id, knows->leader_address);
     }
 }
@@ -301,7 +313,9 @@ static bool has_two_histories(struct judgement *judgement)
     uint64_t commit = judgement->leader->status->commit;
     if (commit < judgement->goal) {
         add(judgement, NULL, PASSING_PROBLEM,
-            "the leader, replica %llu, has committed %llu entries, but another replica has committed %llu. If this persists, the leader has bootstrapped a new, empty group: stop all replicas and keep every disk",
+            "the leader, replica %llu, has committed %llu entries, but another replica has "
+            "committed %llu. If this persists, the leader has bootstrapped a new, empty group: "
+            "stop all replicas and keep every disk",
             (unsigned long long)judgement->leader->id, (unsigned long long)commit,
             (unsigned long long)judgement->goal);
     }
@@ -344,7 +358,8 @@ static void judge_roles(struct judgement *judgement)
         if (group != NULL && !group->departed && version != 0 &&
             version != leader->status->roles_version) {
             add(judgement, NULL, NOTE,
-                "%s enforces users, roles or quotas that differ from the controllers'; if this persists, run 'shardctl auth restore'",
+                "%s enforces users, roles or quotas that differ from the controllers'; if this "
+                "persists, run 'shardctl auth restore'",
                 replica->address);
             return;
         }
@@ -359,7 +374,8 @@ static void judge_upgrade(struct judgement *judgement)
         if (replica->error == 0 && status->keeps_level && status->level < status->reads_level &&
             replica == view_leader(judgement->view, replica->group_id)) {
             add(judgement, NULL, NOTE,
-                "an upgrade is not finalized: a downgrade is possible and new features are disabled until you run 'shardctl upgrade finish'");
+                "an upgrade is not finalized: a downgrade is possible and new features are "
+                "disabled until you run 'shardctl upgrade finish'");
             return;
         }
     }
@@ -425,8 +441,9 @@ void judge_config(const struct view *view, struct findings *findings)
         count += view->config->owners[i] == 0;
     }
     if (count > 0) {
-        add(&judgement, NULL, NOTE, "%u of %u shards are not assigned to a group; add one with 'shardctl join'",
-            count, view->config->shard_count);
+        add(&judgement, NULL, NOTE,
+            "%u of %u shards are not assigned to a group; add one with 'shardctl join'", count,
+            view->config->shard_count);
     }
     judge_unfinished(view, findings);
 }

@@ -1,8 +1,8 @@
 /* scrub: has the replicas of groups compare their rows, and tells what came of it. Thread: main. */
 #include "shardctl/status/scrub.h"
 
-#include "shardctl/view.h"
 #include "proto/methods.h"
+#include "shardctl/view.h"
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -18,7 +18,8 @@ const char *scrub_text(const struct msg_scrub_status *scrub, char out[SCRUB_TEXT
 {
     struct buf text = {0};
     if (scrub->shards_total > 0) {
-        buf_printf(&text, "%u of %u shard%s compared", scrub->shards_done, scrub->shards_total, scrub->shards_total == 1 ? "" : "s");
+        buf_printf(&text, "%u of %u shard%s compared", scrub->shards_done, scrub->shards_total,
+                   scrub->shards_total == 1 ? "" : "s");
     } else if (scrub->finished_unix_ms == 0) {
         buf_printf(&text, "rows never compared (shardctl scrub)");
     } else {
@@ -106,7 +107,8 @@ static int choose_groups(struct ctl *ctl, char **words, int count, struct rounds
         }
     }
     if (code == CTL_DONE && rounds->count == 0) {
-        code = ctl_fail(ctl, CTL_NOT_FOUND, "the cluster has no groups; add one with 'shardctl join'");
+        code =
+            ctl_fail(ctl, CTL_NOT_FOUND, "the cluster has no groups; add one with 'shardctl join'");
     }
     config_free(config);
     return code;
@@ -152,7 +154,8 @@ static int begin(struct ctl *ctl, struct round *round, bool accept_loss)
     } else if (code == CTL_DONE && error == ERR_UNSUPPORTED &&
                strstr(text, "no such method") != NULL) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
-                        "the servers of group %llu run an older version that does not support scrubbing; upgrade them",
+                        "the servers of group %llu run an older version that does not support "
+                        "scrubbing; upgrade them",
                         (unsigned long long)round->group_id);
     } else if (code == CTL_DONE && error != 0) {
         code = ctl_fail_error(ctl, error, false, text);
@@ -170,8 +173,8 @@ static void show(const struct rounds *rounds, bool terminal)
         total += rounds->items[i].last.shards_total;
         left += rounds->items[i].over ? 0 : 1;
     }
-    fprintf(stderr, "%sscrubbing %u group%s: %u of %u shard%s done%s",
-            terminal ? "\r\033[K" : "", left, left == 1 ? "" : "s", done, total, total == 1 ? "" : "s", terminal ? "" : "\n");
+    fprintf(stderr, "%sscrubbing %u group%s: %u of %u shard%s done%s", terminal ? "\r\033[K" : "",
+            left, left == 1 ? "" : "s", done, total, total == 1 ? "" : "s", terminal ? "" : "\n");
     (void)fflush(stderr);
 }
 
@@ -204,7 +207,8 @@ static int wait_for_rounds(struct ctl *ctl, struct rounds *rounds, uint64_t time
     }
     return over ? CTL_DONE
                 : ctl_fail(ctl, CTL_NOT_SETTLED,
-                           "the scrub is still running and continues in the background; follow it with 'shardctl status'");
+                           "the scrub is still running and continues in the background; follow it "
+                           "with 'shardctl status'");
 }
 
 static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
@@ -221,9 +225,8 @@ static int tell(struct ctl *ctl, const struct rounds *rounds, bool waited)
         if (!ctl->json) {
             printf("group %llu: %s\n", (unsigned long long)round->group_id,
                    round->is_empty ? "no shards to compare"
-                   : waited
-                       ? scrub_text(&round->last, text)
-                       : "scrub started; follow it with 'shardctl status'");
+                   : waited        ? scrub_text(&round->last, text)
+                                   : "scrub started; follow it with 'shardctl status'");
         }
     }
     if (ctl->json) {
@@ -283,10 +286,12 @@ int ctl_scrub(struct ctl *ctl, int argc, char **argv)
         .name = "scrub",
         .summary = "detect corruption by comparing the replicas' rows",
         .usage = "[GROUP ...]",
-.examples = "shardctl scrub\n"
-"shardctl scrub 2 --wait",
-        .details = "The replicas of the given groups (default: all groups) read all their rows in the background to\n"
-"detect silent corruption and data loss. 'shardctl status' shows the progress and the result.",
+        .examples = "shardctl scrub\n"
+                    "shardctl scrub 2 --wait",
+        .details = "The replicas of the given groups (default: all groups) read all their rows in "
+                   "the background to\n"
+                   "detect silent corruption and data loss. 'shardctl status' shows the progress "
+                   "and the result.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_max = GROUPS_MAX,

@@ -210,7 +210,8 @@ static void print_moving(const struct config *config, uint64_t group_id,
     }
     uint32_t kept = count_kept(config, group_id, leader);
     if (kept > 0) {
-        printf("  keeps %u unassigned shard%s frozen until a group joins\n", kept, kept == 1 ? "" : "s");
+        printf("  keeps %u unassigned shard%s frozen until a group joins\n", kept,
+               kept == 1 ? "" : "s");
     }
 }
 
@@ -227,12 +228,13 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
     struct settling settling = view_settling(view);
     printf("cluster %s, config %llu, %u shard%s, %u group%s: ",
            ctl->cluster != NULL ? ctl->cluster : "(unnamed)", (unsigned long long)config->number,
-           config->shard_count, config->shard_count == 1 ? "" : "s", view_size(view).group_count, view_size(view).group_count == 1 ? "" : "s");
+           config->shard_count, config->shard_count == 1 ? "" : "s", view_size(view).group_count,
+           view_size(view).group_count == 1 ? "" : "s");
     if (settling_is_over(&settling)) {
         printf("settled\n");
     } else {
-        printf("%u shard%s moving, groups without a leader: %u\n", settling.shards_moving, settling.shards_moving == 1 ? "" : "s",
-               settling.groups_silent);
+        printf("%u shard%s moving, groups without a leader: %u\n", settling.shards_moving,
+               settling.shards_moving == 1 ? "" : "s", settling.groups_silent);
     }
     printf("controllers\n");
     print_replicas(view, 0, true);
@@ -251,7 +253,8 @@ static void print_tables(const struct ctl *ctl, const struct view *view)
         printf("group %llu, %u shard%s, ", (unsigned long long)group->id,
                count_owned(config, group->id), count_owned(config, group->id) == 1 ? "" : "s");
         if (leader != NULL) {
-            printf("about %llu key%s, %s", (unsigned long long)keys, keys == 1 ? "" : "s", ctl_size_text(bytes, size));
+            printf("about %llu key%s, %s", (unsigned long long)keys, keys == 1 ? "" : "s",
+                   ctl_size_text(bytes, size));
         } else {
             printf("no leader answers");
         }
@@ -289,7 +292,8 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
     bool watch = false;
     uint64_t interval_ns = NS_PER_S;
     const struct flag rows[] = {
-        {"watch", FLAG_BOOL, &watch, 0, 0, false, NULL, NULL, "Refresh the status until interrupted."},
+        {"watch", FLAG_BOOL, &watch, 0, 0, false, NULL, NULL,
+         "Refresh the status until interrupted."},
         {"interval", FLAG_DURATION, &interval_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
          "TIME", "With --watch: the time between refreshes."},
     };
@@ -297,9 +301,9 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
         .name = "status",
         .summary = "show controllers, groups, replicas and migrations",
         .usage = "",
-.examples = "shardctl status\n"
-"shardctl status --watch --interval=5s\n"
-"shardctl status --json",
+        .examples = "shardctl status\n"
+                    "shardctl status --watch --interval=5s\n"
+                    "shardctl status --json",
         .flags = rows,
         .flag_count = 2,
     };

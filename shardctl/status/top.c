@@ -142,8 +142,7 @@ int ctl_top(struct ctl *ctl, int argc, char **argv)
     bool once = false;
     uint64_t interval_ns = NS_PER_S;
     const struct flag rows[] = {
-        {"once", FLAG_BOOL, &once, 0, 0, false, NULL, NULL,
-         "Print one interval and exit."},
+        {"once", FLAG_BOOL, &once, 0, 0, false, NULL, NULL, "Print one interval and exit."},
         {"interval", FLAG_DURATION, &interval_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
          "TIME", "The time between refreshes. Rates are averaged over this interval."},
     };
@@ -151,16 +150,18 @@ int ctl_top(struct ctl *ctl, int argc, char **argv)
         .name = "top",
         .summary = "show live throughput, latency, lag, hot keys and slow requests",
         .usage = "",
-.examples = "shardctl top\n"
-"shardctl top --once --interval=5s",
-        .details =
-            "Columns:\n"
-"  READ MS, WRITE MS  Mean and 99th percentile latency on the server, from request to response.\n"
-"  LAG                Replication lag, in log entries.\n"
-"  HOT KEY            The busiest keys in a sample of requests.\n"
-"  SLOW MS            Latency of a request that exceeded the server's --slow threshold.\n"
-"                     For a write, the following columns show where the time was spent.\n\n"
-"Keys are shown only to users who may read all keys. Press Ctrl-C to exit.",
+        .examples = "shardctl top\n"
+                    "shardctl top --once --interval=5s",
+        .details = "Columns:\n"
+                   "  READ MS, WRITE MS  Mean and 99th percentile latency on the server, from "
+                   "request to response.\n"
+                   "  LAG                Replication lag, in log entries.\n"
+                   "  HOT KEY            The busiest keys in a sample of requests.\n"
+                   "  SLOW MS            Latency of a request that exceeded the server's --slow "
+                   "threshold.\n"
+                   "                     For a write, the following columns show where the time "
+                   "was spent.\n\n"
+                   "Keys are shown only to users who may read all keys. Press Ctrl-C to exit.",
         .flags = rows,
         .flag_count = 2,
     };

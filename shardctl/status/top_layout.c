@@ -219,12 +219,12 @@ static void put_shards(struct lines *lines, const struct top_screen *screen)
 void top_screen_text(const struct top_screen *screen, const struct top_page *page, struct buf *out)
 {
     struct lines lines = {.out = out, .page = page, .cut_at = out->size};
-    line(&lines, "cluster %s, config %llu, %u shard%s, %zu group%s, %zu shard%s moving%s",
-         page->cluster, (unsigned long long)screen->config, screen->shard_count, screen->shard_count == 1 ? "" : "s",
-         screen->group_count, screen->group_count == 1 ? "" : "s", screen->move_count, screen->move_count == 1 ? "" : "s",
-         screen->controllers_answer
-             ? ""
-             : "; NO CONTROLLER ANSWERS: showing the last known config");
+    line(
+        &lines, "cluster %s, config %llu, %u shard%s, %zu group%s, %zu shard%s moving%s",
+        page->cluster, (unsigned long long)screen->config, screen->shard_count,
+        screen->shard_count == 1 ? "" : "s", screen->group_count,
+        screen->group_count == 1 ? "" : "s", screen->move_count, screen->move_count == 1 ? "" : "s",
+        screen->controllers_answer ? "" : "; NO CONTROLLER ANSWERS: showing the last known config");
     line(&lines, "%s", "");
     put_groups(&lines, screen);
     put_replicas(&lines, screen);
