@@ -134,10 +134,9 @@ static int take_part(const json_t *row, const struct part *want, struct buf *out
                        plain == NULL && json_object_size(row) > 0;
         (void)snprintf(
             why, why_size, "expected either \"%s\" or \"%s\"%s", want->name, coded_name,
-            neither
-                ? "; to load each member as a row: jq -c '(arrays[], objects) | to_entries[]' "
-                  "FILE"
-                : "");
+            neither ? "; to load each member as a row: jq -c '(arrays[], objects) | to_entries[]' "
+                      "FILE"
+                    : "");
         return ERR_INVALID;
     }
     const char *name = plain != NULL ? want->name : coded_name;
@@ -174,10 +173,9 @@ static int take_ttl(const json_t *row, uint64_t *ttl_ms, char *why, size_t why_s
         ms = *end == '\0' ? ms : 0;
     }
     if (ms < 1 || (uint64_t)ms > TTL_MS_MAX) {
-        (void)snprintf(
-            why, why_size,
-            "invalid \"ttl_ms\": use 1 to %llu milliseconds, or omit the field",
-            (unsigned long long)TTL_MS_MAX);
+        (void)snprintf(why, why_size,
+                       "invalid \"ttl_ms\": use 1 to %llu milliseconds, or omit the field",
+                       (unsigned long long)TTL_MS_MAX);
         return ERR_INVALID;
     }
     *ttl_ms = (uint64_t)ms;

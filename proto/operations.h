@@ -1,7 +1,7 @@
 /* Every operation on a key, a row each. All else follows from the row: how operations and results
  * are packed (command.h), what a client's router does with them, which gRPC methods there are, the
  * function of shardkv/machine that runs it, and the commands of shardctl. Who adds a row is told by
- * the compiler what is missing; docs/ARCHITECTURE.md says it beforehand.
+ * the compiler what is missing; docs/development/contributing.md says it beforehand.
  *
  *   NAME, number   OP_<NAME> = number: it stands in blocks and in the log, and never changes
  *   word           shardctl's command, and the library's skv_<word>

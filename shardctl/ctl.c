@@ -246,13 +246,15 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
                "frozen in place, until a group joins; use --force to proceed";
     }
     if (error == ERR_UNSUPPORTED && strstr(text, "no such method") != NULL) {
-        return ctl_fail(ctl, code, "%s is not a shard controller (%s); check --controllers", ctl->controllers, text);
+        return ctl_fail(ctl, code, "%s is not a shard controller (%s); check --controllers",
+                        ctl->controllers, text);
     }
     if (error == ERR_WRONG_CLUSTER && ctl->cluster != NULL &&
         strstr(text, "different clusters") == NULL) {
-        return ctl_fail(ctl, code, "the servers at %s do not belong to cluster '%s'; check "
-                                   "--cluster and --controllers", ctl->controllers,
-                        ctl->cluster);
+        return ctl_fail(ctl, code,
+                        "the servers at %s do not belong to cluster '%s'; check "
+                        "--cluster and --controllers",
+                        ctl->controllers, ctl->cluster);
     }
     return ctl_fail(ctl, code, "%s%s", code == CTL_UNKNOWN ? "outcome unknown: " : "", text);
 }

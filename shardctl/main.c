@@ -234,8 +234,9 @@ int main(int argc, char **argv)
         const char *reason = strerror(errno);
         ctl_end_if_unread(stdout, errno);
         if (code == CTL_DONE) {
-            fprintf(stderr, "error: %s: the command succeeded, but its output cannot be written: "
-                            "%s\n",
+            fprintf(stderr,
+                    "error: %s: the command succeeded, but its output cannot be written: "
+                    "%s\n",
                     command->name, reason);
             code = CTL_NOT_DONE;
         }

@@ -77,7 +77,8 @@ static int translate_form(struct translation *to, const char *flag, const char *
     } else if (strcmp(form, "table") != 0 && strcmp(form, "simple") != 0 &&
                strcmp(form, "wide") != 0) {
         (void)snprintf(to->message, to->message_size,
-                       "%s %s: unsupported output format; use --json or the default text output", flag, form);
+                       "%s %s: unsupported output format; use --json or the default text output",
+                       flag, form);
         return ERR_INVALID;
     }
     return 0;
@@ -163,10 +164,10 @@ bool words_takes_next(const char *word)
 }
 
 #define EXPORT_HINT                                                                                \
-    "shardctl export prints all rows; add --keys-only to omit values, or --prefix=TEXT to " \
+    "shardctl export prints all rows; add --keys-only to omit values, or --prefix=TEXT to "        \
     "filter by prefix"
 #define KEEP_HINT                                                                                  \
-    "there is no need to keep a copy: shardctl moves undo JOB reverses a migration at any time "    \
+    "there is no need to keep a copy: shardctl moves undo JOB reverses a migration at any time "   \
     "and preserves later writes"
 #define STATUS_HINT "use shardctl status to list the servers, or shardctl health to check them"
 
@@ -177,8 +178,7 @@ const char *words_for_command(const char *name)
         const char *hint;
     } hints[] = {
         {"dump", EXPORT_HINT},
-        {"snapshot",
-         "use shardctl backup to create a backup, and shardctl restore to restore it"},
+        {"snapshot", "use shardctl backup to create a backup, and shardctl restore to restore it"},
         {"import", "use shardctl load to import rows from a file"},
         {"endpoint", STATUS_HINT},
         {"info", STATUS_HINT},

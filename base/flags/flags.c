@@ -394,8 +394,9 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     if (flag == NULL && name_size > 3 && strncmp(name, "no-", 3) == 0) {
         flag = flags__find(set, name + 3, name_size - 3);
         if (flag != NULL && (flag->kind != FLAG_BOOL || text != NULL)) {
-            return flags__complain(complaint, "%s: --no-%s is valid only for a boolean flag and takes no value",
-                                   argument, flag->name);
+            return flags__complain(
+                complaint, "%s: --no-%s is valid only for a boolean flag and takes no value",
+                argument, flag->name);
         }
         text = "false";
     }
@@ -459,9 +460,9 @@ static int flags_check_required(const struct flag_set *set, const bool *given,
                                flag->placeholder == NULL ? "VALUE" : flag->placeholder,
                                flag->environment == NULL ? "" : " (or the environment variable ",
                                flag->environment == NULL ? "" : flag->environment,
-                               flag->environment == NULL ? "" : ")",
-                               path == NULL ? "" : ", and ", path == NULL ? "" : path,
-                               path == NULL ? "" : " does not set it", flag->help);
+                               flag->environment == NULL ? "" : ")", path == NULL ? "" : ", and ",
+                               path == NULL ? "" : path, path == NULL ? "" : " does not set it",
+                               flag->help);
     }
     return 0;
 }

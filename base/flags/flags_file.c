@@ -77,11 +77,12 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
     struct flag_file *file = reader->set->file;
     size_t row = (size_t)(flag - reader->set->flags);
     if (flag->value == &file->path || flag->value == &file->check) {
-        return flags__complain(reader->complaint, "%s can only be set on the command line", flag->name);
+        return flags__complain(reader->complaint, "%s can only be set on the command line",
+                               flag->name);
     }
     if (reader->seen[row] != 0) {
-        return flags__complain(reader->complaint, "%s is already set on line %<PRIu32>",
-                               flag->name, reader->seen[row]);
+        return flags__complain(reader->complaint, "%s is already set on line %" PRIu32, flag->name,
+                               reader->seen[row]);
     }
     reader->seen[row] = reader->line;
     if (text[0] == '\0' && !flag->required) {
@@ -89,8 +90,7 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
                                "%s has no value; remove the line to use the default", flag->name);
     }
     if (text[0] == '"' || text[0] == '\'') {
-        return flags__complain(reader->complaint, "%s: write the value without quotes",
-                               flag->name);
+        return flags__complain(reader->complaint, "%s: write the value without quotes", flag->name);
     }
     union {
         bool yes;

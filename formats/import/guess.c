@@ -77,8 +77,7 @@ static const char *advise(struct bytes text)
         {"SET ", "these are Redis commands; " ONE_ROW},
         {"1) \"", "this is human-readable redis-cli output; " ONE_ROW},
         {"\"Key\" :", "this etcdctl output format is not supported; use etcdctl get -w json"},
-        {"\"ClusterID\" :",
-         "this etcdctl output format is not supported; use etcdctl get -w json"},
+        {"\"ClusterID\" :", "this etcdctl output format is not supported; use etcdctl get -w json"},
         {"---\n", "this is YAML: convert it with yq -o json FILE; " ONE_ROW},
         {"<", "this is HTML or XML; " ONE_ROW},
         {"```", "the input is a Markdown code block; remove the lines with ```"},
@@ -241,7 +240,8 @@ static const char *advise_lines(bool is_table, struct bytes text)
         memchr(line.data, '\t', line.size) != NULL) {
         return "the input needs a header that names the columns key and value";
     }
-    return "the input is not JSON, CSV, TSV or KEY=value; " ONE_ROW " (with etcdctl, use get -w json)";
+    return "the input is not JSON, CSV, TSV or KEY=value; " ONE_ROW
+           " (with etcdctl, use get -w json)";
 }
 
 /* [section] of an INI file, not an array of JSON */

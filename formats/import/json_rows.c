@@ -124,8 +124,9 @@ static void take_word(struct source *source, struct buf *text)
 static enum rows_step tell_no_end(struct rows *rows, enum taken taken, char *why, size_t why_size)
 {
     if (rows->source.error != 0 || taken == TAKEN_NO_END) {
-        (void)snprintf(why, why_size, "the JSON value that starts here is incomplete: the input "
-                                      "is cut off");
+        (void)snprintf(why, why_size,
+                       "the JSON value that starts here is incomplete: the input "
+                       "is cut off");
     } else {
         (void)snprintf(why, why_size,
                        "the JSON value that starts here exceeds the row size limit: a quote or a "

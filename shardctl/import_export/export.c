@@ -107,7 +107,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         {"prefix", FLAG_STRING, &prefix, 0, 0, false, NULL, "TEXT",
          "Export only keys with this prefix."},
         {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Omit the values."},
-        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl", "Output format. Only jsonl is supported."},
+        {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl",
+         "Output format. Only jsonl is supported."},
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
          "Verify the rows against a second replica's checksum. auto: verify when possible, "
          "except with --prefix or --keys-only. always: fail if verification is impossible. "

@@ -192,8 +192,7 @@ static void judge(struct pass *pass, struct moment *moment)
         conclude(pass, error == ERR_NOT_FOUND ? VERDICT_LOST : VERDICT_DOUBTED,
                  why_of(moment, error));
     } else if (!backup_sums_equal(&counted, &pass->all) || pass->old_rows > pass->before.rows) {
-        conclude(pass, VERDICT_WRONG,
-                 "the exported rows do not match the replicas' checksum");
+        conclude(pass, VERDICT_WRONG, "the exported rows do not match the replicas' checksum");
     } else if (!backup_sums_equal(&pass->again, &pass->before)) {
         conclude(pass, VERDICT_CHANGED,
                  "the shard had to be read again, and rows that were already printed have "

@@ -142,7 +142,8 @@ bool ctl_tell_no_owner(struct ctl *ctl, const struct bytes *key)
         uint32_t shard = find_ownerless(config, key);
         told = shard < config->shard_count;
         if (told) {
-            (void)ctl_fail(ctl, CTL_UNREACHABLE, "shard %u%s is not assigned to a group; add one with 'shardctl join'",
+            (void)ctl_fail(ctl, CTL_UNREACHABLE,
+                           "shard %u%s is not assigned to a group; add one with 'shardctl join'",
                            shard, key != NULL ? ", which holds the key," : "");
         }
     }
@@ -171,11 +172,13 @@ static int tell_failure(struct ctl *ctl, struct skv_client *client, struct bytes
         return code;
     }
     if (result->code == SKV_TOO_LARGE) {
-        return ctl_fail(ctl, code, "value too large: at most %u bytes are allowed", SKV_VALUE_BYTES_MAX);
+        return ctl_fail(ctl, code, "value too large: at most %u bytes are allowed",
+                        SKV_VALUE_BYTES_MAX);
     }
     if (code == CTL_UNKNOWN) {
-        return ctl_fail(ctl, code, "outcome unknown: %s; the operation may have been executed or "
-                                   "may still execute",
+        return ctl_fail(ctl, code,
+                        "outcome unknown: %s; the operation may have been executed or "
+                        "may still execute",
                         skv_code_text(result->code));
     }
     if (code == CTL_VERSION_MISMATCH) {

@@ -70,8 +70,9 @@ static int tell_failure(const struct list *list, struct skv_client *client,
     struct ctl *ctl = list->ctl;
     int code = ctl_exit_of_result(row->outcome, row->code);
     if (row->code == SKV_UNSUPPORTED) {
-        return ctl_fail(ctl, code, "a server is too old for reverse or consistent scans; upgrade "
-                                   "the cluster");
+        return ctl_fail(ctl, code,
+                        "a server is too old for reverse or consistent scans; upgrade "
+                        "the cluster");
     }
     if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return code;
@@ -149,10 +150,12 @@ void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUN
     const struct flag all[LIST_FLAG_COUNT] = {
         {"prefix", FLAG_BOOL, &flags->prefix, 0, 0, false, NULL, NULL,
          "Print all rows with the prefix KEY: each key, then its value on the next line."},
-        {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL, "Print all rows whose key is KEY or sorts after it."},
+        {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL,
+         "Print all rows whose key is KEY or sorts after it."},
         {"keys-only", FLAG_BOOL, &flags->keys_only, 0, 0, false, NULL, NULL,
          "With --prefix or --from-key: omit the values."},
-        {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N", "With --prefix or --from-key: print at most N rows."},
+        {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N",
+         "With --prefix or --from-key: print at most N rows."},
         {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
          "With --prefix or --from-key: use descending key order."},
         consistent_flag(flags),
@@ -269,7 +272,8 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
     struct list_flags flags = {0};
     const struct flag rows[] = {
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Print at most N keys."},
-        {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL, "Use descending key order."},
+        {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL,
+         "Use descending key order."},
         consistent_flag(&flags),
         {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
          "Suppress the note that ls prints no values."},

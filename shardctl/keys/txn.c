@@ -81,7 +81,8 @@ static bool take_form(struct reading *reading, const struct form *form, const ch
 static int take_step(struct reading *reading, const char *line)
 {
     if (reading->count == SKV_STEPS_MAX) {
-        return ctl_usage(reading->ctl, "a transaction cannot have more than %d steps", SKV_STEPS_MAX);
+        return ctl_usage(reading->ctl, "a transaction cannot have more than %d steps",
+                         SKV_STEPS_MAX);
     }
     for (size_t i = 0; i < sizeof(forms) / sizeof(forms[0]); i++) {
         if (take_form(reading, &forms[i], line)) {

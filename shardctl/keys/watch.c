@@ -125,7 +125,8 @@ static int follow(struct watching *watching, struct skv_client *client, struct s
         }
         bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
         if (!told && !silent) {
-            fprintf(stderr, "note: %s; the watch will resume automatically\n", skv_code_text(change->code));
+            fprintf(stderr, "note: %s; the watch will resume automatically\n",
+                    skv_code_text(change->code));
         }
         silent = !told;
     }
@@ -202,14 +203,13 @@ int ctl_watch(struct ctl *ctl, int argc, char **argv)
                     "shardctl watch --prefix --tokens orders/",
         .summary = "stream changes to keys",
         .usage = "KEY | --prefix KEY | --tag KEY",
-        .details =
-            "Prints each change once, even across leader failover and shard migration:\n"
-            "  put KEY      the key was written; its value follows on the next line\n"
-            "  delete KEY   the key was deleted\n"
-            "  expired KEY  the key's TTL expired\n"
-            "  lost         some changes are no longer retained; read the keys again\n"
-            "With --json, prints one object per line.\n"
-            "The watch runs until it is interrupted. --timeout applies only to starting it.",
+        .details = "Prints each change once, even across leader failover and shard migration:\n"
+                   "  put KEY      the key was written; its value follows on the next line\n"
+                   "  delete KEY   the key was deleted\n"
+                   "  expired KEY  the key's TTL expired\n"
+                   "  lost         some changes are no longer retained; read the keys again\n"
+                   "With --json, prints one object per line.\n"
+                   "The watch runs until it is interrupted. --timeout applies only to starting it.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,
