@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Measures shardkv beside etcd on this machine, with the same client, and writes the tables of docs/PERFORMANCE.md.
+# Measures shardkv beside etcd on this machine, with the same client, and writes the tables of docs/development/benchmarks.md.
 #
 #   tests/bench/run.sh            five rounds, also with 1 KiB and 64 KiB values (about an hour and a half)
 #   tests/bench/run.sh --quick    three short rounds, 128-byte values only (eleven minutes)
 #   tests/bench/run.sh --quick 128 1KiB 64KiB    the same with these sizes (twenty minutes)
 #   tests/bench/run.sh --rows 'watch*'    only the rows of this name, as they are called in tables.py, of those that need
-#                                 no server to be started anew; the table is printed, and docs/PERFORMANCE.md stays
+#                                 no server to be started anew; the table is printed, and docs/development/benchmarks.md stays
 #   tests/bench/run.sh --smoke    one short round of every row, to see that all of them work; its figures mean nothing,
-#                                 and docs/PERFORMANCE.md stays as it is
+#                                 and docs/development/benchmarks.md stays as it is
 #
 # Three etcd nodes, three controllers and one group of three run on loopback, on one disk, each with its default
 # durability; only one of the two systems is under load at a time, and the two take turns in every row of every round.
@@ -215,6 +215,7 @@ stop_all
 "$root/tests/bench/tables.py" table "$raw" "$mode" "$(etcd --version | head -n 1)"
 if [ $mode != smoke ] && [ $mode != rows ]; then
     "$root/tests/bench/tables.py" table "$raw" "$mode" "$(etcd --version | head -n 1)" >"$dir/tables.md"
-    "$root/tests/bench/tables.py" write "$root/docs/PERFORMANCE.md" "$dir/tables.md"
-    say "wrote the tables of docs/PERFORMANCE.md"
+    "$root/tests/bench/tables.py" write "$root/docs/development/benchmarks.md" "$dir/tables.md"
+    "$root/tests/bench/tables.py" chart "$raw" >"$root/docs/development/throughput.svg"
+    say "wrote the tables of docs/development/benchmarks.md"
 fi

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures how shardkv takes more of everything, and writes the second part of docs/PERFORMANCE.md's tables.
+# Measures how shardkv takes more of everything, and writes the second part of docs/development/benchmarks.md's tables.
 #
 #   tests/bench/scale.sh            everything (about 40 minutes)
 #   tests/bench/scale.sh --quick    shorter runs, 2 instead of 10 million keys, a minute instead of ten (about ten minutes)
@@ -160,6 +160,6 @@ stop_all
 "$root/tests/bench/tables.py" scale "$raw" "$mode"
 if [ $mode != smoke ]; then
     "$root/tests/bench/tables.py" scale "$raw" "$mode" >"$dir/scale.md"
-    "$root/tests/bench/tables.py" write "$root/docs/PERFORMANCE.md" "$dir/scale.md" scale
-    say "wrote the second tables of docs/PERFORMANCE.md"
+    "$root/tests/bench/tables.py" write "$root/docs/development/benchmarks.md" "$dir/scale.md" scale
+    say "wrote the second tables of docs/development/benchmarks.md"
 fi

@@ -2,6 +2,7 @@
 """The arithmetic of tests/bench/run.sh and scale.sh: medians and spreads of raw results, and small questions about JSON.
 
     tables.py table RAW MODE PEER   tables in Markdown
+    tables.py chart RAW             a throughput chart in SVG
     tables.py scale RAW MODE        the tables of scale.sh
     tables.py write FILE TABLES [scale]
                                     puts them between the markers of FILE, leaving the rest of it as it is
@@ -23,42 +24,36 @@ import json
 import statistics
 import sys
 
-
-# What a row has to reach: etcd's figure times this; or, as text, a bound of its own.
-TO_REACH = {
-    "put-1": 0.55, "put-unary-64": 2.5, "put-unary-1000": 2, "put-library-64": 6, "put-library-256": 6,
-    "put-library-1000": 7, "get-1": 0.7, "get-unary-fresh": 1.6, "get-unary-busy": 4, "get-library-64": 6, "get-library-1000": 7,
-    "mixed-library-256": 6, "txn-library-1000": 3, "ttl-library-1000": 3, "range-unary-64": 3,
-    "watch-1": 0.7, "watch-library-1000": 3,
-    "kill": 0.35, "transfer": "20 ms", "tail": 0.5, "rest": "1 %",
-}
+import chart
 
 # row, title, unit, where its figure stands, smaller is better
 ROWS = [
-    ("put-1", "put, 1 outstanding, p50", "ms", ("latency", "p50_ns"), True),
-    ("put-unary-64", "put, unary, 64 outstanding", "op/s", ("per_second",), False),
-    ("put-unary-1000", "put, unary, 1000 outstanding", "op/s", ("per_second",), False),
-    ("put-library-64", "put, library, 64 outstanding", "op/s", ("per_second",), False),
-    ("put-library-256", "put, library, 256 outstanding", "op/s", ("per_second",), False),
-    ("put-library-1000", "put, library, 1000 outstanding", "op/s", ("per_second",), False),
-    ("get-1", "linearizable get, 1 outstanding, p50", "ms", ("latency", "p50_ns"), True),
-    ("get-unary-fresh", "linearizable get, unary, 1000 outstanding, freshly started", "op/s", ("per_second",), False),
-    ("get-unary-busy", "linearizable get, unary, 1000 outstanding, right after 1000 of puts", "op/s", ("per_second",),
+    ("put-1", "put, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
+    ("put-unary-64", "put, unary, 64 in flight", "op/s", ("per_second",), False),
+    ("put-unary-1000", "put, unary, 1000 in flight", "op/s", ("per_second",), False),
+    ("put-library-64", "put, library, 64 in flight", "op/s", ("per_second",), False),
+    ("put-library-256", "put, library, 256 in flight", "op/s", ("per_second",), False),
+    ("put-library-1000", "put, library, 1000 in flight", "op/s", ("per_second",), False),
+    ("get-1", "get, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
+    ("get-unary-fresh", "get, unary, 1000 in flight, after a restart", "op/s", ("per_second",), False),
+    ("get-unary-busy", "get, unary, 1000 in flight, after heavy writes", "op/s", ("per_second",),
      False),
-    ("get-library-64", "linearizable get, library, 64 outstanding", "op/s", ("per_second",), False),
-    ("get-library-1000", "linearizable get, library, 1000 outstanding", "op/s", ("per_second",), False),
-    ("mixed-library-256", "90 % get, 10 % put, library, 256 outstanding", "op/s", ("per_second",), False),
-    ("txn-library-1000", "transaction: put if there, library, 1000 outstanding", "op/s", ("per_second",), False),
-    ("ttl-library-1000", "put with a time to live (a lease), library, 1000 outstanding", "op/s", ("per_second",), False),
-    ("watch-1", "put until its change is at a watcher, 1 outstanding, p50", "ms", ("latency", "p50_ns"), True),
-    ("watch-library-1000", "changes that reach a watcher of all keys, library, 1000 outstanding", "op/s", ("per_second",),
+    ("get-library-64", "get, library, 64 in flight", "op/s", ("per_second",), False),
+    ("get-library-1000", "get, library, 1000 in flight", "op/s", ("per_second",), False),
+    ("mixed-library-256", "90 % get, 10 % put, library, 256 in flight", "op/s", ("per_second",), False),
+    ("txn-library-1000", "transaction, library, 1000 in flight", "op/s", ("per_second",), False),
+    ("ttl-library-1000", "put with a TTL, library, 1000 in flight", "op/s", ("per_second",), False),
+    ("watch-1", "put to watch event, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
+    ("watch-library-1000", "watch events, library, 1000 in flight", "op/s", ("per_second",),
      False),
-    ("range-unary-64", "100 rows from a key on, unary, 64 outstanding", "op/s", ("per_second",), False),
-    ("kill", "SIGKILL of the leader to the next put done", "ms", ("event", "next_done_ns"), True),
-    ("transfer", "planned hand-over: longest time without a put", "ms", ("event", "gap_ns"), True),
-    ("tail", "put, open loop at half the own peak, p99.9", "ms", ("latency", "p99.9_ns"), True),
-    ("rest", "leader at rest, share of a core", "%", ("cpu_percent",), True),
+    ("range-unary-64", "scan of 100 rows, unary, 64 in flight", "op/s", ("per_second",), False),
+    ("kill", "failover", "ms", ("event", "next_done_ns"), True),
+    ("transfer", "leadership transfer", "ms", ("event", "gap_ns"), True),
+    ("tail", "put, open loop at half of peak, p99.9", "ms", ("latency", "p99.9_ns"), True),
+    ("rest", "idle leader, CPU", "%", ("cpu_percent",), True),
 ]
+CHART_ROWS = ("put-unary-1000", "put-library-64", "put-library-1000", "txn-library-1000", "get-unary-fresh", "get-library-64",
+              "get-library-1000")
 
 
 def read(path):
@@ -126,17 +121,14 @@ def ours_of(results, size, row):
     return []
 
 
-def verdict(row, ours, theirs, smaller):
-    """The ratio, what it has to be, and whether it is. Ratios are of ours to etcd's, as the goals are told."""
-    goal = TO_REACH[row]
-    if isinstance(goal, str):
-        bound = float(goal.split()[0])
-        return "–", f"≤ {goal}: " + ("no result" if not ours else "yes" if statistics.median(ours) <= bound else "no")
-    if not ours or not theirs:
-        return "–", "no result"
-    ratio = statistics.median(ours) / statistics.median(theirs)
-    reached = ratio <= goal if smaller else ratio >= goal
-    return f"{ratio:.2f}x", f"{'≤' if smaller else '≥'} {goal}x: {'yes' if reached else 'no'}"
+def throughput_chart(path):
+    results, _ = read(path)
+    rows = []
+    for row, title, unit, where, _ in ROWS:
+        found = [figures(runs, unit, where) for runs in (ours_of(results, "128", row), results.get(("128", row, "etcd"), []))]
+        if row in CHART_ROWS and all(found):
+            rows.append((title, [statistics.median(one) for one in found]))
+    print(chart.bars("Operations per second: three replicas, 128-byte values", ["shardkv", "etcd"], rows))
 
 
 def table(path, mode, peer):
@@ -144,34 +136,32 @@ def table(path, mode, peer):
     if machine is None:
         sys.exit("tables.py: not one measurement succeeded")
     print(f"{machine['date'][:10]}, {mode} run: {machine['processors']} x {machine['processor']}, "
-          f"{machine['memory_bytes'] / 2**30:.0f} GiB, {machine['kernel']}, load average at the beginning "
-          f"{machine['load_average']:.2f}; compared with {peer}. Medians [smallest–largest of the rounds].")
+          f"{machine['memory_bytes'] / 2**30:.0f} GiB, {machine['kernel']}, load average after the benchmark's setup "
+          f"{machine['load_average']:.2f}; compared with {peer}. Medians [minimum–maximum].")
     sizes = list(dict.fromkeys(size for size, _, _ in results))
     for size in sizes:
         print(f"\nValues of {size if size != '128' else '128 B'}:\n")
-        print("| | shardkv | etcd | shardkv / etcd | to reach | failures (shardkv; etcd) |")
-        print("|---|---:|---:|---:|---|---|")
+        print("| | shardkv | etcd | shardkv / etcd | failures (shardkv; etcd) |")
+        print("|---|---:|---:|---:|---|")
         for row, title, unit, where, smaller in ROWS:
             mine, theirs = ours_of(results, size, row), results.get((size, row, "etcd"), [])
             if not mine and not theirs:
                 continue
             ours, peers = figures(mine, unit, where), figures(theirs, unit, where)
-            ratio, reached = verdict(row, ours, peers, smaller)
-            if size != "128":
-                reached = ""  # the goals are for these
+            ratio = f"{statistics.median(ours) / statistics.median(peers):.2f}" if ours and peers else "–"
             bad = [troubles(mine), troubles(theirs)]
             note = "none" if not any(bad) else f"{bad[0] or 'none'}; {bad[1] or 'none'}"
             rate = "".join(f" ({name} {runs[0]['rate']:,}/s)" for name, runs in (("shardkv", mine), ("etcd", theirs))
                            if row == "tail" and runs and "rate" in runs[0])
-            print(f"| {title}{rate} | {cell(ours, unit)} | {cell(peers, unit)} | {ratio} | {reached} | {note} |")
+            print(f"| {title}{rate} | {cell(ours, unit)} | {cell(peers, unit)} | {ratio} | {note} |")
 
 
 def scale(path, mode):
     results, machine = read(path)
     print(f"{machine['date'][:10]}, {mode} run: {machine['processors']} x {machine['processor']}, "
-          f"{machine['memory_bytes'] / 2**30:.0f} GiB, load average at the beginning {machine['load_average']:.2f}. "
-          f"128-byte values; medians of {len(results['groups', '1', 'put-1'])}.\n")
-    print("| | put, 1 outstanding, p50 | put, 256 | put, 1000 | p99 at 1000 | get, 256 | get, 1000 |")
+          f"{machine['memory_bytes'] / 2**30:.0f} GiB, load average after the benchmark's setup {machine['load_average']:.2f}. "
+          f"128-byte values; rounds: {len(results['groups', '1', 'put-1'])}.\n")
+    print("| | put, 1 in flight, p50 | put, 256 | put, 1000 | p99 at 1000 | get, 256 | get, 1000 |")
     print("|---|---:|---:|---:|---:|---:|---:|")
     titles = {"groups": "groups", "shards": "shards", "keys": "keys", "cached": "keys, `--row-cache-size=2GiB`"}
     for part, title in titles.items():
@@ -179,7 +169,7 @@ def scale(path, mode):
             def median(name, *path, part=part, what=what):
                 return statistics.median(figures(results[part, what, name], "", path))
             rates = [f"{median(name, 'per_second'):,.0f}" for name in ("put-256", "put-1000", "get-256", "get-1000")]
-            print(f"| {int(what):,} {title} | {median('put-1', 'latency', 'p50_ns') / 1e6:.2f} ms | {rates[0]} op/s | "
+            print(f"| {int(what):,} {title.removesuffix('s') if what == '1' else title} | {median('put-1', 'latency', 'p50_ns') / 1e6:.2f} ms | {rates[0]} op/s | "
                   f"{rates[1]} op/s | {median('put-1000', 'latency', 'p99_ns') / 1e6:.1f} ms | {rates[2]} op/s | "
                   f"{rates[3]} op/s |")
     print("\n| memory of one replica | leader | largest follower |")
@@ -189,11 +179,11 @@ def scale(path, mode):
             print(f"| {label[1]} | {line['leader_kib'] / 1024:.0f} MiB | {line['follower_kib'] / 1024:.0f} MiB |")
     count = results["elections", "count"][0]
     full = results["elections", "put-1000"][0]
-    print(f"\nElections in {count['seconds']} s of full load ({full['per_second']:,.0f} puts a second): "
+    print(f"\nElections in {count['seconds']} s of full load ({full['per_second']:,.0f} puts per second): "
           f"{count['elections']}.")
     down, back = results["down", "put-256"][0], results["down", "catch-up"][0]
-    print(f"With a follower down, 256 outstanding: {down['per_second']:,.0f} puts a second, {back['elections']} elections; "
-          f"it had caught up {back['seconds']:.1f} s after its start.")
+    print(f"With a follower down, 256 in flight: {down['per_second']:,.0f} puts per second, {back['elections']} elections; "
+          f"it caught up {back['seconds']:.1f} s after its restart.")
 
 
 def write(path, tables_path, name="tables"):
@@ -311,6 +301,8 @@ def main(arguments):
             beside_line(title, json.loads(sys.stdin.readline()))
         case ["table", raw, mode, peer]:
             table(raw, mode, peer)
+        case ["chart", raw]:
+            throughput_chart(raw)
         case ["scale", raw, mode]:
             scale(raw, mode)
         case ["write", path, tables, *name]:
