@@ -1,4 +1,4 @@
-# How tests are declared. docs/TESTING.md describes the tiers, and tests/run.sh runs them.
+# How tests are declared. docs/development/testing.md describes the tiers, and tests/run.sh runs them.
 #
 # A test has one of four ctest labels: default, long, integration or full. A long test is deterministic, but too slow for the
 # default tier, so it runs with the integration tier. A build with a sanitizer registers the same tests, except for those that

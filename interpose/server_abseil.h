@@ -1,5 +1,5 @@
-/* Turns off the deadlock detection of Abseil's mutexes, which gRPC uses. docs/ARCHITECTURE.md,
- * "Library overrides", has the reasons. */
+/* Turns off the deadlock detection of Abseil's mutexes, which gRPC uses.
+ * docs/internals/library-overrides.md has the reasons. */
 #ifndef RAFT_NODE_SERVER_ABSEIL_H
 #define RAFT_NODE_SERVER_ABSEIL_H
 

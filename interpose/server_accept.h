@@ -1,5 +1,5 @@
 /* Overrides libc's accept4, which gRPC calls, to limit the number of connections and to accept them
- * in batches. docs/ARCHITECTURE.md, "Library overrides", has the reasons. */
+ * in batches. docs/internals/library-overrides.md has the reasons. */
 #ifndef RAFT_NODE_SERVER_ACCEPT_H
 #define RAFT_NODE_SERVER_ACCEPT_H
 

@@ -1,6 +1,6 @@
 /* Overrides libc's __assert_fail. RocksDB fails an assertion when it reuses a file after a failed
  * write. That assertion makes the process exit as after any other disk failure; all others abort
- * it. docs/ARCHITECTURE.md, "Library overrides", has the reasons. */
+ * it. docs/internals/library-overrides.md has the reasons. */
 #ifndef SHARDKV_STORE_STORE_ASSERT_H
 #define SHARDKV_STORE_STORE_ASSERT_H
 

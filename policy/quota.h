@@ -1,6 +1,6 @@
 /* How much a user, or all keys with a prefix, may take: operations a second and bytes stored. A
  * part of the controllers' users and roles (roles.h), changed and told as these are. What a quota
- * means in a cluster, docs/OPERATIONS.md says; shardkv/service/quota/quota.h enforces it. Pure. */
+ * means in a cluster, docs/operations/quotas.md says; shardkv/service/quota/quota.h enforces it. Pure. */
 #ifndef PROTO_QUOTA_H
 #define PROTO_QUOTA_H
 

@@ -14,7 +14,7 @@
  *   SERVING --config takes it--> SERVING, leaving --HandOver--> FROZEN --Drop--> DROPPING --last row deleted--> ABSENT
  *   FROZEN --config gives it back, it had no owner meanwhile--> SERVING
  *
- * One that nobody else takes comes back: docs/ARCHITECTURE.md has all ways. */
+ * One that nobody else takes comes back: docs/internals/migration.md has all ways. */
 enum shard_state {
     SHARD_ABSENT = 0,
     SHARD_SERVING = 1,

@@ -9,7 +9,7 @@
  * result's version is the number of that step. Otherwise the changes are made in their order, in one entry of the log.
  * All keys are of one shard.
  *
- * The value of OP_TXN_PART: what one shard has to do with a transaction over several (docs/ARCHITECTURE.md tells the
+ * The value of OP_TXN_PART: what one shard has to do with a transaction over several (docs/internals/transactions.md tells the
  * protocol). One of them is the transaction's home, whose log decides.
  *
  *     u8 verb, u64 id, u64 id, then

@@ -1,7 +1,7 @@
 /* See server_data.h.
  *
  * Data put aside is never deleted before the replica has all of its group's again: should the others be lost
- * meanwhile, it may be the best there is (docs/OPERATIONS.md). For the same reason nobody founds a group with a
+ * meanwhile, it may be the best there is (docs/operations/disaster-recovery.md). For the same reason nobody founds a group with a
  * replica that has data aside (replica_founding.c): its own first one may need that data. */
 #include "server/server_data.h"
 

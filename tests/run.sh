@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs missing packages, builds, and runs the tests. docs/TESTING.md describes the tiers.
+# Installs missing packages, builds, and runs the tests. docs/development/testing.md describes the tiers.
 #
 #   tests/run.sh                  the default tier: deterministic, one build, a few minutes
 #   tests/run.sh --integration    also long searches, the thread sanitizer, real processes, faults and compatibility

@@ -1,4 +1,4 @@
-/* skv_snapshot: a linearizable read of several keys (docs/SNAPSHOTS.md).
+/* skv_snapshot: a linearizable read of several keys (docs/internals/snapshots.md).
  *
  * Plain gets come first. They are authorized and rate-limited like any others, and they carry the
  * values while no write is paused. The snapshot protocol then brings only the rows that changed.

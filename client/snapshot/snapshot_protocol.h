@@ -1,4 +1,4 @@
-/* The client's side of the snapshot protocol (docs/SNAPSHOTS.md), which cluster snapshots and
+/* The client's side of the snapshot protocol (docs/internals/snapshots.md), which cluster snapshots and
  * skv_snapshot share. Blocks; call it on an application thread. */
 #ifndef CLIENT_SNAPSHOT_PROTOCOL_H
 #define CLIENT_SNAPSHOT_PROTOCOL_H

@@ -12,8 +12,7 @@
  *   [segment 7][segment 8][segment 9 active.....zeroes]   [spare, prewritten]
  *
  * Segments are written over files whose blocks are there already (prewritten with zeroes, or
- * recycled), so that a sync does not commit a journal transaction for new ones: 90 us against 140
- * us, wal_format.md, "Measured". */
+ * recycled), so that a sync does not commit a journal transaction for new ones. */
 #ifndef RAFT_WAL_WAL_H
 #define RAFT_WAL_WAL_H
 

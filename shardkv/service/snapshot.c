@@ -1,4 +1,4 @@
-/* Kv.Snapshot: one group's part in a consistent snapshot (docs/SNAPSHOTS.md, kv_barrier.h).
+/* Kv.Snapshot: one group's part in a consistent snapshot (docs/internals/snapshots.md, kv_barrier.h).
  *
  * OBSERVE and VALIDATE each put an entry into the log and answer when it is applied. The entry
  * proves that this replica still leads without relying on a lease, and the writes that were in

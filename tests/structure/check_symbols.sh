@@ -41,7 +41,7 @@ while read -r object; do
             complain "$object deletes ranges of rows: scans of this store would go on showing them"
         fi
         if grep -E '^rocksdb_.*(multi_get|merge|singledelete|delete_file|set_change_level|column_famil|transaction|backup_engine|async_io)' <<<"$symbols"; then
-            complain "$object uses a RocksDB feature with known bugs: review docs/STORAGE.md first"
+            complain "$object uses a RocksDB feature with known bugs: review docs/internals/rocksdb.md first"
         fi
     fi
     if grep -q '^MHD_' <<<"$symbols"; then

@@ -1,4 +1,4 @@
-/* Snapshot barriers: one group's part in a consistent snapshot (docs/SNAPSHOTS.md).
+/* Snapshot barriers: one group's part in a consistent snapshot (docs/internals/snapshots.md).
  *
  *   kv_barrier_raise -> kv_barrier_observe -> kv_barrier_validate, or kv_barrier_remove
  *          ^-------------------'

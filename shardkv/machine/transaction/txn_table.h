@@ -1,5 +1,5 @@
 /* What the shards of a group have to do with transactions over several shards (proto/transaction.h), in memory. Each
- * entry is also a row of space `t`, from which this is loaded; docs/ARCHITECTURE.md tells the protocol. One thread at a
+ * entry is also a row of space `t`, from which this is loaded; docs/internals/transactions.md tells the protocol. One thread at a
  * time: apply, or who holds its lock.
  *
  *   PREPARED   the shard has judged its steps, and their keys are locked: those that will be changed for everybody,

@@ -1,5 +1,5 @@
 /* Keeps users and prefixes within their quotas (policy/quota.h), at a group's leader. What that
- * means for a cluster, docs/OPERATIONS.md says; this is how:
+ * means for a cluster, docs/operations/quotas.md says; this is how:
  *
  *   operations  each quota has a bucket (bucket.h), which gets this group's share of the rate. The
  *               share follows what clients ask of each group, as the leaders tell each other

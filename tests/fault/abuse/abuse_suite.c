@@ -1,5 +1,5 @@
-/* Bad bytes, bad manners and bad peers over the real port of real processes (docs/TESTING.md,
- * "Fuzzing"). What must hold in each test is asserted by the end of its scene (scene.h). */
+/* Bad bytes, bad manners and bad peers over the real port of real processes (docs/development/fuzzing.md).
+ * What must hold in each test is asserted by the end of its scene (scene.h). */
 #include "fault/abuse/abuse.h"
 #include "support/suite.h"
 

@@ -1,4 +1,4 @@
-/* A randomized stress test of the real store against an in-memory model (docs/STORAGE.md).
+/* A randomized stress test of the real store against an in-memory model (docs/internals/rocksdb.md).
  *
  *     stress_main.c   runs each seed as a series of worker processes, and restarts after a crash
  *     stress_worker.c opens the store as the server does, checks recovery, and runs the steps

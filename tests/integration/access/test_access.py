@@ -244,7 +244,7 @@ class Access(unittest.TestCase):
             if lost:
                 (protected.data / "roles").unlink(missing_ok=True)
             protected.start(tls=False)
-            self.assertRaisesRegex(grpc.RpcError, "access rules" if lost else "no right", get_in_plaintext, protected)
+            self.assertRaisesRegex(grpc.RpcError, "access rules" if lost else "no permission", get_in_plaintext, protected)
 
     def test_without_authorization(self) -> None:
         db = self.connect("nobody")

@@ -61,9 +61,9 @@ json 'o["done"] == 5048' "$ctl" load "$work/rows"
 to=s3://bucket/a/b\ c/
 expect 2 "--endpoint=URL is missing" "$ctl" backup "$to"
 expect 2 "server & without a path" "$ctl" backup "$to" --endpoint="localhost:${ports[9]}"
-expect 2 "names no bucket" "$ctl" backup s3:// --endpoint="$endpoint"
-expect 2 "--endpoint & for a bucket" "$ctl" backup "$work/folder" --endpoint="$endpoint"
-expect 2 "no key & bucket" env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY "$ctl" backup "$to" --endpoint="$endpoint"
+expect 2 "has no bucket name" "$ctl" backup s3:// --endpoint="$endpoint"
+expect 2 "--endpoint & only to buckets" "$ctl" backup "$work/folder" --endpoint="$endpoint"
+expect 2 "no credentials & bucket" env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY "$ctl" backup "$to" --endpoint="$endpoint"
 expect 2 "SignatureDoesNotMatch" env AWS_SECRET_ACCESS_KEY=wrong "$ctl" backup "$to" --endpoint="$endpoint"
 expect 2 "NoSuchBucket" "$ctl" backup s3://another --endpoint="$endpoint"
 
@@ -76,12 +76,12 @@ unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
 expect 1 "no file & 'manifest'" "$ctl" backup verify "$to"
 json 'o["rows"] == 5048 and o["parent"] is None' "$ctl" backup "$to"
 [ "$server" = minio ] || grep -q "partNumber=2" "$work/s3.log" || fail "no file came in several parts"
-expect 0 "whole & 5048 rows & 4 shards" "$ctl" backup verify "$to"
+expect 0 "intact & 5048 rows & 4 shards" "$ctl" backup verify "$to"
 expect 0 "" "$ctl" put row7 changed
 expect 0 "" "$ctl" delete row8
 json '(o["rows"] == 5047 and o["parent"] and o["written_bytes"] < 1000 and o["saved_whole_again"] == [])' "$ctl" backup "$to"
 expect 0 "and 1 earlier backups" "$ctl" backup verify "$to"
-expect 0 "changes since 20" "$ctl" backup ls "$to"
+expect 0 "incremental since 20" "$ctl" backup ls "$to"
 expect 0 "" "$ctl" export --output "$work/saved"
 
 # ---- a cut upload: the program dies when it has sent one file of several
@@ -92,8 +92,8 @@ disown
 has_file() { [ "$(find "$objects" -name '*shard-00000.rows' | wc -l)" -eq 3 ]; }
 until_true 60 has_file || fail "no file is written: $(cat "$work/cut.out")"
 end cut KILL
-expect 1 "/manifest & missing & its end" "$ctl" backup verify "$to"
-expect 0 "not & its end" "$ctl" backup ls "$to"
+expect 1 "/manifest & missing & incomplete" "$ctl" backup verify "$to"
+expect 0 "incomplete & manifest is missing" "$ctl" backup ls "$to"
 
 # ---- restored into another cluster, from the newest whole one
 
@@ -132,7 +132,7 @@ with open(sys.argv[1], "r+b") as file:
     file.write(bytes([byte ^ 4]))' "$file"
     expect 1 "shard-00001.rows & offset 28: & block & checksum" "$ctl" backup verify "$to"
     truncate -s -5 "$file"
-    expect 1 "shard-00001.rows: it has " "$ctl" restore "$to" --dry-run
+    expect 1 "shard-00001.rows: the file has " "$ctl" restore "$to" --dry-run
     rm "$file"
     expect 1 "shard-00001.rows & missing" "$ctl" backup verify "$to"
 fi

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The drill of docs/OPERATIONS.md: rows are saved while programs write, and again what changed since, with shards that
+# The drill of docs/operations/restore.md: rows are saved while programs write, and again what changed since, with shards that
 # move and a leader that dies in between. Everything is destroyed, and a new cluster with another number of groups and
 # shards is given the rows back, row by row.
 #   backup_test.sh BIN_DIR
@@ -81,18 +81,18 @@ followed_until() { # UNIX_MS
 spans = json.load(sys.stdin)["journal"]
 sys.exit(0 if len(spans) == 1 and spans[0]["to_unix_ms"] > int(sys.argv[1]) else 1)' "$1"
 }
-expect 2 "--follow & for a backup" "$ctl" backup ls "$work/followed" --follow
+expect 2 "--follow & not apply to backup ls" "$ctl" backup ls "$work/followed" --follow
 follow
 until_true 30 followed_until 0 || fail "there is no journal: $(cat "$work/follow.log")"
 
 # ---- the backup
 
-expect 2 "cannot make the folder" "$ctl" backup "$work/none/none"
+expect 2 "cannot create the directory" "$ctl" backup "$work/none/none"
 expect 2 "--rate=fast" "$ctl" backup "$work/backup" --rate=fast
 json 'o["outcome"] == "done" and o["shards"] == 8 and o["rows"] >= 20405' "$ctl" backup "$work/backup" --rate=8MB/s
 cp -r "$work/backup" "$work/one"
 touch "$work/not_empty"
-expect 2 "backup & its own" "$ctl" backup "$work"
+expect 2 "backup & new or empty" "$ctl" backup "$work"
 
 # The second into the same place: only what changed, and a shard that has moved is no exception.
 change() { # N: some rows are written and deleted
@@ -124,14 +124,14 @@ start_replica "g1-$victim" 1 "$victim" "$three"
 for shard in 0 1 2 3 4 5 6 7; do expect 0 "" "$ctl" move $shard 2 --force; done
 wait "${process[second]}" || fail "the second backup: $(cat "$work/second.out")"
 unset "process[second]"
-expect 0 "is whole" "$ctl" backup verify "$work/second"
+expect 0 "is intact" "$ctl" backup verify "$work/second"
 
 change 2
 json "$only_changes" "$ctl" backup "$work/backup"
 expect 0 "and 2 earlier backups" "$ctl" backup verify "$work/backup"
 json '(len(o["backups"]) == 3 and o["backups"][0]["parent"] is None and
     [b["parent"] for b in o["backups"][1:]] == [b["backup"] for b in o["backups"][:2]])' "$ctl" backup ls "$work/backup"
-expect 0 "changes since 20" "$ctl" backup ls "$work/backup"
+expect 0 "incremental since 20" "$ctl" backup ls "$work/backup"
 
 # Rows can be had as they were between these two writes, though nobody was there to write them down.
 end follow KILL
@@ -148,17 +148,17 @@ grep -q "are missing" "$work/follow.log" && fail "the journal has a gap: $(cat "
 
 # What newer ones stand on stays, until there is one that stands alone.
 cp -r "$work/backup" "$work/pruned"
-expect 2 "wants --keep=N" "$ctl" backup prune "$work/pruned"
+expect 2 "requires --keep=N" "$ctl" backup prune "$work/pruned"
 json 'o["removed"] == 0 and o["left"] == 3' "$ctl" backup prune "$work/pruned" --keep=1
 json 'o["parent"] is None and o["written_bytes"] > o["bytes"]' "$ctl" backup "$work/pruned" --whole
 json 'o["removed"] == 3 and o["left"] == 1' "$ctl" backup prune "$work/pruned" --keep=1
-expect 0 "is whole" "$ctl" backup verify "$work/pruned"
+expect 0 "is intact" "$ctl" backup verify "$work/pruned"
 json "$only_changes" "$ctl" backup "$work/pruned"
 
 # A file that changed is not built on: its shard is saved whole again, and the command says so.
 cp -r "$work/backup" "$work/damaged"
 truncate -s -1 "$work/damaged/shard-00003.rows"
-expect 0 "shard 3 & again & shard-00003.rows & offset" "$ctl" backup "$work/damaged"
+expect 0 "shard 3 & full backup & shard-00003.rows & offset" "$ctl" backup "$work/damaged"
 
 rm "$work/writing"
 wait "${process[writer]}" || fail "a program could not write: $(cat "$work/writer.err")"
@@ -167,7 +167,7 @@ unset "process[writer]"
 # ---- what is broken is found, without a cluster
 
 verify=(env -u SHARDKV_CONTROLLERS "$ctl" backup verify)
-expect 0 "is whole" "${verify[@]}" "$work/backup"
+expect 0 "is intact" "${verify[@]}" "$work/backup"
 # broken TEXT COMMAND...: after the command in a copy of the backup, verify ends with 1 and says TEXT.
 broken() {
     local text=$1
@@ -192,7 +192,7 @@ broken "shard-00005.rows & missing" rm shard-00005.rows
 broken "shard-00001.rows & offset 0: & another backup" cp "$work/second/shard-00001.rows" .
 broken "shard-00001.rows & offset 0: & shard 4" cp shard-00004.rows shard-00001.rows
 broken "stray & part of" touch stray
-broken "manifest: the checksum" flip manifest 100
+broken "manifest: checksum mismatch" flip manifest 100
 broken "no file & 'manifest'" rm manifest
 
 # The same among several, where one stands on the other.
@@ -205,18 +205,18 @@ rm "$work/several/$later/shard-00003.rows"
 expect 1 "$later/shard-00003.rows & missing" "${verify[@]}" "$work/several"
 rm "$work/several/$later/manifest"
 expect 1 "$later/manifest & missing" "${verify[@]}" "$work/several"
-expect 1 "stands on & the id" "${verify[@]}" "$work/several"
+expect 1 "depends on & with ID" "${verify[@]}" "$work/several"
 expect 1 "missing & Nothing & written" "$ctl" restore "$work/several"
 
 # A journal that lost a part says which.
-expect 0 "change & from 20" "${verify[@]}" "$work/followed"
+expect 0 "a journal & from 20" "${verify[@]}" "$work/followed"
 cp -r "$work/followed" "$work/cut"
 flip "$work/cut/journal/$(find "$work/cut/journal" -name '000000000001-*' -printf %f)" 2000
 expect 1 "block & checksum" "${verify[@]}" "$work/cut"
 
 # Backups of earlier versions stay readable for ever.
 tar xzf "$(dirname "$0")/../../compat/released/backups/1.tgz" -C "$work"
-expect 0 "whole & 41 rows & 4 shards" "${verify[@]}" "$work/1"
+expect 0 "intact & 41 rows & 4 shards" "${verify[@]}" "$work/1"
 
 # ---- everything is lost
 
@@ -232,7 +232,7 @@ until_true 15 "$ctl" query || fail "no controller"
 expect 6 "group & shard 0 & shardctl join" "$ctl" restore "$work/backup"
 for i in 1 2 3; do expect 0 "" "$ctl" join "$i=$(at $((5 + i)))" --wait; done
 
-expect 2 "backups & cluster first & is second" "$ctl" backup "$work/backup"
+expect 2 "backups & cluster first & is cluster second" "$ctl" backup "$work/backup"
 
 rm "$work/copy/shard-00004.rows"
 cp "$work/one/manifest" "$work/copy/manifest"
@@ -253,7 +253,7 @@ json 'o["outcome"] == "done" and o["equal"] == o["rows"] and 0 < o["put"] < o["r
 # What is in the way is left alone until it is said.
 expect 0 "" "$ctl" put row1 another
 expect 0 "" "$ctl" delete row2
-expect 1 "another value & row1. & Nothing & written" "$ctl" restore "$work/backup"
+expect 1 "different value & row1. & Nothing & written" "$ctl" restore "$work/backup"
 expect 4 "" "$ctl" get row2
 json 'o["different"] == 1 and o["absent"] == 1 and o["put"] == 0' "$ctl" restore "$work/backup" --dry-run
 expect 0 "all 1  & read back" "$ctl" restore "$work/backup" --prefix=largest
@@ -310,7 +310,7 @@ start_controller c "$(at 5)" 3
 start_replica g1 1 1 "$(at 6)" --watch-history-size=1MiB
 until_true 15 "$ctl" query || fail "no controller"
 expect 0 "" "$ctl" join "1=$(at 6)" --wait
-expect 2 "--until=yesterday: want a moment" "$ctl" restore "$work/followed" --until yesterday
+expect 2 "--until=yesterday: give a point in time" "$ctl" restore "$work/followed" --until yesterday
 expect 1 "journal & from 20" "$ctl" restore "$work/followed" --until "2001-01-01T00:00Z"
 json 'o["outcome"] == "done" and o["equal"] == o["rows"] == o["put"]' "$ctl" restore "$work/followed" --until "$moment"
 expect 0 "" "$ctl" export --output "$work/past"

@@ -225,7 +225,7 @@ static void slips_do_no_harm(void)
     expect_set(one, nobody, false, 1, "does not answer at");
     expect_set(one, "nowhere", false, 2, "is not HOST:PORT");
     expect_set(&(struct process){.group = 1, .id = 9}, nobody, true, 1, "is not a member");
-    expect_set(one, own, false, 0, "it is so already");
+    expect_set(one, own, false, 0, "no change needed");
     CHECK(cluster_wait_healthy(&cluster, LIMIT_SECONDS));
 
     /* A majority that needs this very replica still agrees, on the slip and on its end. */

@@ -54,8 +54,8 @@ allow root join "1=$group" --wait
 # ---- off: everybody may do everything; it cannot be switched on by whom it would lock out
 
 allow bob put orders/1 one
-refuse 0 "switched off" bob auth status
-refuse 1 "lock & out & 'nobody known'" root auth enable
+refuse 0 "authorization is off" bob auth status
+refuse 1 "lock & out & '(unknown)'" root auth enable
 allow root user add root
 refuse 1 "you come as 'root'" root auth enable
 allow root user grant-role root admin
@@ -67,9 +67,9 @@ allow root auth enable
 refuse 0 "all 6 servers" root auth status
 refuse 1 "no user & 'bob'" bob get orders/1
 allow root user add bob
-known() { ! as bob "$ctl" get orders/1 >"$work/said" 2>&1 && has_keywords "'bob' & has no right" "$work/said"; }
+known() { ! as bob "$ctl" get orders/1 >"$work/said" 2>&1 && has_keywords "'bob' & has no permission" "$work/said"; }
 until_true 3 known || fail "a new user is not known within 3 seconds"
-refuse 1 "'bob' & has no right" bob get orders/1
+refuse 1 "'bob' & has no permission" bob get orders/1
 allow root role add orders
 allow root role grant-permission orders read orders/
 allow root user grant-role bob orders
@@ -91,11 +91,11 @@ allow root user add exporter --role=exports
 certificate exporter
 until_true 3 can exporter "$ctl" export --confirm=always || fail "the right to read is not enough for a confirmed export"
 refuse 1 "'bob' & admin" bob leave 1 --force
-refuse 1 "no admin right" bob member remove 1 3
-refuse 1 "no admin right" bob transfer 1
-refuse 1 "no admin right" bob user add eve --role=admin
-refuse 1 "no admin right" bob auth disable
-refuse 1 "no admin right" bob scrub
+refuse 1 "no admin permission" bob member remove 1 3
+refuse 1 "no admin permission" bob transfer 1
+refuse 1 "no admin permission" bob user add eve --role=admin
+refuse 1 "no admin permission" bob auth disable
+refuse 1 "no admin permission" bob scrub
 allow bob status
 allow root role grant-permission orders write orders/
 until_true 3 can bob "$ctl" put orders/1 two || fail "the right to write is not known within 3 seconds"
@@ -107,7 +107,7 @@ refuse 1 "read & '{orders}x'" bob txn 'if {orders}x = 1' 'put {orders}y 2'
 
 # ---- quotas: of a prefix for everybody, of a user for him alone; and `list` tells what all groups count
 
-refuse 1 "no admin right" bob quota set --prefix=orders/ --bytes=4
+refuse 1 "no admin permission" bob quota set --prefix=orders/ --bytes=4
 allow root quota set --prefix=orders/ --bytes=4
 refuse 4 "no user & 'eve'" root quota set --user=eve --ops=1
 full() { ! as bob "$ctl" put orders/1 more >"$work/said" 2>&1 && has_keywords "quota & 'orders/' & full" "$work/said"; }
@@ -211,7 +211,7 @@ trap '' PIPE # it may end at the first that is refused
 for i in $(seq 102 140); do row "$i" 8000; done 2>/dev/null
 exec 9>&-
 wait $loading && fail "rows were loaded without the right to"
-grep -q "no right" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
+grep -q "no permission" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
 refuse 4 "not found" root get k/140
 
 # ---- the audit log: what happened, and no secret
@@ -252,8 +252,8 @@ done
 
 # ---- nobody is locked out
 
-refuse 1 "admin & from you" root user delete root
-refuse 1 "admin & from you" root user revoke-role root admin
+refuse 1 "admin & remove your own" root user delete root
+refuse 1 "admin & remove your own" root user revoke-role root admin
 
 # ---- servers start again, without the controllers: the rules are still there
 
@@ -264,7 +264,7 @@ judges() { "$probe" "$(at 3)" replicas 0 "$work/ca.pem" "$work/alice.pem" "$work
 until_true 10 judges || fail "replicas that start without the controllers judge nobody"
 for i in 1 2 3; do start_controller $i; done
 until_true 15 can root "$ctl" get orders/1 || fail "the cluster does not come back"
-refuse 1 "no admin right" bob auth disable
+refuse 1 "no admin permission" bob auth disable
 
 # ---- all controllers lose their disks: the group keeps its rules, and gives them back
 
@@ -278,7 +278,7 @@ rules() { as_root user list && as_root role list && as_root quota list | grep '^
 rules_are_back() {
     until_true 15 all_follow || fail "not all servers follow the new controllers"
     rules | cmp - "$work/rules" || fail "other users, roles or quotas than before"
-    refuse 1 "no admin right" bob auth disable
+    refuse 1 "no admin permission" bob auth disable
     refuse 1 "no user & 'alice'" alice get orders/1
     allow alice get orders/1 --token-file "$work/token"
 }
@@ -297,10 +297,10 @@ end g3 9
 rm -rf "$work/g3" "$work/g3.log"
 start_replica 3
 until_true 15 grep roles.taken "$work/g3.log" || fail "an empty replica takes no rules"
-refuse 1 "controllers & no group" root auth restore
+refuse 1 "controllers & no groups" root auth restore
 refuse 1 "no user & 'alice'" alice config restore "$work/configs"
-refuse 1 "no admin right" bob config restore "$work/configs"
-refuse 0 "1 quota & switched on" root config restore "$work/configs" --dry-run
+refuse 1 "no admin permission" bob config restore "$work/configs"
+refuse 0 "1 quota & authorization is on" root config restore "$work/configs" --dry-run
 refuse 0 "hasty" alice user list
 allow root config restore "$work/configs"
 rules_are_back
@@ -309,7 +309,7 @@ lose_controllers
 as_root config rebuild --from="$(at 3)" --dry-run | grep -o '^config [0-9]*' >"$work/words"
 input=$work/words allow root config rebuild --from="$(at 3)"
 rules_are_back
-refuse 0 "lack nothing" root auth restore
+refuse 0 "nothing to restore & have all rules" root auth restore
 
 # ---- the controllers are recovered from a disk that lacks the last change
 
@@ -323,7 +323,7 @@ expect 0 "" "$bin/shardctrler" recover --data "$work/c1" --confirm=recover
 for i in 1 2 3; do start_controller $i; done
 until_true 15 as_root query || fail "no recovered controllers"
 refuse 0 "shardctl auth restore" root status
-refuse 0 "rights are switched on" root auth restore
+refuse 0 "authorization is on" root auth restore
 rules_are_back
 
 # ---- off again

@@ -147,7 +147,7 @@ static void dead_destination_holds_up_nobody(void)
     run("move", two, "2");
     (void)wait_for(other,
                    NULL); /* a later config of the same source, which the dead one does not stop */
-    int64_t job = wait_for(shard, "new group & not answer");
+    int64_t job = wait_for(shard, "destination group & not answer");
     run("append", "key", " is served");
 
     (void)snprintf(number, sizeof(number), "%lld", (long long)job);
@@ -156,7 +156,7 @@ static void dead_destination_holds_up_nobody(void)
     run("moves", "resume", NULL);
     run("moves", "limit", "50MB/s");
     limit_group_one();
-    (void)wait_for(shard, "new group & not answer");
+    (void)wait_for(shard, "destination group & not answer");
     run("moves", "cancel", number);
     run("moves", "cancel", number); /* done already */
     (void)wait_for(shard, NULL);
@@ -523,14 +523,14 @@ static void cancelled_halfway(void)
     }
     check_planned_time(word, 30 * 1000 * 1000, "at an assumed 30 MB/s");
     run("moves", "limit", "500KB/s");
-    check_planned_time(word, SLOW_BYTES_PER_S, "by the limits");
+    check_planned_time(word, SLOW_BYTES_PER_S, "at the configured rate limits");
 
     run("move", word, "2");
     (void)wait_for(shard, "copying");
     CHECK(wait_until(is_watched_growing, NULL, 20));
     struct buf out = {0};
     CHECK_EQ(cluster_ctl(&cluster, 30, &out, "moves", NULL), 0);
-    expect_words(&out, "to go");
+    expect_words(&out, "eta  state");
     CHECK(!group_two_has_nothing_of(&shard));
     run("moves", "cancel", NULL);
     CHECK(wait_until(group_two_has_nothing_of, &shard, 30));

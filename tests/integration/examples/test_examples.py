@@ -225,7 +225,7 @@ class Refusals(Example):
             ["queue", "add", "{q}", "x"],
             ["queue", "add", "q", *["x"] * 512],
         ):
-            self.assertIn("use: " + wrong[0], self.ends(self.start(*wrong), 125))
+            self.assertIn("usage: " + wrong[0], self.ends(self.start(*wrong), 125))
 
     def test_no_cluster(self) -> None:
         for process in without_cluster:

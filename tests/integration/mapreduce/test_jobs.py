@@ -100,7 +100,7 @@ class More(Jobs):
         self.job("run", "wc", "--input=key:orders/", "--output=key:words/", "--work", self.cluster.work)
         self.assertEqual(self.cluster.ctl("get", "words/customer").stdout, str(ORDERS))
         errors = self.job("run", "wc", "--input=key:orders/", "--output=key:by-customer/", code=1)
-        self.assertRegex(errors, keywords("key:by-customer/", "already"))
+        self.assertRegex(errors, keywords("already", "key:by-customer/"))
 
     def test_RowsOfOneMoment(self) -> None:
         """The first and the last row of a shard change together, while a slow program reads; a shard is several tasks."""
@@ -196,7 +196,7 @@ class More(Jobs):
         self.assertEqual(keys, sorted(lines))
         self.write_file("swap.py", SWAP.replace('"value": ""', '"value": "", "ttl_ms": 5'))
         errors = self.job("run", "./swap.py", "--input=in/*.txt", "--output=next", "--format=json", "--attempts=1", code=1)
-        self.assertRegex(errors, keywords('"ttl_ms"', "lost"))
+        self.assertRegex(errors, keywords("unsupported member", '"ttl_ms"'))
 
     def test_SlowIsNotHung(self) -> None:
         """Each row takes less than the timeout, and all of them more; nothing is written meanwhile."""
@@ -267,9 +267,9 @@ class More(Jobs):
         self.assertEqual(rows.keys(), {line for line in lines if line.startswith("line")} - {"line77"})
         self.assertIn("skipped rows         4\n", out)  # the last one fails in reduce
         logs = self.job("logs", self.last_job())
-        for words in (keywords("left out: fail:", "'program map'", "exit code 3"),
-                      keywords("left out: crash:", "'program map'", "signal 9"),
-                      keywords("left out: hang:", "'program map'", "neither"), "left out: line77\t"):
+        for words in (keywords("skipped: fail:", "'program map'", "exit code 3"),
+                      keywords("skipped: crash:", "'program map'", "signal 9"),
+                      keywords("skipped: hang:", "'program map'", "neither"), "skipped: line77\t"):
             self.assertRegex(logs, words)
 
     def test_Combine(self) -> None:
@@ -342,7 +342,7 @@ class More(Jobs):
         self.worker()
         run = self.start("run", self.application("early_exit"), "--whole-files", "--input=in/*.txt", "--output=out")
         wait_until(lambda: os.path.exists(self.path("files", "waits-0")), "the slow reduce has begun")
-        self.assertIn("has not ended", self.job("forget", self.last_job(), code=1))
+        self.assertIn("is still running", self.job("forget", self.last_job(), code=1))
         self.job("cancel", self.last_job())
         _, errors = run.communicate(timeout=20)
         self.assertEqual(run.returncode, 1)
@@ -373,26 +373,26 @@ class More(Jobs):
         given = ("--input=in/*.txt", "--output=out")
         for code, words, arguments in (
             (2, keywords("needs", "--input", "--output"), ("run", "wc", "--input=in/*.txt")),
-            (2, keywords("no file", "name"), ("run", "wc", "--input=in/*.text", "--output=out")),
-            (2, "it is no file", ("run", "wc", "--input=in", "--output=out")),
+            (2, keywords("no file", "matches"), ("run", "wc", "--input=in/*.text", "--output=out")),
+            (2, "not a regular file", ("run", "wc", "--input=in", "--output=out")),
             (2, keywords("application", "'count'"), ("run", "count", *given)),
             (2, keywords("cannot read ./count"), ("run", "./count", *given)),
-            (1, "exists already", ("run", "wc", "--input=in/*.txt", "--output=taken")),
+            (1, "already exists", ("run", "wc", "--input=in/*.txt", "--output=taken")),
             (2, "No such file", ("run", "wc", "--input=in/*.txt", "--output=none/out")),
             (2, "tsv or json", ("run", "wc", "--format=xml", *given)),
             (2, keywords("prefix", "your own"), ("run", "wc", "--input=in/*.txt", "--output=key:")),
-            (2, "--combine is for programs", ("run", "wc", "--combine", *given)),
-            (2, "want: shardctl job", ("start",)),
-            (2, "want: shardctl job", ("logs",)),
+            (2, "--combine applies only to executables", ("run", "wc", "--combine", *given)),
+            (2, "usage: shardctl job", ("start",)),
+            (2, "usage: shardctl job", ("logs",)),
             (4, "no job x", ("status", "x")),
             (4, "no job x", ("logs", "x")),
-            (4, "no job x", ("cancel", "x")),
+            (4, "no running job x", ("cancel", "x")),
             (4, "no job x", ("forget", "x")),
         ):
             with self.subTest(arguments):
                 self.assertRegex(self.job(*arguments, code=code), words)
         errors = self.job("run", "wc", "--input=in/*.txt", "--output=/proc/out", code=1)  # found out halfway
-        self.assertIn("cannot make /proc/.out.", errors)
+        self.assertIn("cannot create /proc/.out.", errors)
         self.assertEqual(sorted(os.listdir(self.path("taken"))), ["file"])
         self.assertEqual(self.cluster.ctl("ls", "{mapreduce}").stdout, "")
 
@@ -425,7 +425,7 @@ class ManyShards(Jobs):
 
 @unittest.skipUnless(shutil.which("openssl"), "openssl is not installed")
 class Encrypted(Jobs):
-    """As docs/OPERATIONS.md has it; all show the same certificate."""
+    """As docs/operations/tls.md has it; all show the same certificate."""
 
     def setUp(self) -> None:
         folder = self.enterContext(tempfile.TemporaryDirectory())

@@ -111,7 +111,7 @@ class Security(Jobs):
     def submit_rewritten_jobs(self) -> dict[str, str]:
         """Returns the error that each must fail with."""
         errors = {}
-        for fields, error in (({"output_prefix": "secret/"}, "no right to write"), ({"user": "root"}, "does not own"),
+        for fields, error in (({"output_prefix": "secret/"}, "no permission to write"), ({"user": "root"}, "does not own"),
                               ({"user": None}, "invalid"), ({"id": "0"}, "invalid"), ({"work": str(self.certs)}, "invalid"),
                               ({"user": "alice alice/", "output_prefix": "secret/"}, "does not own"),
                               ({"output_prefix": "{mapreduce}done/"}, "reserved prefix")):
@@ -121,11 +121,11 @@ class Security(Jobs):
         job = self.submit("alice", "wc")
         task = f"todo/{job}/map/00000000"
         self.rewrite(task, input=self.record(task)["input"] | {"prefix": "secret/", "shards": [0, 1]})
-        return errors | {job: "no right to read"}
+        return errors | {job: "no permission to read"}
 
     def test_Permissions(self) -> None:
         for source, output in (("secret/", "alice/x/"), ("", "alice/x/"), ("shared/", "shared/x/")):
-            self.assertIn("no right", self.ctl("alice", "job", "run", "wc", "--no-wait", f"--input=key:{source}",
+            self.assertIn("no permission", self.ctl("alice", "job", "run", "wc", "--no-wait", f"--input=key:{source}",
                                                f"--output=key:{output}", code=1))
         self.assertEqual(self.rows("{mapreduce"), {})
         (self.certs / "token").write_text(self.tokens["alice"])
@@ -140,7 +140,7 @@ class Security(Jobs):
                         f"get {{mapreduce:{job}:program}}/00000000", f"put {{mapreduce:{job}:program}}/00000000 x",
                         f"put {{mapreduce}}job/{job} x", f"put {{mapreduce}}job/{job[:21]} x", "ls {mapreduce",
                         "export --prefix={mapreduce:", "watch --prefix {mapreduce"):
-            self.assertRegex(self.ctl("bob", *command.split(), code=1), "right|own jobs")
+            self.assertRegex(self.ctl("bob", *command.split(), code=1), "permission|own jobs")
         self.assertEqual(self.ctl("bob", "job", "status"), "")
         self.assertEqual([entry["id"] for entry in json.loads(self.ctl("alice", "job", "status", "--json"))], own)
         self.ctl("bob", "job", "cancel", self.submit("bob", "wc"))
@@ -162,8 +162,8 @@ class Security(Jobs):
         program = self.script(f'[ "$1" = map ] || {{ mktemp {self.dir}/running.XXXXXX; cat >&2; sleep 200; }}')
         self.admin("role grant-permission alice readwrite extra/")
         wait_until(lambda: self.attempt("alice", "ls", "extra/").returncode == 0, "the permission applies")
-        errors = {self.submit("alice", program): "no right to read",
-                  self.submit("alice", program, source="key:alice/in/", output="key:extra/"): "no right to write",
+        errors = {self.submit("alice", program): "no permission to read",
+                  self.submit("alice", program, source="key:alice/in/", output="key:extra/"): "no permission to write",
                   self.submit("bob", program): "does not exist"}
         wait_until(lambda: len(list(Path(self.dir).glob("running.*"))) >= 3, "all jobs are reducing")
         self.admin("role revoke-permission alice read shared/", "role revoke-permission alice write extra/", "user delete bob")

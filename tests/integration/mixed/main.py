@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs every feature of shardkv at once on real processes, under faults. docs/TESTING.md describes the checks."""
+"""Runs every feature of shardkv at once on real processes, under faults. docs/development/mixed-workload.md describes the checks."""
 from __future__ import annotations
 
 import argparse

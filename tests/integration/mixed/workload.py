@@ -174,7 +174,7 @@ class Round:
         self.count(f"{what} failed")
         expect(result.code != 2, f"{what} refused its arguments: {result}")
         expect(result.err.strip(), f"{what} failed without a message: {result}")
-        expect(not re.search("corrupt|damaged|checksum|other rows", result.err), f"{what} found corruption: {result}")
+        expect(not re.search("corrupt|damaged|checksum|differ from the majority|other rows|different rows", result.err), f"{what} found corruption: {result}")
         expect(self.stalled_s(began - RECOVERY_S) > 0, f"{what} failed although there was no fault: {result}")
 
     def check_image(self, image: Image) -> None:

@@ -231,7 +231,7 @@ def named_metrics_exist(told):
         for family in families.values():
             there.add(family.name)
             there.update(name for name, _ in family.samples)
-    for path, least in (("deploy/watch/dashboard.json", 25), ("deploy/watch/alerts.yml", 10), ("docs/OPERATIONS.md", 10)):
+    for path, least in (("deploy/watch/dashboard.json", 25), ("deploy/watch/alerts.yml", 10), ("docs/operations/monitor.md", 10)):
         with open(f"{SOURCE}/{path}", encoding="utf-8") as file:
             named = set(re.findall(r"\b(?:shardkv|process)_[a-z0-9_]+", file.read()))
         assert len(named) >= least, (path, named)

@@ -128,7 +128,7 @@ class Commands(WithClient):
         with shardkv.connect() as other, other.watch(prefix="watched:", token=start) as again:
             self.assertEqual(next(again), first)
         self.assertRaisesRegex(ValueError, "token", db.watch, prefix="other", token=start)
-        self.assertRaisesRegex(ValueError, "or of a tag", db.watch, "a", prefix="b")
+        self.assertRaisesRegex(ValueError, "only one of key, prefix and tag", db.watch, "a", prefix="b")
         self.assertRaisesRegex(TypeError, keywords("token", "type str"), db.watch, token="x")
 
     def test_keys_expire(self) -> None:
@@ -207,7 +207,7 @@ class Commands(WithClient):
         self.assertRaisesRegex(ValueError, "ttl is 0", shardkv.then_put, "lock", "me", ttl=0)
         self.assertRaisesRegex(ValueError, "0 steps", db.txn)
         half = shardkv.then_put("{t}a", b"x" * (4 * 1024 * 1024))
-        self.assertRaisesRegex(ValueError, "the steps have .* bytes together", db.txn, half, half)
+        self.assertRaisesRegex(ValueError, "the steps have .* bytes in total", db.txn, half, half)
         self.assertRaisesRegex(TypeError, keywords("step", "type str"), db.txn, "x")
 
     def test_many_keys_are_read_in_their_order(self) -> None:
@@ -303,7 +303,7 @@ class Connecting(unittest.TestCase):
             (ValueError, "'nonsense' is not host:port", ("nonsense", {})),
             (TypeError, keywords("controllers", "type list", "str"), (["a:1"], {})),
             (ValueError, "open_timeout is -1", (None, {"open_timeout": -1})),
-            (ValueError, keywords("outstanding_max", "999999", "at most"), (None, {"outstanding_max": 999999})),
+            (ValueError, keywords("outstanding_max", "999999", "the maximum"), (None, {"outstanding_max": 999999})),
             (NotDone, keywords("not connected", "cluster id", "match"), (None, {"cluster": "other"})),
             (NotDone, "not connected: .*refused", (f"127.0.0.1:{free_ports(1)[0]}", {"open_timeout": 0.5})),
         ):
@@ -537,7 +537,7 @@ class Failures(WithClient):
                 before = commands_sent(db)
                 held = threads.submit(db.get, "stop")
                 wait_until(lambda: commands_sent(db) > before, "the get is under way")
-                with self.assertRaisesRegex(NotDone, "too much") as caught:
+                with self.assertRaisesRegex(NotDone, "too many requests") as caught:
                     db.put("stop", "never", timeout=0.1)
                 self.assertEqual(caught.exception.code, Code.BUSY)
                 waiting = [threads.submit(db.append, "stop", "y") for _ in range(3)]

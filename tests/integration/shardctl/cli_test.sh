@@ -37,7 +37,7 @@ refuse 2 "unknown flag --bogus" "$ctl" get k --bogus
 refuse 2 "no command 'frob'" "$ctl" frob
 refuse 2 "'nonsense' is not host:port" "$ctl" get k --controllers nonsense
 refuse 2 "--tls-cert" "$ctl" get k --tls-ca "$work/none"
-refuse 2 "holds no PEM" "$ctl" get k --tls-ca "$0" --tls-cert "$0" --tls-key "$0"
+refuse 2 "is not a PEM file" "$ctl" get k --tls-ca "$0" --tls-cert "$0" --tls-key "$0"
 refuse 2 "--id=N" "$bin/shardkv" --cluster cli --group 1
 refuse 2 "--heartbeat" "$bin/shardkv" --group 1 --id 1 --listen "$(at 3)" --data "$work/x" --heartbeat 1s
 refuse 2 "--shards=0" "$bin/shardctrler" --id 1 --listen "$(at 3)" --data "$work/x" --shards 0
@@ -48,9 +48,9 @@ for i in 1 2 3; do start_controller $i; done
 for g in 1 2; do for i in 1 2 3; do start_replica $g $i; done; done
 until_true 15 "$ctl" query || fail "no controllers"
 json 'o["number"] == 0 and set(o["owners"]) == {0}' "$ctl" query
-refuse 6 "no group owns shard" "$ctl" put k v --timeout 1s
-refuse 1 "not of cluster 'other'" "$ctl" query --cluster other
-refuse 1 "these are no controllers" "$ctl" query --controllers "$group1"
+refuse 6 "shard & is not assigned to a group" "$ctl" put k v --timeout 1s
+refuse 1 "not belong to cluster 'other'" "$ctl" query --cluster other
+refuse 1 "is not a shard controller" "$ctl" query --controllers "$group1"
 
 # ---- groups and keys
 
@@ -65,7 +65,7 @@ refuse 4 "no config" "$ctl" query --config 99
 json 'o["version"] == 1' "$ctl" put k v
 json 'o == {"key": "k", "value": "v", "version": 1}' "$ctl" get k
 expect 0 "OK" "$ctl" append k w
-refuse 5 "the version is 2" "$ctl" cas k 1 x
+refuse 5 "current version is 2" "$ctl" cas k 1 x
 json 'o["version"] == 3' "$ctl" cas k 2 x
 expect 0 "OK" "$ctl" delete k
 refuse 4 "not found" "$ctl" get k
@@ -79,7 +79,7 @@ expect 0 "" "$ctl" get several3 several1
 [ "$(cat "$work/out")" = $'several3\nvalue 3\nseveral1\nvalue 1' ] || fail "get of two keys"
 expect 0 '{"key":"several2","value":"value 2","version":' "$ctl" get several2 several1 --json
 refuse 4 "1 of 2 & not found" "$ctl" get several1 nothing
-expect 2 "want: shardctl get" "$ctl" get several1 several2 --prefix
+expect 2 "usage: shardctl get" "$ctl" get several1 several2 --prefix
 json 'o["key_base64"] == "AP8=" and o["value_base64"] == "3q2+7w=="' "$ctl" get --hex 00ff
 refuse 2 "not hexadecimal" "$ctl" put --hex 0 00
 refuse 2 "key & 4097" "$ctl" put "$(printf '%4097s' x)" v
@@ -166,7 +166,7 @@ expect 0 "no shard is moving" "$ctl" leave 2 --wait
 refuse 1 "no group" "$ctl" leave 1
 expect 0 "" "$ctl" leave 1 --force --wait
 json 'o["settled"] and o["groups"][0]["kept"] == 8 and o["groups"][0]["moving"] == []' "$ctl" status
-refuse 6 "no group owns shard" "$ctl" get big --timeout 1s
+refuse 6 "shard & is not assigned to a group" "$ctl" get big --timeout 1s
 expect 0 "no shard is moving" "$ctl" join "2=$group2" --wait
 expect 0 "rows" "$ctl" export --output "$work/exported"
 same "$work/exported" || fail "data was lost between the groups"

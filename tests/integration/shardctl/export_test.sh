@@ -75,7 +75,7 @@ all_rows "$work/file" "in the file that was there"
 replica 3
 until_true 30 "$ctl" health || fail "replica 3 does not come back"
 lead 1
-expect 1 "not those & replicas & count" "$ctl" export
+expect 1 "do not match & replicas & checksum" "$ctl" export
 heal
 
 echo "== a part of the rows"
@@ -102,7 +102,7 @@ expect 0 "transactions & split" "$ctl" export --timeout=2s --output "$work/stall
 has_keywords "2 of & shards & unconfirmed" "$work/err" || fail "its rows pass for confirmed"
 all_rows "$work/stalled" "from a group that cannot commit"
 expect 6 "cannot & snapshot & group 2" "$ctl" export --timeout=2s --consistent
-expect 2 "exclude each other" "$ctl" export --consistent --per-shard
+expect 2 "mutually exclusive" "$ctl" export --consistent --per-shard
 rm "$work/stall"
 
 echo "== an outage that ends just after the timeout does not lead to an export without a snapshot"

@@ -71,7 +71,7 @@ is d "by its name"
 expect 0 OK "put -- before it" "$ctl" put d -
 expect 0 OK - "$ctl" put d --stdin
 is d ""
-expect 2 - "want: shardctl put" "$ctl" put d x --stdin
+expect 2 - "usage: shardctl put" "$ctl" put d x --stdin
 expect 0 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
 
 # ---- what a delete found
@@ -99,8 +99,8 @@ expect 0 35 - "$ctl" ttl lock
 expect 0 OK - "$ctl" txn 'put apart1 1' 'put apart2 2' 'put apart3 3' 'put apart4 4' # in several shards
 expect 5 - "not hold & if apart3 = 4" "$ctl" txn 'delete apart1' 'delete apart2' 'if apart3 = 4'
 for i in 1 2 3 4; do is "apart$i" "$i"; done
-expect 2 - "is no step" "$ctl" txn 'set a 1'
-expect 2 - "is no step" "$ctl" txn 'delete {7}log {7}state' # of one key, not of one with a blank
+expect 2 - "invalid step" "$ctl" txn 'set a 1'
+expect 2 - "invalid step" "$ctl" txn 'delete {7}log {7}state' # of one key, not of one with a blank
 printf 'if {7}log exists \r\ndelete {7}log \r\n' | "$ctl" txn >/dev/null || fail "steps with blanks behind them"
 expect 4 - "not found" "$ctl" get '{7}log'
 
@@ -171,10 +171,10 @@ lists "3 " "$ctl" count by --limit 3
 [ "$("$ctl" count)" = "$("$ctl" ls --json | wc -l)" ] || fail "count and ls differ"
 lists "by:1 by:10 " "$ctl" keys by:1
 lists "" "$ctl" ls nothing
-expect 0 - "no pattern" "$ctl" ls 'by:*'
+expect 0 - "not a pattern" "$ctl" ls 'by:*'
 expect 0 "by:1" "shardctl export" "$ctl" ls
 expect 0 "by:1" - "$ctl" ls --keys-only
-expect 2 - "exclude each other" "$ctl" get a --prefix --from-key
+expect 2 - "mutually exclusive" "$ctl" get a --prefix --from-key
 expect 2 - "--prefix" "$ctl" get a --limit 1
 expect 2 - "get --prefix KEY" "$ctl" get --prefix=a
 expect 6 - "" "$ctl" ls --timeout 300ms --controllers 127.0.0.1:1
@@ -186,7 +186,7 @@ if "$ctl" ls >/dev/full 2>err; then fail "a list that could not be written is no
 # ---- words of other tools
 
 expect 0 "$controller" "" "$ctl" --endpoints "$controller" status
-expect 0 '"cluster":"habits"' "-o json is --json" "$ctl" -o json status
+expect 0 '"cluster":"habits"' "-o json as --json" "$ctl" -o json status
 expect 0 '"cluster":"habits"' "" "$ctl" status --write-out=json
 expect 2 "" "--json" "$ctl" status -o yaml
 expect 2 - "shardctl export" "$ctl" dump

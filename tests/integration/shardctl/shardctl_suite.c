@@ -463,7 +463,7 @@ static void shard_is_served_while_its_new_group_is_dead(void)
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "move", shard, "2", NULL), 1); /* it does not run */
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "move", "--force", shard, "2", NULL), 0);
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "put", "key", "served", NULL), 0);
-    expect_moves("new group & not answer");
+    expect_moves("destination group & not answer");
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "put", "key", "still", NULL), 0);
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "move", shard, "1", NULL), 0);
     CHECK_EQ(cluster_ctl(&cluster, 30, NULL, "append", "key", " served", NULL), 0);

@@ -90,8 +90,8 @@ done
 
 step "mistakes in a config"
 examples=$root/usr/share/doc/shardkv/examples
-expect 0 "the settings are right" "$bin/shardkv" --config "$examples/group.conf" --check
-expect 0 "the settings are right" "$bin/shardctrler" --config "$examples/shardctrler.conf" --check
+expect 0 "the settings are valid" "$bin/shardkv" --config "$examples/group.conf" --check
+expect 0 "the settings are valid" "$bin/shardctrler" --config "$examples/shardctrler.conf" --check
 mistake() { # what is said, line to put in the place of the one that sets the same name
     local name=${2%% *}
     { grep -v "^$name " "$examples/group.conf" || true; } >"$work/bad.conf"
@@ -111,7 +111,7 @@ mistake "a number of bytes" "row-cache-size = much"
 mistake "replica 1 & --id & not" "peers = 2=b:7100"
 mistake "is not HOST:PORT" "peers = 1=a"
 mistake "'b' is not host:port" "controllers = a:7000,b"
-mistake "go together" "tls-ca = /etc/shardkv/ca.pem"
+mistake "must be used together" "tls-ca = /etc/shardkv/ca.pem"
 mistake "half & --election-timeout" "heartbeat = 10s"
 mistake "debug & info & warn & error" "log-level = loud"
 mistake "text & json & journal" "log-format = xml"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The image and the compose files on a real engine, as docs/OPERATIONS.md tells people to use them: build, up, kill, stop
+# The image and the compose files on a real engine, as docs/operations/containers.md tells people to use them: build, up, kill, stop
 # and up again, the profile `watch`, a new version server by server, three machines. Skipped (exit 77) where no engine
 # runs; none is started, since that changes the machine's firewall and routes. Whatever else runs there is left alone: the
 # test has names, loopback addresses and images of its own.

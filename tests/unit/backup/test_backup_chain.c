@@ -249,7 +249,7 @@ static void test_chain_refuses_rows_of_another_history(void **state)
     must_save(scene, &model, 1, false);
     model = (struct model){.change = 7, .rows[5] = {.version = 7, .value = 2}};
     assert_false(save(scene, &model, 2, false, why));
-    assert_non_null(strstr(why, "another history"));
+    assert_non_null(strstr(why, "history has diverged"));
     must_save(scene, &model, 2, true);
     expect_rows(scene, newest(scene), &model);
 }
@@ -321,7 +321,7 @@ static void test_catalog_finds_a_backup_by_the_beginning_of_its_name(void **stat
     assert_ptr_equal(catalog_find(&scene->catalog, "0000000200000000", why, sizeof(why)),
                      &entries[1]);
     assert_null(catalog_find(&scene->catalog, "1970", why, sizeof(why)));
-    assert_non_null(strstr(why, "name one of them"));
+    assert_non_null(strstr(why, "give the full backup name"));
     assert_null(catalog_find(&scene->catalog, "2026", why, sizeof(why)));
     assert_keywords(why, "no backup & '2026'");
 }

@@ -188,7 +188,7 @@ static void test_shard_file_each_changed_byte_and_each_cut_is_found(void **state
     buf_append(&whole, "", 1);
     write_file(folder, name, buf_view(&whole));
     assert_int_equal(read_rows(folder, &reader, 3), SHARD_FILE_BROKEN);
-    assert_non_null(strstr(reader.why, "behind the end"));
+    assert_non_null(strstr(reader.why, "after the end marker"));
     buf_deinit(&whole);
 }
 
@@ -243,7 +243,7 @@ static void test_shard_file_of_another_is_told_apart(void **state)
     assert_non_null(strstr(reader.why, "shard 4"));
     write_file(folder, name, bytes_of_string("something else, and longer than a header"));
     assert_int_equal(read_rows(folder, &reader, 1), SHARD_FILE_BROKEN);
-    assert_non_null(strstr(reader.why, "no shard's file"));
+    assert_non_null(strstr(reader.why, "not a backup shard file"));
     buf_deinit(&bytes);
 }
 
@@ -384,7 +384,7 @@ static void test_folder_with_other_files_than_the_manifest_names_is_not_whole(vo
     assert_int_equal(faults.count, 2);
     (void)write_rows(folder, (struct shard_file_id){BACKUP, 2, false}, 3, 1);
     assert_false(backup_check_foreign(folder->place, "", &manifest, &watcher));
-    assert_keywords(faults.text, "shard-00002.rows & no part");
+    assert_keywords(faults.text, "shard-00002.rows & not part");
 }
 
 /* ---- --rate ---- */

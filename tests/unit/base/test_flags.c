@@ -123,7 +123,7 @@ static void test_flags_bool_has_three_spellings(void **state)
     assert_keywords(message, "--tls=yes & true & false");
     assert_int_equal(parse("--group=7", "--no-tls=true", NULL), ERR_INVALID);
     assert_int_equal(parse("--no-group", NULL), ERR_INVALID);
-    assert_keywords(message, "--no-group & switch");
+    assert_keywords(message, "--no-group & boolean");
 }
 
 static void test_flags_words_may_stand_anywhere(void **state)
@@ -240,6 +240,8 @@ static void test_flags_help_wins_and_shows_defaults(void **state)
                               "\n"
                               "Usage: shardkv [FLAGS] KEY [VALUE]\n"
                               "\n"
+                              "More words.\n"
+                              "\n"
                               "Flags:\n"
                               "  --tls, --no-tls\n"
                               "        Whether to encrypt. (default off; environment SKVT_TLS)\n"
@@ -252,9 +254,7 @@ static void test_flags_help_wins_and_shows_defaults(void **state)
                               "  --segment-size=SIZE\n"
                               "        How large. (default 64MiB)\n"
                               "  --help\n"
-                              "        Shows this text.\n"
-                              "\n"
-                              "More words.\n");
+                              "        Show this help.\n");
     free(text);
 }
 
@@ -267,7 +267,7 @@ static void test_flags_long_help_is_wrapped(void **state)
     }
     bool value = true;
     const struct flag flag = {.name = "x", .kind = FLAG_BOOL, .value = &value, .help = help};
-    const struct flag_set set = {"p", "s", "", NULL, &flag, 1, NULL};
+    const struct flag_set set = {"p", "s", "", NULL, &flag, 1, NULL, NULL};
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -351,7 +351,7 @@ static void test_flags_required_text_is_not_empty(void **state)
     static const char *name;
     static const struct flag rows[] = {
         {"cluster", FLAG_STRING, &name, 0, 0, true, NULL, "NAME", "whose it is"}};
-    const struct flag_set set = {"x", "y", "", NULL, rows, 1, NULL};
+    const struct flag_set set = {"x", "y", "", NULL, rows, 1, NULL, NULL};
     char *argv[] = {"x", "--cluster=", NULL};
     char *positional[3];
     int count = 0;
@@ -368,7 +368,7 @@ static void test_flags_largest_number_is_no_bound_to_read(void **state)
     static uint64_t line = 1;
     static const struct flag rows[] = {
         {"from-line", FLAG_UINT, &line, 1, UINT64_MAX, false, NULL, "N", "Where to begin."}};
-    const struct flag_set set = {"x", "y", "", NULL, rows, 1, NULL};
+    const struct flag_set set = {"x", "y", "", NULL, rows, 1, NULL, NULL};
     char *argv[] = {"x", "--from-line=0", NULL};
     char *positional[3];
     int count = 0;

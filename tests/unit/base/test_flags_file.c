@@ -128,7 +128,7 @@ static void test_flags_file_mistakes_are_named_with_their_line(void **state)
     } bad[] = {
         {"\n\ngruop = 1\n", ": line 3: & unknown & gruop & group"},
         {"verbosity = 1\n", ": line 1: & unknown & verbosity & flags"},
-        {"group = 1\ngroup = 1\n", ": line 2: & group & line 1 & already"},
+        {"group = 1\ngroup = 1\n", ": line 2: & group & already & line 1"},
         {"# x\ngroup\n", ": line 2: & \"group\" & NAME = VALUE"},
         {"= 1\n", ": line 1: & \"= 1\" & NAME = VALUE"},
         {"listen =\n", ": line 1: & listen & no value"},

@@ -116,9 +116,9 @@ static void test_bad_row_is_refused_with_the_reason(void **state)
         {"{\"key\":\"a\",\"key\":\"b\",\"value\":\"v\"}", "not JSON"},
         {"{\"key\":\"a\",\"value_base64\":\"x\"}", "not base64"},
         {"{\"key\":\"a\",\"value\":\"v\"} {}", "not JSON"},
-        {"{\"key\":\"a\",\"value\":\"v\",\"ttl_ms\":0}", "no time to live"},
-        {"{\"key\":\"a\",\"value\":\"v\",\"ttl_ms\":\"5\"}", "no time to live"},
-        {"{\"key\":\"a\",\"value\":7,\"ttl_ms\":1.5}", "no time to live"},
+        {"{\"key\":\"a\",\"value\":\"v\",\"ttl_ms\":0}", "invalid \"ttl_ms\""},
+        {"{\"key\":\"a\",\"value\":\"v\",\"ttl_ms\":\"5\"}", "invalid \"ttl_ms\""},
+        {"{\"key\":\"a\",\"value\":7,\"ttl_ms\":1.5}", "invalid \"ttl_ms\""},
     };
     struct jsonl_row row = {0};
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {

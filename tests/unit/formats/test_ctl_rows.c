@@ -249,7 +249,7 @@ static void test_tables_are_read_as_spreadsheets_save_them(void **state)
            "# shortened\n{\"key\":\"n\",\"value\":\"1.23457E+17\"}\n");
     EXPECT("key,value\n", "# csv\n");
     EXPECT("key,value\ng,2\n\xef\xbb\xbfkey,value\ng,2\n",
-           "# csv\n" G2 "# put into one\n{\"key\":\"key\",\"value\":\"value\"}\n" G2);
+           "# csv\n" G2 "# repeated header\n{\"key\":\"key\",\"value\":\"value\"}\n" G2);
     EXPECT("a,1\n", "! 1 key,value\n");
     expect_as(ROWS_CSV, 1, bytes_of_string("a\n"), "! 1 key and value\n");
     expect_as(ROWS_CSV, 3, bytes_of_string("key,value\na,1\ng,2\n"), G2);
@@ -280,7 +280,7 @@ static void test_what_is_no_such_file_gets_one_right_line(void **state)
     EXPECT("\x1f\x8b\x08\x00", "! 1 zcat\n");
     EXPECT("PK\x03\x04xx", "! 1 CSV\n");
     EXPECT("REDIS0009", "! 1 {\"key\": \"...\", \"value\": \"...\"}\n");
-    EXPECT("*3\r\n$3\r\nSET\r\n", "! 1 redis\n! 2 not JSON\n! 3 not JSON\n");
+    EXPECT("*3\r\n$3\r\nSET\r\n", "! 1 Redis\n! 2 not JSON\n! 3 not JSON\n");
     EXPECT("foo\n" G2, "! 1 {\"key\": \"...\", \"value\": \"...\"}\n" G2);
     EXPECT("\"Key\" : \"foo\"\n", "! 1 -w json\n");
     EXPECT("[section]\n", "! 1 {\"key\": \"...\", \"value\": \"...\"}\n");

@@ -249,7 +249,7 @@ static void test_combine_under_another_key_is_an_error(void **state)
     add(groups, 1, "a", 1);
     add(groups, 1, "b", 1);
     (void)groups_sort(groups, 1, &count);
-    assert_non_null(strstr(groups_error(groups), "another key"));
+    assert_non_null(strstr(groups_error(groups), "a key other than"));
     groups_destroy(groups);
 }
 

@@ -277,7 +277,7 @@ static void test_who_reads_nothing_for_long_is_ended_and_named(void **state)
     }
     gate_wait(&fixture->ended, 1);
     assert_non_null(strstr(fixture->line, "peer=ipv4:127.0.0.1:"));
-    assert_non_null(strstr(fixture->line, "reads nothing"));
+    assert_non_null(strstr(fixture->line, "stopped reading"));
     atomic_store(&fixture->reads, true);
     rpc_stream_resume(fixture->clients[0].stream);
     gate_wait(&fixture->clients[0].closed, 1);

@@ -83,7 +83,7 @@ static void test_notify_ready_tells_what_the_replica_does(void **state)
     assert_string_equal(heard(), "STATUS=leads its group");
     assert_string_equal(heard(), "");
     server_notify_stopping();
-    assert_keywords(heard(), "STOPPING=1\nSTATUS= & stop");
+    assert_keywords(heard(), "STOPPING=1\nSTATUS= & shutting down");
 }
 
 static void test_notify_status_is_told_when_it_changes(void **state)
@@ -97,7 +97,7 @@ static void test_notify_status_is_told_when_it_changes(void **state)
     assert_string_equal(heard(), "");
     status.role = NODE_FOLLOWER;
     server_notify_tend(&notify, NULL);
-    assert_keywords(heard(), "STATUS= & no leader & majority");
+    assert_keywords(heard(), "STATUS= & no leader & quorum");
     status.raft.leader = 2;
     snprintf(status.leader_address, sizeof(status.leader_address), "b:7100");
     server_notify_tend(&notify, NULL);

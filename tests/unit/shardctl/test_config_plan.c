@@ -216,7 +216,7 @@ static void test_shard_frozen_for_a_group_that_is_gone_is_given_back(void **stat
     assert_int_equal(newest->number, 6); /* one that group 1 has not seen */
     assert_int_equal(newest->owners[0], 1);
     assert_int_equal(fixture->plan.shards_missing, 0);
-    assert_keywords(fixture->plan.problems[0].text, "back & group 1");
+    assert_keywords(fixture->plan.problems[0].text, "reassigned to group 1");
 }
 
 static void test_groups_of_two_clusters_fit_nowhere(void **state)
@@ -308,7 +308,7 @@ static void test_saved_configs_of_another_past_are_refused(void **state)
     serves(fixture, 1, 0, SHARDS);
     fixture->groups[0].group.foundation = 0xbad; /* founded anew, under the old name */
     assert_null(make(fixture));
-    assert_non_null(strstr(fixture->plan.problems[0].text, "another group"));
+    assert_non_null(strstr(fixture->plan.problems[0].text, "another instance"));
 }
 
 /* ---- the file ---- */

@@ -23,7 +23,7 @@ static void test_wrong_words_are_answered_with_what_is_right(void **state)
         const char *part;
     } cases[] = {
         {{NULL}, "no command"},
-        {{"frob"}, "no command 'frob'"},
+        {{"frob"}, "unknown command 'frob'"},
         {{"put"}, "KEY VALUE"},
         {{"put", "a"}, "KEY VALUE"},
         {{"put", "a", "b", "c"}, "KEY VALUE"},
@@ -36,7 +36,7 @@ static void test_wrong_words_are_answered_with_what_is_right(void **state)
         {{"put", "", "b", "--controllers=127.0.0.1:1"}, "key is empty"},
         {{"put", "--hex", "0", "00"}, "not hexadecimal"},
         {{"put", "--base64", "AA==", "A"}, "value & base64"},
-        {{"put", "--hex", "--base64", "00", "00"}, "exclude"},
+        {{"put", "--hex", "--base64", "00", "00"}, "mutually exclusive"},
         {{"cas", "a", "x", "b"}, "'x' & version"},
         {{"join"}, "GROUP=ADDR"},
         {{"join", "1"}, "GROUP=HOST:PORT"},
@@ -255,7 +255,7 @@ static void test_query_shows_the_config(void **state)
     struct setup setup = setup_make();
     struct run run = RUN("query");
     assert_int_equal(run.code, 0);
-    assert_non_null(strstr(out_of(&run), "config 1, 16 shards, 1 groups"));
+    assert_non_null(strstr(out_of(&run), "config 1, 16 shards, 1 group\n"));
     assert_non_null(strstr(out_of(&run), "0-15"));
     assert_non_null(strstr(out_of(&run), setup.server->address));
     run_deinit(&run);

@@ -101,7 +101,7 @@ static void test_backup_with_a_hole_is_none(void **state)
     set(scene, 0, UINT32_MAX);
     struct run run = RUN("backup", scene->path); /* may say in between how far it is */
     assert_int_equal(run.code, 1);
-    assert_non_null(strstr(error_of(&run), "has other"));
+    assert_non_null(strstr(error_of(&run), "fail the checksum"));
     run_deinit(&run);
     expect_error(RUN("backup", "verify", scene->path), 1, "no file & 'manifest'");
     expect_error(RUN("restore", scene->path), 1, "no file & 'manifest'");
@@ -181,7 +181,7 @@ static void test_backup_of_changes_leaves_out_what_is_there(void **state)
     row->version = 1000;
     scene->cluster->rows[8].version = 0; /* deleted */
     pthread_mutex_unlock(&scene->cluster->mutex);
-    expect_out_keywords(RUN("backup", scene->path), "changed since");
+    expect_out_keywords(RUN("backup", scene->path), "incremental since");
     expect_out_keywords(RUN("backup", "verify", scene->path), "99 rows & 16 shards");
     expect_out_keywords(RUN("restore", scene->path, "--dry-run"),
                         "99 rows & has 99 & 0 are absent");
@@ -193,7 +193,7 @@ static void test_backup_of_changes_that_do_not_add_up_is_taken_whole(void **stat
     struct scene *scene = *state;
     expect_whole(scene);
     set(scene, 0, 1);
-    expect_out_keywords(RUN("backup", scene->path), "whole again & did not have");
+    expect_out_keywords(RUN("backup", scene->path), "full backup & did not match");
     expect_out_keywords(RUN("backup", "verify", scene->path), "100 rows & 16 shards");
     set(scene, 0, UINT32_MAX);
     struct run run = RUN("backup", scene->path);

@@ -207,7 +207,7 @@ static void test_health_says_yes_when_all_is_well(void **state)
         world.servers[i].status.scrub.finished_unix_ms = 1792000000000;
     }
     expect_out_keywords(RUN("health"),
-                        "healthy & 4 servers & 1 group & group 1 & 2026-10-14 17:46 UTC & alike");
+                        "healthy & 4 servers & 1 group & group 1 & 2026-10-14 17:46 UTC & all replicas match");
     struct run run = RUN("health", "--json");
     json_t *json = json_loads(out_of(&run), 0, NULL);
     json_t *scrubs = json_object_get(json, "scrubs");
@@ -254,7 +254,7 @@ static void test_health_names_each_replica_that_is_not_well(void **state)
     *second = well;
     second->foundation = 5;
     leader->foundation = 6;
-    expect_replica_2(1, "another group & --data");
+    expect_replica_2(1, "different group instance & --data");
     *second = well;
     *leader = leader_well;
     leader->members[1].active = false;
@@ -353,9 +353,9 @@ static void test_scrub_waits_and_says_what_was_found(void **state)
 {
     (void)state;
     world_begin(true);
-    expect_out_keywords(RUN("scrub", "1"), "group 1 & compare & shardctl status");
+    expect_out_keywords(RUN("scrub", "1"), "group 1 & scrub started & shardctl status");
     world.servers[1].compares = 2;
-    expect_out_keywords(RUN("scrub", "--wait"), "group 1 & 2023-11-14 22:13 UTC & alike");
+    expect_out_keywords(RUN("scrub", "--wait"), "group 1 & 2023-11-14 22:13 UTC & all replicas match");
     world.servers[1].status.scrub = (struct msg_scrub_status){0};
     world.difference = 2;
     struct run run = RUN("scrub", "--wait");
@@ -364,7 +364,7 @@ static void test_scrub_waits_and_says_what_was_found(void **state)
     run_deinit(&run);
     world.servers[1].status.scrub = (struct msg_scrub_status){0};
     world.servers[1].compares = 0;
-    expect_error(RUN("scrub", "--wait", "--wait-timeout=1s"), 7, "still being compared");
+    expect_error(RUN("scrub", "--wait", "--wait-timeout=1s"), 7, "scrub is still running");
     expect_error(RUN("scrub", "5"), 4, "no group 5");
     world_end();
 }

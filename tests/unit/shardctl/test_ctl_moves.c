@@ -60,12 +60,12 @@ static void test_move_that_is_delayed_says_by_what(void **state)
         expect_wait(by_job, here, 0, "", "copying");
         expect_wait(by_job, here, 1u << 20, "", "copying"); /* of a later version */
         expect_wait(by_job, here, MSG_DELAY_FULL | MSG_DELAY_CHANGES, "room", "full");
-        expect_wait(by_job, here, MSG_DELAY_CHANGES, "changes", "written since");
-        expect_wait(by_job, here, MSG_DELAY_OUTRUN | MSG_DELAY_CHANGES, "writers", "outrun");
+        expect_wait(by_job, here, MSG_DELAY_CHANGES, "changes", "recent writes");
+        expect_wait(by_job, here, MSG_DELAY_OUTRUN | MSG_DELAY_CHANGES, "writers", "outpace");
         here.delays = MSG_DELAY_UPGRADE;
         expect_wait(by_job, here, 0, "upgrade", "upgraded");
         here.delays = MSG_DELAY_UNCONFIRMED;
-        expect_wait(by_job, here, MSG_DELAY_OUTRUN, "confirmation", "not confirmed");
+        expect_wait(by_job, here, MSG_DELAY_OUTRUN, "confirmation", "not verified");
     }
     expect_wait(false, (struct msg_shard_status){.state = SHARD_FROZEN}, MSG_DELAY_FULL, "",
                 "handing over");

@@ -414,7 +414,7 @@ static void test_another_group_under_a_listed_id_is_refused(void **state)
     assert_int_equal(
         transition_join(REBALANCE_RULES_HELD, unowned, &other, 1, &next, why, sizeof(why)),
         ERR_GROUP_EXISTS);
-    assert_keywords(why, "has left & alone");
+    assert_keywords(why, "that left & only copy");
     config_free(unowned);
 
     /* Others have taken them: the id is free. */

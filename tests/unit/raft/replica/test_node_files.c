@@ -137,7 +137,7 @@ static void test_identity_any_flipped_bit_is_corrupt(void **state)
         assert_true(fake_vfs_flip_bit(disk, "identity", bit));
         assert_int_equal(identity_load(fake_vfs_vfs(disk), "", &loaded, why, sizeof(why)),
                          ERR_CORRUPT);
-        assert_non_null(strstr(why, "identity is damaged"));
+        assert_non_null(strstr(why, "identity is corrupt"));
         assert_true(fake_vfs_flip_bit(disk, "identity", bit));
     }
     for (uint64_t cut = size; cut > 0; cut--) {
@@ -362,7 +362,7 @@ static void test_damage_without_a_legible_reason_is_damage(void **state)
     assert_int_equal(vfs_write_atomic(vfs, "/data", "damaged", bytes_of(rubbish, sizeof(rubbish))),
                      0);
     assert_int_equal(damage_read(vfs, "/data", reason), 0);
-    assert_non_null(strstr(reason, "damaged"));
+    assert_non_null(strstr(reason, "corrupt"));
     fake_vfs_destroy(disk);
 }
 

@@ -333,7 +333,7 @@ static void test_replica_full_disk_ends_it_with_advice_and_it_recovers(void **st
     fake_vfs_set_space(disk, fake_vfs_space_used(disk) + 8 * 1024);
     assert_true(kv_put_many(harness, "k", 100, 1000, LIMIT_NS));
     assert_false(harness_is_up(harness, leader));
-    assert_non_null(strstr(harness_why(harness, leader), "make room"));
+    assert_non_null(strstr(harness_why(harness, leader), "free disk space"));
     fake_vfs_set_space(disk, UINT64_MAX);
     harness_start_all(harness);
     assert_true(harness_wait_applied(harness, 100, LIMIT_NS));

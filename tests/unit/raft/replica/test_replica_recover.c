@@ -94,7 +94,7 @@ static void test_recover_damaged_identity_is_refused(void **state)
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
     harness_crash(harness, 1, FAKE_CRASH_KEEP);
     assert_true(fake_vfs_flip_bit(harness_disk(harness, 1), "replica/identity", 200));
-    assert_start_fails(harness, 1, ERR_CORRUPT, "identity is damaged", "nothing was changed");
+    assert_start_fails(harness, 1, ERR_CORRUPT, "identity is corrupt", "nothing was changed");
     harness_destroy(harness);
 }
 

@@ -206,7 +206,7 @@ static void test_snapshot_receiver_disk_full_stops_and_recovers(void **state)
     assert_int_equal(harness_start(harness, away), 0);
     harness_run_for(harness, 5 * SIM_S);
     assert_false(harness_is_up(harness, away));
-    assert_non_null(strstr(harness_why(harness, away), "make room"));
+    assert_non_null(strstr(harness_why(harness, away), "free disk space"));
     fake_vfs_set_space(disk, UINT64_MAX);
     assert_all_well(harness);
     harness_destroy(harness);

@@ -138,7 +138,7 @@ static void test_config_that_says_our_data_was_elsewhere_is_not_followed(void **
     config->owners[0] = OTHER;
     config->sources[0] = OTHER;
     assert_false(takes(fixture, config, NULL));
-    attention(fixture, "config 6 & shard 0 & to group 2 & from group 2");
+    attention(fixture, "config 6 & shard 0 & to group 2 & from an unexpected group, 2");
     config->owners[0] = GROUP;
     assert_true(takes(fixture, config, NULL)); /* set right */
     attention(fixture, NULL);
@@ -153,7 +153,7 @@ static void test_config_that_does_not_list_us_is_not_followed(void **state)
     struct config *config = test_config(6, SHARDS, owners, none);
     config->foundation = 0xc2;
     assert_false(takes(fixture, config, NULL));
-    attention(fixture, "is not followed");
+    attention(fixture, "is rejected");
     config_free(config);
 }
 
@@ -178,7 +178,7 @@ static void test_controllers_founded_anew_are_told_to_people(void **state)
     struct config *empty = config_create(0, SHARDS);
     empty->foundation = 0xc2;
     newest(fixture, empty); /* though its number is lower */
-    attention(fixture, "controllers & config 0 & group 5 & 2 shards & config restore");
+    attention(fixture, "controllers & config 0 & group has 5 & 2 shards & config restore");
     struct raft_membership members = {.position = {7, 1}, .count = 1};
     members.members[0] = (struct raft_member){.id = 3, .role = RAFT_VOTER, .address = "g1-3:1"};
     mover_set_members(fixture->mover, &members);
@@ -190,7 +190,7 @@ static void test_controllers_founded_anew_are_told_to_people(void **state)
     again->foundation = 0xc3; /* or somebody else was given our shards in one of the same number */
     again->owners[1] = OTHER;
     newest(fixture, again);
-    attention(fixture, "controllers & config 5 & group 5 & config restore");
+    attention(fixture, "controllers & config 5 & group has 5 & config restore");
     config_free(again);
     config_free(empty);
 }

@@ -112,7 +112,7 @@ static void test_comparison_says_who_is_missing(void **state)
     char text[256];
     struct group_sums group = group_of("AB!");
     group_sums_describe(&group, text, sizeof(text));
-    assert_keywords(text, "replica 2: has other rows & replica 3:");
+    assert_keywords(text, "replica 2: has different rows & replica 3:");
     char small[8];
     group_sums_describe(&group, small, sizeof(small));
     assert_string_equal(small, "replica");

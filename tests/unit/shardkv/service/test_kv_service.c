@@ -44,7 +44,7 @@ static void test_kv_service_unary_methods_do_what_they_say(void **state)
     assert_int_equal(service_get(fixture, key, value).header.error, ERR_NOT_FOUND);
 }
 
-/* As docs/PROTOCOL.md has the bytes, for whoever packs them himself. */
+/* As docs/reference/grpc-api.md has the bytes, for whoever packs them himself. */
 static void test_kv_service_transaction_is_as_the_protocol_says(void **state)
 {
     struct service_fixture *fixture = *state;

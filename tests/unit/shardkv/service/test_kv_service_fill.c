@@ -113,7 +113,7 @@ static void test_wrong_rows_are_refused_with_what_would_be_right(void **state)
                    ERR_INVALID, "crc32c");
     put_rows(&rows, tag, "a", BYTES_EMPTY);
     assert_refused(fill(*state, (struct msg_fill_request){.shard = shard ^ 2}, &rows), ERR_INVALID,
-                   "of the shard");
+                   "belong to the shard");
     put_rows(&rows, tag, "a", BYTES_EMPTY); /* rights are judged by the prefix alone */
     assert_refused(
         fill(*state, (struct msg_fill_request){.shard = shard, .prefix = bytes_of_string("mine/")},
@@ -122,7 +122,7 @@ static void test_wrong_rows_are_refused_with_what_would_be_right(void **state)
     put_rows(&rows, tag, "ab", bytes_of_string("cut"));
     rows.size--;
     assert_refused(fill(*state, (struct msg_fill_request){.shard = shard}, &rows), ERR_PROTOCOL,
-                   "sized value");
+                   "length-prefixed value");
     assert_int_equal(kv_machine_shard_version(((struct service_fixture *)*state)->machine, shard),
                      0);
     shard = shard_of_tag(tag, false);

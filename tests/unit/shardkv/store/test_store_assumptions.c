@@ -1,4 +1,4 @@
-/* What docs/STORAGE.md assumes when it calls a known RocksDB bug unreachable or harmless, checked
+/* What docs/internals/rocksdb.md assumes when it calls a known RocksDB bug unreachable or harmless, checked
  * on the installed RocksDB with the store's own options. */
 #include "unit/base/vfs_test.h"
 
@@ -81,7 +81,7 @@ static void test_options_keep_known_bugs_out_of_reach(void **state)
     buf_append(&text, "", 1);
     for (size_t i = 0; i < sizeof(required) / sizeof(required[0]); i++) {
         if (strstr((const char *)text.data, required[i]) == NULL) {
-            fail_msg("docs/STORAGE.md relies on the RocksDB option%s", required[i]);
+            fail_msg("docs/internals/rocksdb.md relies on the RocksDB option%s", required[i]);
         }
     }
     buf_deinit(&text);

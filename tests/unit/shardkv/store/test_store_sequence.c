@@ -1,4 +1,4 @@
-/* The guard against sequence number 0 (docs/STORAGE.md), on the real RocksDB. Each test reaches a
+/* The guard against sequence number 0 (docs/internals/rocksdb.md), on the real RocksDB. Each test reaches a
  * database that holds only ingested SST files, opens a view, and compacts under it. */
 #include "unit/base/vfs_test.h"
 
