@@ -1,6 +1,7 @@
 """Runs the examples of the README and the guide. Usage: test_examples.py BUILD_DIR [-k PAGE]
 
-Each page gets a new cluster, a new directory and one shell. The language of a fenced block decides its treatment:
+The pages share one cluster, as they do for a reader. Each page gets a new directory and one shell.
+The language of a fenced block decides its treatment:
 
     sh              Each line is a command that must succeed. A backslash continues a line.
     console         Each "$ command" must succeed and print the lines below it on standard output.
@@ -136,11 +137,14 @@ class Examples(unittest.TestCase):
     """Has one test for each page."""
 
     @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(str(BUILD / "bin")))
+
+    @classmethod
     def add(cls, path):
         def test(self):
-            with Cluster(str(BUILD / "bin")) as cluster:
-                page = QUICKSTART_CONTROLLERS.sub(cluster.controllers, path.read_text(encoding="utf-8"))
-                self.assertGreater(run_page(page, cluster.environment), 0)
+            page = QUICKSTART_CONTROLLERS.sub(self.cluster.controllers, path.read_text(encoding="utf-8"))
+            self.assertGreater(run_page(page, self.cluster.environment), 0)
 
         setattr(cls, "test_" + re.sub(r"\W", "_", str(path.relative_to(ROOT))), test)
 
