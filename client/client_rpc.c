@@ -128,5 +128,5 @@ const char *client__plain_text(const char *text)
     for (const char *at = text; (at = strstr(at, ": ")) != NULL; at += 2) {
         plain = at + 2;
     }
-    return plain;
+    return strcmp(plain, "Socket closed") == 0 ? "Socket closed (check the TLS settings)" : plain;
 }

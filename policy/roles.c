@@ -616,8 +616,8 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
         !is_admin(&next, change->by)) {
         error = change->kind == ROLES_ENABLE
                     ? FAIL(ERR_DENIED,
-                           "this would lock you out: you are authenticated as '%s', which lacks "
-                           "the role 'admin'",
+                           "this would lock you out: your user '%s' lacks the role 'admin'; run "
+                           "'shardctl user add NAME --role=admin' with your certificate's name",
                            by)
                     : FAIL(ERR_INVALID,
                            "this would remove your own admin permission (user '%s'); ask another "

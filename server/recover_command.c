@@ -271,8 +271,9 @@ static void tell(const char *dir, const struct recover_survey *survey, const cha
     char damage[DAMAGE_REASON_BYTES_MAX];
     snprintf(group, sizeof(group), survey->group_id == 0 ? "the controllers" : "group %" PRIu64,
              survey->group_id);
-    printf("%s: replica %" PRIu64 " of %s, data up to %s (entry %" PRIu64 " of term %" PRIu64 ")\n",
-           dir, survey->replica_id, group, written, survey->last.index, survey->last.term);
+    printf("%s: replica %" PRIu64 " of %s, data up to entry %" PRIu64 " of term %" PRIu64 "\n"
+           "  log file last modified at %s; a replica that lagged lacks earlier writes too\n",
+           dir, survey->replica_id, group, survey->last.index, survey->last.term, written);
     if (damage_read(vfs_system(), dir, damage) == 0) {
         printf("  corrupt: %s. Unreadable data will be lost; look for an intact disk first\n",
                damage);

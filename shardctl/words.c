@@ -167,7 +167,7 @@ bool words_takes_next(const char *word)
     "shardctl export prints all rows; add --keys-only to omit values, or --prefix=TEXT to "        \
     "filter by prefix"
 #define KEEP_HINT                                                                                  \
-    "there is no need to keep a copy: shardctl moves undo JOB reverses a migration at any time "   \
+    "there is no need to keep a copy: shardctl moves undo ID reverses a migration at any time "   \
     "and preserves later writes"
 #define STATUS_HINT "use shardctl status to list the servers, or shardctl health to check them"
 

@@ -64,8 +64,8 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         return;
     case NODE_HAS_NOTHING:
         snprintf(out, size,
-                 "has no data; replica %" PRIu64 " belongs to the group. Wait for a leader to "
-                 "resynchronize this replica; if quorum is lost, see `recover --help`",
+                 "has no data, but replica %" PRIu64 " does. Wait for a leader to resynchronize "
+                 "this replica; if quorum is lost, see the server's `recover --help`",
                  peer);
         return;
     case NODE_LIES_ASIDE:

@@ -307,7 +307,10 @@ static void put_mark(struct follower *follower)
         there = follower->now.places[i].after >= follower->mark.versions[i];
     }
     bool written = there && write_mark(follower, &follower->mark);
-    follower->silent = follower->silent && !there; /* all groups have answered */
+    if (follower->silent && there) { /* all groups have answered */
+        fprintf(stderr, "note: the cluster is available again; recording has resumed\n");
+        follower->silent = false;
+    }
     pthread_mutex_lock(&follower->mutex);
     follower->wants_snapshot = has_open_txns(follower);
     if (there) {

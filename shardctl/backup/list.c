@@ -107,7 +107,7 @@ int backup_list(struct ctl *ctl, const struct place_address *address)
                                  "backups", list, "journal", journal));
     } else if (code == CTL_DONE && catalog.count > 0) {
         printf("%-25s  %-27s  %12s  %10s  %10s  %s\n", "BACKUP", "TIME", "ROWS", "SIZE", "WRITTEN",
-               "HAS");
+               "CONTENTS");
         for (size_t i = 0; i < catalog.count; i++) {
             print_entry(&catalog, &catalog.entries[i]);
         }

@@ -145,9 +145,9 @@ static void print_plan(const struct restorer *restorer, const struct pass_counts
             compared->rows, restorer->point, compared->done, compared->absent, compared->other_ttl,
             compared->other, compared->other > 0 ? ", such as " : "", compared->other_key);
     if (restorer->flags->rollback) {
-        fprintf(out, "would delete %" PRIu64 " keys that did not exist then%s%s\n",
-                restorer->extra.count, restorer->extra.count > 0 ? ", such as " : "",
-                restorer->extra.example);
+        fprintf(out, "would delete %" PRIu64 " key%s that did not exist then%s%s\n",
+                restorer->extra.count, restorer->extra.count == 1 ? "" : "s",
+                restorer->extra.count > 0 ? ", such as " : "", restorer->extra.example);
         if (!restorer->pass.same_cluster) {
             fprintf(out, "this is not the cluster that was backed up\n");
         }

@@ -60,7 +60,7 @@ json 'o["done"] == 5048' "$ctl" load "$work/rows"
 
 to=s3://bucket/a/b\ c/
 expect 2 "--endpoint=URL is missing" "$ctl" backup "$to"
-expect 2 "server & without a path" "$ctl" backup "$to" --endpoint="localhost:${ports[9]}"
+expect 2 "--endpoint & without a path" "$ctl" backup "$to" --endpoint="localhost:${ports[9]}"
 expect 2 "has no bucket name" "$ctl" backup s3:// --endpoint="$endpoint"
 expect 2 "--endpoint & only to buckets" "$ctl" backup "$work/folder" --endpoint="$endpoint"
 expect 2 "no credentials & bucket" env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY "$ctl" backup "$to" --endpoint="$endpoint"

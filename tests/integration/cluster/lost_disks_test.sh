@@ -62,7 +62,7 @@ recover=("$bin/shardkv" recover --data "$work/r1")
 expect 4 "stop it first" "${recover[@]}" --confirm=recover
 end r1 KILL
 for i in 2 3; do wipe $i; done
-expect 0 "data up to" "${recover[@]}" --dry-run
+expect 0 "data up to entry" "${recover[@]}" --dry-run
 expect 1 "nothing was changed" "${recover[@]}" --confirm=yes
 expect 0 "Done." "${recover[@]}" --confirm=recover
 replica 1

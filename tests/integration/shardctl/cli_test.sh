@@ -34,7 +34,7 @@ refuse 6 "Connection refused" "$ctl" get k --timeout 1s
 refuse 2 "SHARDKV_CONTROLLERS" env -u SHARDKV_CONTROLLERS "$ctl" get k
 refuse 2 "--timeout=5" "$ctl" get k --timeout 5
 refuse 2 "unknown flag --bogus" "$ctl" get k --bogus
-refuse 2 "no command 'frob'" "$ctl" frob
+refuse 2 "unknown command 'frob'" "$ctl" frob
 refuse 2 "'nonsense' is not host:port" "$ctl" get k --controllers nonsense
 refuse 2 "--tls-cert" "$ctl" get k --tls-ca "$work/none"
 refuse 2 "is not a PEM file" "$ctl" get k --tls-ca "$0" --tls-cert "$0" --tls-key "$0"

@@ -221,7 +221,7 @@ static void test_keep_is_answered_with_how_a_move_is_undone(void **state)
 {
     (void)state;
     struct setup setup = setup_make();
-    expect_error(RUN("move", "1", "5", "--keep", "1h"), 2, "--keep & undo JOB");
+    expect_error(RUN("move", "1", "5", "--keep", "1h"), 2, "--keep & undo ID");
     expect_error(RUN("moves", "undo", "1", "--keep=1h"), 2, "--keep & writes");
     setup_end(&setup);
 }

@@ -331,7 +331,7 @@ static void test_status_shows_what_needs_attention(void **state)
     world.servers[1].status.foundation = 0xfedcba9876543210;
     struct run run = RUN("status");
     assert_keywords(out_of(&run), "attention & its disk is slow");
-    assert_non_null(strstr(out_of(&run), "rows never compared"));
+    assert_non_null(strstr(out_of(&run), "no scrub has run yet"));
     run_deinit(&run);
     run = RUN("status", "--json");
     json_t *json = json_loads(out_of(&run), 0, NULL);
