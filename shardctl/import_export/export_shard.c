@@ -176,8 +176,8 @@ static void conclude(struct pass *pass, enum verdict verdict, const char *why)
 static const char *why_of(const struct moment *moment, int error)
 {
     return error == ERR_UNSUPPORTED
-               ? "servers of an older version, or whose upgrade is not finalized, do not compute "
-                 "checksums"
+               ? "servers of an older version, or whose upgrade is not finalized, cannot verify "
+                 "the rows"
            : moment->why[0] != '\0' ? moment->why
                                     : err_text(error);
 }

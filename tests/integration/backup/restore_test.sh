@@ -108,7 +108,7 @@ restore_around() { # CODE TEXT command...: which runs once the first table is th
 }
 has_a_row() { "$ctl" get a/1; }
 kill_leader() { end "g$leader" KILL; }
-restore_around 0 "$((rows * 3 / 4)) rows put" kill_leader
+restore_around 0 "$((rows * 3 / 4)) rows written" kill_leader
 filled_at_least "$(member True)" $((rows / 2)) || fail "the next leader got no tables"
 expect 0 "$((rows * 3 / 4))" "$ctl" count
 restore_around 1 "1 key & absent & 0 have & a/1" expect 0 "" "$ctl" delete a/1

@@ -57,7 +57,7 @@ allow bob put orders/1 one
 refuse 0 "authorization is off" bob auth status
 refuse 1 "lock & out & '(unknown)'" root auth enable
 allow root user add root
-refuse 1 "you come as 'root'" root auth enable
+refuse 1 "your user 'root' lacks" root auth enable
 allow root user grant-role root admin
 refuse 1 "lock you out" alice auth enable
 
@@ -211,7 +211,7 @@ trap '' PIPE # it may end at the first that is refused
 for i in $(seq 102 140); do row "$i" 8000; done 2>/dev/null
 exec 9>&-
 wait $loading && fail "rows were loaded without the right to"
-grep -q "no permission" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
+grep -q "permission denied" "$work/load.err" || fail "load does not say why: $(head -1 "$work/load.err")"
 refuse 4 "not found" root get k/140
 
 # ---- the audit log: what happened, and no secret
