@@ -21,7 +21,7 @@ const char *scrub_text(const struct msg_scrub_status *scrub, char out[SCRUB_TEXT
         buf_printf(&text, "%u of %u shard%s compared", scrub->shards_done, scrub->shards_total,
                    scrub->shards_total == 1 ? "" : "s");
     } else if (scrub->finished_unix_ms == 0) {
-        buf_printf(&text, "no scrub has run yet");
+        buf_printf(&text, "no scrub has run yet (start one with shardctl scrub)");
     } else {
         char moment[32];
         time_t seconds = (time_t)(scrub->finished_unix_ms / 1000);

@@ -202,7 +202,7 @@ static void test_health_says_yes_when_all_is_well(void **state)
     (void)state;
     world_begin(true);
     expect_out_keywords(RUN("health"),
-                        "healthy & 4 servers & 1 group & group 1 & never & shardctl scrub");
+                        "healthy & 4 servers & 1 group & group 1 & no scrub has run & shardctl scrub");
     for (int i = 0; i < 4; i++) { /* the leader is one of them */
         world.servers[i].status.scrub.finished_unix_ms = 1792000000000;
     }
@@ -286,7 +286,7 @@ static void test_health_gives_a_follower_time_to_follow(void **state)
     world.servers[2].status.applied = COMMITTED - 5;
     world.servers[2].applies = 2; /* there at the fourth question */
     expect_out_keywords(RUN("health", "--lag=20s"),
-                        "healthy & 4 servers & 1 group & group 1 & never & shardctl scrub");
+                        "healthy & 4 servers & 1 group & group 1 & no scrub has run & shardctl scrub");
     world_end();
 }
 
