@@ -1,6 +1,8 @@
 /* See when.h. */
 #include "backup/when.h"
 
+#include "base/clock.h"
+#include "base/flags/flags.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -114,27 +116,15 @@ static bool take_mail(const char *text, uint64_t *out)
 
 static bool take_ago(const char *text, uint64_t now_ms, uint64_t *out)
 {
-    static const struct {
-        char letter;
-        uint64_t ms;
-    } units[] = {{'d', 86400000}, {'h', 3600000}, {'m', 60000}, {'s', 1000}};
-    uint64_t ago_ms = 0;
-    size_t unit = 0;
-    const char *at = text;
-    while (*at >= '0' && *at <= '9') {
-        char *end;
-        uint64_t count = strtoull(at, &end, 10);
-        while (unit < 4 && units[unit].letter != *end) {
-            unit++; /* the larger first */
-        }
-        if (unit == 4 || count > 1000000) {
-            return false;
-        }
-        ago_ms += count * units[unit++].ms;
-        at = end + 1;
+    char duration[64];
+    uint64_t ago_ns = 0;
+    (void)snprintf(duration, sizeof(duration), "%.*s", (int)strcspn(text, " "), text);
+    const char *rest = text + strlen(duration);
+    if (strcmp(duration, "0") == 0 || parse_duration_ns(duration, &ago_ns) != 0) {
+        return false;
     }
-    *out = now_ms - ago_ms;
-    return at != text && (at[0] == '\0' || strcmp(at, " ago") == 0) && ago_ms < now_ms;
+    *out = now_ms - ago_ns / NS_PER_MS;
+    return (rest[0] == '\0' || strcmp(rest, " ago") == 0) && ago_ns / NS_PER_MS < now_ms;
 }
 
 static bool take_unix(const char *text, uint64_t *out)

@@ -14,35 +14,8 @@ enum { PIECES_A_SECOND = 64, PIECE_BYTES_MIN = 64 * 1024 };
 
 int rate_parse(const char *text, struct rate *out)
 {
-    static const struct {
-        const char *unit;
-        uint64_t bytes;
-    } decimal[] = {{"kB", 1000}, {"MB", 1000 * 1000}, {"GB", 1000 * 1000 * 1000}};
-    char number[32];
-    size_t size = strlen(text);
-    size -= size > 2 && strcmp(text + size - 2, "/s") == 0 ? 2 : 0;
     *out = (struct rate){0};
-    if (strcmp(text, "none") == 0) {
-        return 0;
-    }
-    if (size == 0 || size >= sizeof(number)) {
-        return ERR_INVALID;
-    }
-    (void)snprintf(number, sizeof(number), "%.*s", (int)size, text);
-    uint64_t unit = 1;
-    for (size_t i = 0; i < sizeof(decimal) / sizeof(decimal[0]); i++) {
-        if (size > 2 && strcmp(number + size - 2, decimal[i].unit) == 0) {
-            unit = decimal[i].bytes;
-            number[size - 2] = '\0';
-        }
-    }
-    uint64_t count = 0;
-    int error = unit > 1 ? parse_uint(number, &count) : parse_size_bytes(number, &count);
-    if (error != 0 || count == 0 || count > UINT64_MAX / unit) {
-        return ERR_INVALID;
-    }
-    out->bytes_a_second = count * unit;
-    return 0;
+    return strcmp(text, "none") == 0 ? 0 : parse_bytes_per_s(text, &out->bytes_a_second);
 }
 
 static uint64_t present_rate(const struct rate *rate)

@@ -8,7 +8,7 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
-#include "base/clock.h"
+#include "base/flags/suggestion.h"
 
 #include <arpa/inet.h>
 #include <ctype.h>
@@ -18,26 +18,11 @@
 #include <string.h>
 
 #define FLAG_NAME_BYTES_MAX  64
-#define FLAG_VALUE_TEXT_MAX  64
 #define FLAG_BOUNDS_TEXT_MAX (2 * FLAG_VALUE_TEXT_MAX + 16)
 #define HOST_NAME_BYTES_MAX  253 /* RFC 1035 2.3.4, without the final dot */
 #define PORT_MAX             65535u
 #define HELP_COLUMNS_MAX     100
 #define HELP_COLUMN_INDENT   8
-
-struct unit {
-    const char *suffix;
-    uint64_t factor;
-};
-
-static const struct unit duration_units[] = {
-    {"h", 3600 * NS_PER_S}, {"m", 60 * NS_PER_S}, {"s", NS_PER_S},
-    {"ms", NS_PER_MS},      {"us", NS_PER_US},    {"ns", 1},
-};
-static const struct unit size_units[] = {
-    {"TiB", 1ull << 40}, {"GiB", 1ull << 30}, {"MiB", 1ull << 20}, {"KiB", 1ull << 10}, {"B", 1},
-};
-#define UNIT_COUNT(units) (sizeof(units) / sizeof((units)[0]))
 
 /* Renamed flags. The old name is accepted wherever a flag table has a row with the new name. */
 static const struct alias {
@@ -62,72 +47,6 @@ static const struct alias *alias_of(const struct flag *flag)
 }
 
 /* --- Single values --- */
-
-/* The decimal number at *text, which is moved behind it. No sign, no space, no overflow. */
-static int take_digits(const char **text, uint64_t *out)
-{
-    const char *at = *text;
-    uint64_t value = 0;
-    if (!isdigit((unsigned char)*at)) {
-        return ERR_INVALID;
-    }
-    for (; isdigit((unsigned char)*at); at++) {
-        if (__builtin_mul_overflow(value, (uint64_t)10, &value) ||
-            __builtin_add_overflow(value, (uint64_t)(*at - '0'), &value)) {
-            return ERR_INVALID;
-        }
-    }
-    *text = at;
-    *out = value;
-    return 0;
-}
-
-int parse_uint(const char *text, uint64_t *out)
-{
-    uint64_t value;
-    int error = take_digits(&text, &value);
-    if (error != 0 || *text != '\0') {
-        return ERR_INVALID;
-    }
-    *out = value;
-    return 0;
-}
-
-static int parse_with_unit(const char *text, const struct unit *units, size_t unit_count,
-                           uint64_t *out)
-{
-    uint64_t value;
-    if (take_digits(&text, &value) != 0) {
-        return ERR_INVALID;
-    }
-    for (size_t i = 0; i < unit_count; i++) {
-        if (strcmp(text, units[i].suffix) == 0) {
-            if (__builtin_mul_overflow(value, units[i].factor, &value)) {
-                return ERR_INVALID;
-            }
-            *out = value;
-            return 0;
-        }
-    }
-    return ERR_INVALID;
-}
-
-int parse_duration_ns(const char *text, uint64_t *out)
-{
-    if (strcmp(text, "0") == 0) { /* nothing is nothing in any unit */
-        *out = 0;
-        return 0;
-    }
-    return parse_with_unit(text, duration_units, UNIT_COUNT(duration_units), out);
-}
-
-int parse_size_bytes(const char *text, uint64_t *out)
-{
-    if (parse_uint(text, out) == 0) {
-        return 0;
-    }
-    return parse_with_unit(text, size_units, UNIT_COUNT(size_units), out);
-}
 
 static bool host_name_is_valid(const char *host, size_t size)
 {
@@ -191,39 +110,13 @@ const char *address_hint(const char *text)
 
 /* --- Values as text --- */
 
-/* The largest unit that divides the value, so that 10s is not shown as 10000000000ns. */
-static void unit_text(char out[FLAG_VALUE_TEXT_MAX], uint64_t value, const struct unit *units,
-                      size_t unit_count)
-{
-    size_t chosen = unit_count - 1;
-    for (size_t i = 0; i < unit_count && value != 0; i++) {
-        if (value % units[i].factor == 0) {
-            chosen = i;
-            break;
-        }
-    }
-    const char *suffix = value == 0 ? "" : units[chosen].suffix;
-    snprintf(out, FLAG_VALUE_TEXT_MAX, "%" PRIu64 "%s", value / units[chosen].factor, suffix);
-}
-
-static void number_text(char out[FLAG_VALUE_TEXT_MAX], enum flag_kind kind, uint64_t value)
-{
-    if (kind == FLAG_DURATION) {
-        unit_text(out, value, duration_units, UNIT_COUNT(duration_units));
-    } else if (kind == FLAG_BYTES) {
-        unit_text(out, value, size_units, UNIT_COUNT(size_units));
-    } else {
-        snprintf(out, FLAG_VALUE_TEXT_MAX, "%" PRIu64, value);
-    }
-}
-
 /* "from 1 to 10"; the largest number there is is no bound that anyone wants to read. */
 static void bounds_text(char out[FLAG_BOUNDS_TEXT_MAX], const struct flag *flag)
 {
     char low[FLAG_VALUE_TEXT_MAX];
     char high[FLAG_VALUE_TEXT_MAX];
-    number_text(low, flag->kind, flag->min);
-    number_text(high, flag->kind, flag->max);
+    flags__number_text(low, flag->kind, flag->min);
+    flags__number_text(high, flag->kind, flag->max);
     if (flag->max == UINT64_MAX) {
         snprintf(out, FLAG_BOUNDS_TEXT_MAX, "at least %s", low);
     } else {
@@ -241,9 +134,9 @@ static const char *kind_wants(enum flag_kind kind)
     case FLAG_STRING:
         return "text";
     case FLAG_DURATION:
-        return "a number with a unit, such as 250ms, 10s, 5m or 1h";
+        return DURATION_FORMS " (584 years at most)";
     case FLAG_BYTES:
-        return "a number of bytes, such as 4096, 64KiB, 8MiB or 1GiB";
+        return "a number of bytes, such as 4096, 64KiB, 8MB or 1.5GiB";
     }
     UNREACHABLE();
 }
@@ -305,49 +198,13 @@ int flags__set_value(const struct flag *flag, const char *source, const char *te
     return 0;
 }
 
-static size_t min_size(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
-
-/* Levenshtein's distance of two names; one row is kept, and what is longer than a name may be is
- * far from all. */
-static size_t edit_distance(const char *a, size_t a_size, const char *b)
-{
-    size_t b_size = strlen(b);
-    if (a_size > FLAG_NAME_BYTES_MAX || b_size > FLAG_NAME_BYTES_MAX) {
-        return SIZE_MAX;
-    }
-    size_t row[FLAG_NAME_BYTES_MAX + 1];
-    for (size_t j = 0; j <= b_size; j++) {
-        row[j] = j;
-    }
-    for (size_t i = 1; i <= a_size; i++) {
-        size_t diagonal = row[0];
-        row[0] = i;
-        for (size_t j = 1; j <= b_size; j++) {
-            size_t replaced = diagonal + (a[i - 1] == b[j - 1] ? 0 : 1);
-            diagonal = row[j];
-            row[j] = min_size(replaced, min_size(row[j], row[j - 1]) + 1);
-        }
-    }
-    return row[b_size];
-}
-
 const char *flags__nearest(const struct flag_set *set, const char *name, size_t name_size)
 {
-    const char *nearest = NULL;
-    size_t nearest_distance = SIZE_MAX;
+    struct suggestion suggestion = {.typed = bytes_of(name, name_size)};
     for (size_t i = 0; i < set->count; i++) {
-        size_t distance = edit_distance(name, name_size, set->flags[i].name);
-        if (distance < nearest_distance) {
-            nearest_distance = distance;
-            nearest = set->flags[i].name;
-        }
+        suggestion_offer(&suggestion, set->flags[i].name);
     }
-    /* A third of the name wrong is a slip; more is another word, for which a guess would only
-     * confuse. */
-    return nearest_distance <= 1 + name_size / 3 ? nearest : NULL;
+    return suggestion.name;
 }
 
 static int complain_unknown(const struct flag_set *set, const char *name, size_t name_size,
@@ -562,7 +419,7 @@ static void help_add_default(struct buf *line, const struct flag *flag)
     case FLAG_UINT:
     case FLAG_DURATION:
     case FLAG_BYTES:
-        number_text(number, flag->kind, *(const uint64_t *)flag->value);
+        flags__number_text(number, flag->kind, *(const uint64_t *)flag->value);
         buf_printf(line, "default %s", number);
         if (flag->min != 0 || flag->max != 0) {
             bounds_text(bounds, flag);

@@ -17,8 +17,8 @@ enum flag_kind {
     FLAG_BOOL,     /* bool *           --name, --no-name, --name=true|false|on|off */
     FLAG_UINT,     /* uint64_t *       decimal, within [min, max] */
     FLAG_STRING,   /* const char **    borrows argv or the environment */
-    FLAG_DURATION, /* uint64_t * (ns)  250ms, 10s, 5m, 1h */
-    FLAG_BYTES,    /* uint64_t *       4096, 64KiB, 8MiB, 1GiB */
+    FLAG_DURATION, /* uint64_t * (ns)  250ms, 1.5s, 1h30m, 7d */
+    FLAG_BYTES,    /* uint64_t *       4096, 64KiB, 8MB, 1.5GiB */
 };
 
 enum { FLAG_FILE_FLAGS_MAX = 64 }; /* of a table that has a config file */
@@ -71,8 +71,12 @@ void flag_file_deinit(struct flag_file *file); /* also after a failed flags_pars
 
 /* The single parsers, for config values that come otherwise. */
 int parse_uint(const char *text, uint64_t *out) MUST_USE;
+#define DURATION_FORMS                                                                             \
+    "a duration with the units ms, s, m, h, d or w, such as 250ms, 1.5s, 1h30m or 7d"
 int parse_duration_ns(const char *text, uint64_t *out) MUST_USE;
 int parse_size_bytes(const char *text, uint64_t *out) MUST_USE;
+/* A size above 0, optionally followed by "/s". */
+int parse_bytes_per_s(const char *text, uint64_t *out) MUST_USE;
 /* "host:port" or "[v6]:port", the port from 1 to 65535; ERR_INVALID otherwise. */
 int parse_address(const char *text) MUST_USE;
 /* The same for an address to listen on, where port 0 lets the system choose one. */

@@ -1,8 +1,12 @@
-/* The insides of flags, shared by flags.c and flags_file.c only. */
+/* The insides of flags, shared by the files of this directory only. */
 #ifndef BASE_FLAGS_INTERNAL_H
 #define BASE_FLAGS_INTERNAL_H
 
 #include "base/flags/flags.h"
+
+#define FLAG_VALUE_TEXT_MAX 64
+/* Uses the largest unit that divides the value, so that 10s is not shown as 10000000000ns. */
+void flags__number_text(char out[FLAG_VALUE_TEXT_MAX], enum flag_kind kind, uint64_t value);
 
 /* Where an error is told: what the caller gave us. */
 struct complaint {

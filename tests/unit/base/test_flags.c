@@ -295,8 +295,18 @@ static void test_parse_duration_knows_units_and_overflow(void **state)
     assert_int_equal(value, 3000);
     assert_int_equal(parse_duration_ns("0", &value), 0);
     assert_int_equal(value, 0);
+    static const struct {
+        const char *text;
+        uint64_t ns;
+    } good[] = {{"1.5s", 1500 * NS_PER_MS}, {"1h30m", 5400 * NS_PER_S}, {"7d", 604800 * NS_PER_S},
+                {"0.1w", 60480 * NS_PER_S}, {"0.001s", NS_PER_MS},      {"0.01ns", 1}};
+    for (size_t i = 0; i < sizeof(good) / sizeof(good[0]); i++) {
+        assert_int_equal(parse_duration_ns(good[i].text, &value), 0);
+        assert_int_equal(value, good[i].ns);
+    }
     value = 77;
-    static const char *const bad[] = {"", "5", "ms", "1.5s", "-1s", "5 s", "5S", "6000000h", "5sx"};
+    static const char *const bad[] = {"",    "5",   "ms",   "1,5s",  "-1s",  "5 s", "5S", "6000000h",
+                                      "5sx", "1.s", "1h30", "1m15d", "1s1s", "1M",  "1y", "30500w7d"};
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         assert_int_equal(parse_duration_ns(bad[i], &value), ERR_INVALID);
         assert_int_equal(value, 77);
@@ -314,8 +324,13 @@ static void test_parse_size_knows_units_and_overflow(void **state)
     assert_int_equal(parse_size_bytes("1GiB", &value), 0);
     assert_int_equal(value, 1u << 30);
     assert_int_equal(parse_size_bytes("16777215TiB", &value), 0);
+    assert_int_equal(parse_size_bytes("1.5GiB", &value), 0);
+    assert_int_equal(value, 3u << 29);
+    assert_int_equal(parse_bytes_per_s("2.5MB/s", &value), 0);
+    assert_int_equal(value, 2500000);
+    assert_int_equal(parse_bytes_per_s("2MB/h", &value), ERR_INVALID);
     value = 77;
-    static const char *const bad[] = {"", "KiB", "1KB", "1k", "16777216TiB", "-1", "0x10"};
+    static const char *const bad[] = {"", "KiB", "1Kb", "1k", "16777216TiB", "-1", "0x10"};
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         assert_int_equal(parse_size_bytes(bad[i], &value), ERR_INVALID);
         assert_int_equal(value, 77);
