@@ -19,7 +19,7 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev
     libcurl4-openssl-dev libssl-dev)
 unit=(libcmocka-dev binutils openssl)
-test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git
+test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-setuptools python3-wheel mypy)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client)

@@ -2,8 +2,10 @@
 #include "shardctl/ctl.h"
 
 #include "base/assert.h"
+#include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
+#include "shardctl/completion.h"
 #include "shardctl/words.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -90,6 +92,20 @@ static void print_command_help(const struct ctl *ctl, struct flag_set set)
     }
 }
 
+/* Converts `word` to lower case if it is a subcommand. Otherwise remembers the closest one. */
+static void match_subcommand(struct ctl *ctl, const char *const *names, char *word)
+{
+    struct suggestion suggestion = {.typed = bytes_of_string(word)};
+    for (; *names != NULL; names++) {
+        suggestion_offer(&suggestion, *names);
+    }
+    if (suggestion.name != NULL && suggestion.distance == 0) {
+        memcpy(word, suggestion.name, suggestion.typed.size);
+    } else {
+        ctl->suggested_subcommand = suggestion.name;
+    }
+}
+
 bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **argv,
                char **positional, int *count, int *exit_code)
 {
@@ -114,6 +130,13 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
         .count = spec->flag_count + CTL_COMMON_FLAG_COUNT,
     };
     ctl->command = spec->name;
+    if (ctl->completing) {
+        (void)completion_print(rows, set.count,
+                               has_words(&set, argc, argv) ? NULL : spec->subcommands,
+                               argv[argc - 1]);
+        *exit_code = CTL_DONE;
+        return false;
+    }
     int error =
         words_translate(rows, set.count, argc, argv, &words, &word_count, message, sizeof(message));
     if (error == 0) {
@@ -136,6 +159,9 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
                          ? ctl_usage(ctl, "%.*s; %s", (int)strcspn(message, ";"), message, hint)
                          : ctl_usage(ctl, "%s", message);
         return false;
+    }
+    if (spec->subcommands != NULL && *count > (int)spec->subcommand_needs_argument) {
+        match_subcommand(ctl, spec->subcommands, positional[0]);
     }
     if (*count < spec->positional_min || *count > spec->positional_max) {
         *exit_code = ctl_want(ctl, spec);
@@ -212,6 +238,11 @@ int ctl_usage(const struct ctl *ctl, const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
+    if (ctl->suggested_subcommand != NULL) {
+        size_t size = strlen(text);
+        (void)snprintf(text + size, sizeof(text) - size, "; did you mean '%s %s'?", ctl->command,
+                       ctl->suggested_subcommand);
+    }
     return say_failure(ctl, CTL_USAGE, text);
 }
 

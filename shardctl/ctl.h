@@ -35,6 +35,8 @@ struct ctl {
 
     const char *command; /* for messages */
     bool quiet;          /* failures are not said: they will be tried again, or do not matter */
+    bool completing;     /* ctl_parse only prints the candidates for shell completion */
+    const char *suggested_subcommand; /* for usage errors, if the given one looks mistyped */
     const struct clock *clock;
     uint64_t cluster_id;                  /* of --cluster, or adopted from the controllers */
     struct cluster_identity identity;     /* as the controllers reported it; 0: they have not */
@@ -56,7 +58,10 @@ struct ctl_spec {
     size_t flag_count;
     int positional_min, positional_max;
     const char *examples; /* complete command lines separated by "\n" */
+    const char *const *subcommands; /* CTL_NAMES, or NULL; accepted in any letter case */
+    bool subcommand_needs_argument; /* a single argument is not a subcommand */
 };
+#define CTL_NAMES(...) ((const char *const[]){__VA_ARGS__, NULL})
 
 typedef int (*ctl_run_fn)(struct ctl *ctl, int argc, char **argv);
 

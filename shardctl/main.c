@@ -1,9 +1,11 @@
 /* shardctl: the table of commands, and finding the command's name among the common flags. Thread:
  * main. */
+#include "shardctl/completion.h"
 #include "shardctl/ctl.h"
 #include "shardctl/words.h"
 
 #include "base/assert.h"
+#include "base/flags/suggestion.h"
 #include "base/log.h"
 #include "proto/operations.h"
 #include <errno.h>
@@ -40,6 +42,7 @@ static const struct ctl_command commands[] = {
     {"upgrade", "show or finalize an upgrade", ctl_upgrade},
     {"scrub", "compare replicas to detect corruption", ctl_scrub},
     {"compact", "reclaim the disk space of deleted and overwritten rows", ctl_compact},
+    {"completion", "print a completion script for bash or zsh", ctl_completion},
     {"auth", "enable or disable authorization", ctl_auth},
     {"user", "manage users, their roles and their tokens", ctl_user},
     {"role", "manage roles and their permissions", ctl_role},
@@ -76,6 +79,12 @@ void ctl_add_command(const struct ctl_command *command)
     added[count] = command;
 }
 
+/* Returns NULL after the last command. */
+static const struct ctl_command *command_at(size_t index)
+{
+    return index < COMMAND_COUNT ? &commands[index] : added[index - COMMAND_COUNT];
+}
+
 static void print_command(const struct ctl_command *command, FILE *out)
 {
     for (size_t i = 0; i < sizeof(topics) / sizeof(topics[0]); i++) {
@@ -83,7 +92,7 @@ static void print_command(const struct ctl_command *command, FILE *out)
             fprintf(out, "\n%s:\n", topics[i].title);
         }
     }
-    fprintf(out, "  %-9s %s\n", command->name, command->summary);
+    fprintf(out, "  %-10s %s\n", command->name, command->summary);
 }
 
 static void print_help(FILE *out)
@@ -94,11 +103,8 @@ static void print_help(FILE *out)
     fprintf(out, "shardctl %s: the command-line client for shardkv\n\n", SHARDKV_VERSION);
     fprintf(out, "Usage: shardctl [FLAGS] COMMAND ...\n\n"
                  "Run 'shardctl COMMAND --help' for a command's examples and flags.\n");
-    for (size_t i = 0; i < COMMAND_COUNT; i++) {
-        print_command(&commands[i], out);
-    }
-    for (size_t i = 0; added[i] != NULL; i++) {
-        print_command(added[i], out);
+    for (size_t i = 0; command_at(i) != NULL; i++) {
+        print_command(command_at(i), out);
     }
     fprintf(out, "\nGlobal flags:\n");
     flags_help_entries(global_flags, CTL_COMMON_FLAG_COUNT, out);
@@ -123,7 +129,7 @@ static const char *meant_by(const char *name)
     char whole[32];
     (void)snprintf(whole, sizeof(whole), " %s ", name);
     for (size_t i = 0; i < sizeof(words) / sizeof(words[0]); i++) {
-        if (strstr(words[i][1], whole) != NULL) {
+        if (strcasestr(words[i][1], whole) != NULL) {
             return words[i][0];
         }
     }
@@ -133,14 +139,9 @@ static const char *meant_by(const char *name)
 static const struct ctl_command *find_command(const char *name)
 {
     const char *meant = meant_by(name);
-    for (size_t i = 0; i < COMMAND_COUNT; i++) {
-        if (strcmp(commands[i].name, meant) == 0) {
-            return &commands[i];
-        }
-    }
-    for (size_t i = 0; added[i] != NULL; i++) {
-        if (strcmp(added[i]->name, meant) == 0) {
-            return added[i];
+    for (size_t i = 0; command_at(i) != NULL; i++) {
+        if (strcasecmp(command_at(i)->name, meant) == 0) {
+            return command_at(i);
         }
     }
     return NULL;
@@ -180,9 +181,74 @@ static int complain_command(const char *name)
         return CTL_USAGE;
     }
     const char *hint = words_for_command(name);
-    fprintf(stderr, "error: unknown command '%s'; %s\n", name,
-            hint != NULL ? hint : "see shardctl --help");
+    struct suggestion suggestion = {.typed = bytes_of_string(name)};
+    for (size_t i = 0; command_at(i) != NULL; i++) {
+        suggestion_offer(&suggestion, command_at(i)->name);
+    }
+    if (hint == NULL && name[0] != '-' && suggestion.name != NULL) {
+        fprintf(stderr, "error: unknown command '%s'; did you mean '%s'?\n", name, suggestion.name);
+    } else {
+        fprintf(stderr, "error: unknown %s '%s'; %s\n", name[0] == '-' ? "flag" : "command", name,
+                hint != NULL ? hint : "see shardctl --help");
+    }
     return CTL_USAGE;
+}
+
+static int complete_command(const char *previous)
+{
+    struct ctl unused;
+    struct flag rows[CTL_COMMON_FLAG_COUNT];
+    ctl_common_flags(&unused, rows);
+    bool wanted = completion_print(rows, CTL_COMMON_FLAG_COUNT, NULL, previous);
+    for (size_t i = 0; wanted && command_at(i) != NULL; i++) {
+        printf("%s\n", command_at(i)->name);
+    }
+    return CTL_DONE;
+}
+
+/* `name` may be NULL. */
+static int show_help(struct ctl *ctl, char *program, const char *name)
+{
+    if (name == NULL) {
+        print_help(stdout);
+        return CTL_DONE;
+    }
+    const struct ctl_command *command = find_command(name);
+    if (command == NULL) {
+        return complain_command(name);
+    }
+    char flag[] = "--help";
+    ctl->command = command->name;
+    return command->run(ctl, 2, (char *[]){program, flag, NULL});
+}
+
+/* Handles the flags up to the command at argv[at] that replace it: help, the version, and other
+ * tools' ways to name a server. Returns an exit code, or -1 to run the command. */
+static int run_leading_flags(struct ctl *ctl, int argc, char **argv, int at)
+{
+    for (int i = 1; i < argc && (at == 0 || i <= at); i++) {
+        const char *next = argv[i + 1];
+        bool dash_h = strcmp(argv[i], "-h") == 0;
+        if (strcmp(argv[i], "--version") == 0) {
+            printf("shardctl %s\n", SHARDKV_VERSION);
+            return at > 0 && at + 1 < argc ? ctl_usage(ctl, "--version does not run a command")
+                                           : CTL_DONE;
+        }
+        if (strcmp(argv[i], "--help") == 0) {
+            return show_help(ctl, argv[0], at > 0 && argv[at][0] != '-' ? argv[at] : NULL);
+        }
+        if (i == at && (strcasecmp(argv[i], "help") == 0 ||
+                        (dash_h && (next == NULL || (i + 2 == argc && find_command(next)))))) {
+            return show_help(ctl, argv[0], next);
+        }
+        if (words_names_a_server(argv[i])) {
+            return ctl_usage(ctl,
+                             "%s does not select a server, and nothing was executed; use "
+                             "--controllers=HOST:PORT or set SHARDKV_CONTROLLERS",
+                             argv[i]);
+        }
+    }
+    return -1;
 }
 
 int main(int argc, char **argv)
@@ -190,35 +256,26 @@ int main(int argc, char **argv)
     (void)signal(SIGPIPE, SIG_IGN); /* a closed pipe is a failed write, and that is looked at */
     log_set_level(LOG_ERROR);
     rpc_take_core_log();
+    struct ctl ctl = {.command = "shardctl",
+                      .completing = argc > 1 && strcmp(argv[1], COMPLETION_COMMAND) == 0,
+                      .timeout_ns = CTL_TIMEOUT_DEFAULT_NS,
+                      .clock = clock_system()};
+    argc -= ctl.completing;
+    argv += ctl.completing;
     int at = find_name(argc, argv);
     const char *name = at > 0 ? argv[at] : NULL;
-    bool help = false;
-    for (int i = 1; i < argc && (at == 0 || i < at); i++) {
-        if (strcmp(argv[i], "--version") == 0) {
-            printf("shardctl %s\n", SHARDKV_VERSION);
-            return CTL_DONE;
-        }
-        help = help || strcmp(argv[i], "--help") == 0;
+    if (ctl.completing && (name == NULL || strcmp(name, "help") == 0)) {
+        return complete_command(argv[argc - 1]);
     }
-    if (name != NULL && (strcmp(name, "-h") == 0 || strcmp(name, "help") == 0)) {
-        name = strcmp(name, "help") == 0 && at + 1 < argc ? argv[at + 1] : NULL;
-        help = true;
-    }
-    if (help && name == NULL) {
-        print_help(stdout);
-        return CTL_DONE;
+    int code = ctl.completing ? -1 : run_leading_flags(&ctl, argc, argv, at);
+    if (code >= 0) {
+        return code;
     }
     const struct ctl_command *command = name != NULL ? find_command(name) : NULL;
     if (command == NULL) {
         return complain_command(name);
     }
-    struct ctl ctl = {
-        .command = command->name, .timeout_ns = CTL_TIMEOUT_DEFAULT_NS, .clock = clock_system()};
-    if (help) {
-        char flag[] = "--help";
-        char *help_argv[] = {argv[0], flag, NULL};
-        return command->run(&ctl, 2, help_argv);
-    }
+    ctl.command = command->name;
     /* The rest, without the name: flags may stand on both sides of it. */
     char **rest = mem_calloc((size_t)argc + 1, sizeof(char *));
     int count = 0;
@@ -227,7 +284,7 @@ int main(int argc, char **argv)
             rest[count++] = argv[i];
         }
     }
-    int code = command->run(&ctl, count, rest);
+    code = command->run(&ctl, count, rest);
     ctl_disconnect(&ctl);
     free(rest);
     if (fflush(stdout) != 0 || ferror(stdout)) {

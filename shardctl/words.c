@@ -163,6 +163,17 @@ bool words_takes_next(const char *word)
     return false;
 }
 
+bool words_names_a_server(const char *word)
+{
+    static const char *const prefixes[] = {"-h", "-p", "-u", "--host", "--port", "--url", "--addr"};
+    for (size_t i = 0; i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
+        if (strncmp(word, prefixes[i], strlen(prefixes[i])) == 0) {
+            return strcmp(word, "-help") != 0;
+        }
+    }
+    return false;
+}
+
 #define EXPORT_HINT                                                                                \
     "shardctl export prints all rows; add --keys-only to omit values, or --prefix=TEXT to "        \
     "filter by prefix"
@@ -190,7 +201,7 @@ const char *words_for_command(const char *name)
                       "one shard"},
     };
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
-        if (strcmp(name, hints[i].name) == 0) {
+        if (strcasecmp(name, hints[i].name) == 0) {
             return hints[i].hint;
         }
     }

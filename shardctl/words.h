@@ -16,6 +16,9 @@ int words_translate(const struct flag *flags, size_t flag_count, int argc, char 
 /* Is the word a flag of another tool whose value is the next word? */
 bool words_takes_next(const char *word);
 
+/* Is the word a flag with which redis-cli or psql names a host or a port? */
+bool words_names_a_server(const char *word);
+
 /* What has the place of a command, or of a command's flag, that is not there; NULL: nothing. */
 const char *words_for_command(const char *name);
 const char *words_for_flag(const char *command, const char *flag);

@@ -98,6 +98,7 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "cert",
+        .subcommands = CTL_NAMES("revoke", "unrevoke", "list", "ls"),
         .summary = "revoke certificates",
         .usage = "revoke|unrevoke|list [FILE]",
         .examples = "shardctl cert revoke alice.pem\n"

@@ -192,6 +192,7 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "quota",
+        .subcommands = CTL_NAMES("set", "list", "ls", "remove", "rm"),
         .summary = "manage rate limits and storage quotas of users and prefixes",
         .usage = "set|list|remove",
         .examples = "shardctl quota set --prefix=orders/ --ops=5000/s --bytes=10GiB\n"

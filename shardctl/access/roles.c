@@ -480,6 +480,7 @@ int ctl_auth(struct ctl *ctl, int argc, char **argv)
 {
     const struct ctl_spec spec = {
         .name = "auth",
+        .subcommands = CTL_NAMES("enable", "disable", "status", "restore"),
         .summary = "enable, disable or inspect authorization",
         .usage = "enable|disable|status|restore",
         .examples = "shardctl auth enable\n"
@@ -525,6 +526,8 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "user",
+        .subcommands =
+            CTL_NAMES("add", "delete", "rm", "list", "ls", "grant-role", "revoke-role", "token"),
         .summary = "manage users, their roles and their tokens",
         .usage = "add|delete|list|grant-role|revoke-role|token [USER [ROLE]]",
         .examples = "shardctl user add alice --role=admin\n"
@@ -556,6 +559,8 @@ int ctl_role(struct ctl *ctl, int argc, char **argv)
 {
     const struct ctl_spec spec = {
         .name = "role",
+        .subcommands =
+            CTL_NAMES("add", "delete", "rm", "list", "ls", "grant-permission", "revoke-permission"),
         .summary = "manage roles and their permissions on key prefixes",
         .usage = "add|delete|list|grant-permission|revoke-permission [ROLE "
                  "[read|write|readwrite [PREFIX]]]",

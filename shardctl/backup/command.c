@@ -136,6 +136,8 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "backup",
+        .subcommands = CTL_NAMES("verify", "ls", "prune"),
+        .subcommand_needs_argument = true,
         .summary = "take, verify, list or prune full and incremental backups",
         .usage = "DIR | verify DIR | ls DIR | prune DIR [--keep=N] [--keep-within=AGE]",
         .details = details,

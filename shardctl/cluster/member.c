@@ -489,6 +489,7 @@ int ctl_member(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "member",
+        .subcommands = CTL_NAMES("add", "promote", "remove", "set-address", "list"),
         .summary = "list or change the replicas of a group and their addresses",
         .usage = "add|promote|remove|set-address|list GROUP|controllers [ID=HOST:PORT|ID]...",
         .examples = "shardctl member add 2 4=10.0.0.7:7000\n"

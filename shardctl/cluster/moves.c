@@ -385,41 +385,6 @@ static int send_change(struct ctl *ctl, struct msg_change_jobs_request *request)
     return code;
 }
 
-/* Cuts `end` off; false: it is not there. */
-static bool cut(char *text, const char *end)
-{
-    size_t size = strlen(text);
-    size_t end_size = strlen(end);
-    bool ends = size > end_size && strcmp(text + size - end_size, end) == 0;
-    if (ends) {
-        text[size - end_size] = '\0';
-    }
-    return ends;
-}
-
-/* "50MiB/s", and "50MB/s", as rates are written; the /s may be left out. */
-static bool parse_rate(const char *word, uint64_t *out)
-{
-    static const struct {
-        const char *name;
-        uint64_t bytes;
-    } units[] = {{"KB", 1000}, {"MB", 1000 * 1000}, {"GB", 1000 * 1000 * 1000}};
-    char text[32];
-    if (strlen(word) >= sizeof(text)) {
-        return false;
-    }
-    (void)snprintf(text, sizeof(text), "%s", word);
-    (void)cut(text, "/s");
-    for (size_t i = 0; i < sizeof(units) / sizeof(units[0]); i++) {
-        if (cut(text, units[i].name)) {
-            bool right = parse_uint(text, out) == 0 && *out <= UINT64_MAX / units[i].bytes;
-            *out = right ? *out * units[i].bytes : 0;
-            return *out > 0;
-        }
-    }
-    return parse_size_bytes(text, out) == 0 && *out > 0;
-}
-
 /* Of which group's shards a limit holds; both 0: of each. */
 struct limited {
     uint64_t from;
@@ -431,7 +396,7 @@ static int set_limit(struct ctl *ctl, char **words, int count, const struct limi
     struct msg_change_jobs_request request = {
         .action = MSG_JOB_LIMIT, .from_group = limited->from, .to_group = limited->to};
     bool right = count == 2 && (strcmp(words[1], "none") == 0 || strcmp(words[1], "0") == 0 ||
-                                parse_rate(words[1], &request.copy_bytes_per_s));
+                                parse_bytes_per_s(words[1], &request.copy_bytes_per_s) == 0);
     if (limited->from != 0 && limited->to != 0) {
         return ctl_usage(ctl,
                          "--from and --to cannot be combined; set each limit with its own command");
@@ -521,6 +486,7 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "moves",
+        .subcommands = CTL_NAMES("cancel", "pause", "resume", "limit", "history", "undo"),
         .summary = "show and control shard migrations",
         .usage = "[cancel|pause|resume [ID ...] | limit RATE|none|max | history [COUNT] | undo ID]",
         .examples = "shardctl moves --watch\n"

@@ -220,6 +220,7 @@ int ctl_upgrade(struct ctl *ctl, int argc, char **argv)
 {
     const struct ctl_spec spec = {
         .name = "upgrade",
+        .subcommands = CTL_NAMES("status", "finish"),
         .summary = "show the progress of an upgrade, or finalize it",
         .usage = "status|finish",
         .examples = "shardctl upgrade status\n"

@@ -489,6 +489,7 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "config",
+        .subcommands = CTL_NAMES("save", "restore", "rebuild"),
         .summary = "save, restore or rebuild the controllers' configs",
         .usage = "save FILE | restore FILE | rebuild [--from=ADDR,...]",
         .examples = "shardctl config save configs.jsonl\n"

@@ -142,6 +142,8 @@ static int run_command(struct ctl *ctl, int argc, char **argv)
          "run: wait until the job finishes. --no-wait prints the job ID and returns."},
     };
     const struct ctl_spec spec = {.name = "job",
+                                  .subcommands =
+                                      CTL_NAMES("run", "status", "logs", "cancel", "forget"),
                                   .summary = "run and manage MapReduce jobs over files or rows",
                                   .usage =
                                       "run PROGRAM | status [ID] | logs ID | cancel ID | forget ID",
