@@ -44,6 +44,8 @@ enum err_outcome { OUTCOME_DONE, OUTCOME_NOT_DONE, OUTCOME_UNKNOWN };
     X(SEQUENCE_REUSED,   32, NOT_DONE, "sequence number was already used for another command")        \
     X(SESSIONS_FULL,     33, NOT_DONE, "too many live client sessions: not executed, try again")      \
     X(VERSION_MISMATCH,  40, NOT_DONE, "the key's version is not the expected one")                   \
+    X(NOT_INTEGER,       41, NOT_DONE, "the key's value is not a signed 64-bit decimal integer")      \
+    X(OVERFLOW,          42, NOT_DONE, "the counter would overflow the signed 64-bit range")          \
     X(GROUP_UNKNOWN,     50, NOT_DONE, "no such group in the config")                                 \
     X(GROUP_EXISTS,      51, NOT_DONE, "a group with this id is already in the config")               \
     X(ADDRESS_IN_USE,    52, NOT_DONE, "the address is used twice or by another group")               \
