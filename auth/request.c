@@ -34,6 +34,11 @@ const struct request_method *request_method_find(const char *name)
 
 /* ---- keys ---- */
 
+static bool claim_key(struct bytes key, enum right right, claim_fn take, void *context)
+{
+    return take(context, &(struct claim){.right = right, .is_key = true, .range = {.prefix = key}});
+}
+
 static int txn_claims(struct bytes packed, claim_fn take, void *context)
 {
     struct txn_step *steps = mem_calloc(TXN_STEPS_MAX, sizeof(*steps));
@@ -41,10 +46,9 @@ static int txn_claims(struct bytes packed, claim_fn take, void *context)
     int error = txn_read(packed, steps, &count);
     bool more = error == 0;
     for (uint32_t i = 0; i < count && more; i++) {
-        more = take(context,
-                    &(struct claim){.right = txn_step_writes(&steps[i]) ? RIGHT_WRITE : RIGHT_READ,
-                                    .is_key = true,
-                                    .range = {.prefix = steps[i].key}});
+        const struct txn_step *step = &steps[i];
+        more = (!txn_step_increments(step) || claim_key(step->key, RIGHT_READ, take, context)) &&
+               claim_key(step->key, txn_step_writes(step) ? RIGHT_WRITE : RIGHT_READ, take, context);
     }
     free(steps);
     return error;
@@ -77,9 +81,10 @@ int request_op_claims(const struct op *op, claim_fn take, void *context)
     if (op->kind == OP_TXN_PART) {
         return txn_part_claims(op, take, context);
     }
-    (void)take(context, &(struct claim){.right = op_reads(op->kind) ? RIGHT_READ : RIGHT_WRITE,
-                                        .is_key = true,
-                                        .range = {.prefix = op->key}});
+    /* An increment reveals the value, so it also needs read permission. */
+    if (op->kind != OP_INCR || claim_key(op->key, RIGHT_READ, take, context)) {
+        (void)claim_key(op->key, op_reads(op->kind) ? RIGHT_READ : RIGHT_WRITE, take, context);
+    }
     return 0;
 }
 

@@ -70,6 +70,8 @@ int client__code(int error)
     case ERR_WRONG_CLUSTER:
     case ERR_SESSION_EXPIRED:
     case ERR_VERSION_MISMATCH:
+    case ERR_NOT_INTEGER:
+    case ERR_OVERFLOW:
         return -error;
     case ERR_PROTOCOL:
         return SKV_UNSUPPORTED;
@@ -335,6 +337,7 @@ static struct router_command make_routed(const struct skv_client *client,
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
     };
+    client__translate(command, &routed);
     if (!op_is(routed.kind, OP_TAKES_VALUE)) {
         routed.value = BYTES_EMPTY;
     }

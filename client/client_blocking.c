@@ -118,6 +118,48 @@ int skv_ttl(struct skv_client *client, const void *key, size_t key_size, uint32_
     return run_on_key(client, SKV_TTL, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
 }
 
+static struct skv_ttl_options ttl_or_default(const struct skv_ttl_options *ttl)
+{
+    return ttl != NULL ? *ttl : (struct skv_ttl_options){0};
+}
+
+int skv_put_ex(struct skv_client *client, const void *key, size_t key_size, const void *value,
+               size_t value_size, const struct skv_ttl_options *ttl, uint32_t timeout_ms,
+               struct skv_result *result)
+{
+    const struct skv_update update = {
+        .value = value, .value_size = value_size, .ttl = ttl_or_default(ttl)};
+    return run_on_key(client, SKV_PUT_EX, bytes_of(key, key_size),
+                      bytes_of(&update, sizeof(update)), 0, timeout_ms, result);
+}
+
+int skv_cas_ex(struct skv_client *client, const void *key, size_t key_size, uint64_t expected,
+               const void *value, size_t value_size, const struct skv_ttl_options *ttl,
+               uint32_t timeout_ms, struct skv_result *result)
+{
+    const struct skv_update update = {
+        .value = value, .value_size = value_size, .ttl = ttl_or_default(ttl)};
+    return run_on_key(client, SKV_CAS_EX, bytes_of(key, key_size),
+                      bytes_of(&update, sizeof(update)), expected, timeout_ms, result);
+}
+
+int skv_incr(struct skv_client *client, const void *key, size_t key_size, int64_t delta,
+             const struct skv_ttl_options *ttl, uint32_t timeout_ms, struct skv_result *result)
+{
+    const struct skv_update update = {.delta = delta, .ttl = ttl_or_default(ttl)};
+    return run_on_key(client, SKV_INCR, bytes_of(key, key_size), bytes_of(&update, sizeof(update)),
+                      0, timeout_ms, result);
+}
+
+int skv_get_ex(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
+               struct skv_result *result, int64_t *ttl_ms)
+{
+    int code =
+        run_on_key(client, SKV_GET_EX, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
+    *ttl_ms = skv_result_split_ttl(result, &result->value_size);
+    return code;
+}
+
 int64_t skv_result_ttl_ms(const struct skv_result *result)
 {
     if (result->outcome != SKV_DONE || result->code != SKV_OK) {

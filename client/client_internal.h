@@ -100,6 +100,9 @@ void client__watches_free(struct skv_client *client);
 void client__pump(struct skv_client *client);
 /* The errors of the house in the words of shardkv.h. */
 int client__code(int error);
+/* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the
+ * arguments are invalid it clears the key, so that router_submit returns ERR_INVALID. */
+void client__translate(const struct skv_command *command, struct router_command *routed);
 enum {                      /* how to start a command; any of these, or 0 */
        CLIENT_WAITS = 1,    /* for room, until the deadline; else there may be none: ERR_BUSY */
        CLIENT_GIVES_WAY = 2 /* router_command.gives_way */

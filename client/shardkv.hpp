@@ -60,11 +60,24 @@ struct [[nodiscard]] result {
     std::string value{};       /* of a get that found its key */
 };
 
+/* The result of an increment. */
+struct [[nodiscard]] counter_result {
+    skv_outcome outcome = SKV_UNKNOWN;
+    int code = SKV_OK;
+    std::int64_t value = 0; /* the new value, if the outcome is SKV_DONE */
+};
+
+/* As struct skv_ttl_options. A TTL that is not positive fails with SKV_INVALID. */
+struct ttl_options {
+    std::optional<milliseconds> ttl{};
+    bool keep_ttl = false;
+};
+
 struct row {
     std::string key, value;
     std::uint64_t version;
     /* Of a scan: until the key expires, from when it was read; milliseconds::max(): it does not. Nothing of a get:
-     * client::ttl tells it. */
+     * use client::get_ex. */
     std::optional<milliseconds> ttl{};
 };
 
@@ -106,7 +119,8 @@ struct change {
     std::optional<milliseconds> ttl{};
 };
 
-/* As struct skv_command: {SKV_PUT, "name", "value"}. */
+/* As struct skv_command: {SKV_PUT, "name", "value"}. Operations from SKV_INCR on have only their
+ * methods of client. */
 struct command {
     skv_op op;
     std::string key;
@@ -130,6 +144,12 @@ inline std::uint64_t to_ttl_ms(milliseconds ttl)
     return static_cast<std::uint64_t>(std::max<milliseconds::rep>(ttl.count(), 0));
 }
 
+inline skv_ttl_options to_raw_ttl(const ttl_options &from)
+{
+    const std::uint64_t ttl_ms = from.ttl ? to_ttl_ms(*from.ttl) : 0;
+    return {from.ttl && ttl_ms == 0 ? UINT64_MAX : ttl_ms, from.keep_ttl};
+}
+
 /* Of a row or a change, where 0 says that it does not expire. */
 inline milliseconds to_ttl(std::uint64_t ttl_ms)
 {
@@ -148,6 +168,9 @@ inline result to_result(const skv_result &raw)
 
 inline skv_command to_raw(const command &from)
 {
+    if (from.op >= SKV_INCR) {
+        return {}; /* SKV_INVALID: a string cannot hold a struct skv_update */
+    }
     return {from.op,           from.key.data(), from.key.size(),    from.value.data(),
             from.value.size(), from.expected,   to_ms(from.timeout)};
 }
@@ -219,6 +242,18 @@ class transaction
     transaction &then_put_ttl(std::string_view key, std::string_view value, milliseconds ttl)
     {
         return add(SKV_THEN_PUT_TTL, key, value, detail::to_ttl_ms(ttl));
+    }
+    transaction &then_put_ex(std::string_view key, std::string_view value, const ttl_options &ttl)
+    {
+        const skv_step_kind replacing = ttl.ttl ? SKV_THEN_PUT_TTL : SKV_THEN_PUT;
+        return add(ttl.keep_ttl ? SKV_THEN_PUT_KEEP_TTL : replacing, key, value,
+                   detail::to_raw_ttl(ttl).ttl_ms);
+    }
+    transaction &then_increment(std::string_view key, std::int64_t delta = 1,
+                                const ttl_options &ttl = {})
+    {
+        return add(ttl.keep_ttl ? SKV_THEN_INCR_KEEP_TTL : SKV_THEN_INCR, key,
+                   std::to_string(delta), detail::to_raw_ttl(ttl).ttl_ms);
     }
     transaction &then_append(std::string_view key, std::string_view value)
     {
@@ -463,11 +498,49 @@ class client
     {
         return run_one(SKV_DELETE, key, {}, 0, timeout);
     }
-    /* Sets it when its version is `expected` (0: when absent); else SKV_VERSION_MISMATCH. */
+    /* Sets it when its version is `expected` (0: when absent); else SKV_VERSION_MISMATCH. Like put,
+     * it removes the TTL. */
     result compare_and_set(std::string_view key, std::uint64_t expected, std::string_view value,
                            milliseconds timeout = default_timeout)
     {
         return run_one(SKV_CAS, key, value, expected, timeout);
+    }
+    /* A put and a compare-and-set that keep or set the TTL. */
+    result put_ex(std::string_view key, std::string_view value, const ttl_options &ttl,
+                  milliseconds timeout = default_timeout)
+    {
+        return run_update(SKV_PUT_EX, key, {value.data(), value.size(), 0, detail::to_raw_ttl(ttl)},
+                          0, timeout);
+    }
+    result compare_and_set_ex(std::string_view key, std::uint64_t expected, std::string_view value,
+                              const ttl_options &ttl, milliseconds timeout = default_timeout)
+    {
+        return run_update(SKV_CAS_EX, key, {value.data(), value.size(), 0, detail::to_raw_ttl(ttl)},
+                          expected, timeout);
+    }
+    /* As skv_incr. */
+    counter_result increment(std::string_view key, std::int64_t delta = 1,
+                             const ttl_options &ttl = {}, milliseconds timeout = default_timeout)
+    {
+        const result got =
+            run_update(SKV_INCR, key, {nullptr, 0, delta, detail::to_raw_ttl(ttl)}, 0, timeout);
+        return {got.outcome, got.code, static_cast<std::int64_t>(got.version)};
+    }
+    /* As get, and the row has its TTL. */
+    std::optional<row> get_ex(std::string_view key, milliseconds timeout = default_timeout)
+    {
+        detail::raw_results raw{std::vector<skv_result>(1)};
+        skv_result &got = raw.all[0];
+        std::int64_t ttl_ms = 0;
+        skv_get_ex(client_.get(), key.data(), key.size(), detail::to_ms(timeout), &got, &ttl_ms);
+        if (got.outcome != SKV_DONE) {
+            throw error(got.outcome, got.code, skv_code_text(got.code));
+        }
+        if (got.code == SKV_NOT_FOUND) {
+            return std::nullopt;
+        }
+        return row{std::string(key), detail::to_string(got.value, got.value_size), got.version,
+                   ttl_ms == SKV_FOR_GOOD ? milliseconds::max() : milliseconds(ttl_ms)};
     }
     /* A key that is gone after `ttl`; that is given another time, or none. See shardkv.h. */
     result put_ttl(std::string_view key, std::string_view value, milliseconds ttl,
@@ -601,6 +674,12 @@ class client
         std::transform(raw.all.begin(), raw.all.end(), std::back_inserter(results),
                        detail::to_result);
         return results;
+    }
+    result run_update(skv_op op, std::string_view key, const skv_update &update,
+                      std::uint64_t expected, milliseconds timeout)
+    {
+        return run_one(op, key, {reinterpret_cast<const char *>(&update), sizeof(update)}, expected,
+                       timeout);
     }
     result run_one(skv_op op, std::string_view key, std::string_view value, std::uint64_t expected,
                    milliseconds timeout)

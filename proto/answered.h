@@ -57,7 +57,11 @@ static inline bool answered_next(struct reader *operations, struct reader *resul
     if (operations->at == operations->end || (results != NULL && results->at == results->end)) {
         return false;
     }
-    out->kind = (enum op_kind) * operations->at++;
+    uint8_t kind = *operations->at++;
+    out->kind = (enum op_kind)(kind & ~OP_KIND_HAS_OPTIONS);
+    if ((kind & OP_KIND_HAS_OPTIONS) != 0) {
+        answered__pass_number(operations);
+    }
     answered__pass_number(operations); /* its sequence */
     out->shard = (uint32_t)answered__number(operations);
     out->key = answered__sized(operations);

@@ -15,12 +15,17 @@
 #define OPERATION_BYTES_MIN 5
 #define VARINT_BYTES_MAX    10
 
-/* One largest operation travels alone: its kind, sequence, shard, expected version and two sizes,
+/* One largest operation travels alone: its kind, options, sequence, shard, expected version and two sizes,
  * after a header of a version, a client id and three varints. */
-static_assert(1 + 8 + 3 * VARINT_BYTES_MAX + 1 + 5 * VARINT_BYTES_MAX + KEY_BYTES_MAX +
+static_assert(1 + 8 + 3 * VARINT_BYTES_MAX + 1 + 6 * VARINT_BYTES_MAX + KEY_BYTES_MAX +
                       VALUE_BYTES_MAX <=
                   BLOCK_BYTES_MAX,
               "the largest operation fits a block");
+
+static_assert((int)OP_KINDS_END <= (int)OP_KIND_HAS_OPTIONS, "the bit is not part of any kind");
+static_assert(BLOCK_OPERATIONS_MAX * (19 + RESULT_TTL_BYTES) + VALUE_BYTES_MAX + 16 <
+                  RESULTS_BYTES_MAX,
+              "every result of the fullest block can carry a TTL");
 
 static size_t varint_bytes(uint64_t value)
 {
@@ -73,10 +78,14 @@ void block_put_op(struct buf *out, const struct op *op)
     bool has_value = op_is(op->kind, OP_TAKES_VALUE);
     size_t value_bytes = has_value ? op->value.size : 0;
     ASSERT_CMP(value_bytes, <=, VALUE_BYTES_MAX);
-    size_t bytes_max = 1 + 5 * VARINT_BYTES_MAX + op->key.size + value_bytes;
+    size_t bytes_max = 1 + 6 * VARINT_BYTES_MAX + op->key.size + value_bytes;
     uint8_t *start = buf_reserve(out, bytes_max);
     uint8_t *at = start;
     *at++ = (uint8_t)op->kind;
+    if (op->options != 0) {
+        *start |= OP_KIND_HAS_OPTIONS;
+        at = store_varint(at, op->options);
+    }
     at = store_varint(at, op->sequence);
     at = store_varint(at, op->shard);
     at = store_sized(at, op->key);
@@ -94,6 +103,9 @@ size_t block_op_bytes(const struct op *op)
 {
     size_t bytes = 1 + varint_bytes(op->sequence) + varint_bytes(op->shard) +
                    varint_bytes(op->key.size) + op->key.size;
+    if (op->options != 0) {
+        bytes += varint_bytes(op->options);
+    }
     if (op_is(op->kind, OP_TAKES_NUMBER)) {
         bytes += varint_bytes(op->expected_version);
     }
@@ -151,11 +163,30 @@ static int read_sized(struct reader *reader, size_t size_max, struct bytes *out)
     return reader->failed ? ERR_PROTOCOL : 0;
 }
 
+static bool options_are_valid(enum op_kind kind, uint64_t options)
+{
+    if (kind == OP_GET) {
+        return options == OP_OPTION_RETURN_TTL;
+    }
+    if (kind == OP_TXN || kind == OP_TXN_PART) {
+        return options == OP_OPTION_V0_3_STEPS;
+    }
+    uint64_t ttl_ms = options >> OP_OPTION_TTL_SHIFT;
+    return (kind == OP_PUT || kind == OP_CAS || kind == OP_INCR) && options != 0 &&
+           ttl_ms <= TTL_MS_MAX &&
+           options == op_ttl_options(ttl_ms, (options & OP_OPTION_KEEP_TTL) != 0);
+}
+
 static int read_op(struct reader *reader, struct op *out)
 {
     enum op_kind kind = (enum op_kind)get_u8(reader);
+    uint64_t options = 0;
     if (!op_is_known(kind)) {
-        return ERR_PROTOCOL;
+        kind = (enum op_kind)((unsigned)kind ^ OP_KIND_HAS_OPTIONS);
+        options = get_varint(reader);
+        if (!options_are_valid(kind, options)) {
+            return ERR_PROTOCOL;
+        }
     }
     uint64_t sequence = get_varint(reader);
     uint64_t shard = get_varint(reader);
@@ -171,7 +202,7 @@ static int read_op(struct reader *reader, struct op *out)
         return ERR_INVALID;
     }
     uint64_t number = op_is(kind, OP_TAKES_NUMBER) ? get_varint(reader) : 0;
-    if (!op_number_is_right(kind, number)) {
+    if (reader->failed || !op_number_is_right(kind, number)) {
         return reader->failed ? ERR_PROTOCOL : ERR_INVALID;
     }
     struct bytes value = BYTES_EMPTY;
@@ -182,6 +213,7 @@ static int read_op(struct reader *reader, struct op *out)
         }
     }
     out->kind = kind;
+    out->options = options;
     out->sequence = sequence;
     out->shard = (uint32_t)shard;
     out->expected_version = number;
@@ -244,7 +276,7 @@ int block_check(struct bytes block, bool reads, uint32_t shard_count, struct blo
             return error;
         }
         sequence_before = op.sequence;
-        uint32_t level = op_level(op.kind);
+        uint32_t level = op_level_with(op.kind, op.options);
         reader.header.level = level > reader.header.level ? level : reader.header.level;
     }
     if (error != ERR_NOT_FOUND) {
@@ -268,9 +300,18 @@ void results_put(struct buf *out, enum op_kind kind, const struct op_result *res
     put_varint(out, err_to_wire(result->error));
     put_varint(out, result->version);
     if (op_reads(kind)) {
-        ASSERT_CMP(result->value.size, <=, VALUE_BYTES_MAX);
+        ASSERT_CMP(result->value.size, <=, VALUE_BYTES_MAX + RESULT_TTL_BYTES);
         put_sized(out, result->value);
     }
+}
+
+void results_put_with_ttl(struct buf *out, const struct op_result *result, uint64_t ttl_ms)
+{
+    put_varint(out, err_to_wire(result->error));
+    put_varint(out, result->version);
+    put_varint(out, result->value.size + RESULT_TTL_BYTES);
+    buf_append_bytes(out, result->value);
+    put_u64(out, ttl_ms);
 }
 
 size_t results_bytes(enum op_kind kind, const struct op_result *result)
@@ -306,7 +347,7 @@ int results_next(struct reader *reader, enum op_kind kind, struct op_result *out
     }
     result.error = code == 0 ? 0 : err_from_wire((unsigned)code);
     if (op_reads(kind)) {
-        int error = read_sized(reader, VALUE_BYTES_MAX, &result.value);
+        int error = read_sized(reader, VALUE_BYTES_MAX + RESULT_TTL_BYTES, &result.value);
         if (error != 0) {
             return error;
         }

@@ -10,9 +10,10 @@
  *     varint count             1 .. BLOCK_OPERATIONS_MAX
  *     count x operation
  * Operation:
- *     u8 kind, varint sequence (0 with client_id 0 and with reads), varint shard, sized key,
+ *     u8 kind, with the bit OP_KIND_HAS_OPTIONS: varint options (not 0),
+ *     varint sequence (0 with client_id 0 and with reads), varint shard, sized key,
  *     OP_TAKES_VERSION: varint expected_version, OP_TAKES_TTL: varint ttl_ms,
- *     OP_TAKES_VALUE: sized value
+ *     OP_TAKES_DELTA: varint delta (two's complement), OP_TAKES_VALUE: sized value
  * Results (BatchResponse.results), in the order of the operations:
  *     varint count, count x { varint code, varint version, of a read: sized value }
  * Which kind has what, the table of operations says: proto/operations.h.
@@ -30,6 +31,17 @@
 #include "proto/limits.h"
 #include "proto/operations.h"
 
+/* Options need NODE_LEVEL_V0_3. An older leader takes the kind for an unknown one and refuses the
+ * block, so options never reach the log of a group whose replicas would disagree about them. */
+enum {
+    OP_KIND_HAS_OPTIONS = 0x40,
+    OP_OPTION_KEEP_TTL = 1,   /* PUT, CAS, INCR: a key that has a TTL keeps it */
+    OP_OPTION_RETURN_TTL = 2, /* GET: the result's value ends with a u64 TTL; 0: none */
+    OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
+    OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
+    RESULT_TTL_BYTES = 8,
+};
+
 struct op {
     enum op_kind kind;
     uint64_t sequence;
@@ -37,9 +49,11 @@ struct op {
     union {
         uint64_t expected_version; /* OP_TAKES_VERSION */
         uint64_t ttl_ms;           /* OP_TAKES_TTL: 1 .. TTL_MS_MAX, from when it is executed */
+        int64_t delta;             /* OP_TAKES_DELTA */
     };
     struct bytes key;
     struct bytes value; /* OP_TAKES_VALUE */
+    uint64_t options;
 };
 
 struct block_header {
@@ -47,7 +61,7 @@ struct block_header {
     uint64_t acked_below;
     uint64_t age_ms;
     uint32_t count;
-    uint32_t level; /* not in the block: by block_check, the highest op_level() in it */
+    uint32_t level; /* not in the block: by block_check, the highest op_level_with() in it */
 };
 
 struct op_result {
@@ -60,6 +74,16 @@ struct op_result {
 static inline bool op_number_is_right(enum op_kind kind, uint64_t number)
 {
     return !op_is(kind, OP_TAKES_TTL) || (number > 0 && number <= TTL_MS_MAX);
+}
+
+static inline uint64_t op_ttl_options(uint64_t ttl_ms, bool keep_ttl)
+{
+    return ttl_ms << OP_OPTION_TTL_SHIFT | (keep_ttl ? OP_OPTION_KEEP_TTL : 0);
+}
+
+static inline uint32_t op_level_with(enum op_kind kind, uint64_t options)
+{
+    return options != 0 ? NODE_LEVEL_V0_3 : op_level(kind);
 }
 
 void block_put_header(struct buf *out, const struct block_header *header);
@@ -88,6 +112,8 @@ int block_check(struct bytes block, bool reads, uint32_t shard_count,
 
 void results_put_count(struct buf *out, uint32_t count);
 void results_put(struct buf *out, enum op_kind kind, const struct op_result *result);
+/* For a get with OP_OPTION_RETURN_TTL that found its key. */
+void results_put_with_ttl(struct buf *out, const struct op_result *result, uint64_t ttl_ms);
 /* Bytes results_put would add, for answering up to RESULTS_BYTES_MAX. */
 size_t results_bytes(enum op_kind kind, const struct op_result *result);
 

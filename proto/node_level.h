@@ -18,7 +18,7 @@ enum node_level {
      * CONFIG_LEVEL_V0_2 for controllers. */
     NODE_LEVEL_V0_2 = 9,
     /* Cluster snapshots, key samples, version floors, and shards that migrate with their clock and
-     * change history. */
+     * change history. Increment, and operations with options. */
     NODE_LEVEL_V0_3 = 10,
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_3,
 };

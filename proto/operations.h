@@ -62,8 +62,17 @@
 #define OPERATIONS_INNER(OPERATION)                                                                \
     OPERATION(TXN_PART, 11, txn_part, TransactPart, WRITE, KEY_VALUE, NODE_LEVEL_V0_2, "", "", "")
 
+/* All that have a method in the service Kv. */
 #define OPERATIONS_ALL(OPERATION)                                                                  \
     OPERATIONS(OPERATION) OPERATIONS_ON_MANY(OPERATION) OPERATIONS_INNER(OPERATION)
+
+/* Only Kv.Batch carries these. INCR's result has the counter's new value in place of a version, so
+ * sessions keep it for retries in the format that every release can read. */
+#define OPERATIONS_BATCH_ONLY(OPERATION)                                                           \
+    OPERATION(INCR, 12, incr, , WRITE, KEY_DELTA, NODE_LEVEL_V0_3, "", "", "")
+/* 13 to 15 are taken in enum skv_op, for operations with options. */
+
+#define OPERATIONS_KNOWN(OPERATION) OPERATIONS_ALL(OPERATION) OPERATIONS_BATCH_ONLY(OPERATION)
 /* clang-format on */
 
 enum op_trait {
@@ -71,19 +80,21 @@ enum op_trait {
     OP_TAKES_VERSION = 2, /* struct op: expected_version */
     OP_IS_READ = 4,       /* struct op_result: value */
     OP_IS_WRITE = 8,
-    OP_TAKES_TTL = 16, /* struct op: ttl_ms */
-    OP_TAKES_NUMBER = OP_TAKES_VERSION | OP_TAKES_TTL,
+    OP_TAKES_TTL = 16,   /* struct op: ttl_ms */
+    OP_TAKES_DELTA = 32, /* struct op: delta */
+    OP_TAKES_NUMBER = OP_TAKES_VERSION | OP_TAKES_TTL | OP_TAKES_DELTA,
 
     OP_HAS_KEY = 0, /* the arguments of the table */
     OP_HAS_KEY_VALUE = OP_TAKES_VALUE,
     OP_HAS_KEY_VERSION_VALUE = OP_TAKES_VERSION | OP_TAKES_VALUE,
+    OP_HAS_KEY_DELTA = OP_TAKES_DELTA,
     OP_HAS_KEY_TTL = OP_TAKES_TTL,
     OP_HAS_KEY_TTL_VALUE = OP_TAKES_TTL | OP_TAKES_VALUE,
 };
 
 #define OPERATION_KIND(NAME, number, word, Method, access, arguments, level, others, help, more)   \
     OP_##NAME = (number),
-enum op_kind { OPERATIONS_ALL(OPERATION_KIND) };
+enum op_kind { OPERATIONS_KNOWN(OPERATION_KIND) };
 #undef OPERATION_KIND
 enum { OP_KINDS_END = 64 }; /* above all of them */
 
@@ -93,7 +104,7 @@ static inline bool op_is(enum op_kind kind, enum op_trait trait)
 {
 #define OPERATION_BIT(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     | (uint64_t)(((OP_IS_##access | OP_HAS_##arguments) & trait) != 0) << (number)
-    const uint64_t kinds = 0 OPERATIONS_ALL(OPERATION_BIT);
+    const uint64_t kinds = 0 OPERATIONS_KNOWN(OPERATION_BIT);
 #undef OPERATION_BIT
     return (unsigned)kind < OP_KINDS_END && (kinds >> kind & 1) != 0;
 }
@@ -109,7 +120,7 @@ static inline uint32_t op_level(enum op_kind kind)
 #define OPERATION_LEVEL(NAME, number, word, Method, access, arguments, level, others, help, more)  \
     case OP_##NAME:                                                                                \
         return (level);
-        OPERATIONS_ALL(OPERATION_LEVEL)
+        OPERATIONS_KNOWN(OPERATION_LEVEL)
 #undef OPERATION_LEVEL
     }
     return 0;
@@ -129,7 +140,7 @@ enum { OP_OF_FIRST_RELEASE_MAX = OP_CAS };
     static_assert((level) > NODE_LEVEL_V0_1 || (number) <= OP_OF_FIRST_RELEASE_MAX,                \
                   #NAME " came after the first release: older replicas must never be given it, "   \
                         "so it needs the enum node_level that came with it");
-OPERATIONS_ALL(OPERATION_CHECK)
+OPERATIONS_KNOWN(OPERATION_CHECK)
 #undef OPERATION_CHECK
 
 #endif

@@ -2,22 +2,60 @@
 #include "proto/transaction.h"
 
 #include "base/assert.h"
+#include "proto/command.h"
+#include "proto/counter.h"
 #include "proto/limits.h"
 
 static bool has_value(enum txn_step_kind kind)
 {
-    return kind == TXN_IF_VALUE || kind == TXN_PUT || kind == TXN_APPEND || kind == TXN_PUT_TTL;
+    return kind == TXN_IF_VALUE || kind == TXN_PUT || kind == TXN_APPEND || kind >= TXN_PUT_TTL;
 }
 
 static bool has_number(enum txn_step_kind kind)
 {
-    return kind == TXN_IF_VERSION || kind == TXN_PUT_TTL;
+    return kind == TXN_IF_VERSION || kind >= TXN_PUT_TTL;
 }
 
 static bool is_known(unsigned kind)
 {
     return (kind >= TXN_IF_VERSION && kind <= TXN_IF_PRESENT) ||
-           (kind >= TXN_PUT && kind <= TXN_PUT_TTL);
+           (kind >= TXN_PUT && kind <= TXN_INCR_KEEP_TTL);
+}
+
+bool txn_step_is_valid(const struct txn_step *step)
+{
+    int64_t delta = 0;
+    return is_known(step->kind) && step->key.size > 0 &&
+           (step->kind < TXN_PUT_TTL || step->ttl_ms <= TTL_MS_MAX) &&
+           (step->kind != TXN_PUT_TTL || step->ttl_ms > 0) &&
+           (!txn_step_increments(step) || counter_parse(step->value, &delta) == 0);
+}
+
+static bool read_step(struct reader *reader, struct txn_step *step)
+{
+    step->kind = (enum txn_step_kind)get_u8(reader);
+    step->key = get_sized(reader, KEY_BYTES_MAX);
+    step->version = has_number(step->kind) ? get_varint(reader) : 0;
+    step->value = has_value(step->kind) ? get_sized(reader, VALUE_BYTES_MAX) : BYTES_EMPTY;
+    return !reader->failed && txn_step_is_valid(step);
+}
+
+uint64_t txn_op_options(enum op_kind kind, struct bytes value)
+{
+    struct txn_part part;
+    if (kind == OP_TXN_PART && txn_part_read(value, &part) == 0) {
+        value = part.steps;
+    } else if (kind != OP_TXN) {
+        return 0;
+    }
+    struct reader reader = reader_of(value);
+    struct txn_step step;
+    for (uint64_t left = get_varint(&reader); left > 0 && read_step(&reader, &step); left--) {
+        if (step.kind >= TXN_PUT_KEEP_TTL) {
+            return OP_OPTION_V0_3_STEPS;
+        }
+    }
+    return 0;
 }
 
 void txn_put(struct buf *out, const struct txn_step *steps, uint32_t count)
@@ -45,18 +83,9 @@ int txn_read(struct bytes packed, struct txn_step *steps, uint32_t *count)
         return ERR_INVALID;
     }
     for (uint64_t i = 0; i < wanted; i++) {
-        unsigned kind = get_u8(&reader);
-        struct txn_step *step = &steps[i];
-        *step = (struct txn_step){.kind = (enum txn_step_kind)kind,
-                                  .key = get_sized(&reader, KEY_BYTES_MAX)};
-        if (reader.failed || !is_known(kind) || step->key.size == 0) {
+        if (!read_step(&reader, &steps[i])) {
             return ERR_INVALID;
         }
-        step->version = has_number(step->kind) ? get_varint(&reader) : 0;
-        if (step->kind == TXN_PUT_TTL && (step->ttl_ms == 0 || step->ttl_ms > TTL_MS_MAX)) {
-            return ERR_INVALID;
-        }
-        step->value = has_value(step->kind) ? get_sized(&reader, VALUE_BYTES_MAX) : BYTES_EMPTY;
     }
     *count = (uint32_t)wanted;
     return reader_done(&reader) ? 0 : ERR_INVALID;

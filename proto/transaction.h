@@ -2,7 +2,7 @@
  *
  *     varint count             1 .. TXN_STEPS_MAX
  *     count x { u8 kind, sized key, TXN_IF_VERSION: varint version, TXN_IF_VALUE, TXN_PUT, TXN_APPEND: sized value,
- *               TXN_PUT_TTL: varint time to live in milliseconds, sized value }
+ *               TXN_PUT_TTL and later kinds: varint time to live in milliseconds, sized value }
  *
  * All conditions look at the rows as they were before the transaction, wherever they stand. When one does not
  * hold, or a value would grow too large, or those that are appended to are too large together, nothing is done, and the
@@ -34,6 +34,7 @@
 #include "base/bytes.h"
 #include "base/codec.h"
 #include "base/error.h"
+#include "proto/operations.h"
 
 enum {
     TXN_STEPS_MAX = 1024,
@@ -58,6 +59,11 @@ enum txn_step_kind {
     TXN_APPEND = 17,
     TXN_DELETE = 18,
     TXN_PUT_TTL = 19, /* from when the change is made */
+    /* These need OP_OPTION_V0_3_STEPS, and their ttl_ms may be 0. With _KEEP_TTL it applies only to a
+     * key that has no TTL. */
+    TXN_PUT_KEEP_TTL = 20,
+    TXN_INCR = 21, /* the value is the delta, as a counter (counter.h); ttl_ms 0 keeps the TTL */
+    TXN_INCR_KEEP_TTL = 22,
 };
 
 struct txn_step {
@@ -74,6 +80,16 @@ static inline bool txn_step_writes(const struct txn_step *step)
 {
     return step->kind >= TXN_PUT;
 }
+
+static inline bool txn_step_increments(const struct txn_step *step)
+{
+    return step->kind == TXN_INCR || step->kind == TXN_INCR_KEEP_TTL;
+}
+
+/* Checks the kind, the TTL and the delta, and that the key is not empty. */
+bool txn_step_is_valid(const struct txn_step *step);
+/* The options (command.h) that an operation needs for the steps in its value, if it has any. */
+uint64_t txn_op_options(enum op_kind kind, struct bytes value);
 
 void txn_put(struct buf *out, const struct txn_step *steps, uint32_t count);
 /* Views into `packed`; room for TXN_STEPS_MAX. ERR_INVALID: an unknown step, a key that is none, too many or

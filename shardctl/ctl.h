@@ -136,6 +136,7 @@ bool ctl_number(const struct ctl *ctl, const char *text, const char *what, uint6
 
 /* Commands: one file a family. */
 int ctl_operate(struct ctl *ctl, int argc, char **argv); /* kv.c: each of proto/operations.h */
+int ctl_incr(struct ctl *ctl, int argc, char **argv);    /* counter.c: incr and decr */
 int ctl_ls(struct ctl *ctl, int argc, char **argv);      /* list.c */
 int ctl_count(struct ctl *ctl, int argc, char **argv);
 int ctl_watch(struct ctl *ctl, int argc, char **argv);  /* watch.c */

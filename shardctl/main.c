@@ -16,6 +16,8 @@ static const struct ctl_command commands[] = {
 #define KEY_COMMAND(NAME, number, word, Method, access, arguments, level, others, help, more)             \
     {#word, help, ctl_operate},
     OPERATIONS(KEY_COMMAND)
+    {"incr", "atomically add to a counter", ctl_incr},
+    {"decr", "atomically subtract from a counter", ctl_incr},
     {"txn", "run an atomic transaction on several keys", ctl_txn},
     {"ls", "list keys in sorted order", ctl_ls},
     {"count", "count keys", ctl_count},
@@ -119,7 +121,10 @@ static const char *meant_by(const char *name)
     static const char *const words[][2] = {
 #define OTHER_WORDS(NAME, number, word, Method, access, arguments, level, others, help, more)      \
     {#word, others " "},
-        OPERATIONS(OTHER_WORDS){"ls", " list keys scan "}, {"count", " dbsize "}};
+        OPERATIONS(OTHER_WORDS){"ls", " list keys scan "},
+        {"count", " dbsize "},
+        {"incr", " incrby increment "},
+        {"decr", " decrby decrement "}};
     char whole[32];
     (void)snprintf(whole, sizeof(whole), " %s ", name);
     for (size_t i = 0; i < sizeof(words) / sizeof(words[0]); i++) {

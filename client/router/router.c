@@ -214,6 +214,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         .value_size = (uint32_t)command->value.size,
         .sequence = write ? router->next_sequence++ : 0,
         .expected_version = command->expected_version,
+        .options = command->options,
         .deadline_ns = command->deadline_ns,
         .gives_way = command->gives_way,
         .context = command->context,

@@ -50,6 +50,7 @@ struct router_command {
     struct bytes key;          /* copied */
     struct bytes value;        /* copied */
     uint64_t expected_version; /* or the time to live, of what takes one */
+    uint64_t options;          /* as in struct op */
     uint64_t deadline_ns;
     /* Ends when it is told BUSY, where others come again: NOT_DONE, or UNKNOWN when a former attempt may yet be
      * executed. */

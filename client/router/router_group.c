@@ -320,6 +320,7 @@ struct op router__command_op(const struct command *command)
         .sequence = command->sequence,
         .shard = command->shard,
         .expected_version = command->expected_version,
+        .options = command->options,
         .key = bytes_of(command->bytes, command->key_size),
         .value = bytes_of(command->bytes + command->key_size, command->value_size),
     };
@@ -376,7 +377,7 @@ static uint32_t pick(struct router *router, struct group *group, uint32_t kind, 
     while (next != NULL && count < count_max && left_out < BLOCK_OPERATIONS_MAX) {
         struct command *command = next;
         next = command->next;
-        if (count > 0 && op_level(command->kind) != level) {
+        if (count > 0 && op_level_with(command->kind, command->options) != level) {
             left_out++;
             continue;
         }
@@ -389,7 +390,7 @@ static uint32_t pick(struct router *router, struct group *group, uint32_t kind, 
         if (too_old(router, command, now_ns)) {
             continue;
         }
-        level = op_level(command->kind);
+        level = op_level_with(command->kind, command->options);
         router->picked[count++] = command;
         bytes += more;
     }

@@ -68,6 +68,7 @@ struct command {
     uint64_t sequence; /* 0: a get */
     uint64_t ordinal;  /* how many writes its shard had before it */
     uint64_t expected_version;
+    uint64_t options;
     uint64_t deadline_ns;
     uint64_t wake_ns;       /* while HELD */
     uint64_t first_sent_ns; /* by aging_ns; 0: never */

@@ -279,6 +279,8 @@ static void settle_one(struct router *router, struct settlement *settlement,
     case 0:
     case ERR_NOT_FOUND:
     case ERR_VERSION_MISMATCH:
+    case ERR_NOT_INTEGER:
+    case ERR_OVERFLOW:
     case ERR_INVALID:
     case ERR_TOO_LARGE:
         end_answered(router, command, result, settlement->owner);

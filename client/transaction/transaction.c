@@ -15,22 +15,17 @@ static_assert((int)SKV_IF_VERSION == (int)TXN_IF_VERSION &&
                   (int)SKV_THEN_APPEND == (int)TXN_APPEND &&
                   (int)SKV_THEN_DELETE == (int)TXN_DELETE &&
                   (int)SKV_THEN_PUT_TTL == (int)TXN_PUT_TTL &&
+                  (int)SKV_THEN_PUT_KEEP_TTL == (int)TXN_PUT_KEEP_TTL &&
+                  (int)SKV_THEN_INCR == (int)TXN_INCR &&
+                  (int)SKV_THEN_INCR_KEEP_TTL == (int)TXN_INCR_KEEP_TTL &&
                   (int)SKV_STEPS_MAX == (int)TXN_STEPS_MAX,
               "one list of steps, said twice");
-
-static bool is_known(enum skv_step_kind kind)
-{
-    return (kind >= SKV_IF_VERSION && kind <= SKV_IF_PRESENT) ||
-           (kind >= SKV_THEN_PUT && kind <= SKV_THEN_PUT_TTL);
-}
 
 static int check_step(const struct skv_step *step)
 {
     bool has_value = step->kind == SKV_IF_VALUE || step->kind == SKV_THEN_PUT ||
-                     step->kind == SKV_THEN_APPEND || step->kind == SKV_THEN_PUT_TTL;
-    bool has_ttl = step->version > 0 && step->version <= TTL_MS_MAX;
-    if ((step->kind == SKV_THEN_PUT_TTL && !has_ttl) || !is_known(step->kind) ||
-        step->key == NULL || step->key_size == 0 ||
+                     step->kind == SKV_THEN_APPEND || step->kind >= SKV_THEN_PUT_TTL;
+    if (step->key == NULL || step->key_size == 0 ||
         (has_value && step->value == NULL && step->value_size > 0)) {
         return ERR_INVALID;
     }
@@ -57,6 +52,9 @@ static int take_steps(const struct skv_step *given, size_t count, size_t step_si
                                    .key = bytes_of(step.key, step.key_size),
                                    .value = bytes_of(step.value, step.value_size),
                                    .version = step.version};
+        if (!txn_step_is_valid(&out[i])) {
+            return ERR_INVALID;
+        }
     }
     return 0;
 }

@@ -314,7 +314,8 @@ static void refuse(struct txn_across *across, const struct part *part,
                    const struct skv_result *result)
 {
     across->result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = result->code};
-    bool of_step = result->code == SKV_VERSION_MISMATCH || result->code == SKV_TOO_LARGE;
+    bool of_step = result->code == SKV_VERSION_MISMATCH || result->code == SKV_TOO_LARGE ||
+                   result->code == SKV_NOT_INTEGER || result->code == SKV_OVERFLOW;
     if (of_step && result->version < part->count) {
         across->result.version = part->places[result->version];
     }

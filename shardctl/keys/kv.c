@@ -1,4 +1,6 @@
 /* The operations on a key (proto/operations.h): one command of the library each. Thread: main. */
+#include "shardctl/keys/kv.h"
+
 #include "client/client_internal.h"
 #include "shardctl/ctl.h"
 #include "formats/encoding.h"
@@ -18,7 +20,8 @@ struct kv_flags {
     bool hex;
     bool base64;
     bool from_stdin;
-    uint64_t ttl_ns; /* of put; 0: it stays */
+    uint64_t ttl_ns; /* 0: not given */
+    bool keep_ttl;
 };
 
 struct kv_words { /* how the value was given */
@@ -31,9 +34,10 @@ struct kv_words { /* how the value was given */
     "Keys and values are raw bytes. With --hex or --base64, input and output use that encoding."
 #define GET_DETAILS                                                                                \
     "With several keys, get reads them atomically and prints each key, then its value on the\n"    \
-    "next line. The exit code is 4 if a key does not exist.\n" KV_DETAILS
+    "next line. The exit code is 4 if a key does not exist.\n"                                     \
+    "For a single key that expires, --json includes the remaining TTL as ttl_ms.\n" KV_DETAILS
 #define VALUE_DETAILS                                                                              \
-    "A put without --ttl and a cas remove the key's TTL; an append keeps it.\n"                    \
+    "Without --ttl or --keep-ttl, put and cas remove the key's TTL. An append keeps it.\n"         \
     "To read the value from standard input, use --stdin or pass - as the value.\n"                 \
     "Arguments after -- are taken literally. In scripts, write:\n"                                 \
     "  shardctl put -- \"$key\" \"$value\"\n" KV_DETAILS
@@ -90,6 +94,11 @@ static int read_word(struct ctl *ctl, enum encoding encoding, const char *word, 
         return ctl_usage(ctl, "the key is empty");
     }
     return CTL_DONE;
+}
+
+int ctl_kv_read_key(struct ctl *ctl, enum encoding encoding, const char *word, struct buf *key)
+{
+    return read_word(ctl, encoding, word, false, "key", SKV_KEY_BYTES_MAX, key);
 }
 
 int ctl_exit_of_result(enum skv_outcome outcome, int code)
@@ -191,12 +200,16 @@ static int tell_failure(struct ctl *ctl, struct skv_client *client, struct bytes
 }
 
 static int print_value(const struct ctl *ctl, enum encoding encoding, struct bytes key,
-                       const struct skv_result *result)
+                       const struct skv_result *result, int64_t ttl_ms)
 {
     struct bytes value = bytes_of(result->value, result->value_size);
     struct buf text = {0};
     if (ctl->json) {
-        ctl_print_json(list_row_json(encoding, key, &value, result->version));
+        json_t *json = list_row_json(encoding, key, &value, result->version);
+        if (ttl_ms >= 0) {
+            (void)json_object_set_new(json, "ttl_ms", json_integer(ttl_ms));
+        }
+        ctl_print_json(json);
         return CTL_DONE;
     }
     encoding_encode(encoding, value, &text);
@@ -257,10 +270,59 @@ static void print_change(const struct ctl *ctl, enum op_kind kind, bool was_ther
     ctl_print_json(json);
 }
 
-/* `number`: a version or a time to live, of what takes one. */
-static int execute(struct ctl *ctl, enum encoding encoding, enum op_kind kind, struct bytes key,
-                   struct bytes value, uint64_t number)
+static void print_counter(const struct ctl *ctl, int64_t value)
 {
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:s, s:I}", "outcome", "done", "value", (json_int_t)value));
+    } else {
+        printf("%lld\n", (long long)value);
+    }
+}
+
+/* Returns the TTL. Servers of version 0.2 need a second read for it, and 0.1 has no TTLs. */
+static int64_t get_with_ttl(const struct ctl *ctl, struct skv_client *client, struct bytes key,
+                            uint64_t deadline_ns, struct skv_result *result)
+{
+    int64_t ttl_ms = SKV_NO_KEY;
+    int code = skv_get_ex(client, key.data, key.size, left_ms(ctl, deadline_ns), result, &ttl_ms);
+    if (code != SKV_UNSUPPORTED ||
+        skv_get(client, key.data, key.size, left_ms(ctl, deadline_ns), result) != SKV_OK) {
+        return ttl_ms;
+    }
+    struct skv_result second;
+    code = skv_ttl(client, key.data, key.size, left_ms(ctl, deadline_ns), &second);
+    ttl_ms = skv_result_ttl_ms(&second);
+    skv_result_free(&second);
+    if (code != SKV_OK && code != SKV_UNSUPPORTED) {
+        skv_result_free(result);
+        *result = second;
+    }
+    return ttl_ms;
+}
+
+static void run_request(struct skv_client *client, const struct kv_request *request,
+                        uint32_t timeout_ms, struct skv_result *result)
+{
+    struct skv_command command = {.op = request->kind == OP_PUT   ? SKV_PUT_EX
+                                        : request->kind == OP_CAS ? SKV_CAS_EX
+                                                                  : (enum skv_op)request->kind,
+                                  .key = request->key.data,
+                                  .key_size = request->key.size,
+                                  .value = request->update.value,
+                                  .value_size = request->update.value_size,
+                                  .expected = request->number,
+                                  .timeout_ms = timeout_ms};
+    if (command.op == SKV_PUT_EX || command.op == SKV_CAS_EX || command.op == SKV_INCR) {
+        command.value = &request->update;
+        command.value_size = sizeof(request->update);
+    }
+    (void)client__run(client, &command, result);
+}
+
+int ctl_kv_execute(struct ctl *ctl, enum encoding encoding, const struct kv_request *request)
+{
+    enum op_kind kind = request->kind;
+    struct bytes key = request->key;
     struct skv_client *client;
     uint64_t deadline_ns = ctl_deadline_ns(ctl); /* of all of it: finding the cluster, too */
     int code = ctl_open(ctl, 0, &client);
@@ -270,21 +332,21 @@ static int execute(struct ctl *ctl, enum encoding encoding, enum op_kind kind, s
     struct skv_result result = {0};
     /* The delete's answer does not tell it. */
     bool was_there = kind != OP_DELETE || is_there(client, key, left_ms(ctl, deadline_ns) / 4 + 1);
-    const struct skv_command command = {.op = (enum skv_op)kind,
-                                        .key = key.data,
-                                        .key_size = key.size,
-                                        .value = value.data,
-                                        .value_size = value.size,
-                                        .expected = number,
-                                        .timeout_ms = left_ms(ctl, deadline_ns)};
-    (void)client__run(client, &command, &result);
+    int64_t ttl_ms = SKV_FOR_GOOD;
+    if (kind == OP_GET && ctl->json) {
+        ttl_ms = get_with_ttl(ctl, client, key, deadline_ns, &result);
+    } else {
+        run_request(client, request, left_ms(ctl, deadline_ns), &result);
+    }
     code = ctl_exit_of_result(result.outcome, result.code);
     if (code != CTL_DONE) {
         code = tell_failure(ctl, client, key, &result);
     } else if (kind == OP_TTL) {
         print_ttl(ctl, encoding, key, &result);
     } else if (op_reads(kind)) {
-        code = print_value(ctl, encoding, key, &result);
+        code = print_value(ctl, encoding, key, &result, ttl_ms);
+    } else if (kind == OP_INCR) {
+        print_counter(ctl, skv_result_counter(&result));
     } else {
         print_change(ctl, kind, was_there, &result);
     }
@@ -327,7 +389,7 @@ static const char *const examples[OP_KINDS_END] = {
     [OP_APPEND] = "shardctl append log 'started;'",
     [OP_DELETE] = "shardctl delete greeting",
     [OP_CAS] = "shardctl cas owner 0 alice\n"
-               "shardctl cas owner 7 bob",
+               "shardctl cas --keep-ttl owner 7 bob",
     [OP_PUT_TTL] = "shardctl put_ttl session/42 30s alice",
     [OP_TTL] = "shardctl ttl session/42",
     [OP_TOUCH] = "shardctl touch session/42 5m",
@@ -343,9 +405,6 @@ static const struct operation *operation_of(const char *word)
     }
     return operation;
 }
-
-#define TTL_NS_MIN NS_PER_MS
-#define TTL_NS_MAX (TTL_MS_MAX * NS_PER_MS)
 
 /* The word between key and value: a version, or a time to live. */
 static bool read_number(struct ctl *ctl, enum op_kind kind, const char *word, uint64_t *number)
@@ -400,6 +459,8 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
          "Read the value from standard input."},
         {"ttl", FLAG_DURATION, &flags.ttl_ns, TTL_NS_MIN, TTL_NS_MAX, false, NULL, "TIME",
          "Time to live (TTL): the key expires after this time."},
+        {"keep-ttl", FLAG_BOOL, &flags.keep_ttl, 0, 0, false, NULL, NULL,
+         "Keep the key's TTL. With --ttl, set that TTL only if the key has none."},
     };
     if (kind == OP_GET) {
         list_flags_of_get(&list, rows + 2);
@@ -426,7 +487,8 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
                                              : kind == OP_GET ? GET_DETAILS
                                                               : KV_DETAILS,
                                   .flags = rows,
-                                  .flag_count = 2 + (size_t)has_value + (kind == OP_PUT) +
+                                  .flag_count = 2 + (size_t)has_value +
+                                                (kind == OP_PUT || kind == OP_CAS ? 2 : 0) +
                                                 (kind == OP_GET ? LIST_FLAG_COUNT : 0),
                                   .positional_min = has_value ? want - 1 : want,
                                   .positional_max = kind == OP_GET ? SKV_STEPS_MAX : want};
@@ -459,9 +521,11 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     if (code == CTL_DONE && many) {
         code = list_get(ctl, &list, encoding, buf_view(&key));
     } else if (code == CTL_DONE) {
-        bool expires = kind == OP_PUT && flags.ttl_ns != 0;
-        code = execute(ctl, encoding, expires ? OP_PUT_TTL : kind, buf_view(&key), buf_view(&value),
-                       expires ? flags.ttl_ns / NS_PER_MS : number);
+        const struct skv_update update = {.value = value.data,
+                                          .value_size = value.size,
+                                          .ttl = {flags.ttl_ns / NS_PER_MS, flags.keep_ttl}};
+        code = ctl_kv_execute(ctl, encoding,
+                              &(struct kv_request){kind, buf_view(&key), number, update});
     }
     buf_deinit(&key);
     buf_deinit(&value);

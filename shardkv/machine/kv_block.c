@@ -9,6 +9,7 @@
 #include "base/crc32c.h"
 #include "base/mutant.h"
 #include "proto/command.h"
+#include "proto/counter.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -47,6 +48,21 @@ static uint64_t add_to_row(struct kv_machine *machine, const struct op *op,
 
 /* ---- the operations: a function for each row of proto/operations.h --------------------------- */
 
+/* In the machine's time, which may be behind the clock: so far, and no more, the answer may be wrong. */
+enum { TTL_WRONG_MS_MAX = 10 };
+
+/* 0: the row does not expire. */
+static uint64_t read_ttl_ms(struct kv_machine *machine, const struct op *op,
+                            const struct data_row *row)
+{
+    if (row->end_ms == 0) {
+        return 0;
+    }
+    uint64_t until_ms = machine->time_ms + TTL_WRONG_MS_MAX;
+    machine->read_until_ms = until_ms < machine->read_until_ms ? until_ms : machine->read_until_ms;
+    return row->end_ms - kv__shard_time(machine, op->shard);
+}
+
 /* `row` is there; what the result points at is copied before anything else happens. */
 static void read_get(struct kv_machine *machine, const struct op *op, const struct data_row *row,
                      struct op_result *result)
@@ -56,26 +72,73 @@ static void read_get(struct kv_machine *machine, const struct op *op, const stru
     result->value = row->value;
 }
 
-/* In the machine's time, which may be behind the clock: so far, and no more, the answer may be wrong. */
-enum { TTL_WRONG_MS_MAX = 10 };
-
 static void read_ttl(struct kv_machine *machine, const struct op *op, const struct data_row *row,
                      struct op_result *result)
 {
     if (row->end_ms == 0) {
         return;
     }
-    uint64_t until_ms = machine->time_ms + TTL_WRONG_MS_MAX;
-    machine->read_until_ms = until_ms < machine->read_until_ms ? until_ms : machine->read_until_ms;
     int size = snprintf(machine->ttl_text, sizeof(machine->ttl_text), "%" PRIu64,
-                        row->end_ms - kv__shard_time(machine, op->shard));
+                        read_ttl_ms(machine, op, row));
     result->value = bytes_of(machine->ttl_text, (size_t)size);
 }
 
-/* One that would expire does not any more. Its end stays filed, because nobody looks for it here. */
+/* The row's expiry time after a write with these TTL options; 0: none. */
+static uint64_t end_after(struct kv_machine *machine, uint32_t shard, const struct data_row *row,
+                          uint64_t options)
+{
+    uint64_t ttl_ms = options >> OP_OPTION_TTL_SHIFT;
+    if ((options & OP_OPTION_KEEP_TTL) != 0 && row->end_ms != 0) {
+        return row->end_ms;
+    }
+    if (ttl_ms == 0) {
+        return 0;
+    }
+    kv__let_rows_end(machine);
+    return kv__shard_time(machine, shard) + ttl_ms;
+}
+
+/* Without options it removes the TTL. The old expiry time stays filed, because the row is not read. */
 static int run_put(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    result->version = put_row(machine, op, 0, 0);
+    if (op->options == 0) {
+        result->version = put_row(machine, op, 0, 0);
+        return 0;
+    }
+    struct kv_row_view row;
+    int error = kv__row_get(machine, op->shard, op->key, &row);
+    if (error == 0) {
+        uint64_t end_ms = end_after(machine, op->shard, &row.row, op->options);
+        result->version = put_row(machine, op, row.filed_ms, end_ms);
+        kv__row_release(machine, &row);
+    }
+    return error;
+}
+
+static int run_incr(struct kv_machine *machine, const struct op *op, struct op_result *result)
+{
+    struct kv_row_view row;
+    int error = kv__row_get(machine, op->shard, op->key, &row);
+    if (error != 0) {
+        return error;
+    }
+    int64_t sum = 0;
+    result->error = counter_add(row.found ? &row.row.value : NULL, op->delta, &sum);
+    if (result->error == 0) {
+        uint8_t text[COUNTER_BYTES_MAX];
+        uint64_t options = op->options != 0 ? op->options : OP_OPTION_KEEP_TTL;
+        /* An append to an empty base copies the value; KV_ROW_SET would only borrow it. */
+        const struct kv_row_change change = {.kind = KV_ROW_APPEND,
+                                             .shard = op->shard,
+                                             .key = op->key,
+                                             .value = counter_format(sum, text),
+                                             .end_ms =
+                                                 end_after(machine, op->shard, &row.row, options),
+                                             .filed_ms = row.filed_ms};
+        (void)kv__change_row(machine, &change);
+        result->version = (uint64_t)sum;
+    }
+    kv__row_release(machine, &row);
     return 0;
 }
 
@@ -140,7 +203,7 @@ static int run_append(struct kv_machine *machine, const struct op *op, struct op
     return 0;
 }
 
-/* As a put: the row does not expire afterwards. */
+/* Like a put, it removes the TTL unless it has options. */
 static int run_cas(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
     struct kv_row_view row;
@@ -152,7 +215,8 @@ static int run_cas(struct kv_machine *machine, const struct op *op, struct op_re
         result->error = ERR_VERSION_MISMATCH;
         result->version = row.row.version;
     } else {
-        result->version = put_row(machine, op, row.filed_ms, 0);
+        uint64_t end_ms = end_after(machine, op->shard, &row.row, op->options);
+        result->version = put_row(machine, op, row.filed_ms, end_ms);
     }
     kv__row_release(machine, &row);
     return 0;
@@ -188,7 +252,7 @@ static int run(struct kv_machine *machine, const struct op *op, struct op_result
 #define RUN(NAME, number, word, Method, access, arguments, level, others, help, more)              \
     case OP_##NAME:                                                                                \
         RUN_##access(word);
-        OPERATIONS_ALL(RUN)
+        OPERATIONS_KNOWN(RUN)
     }
     UNREACHABLE();
 }
@@ -208,7 +272,7 @@ static void read_row(struct kv_machine *machine, const struct op *op, const stru
     case OP_##NAME:                                                                                \
         ANSWER_##access(word);                                                                     \
         break;
-        OPERATIONS_ALL(ANSWER)
+        OPERATIONS_KNOWN(ANSWER)
     }
 }
 
@@ -442,7 +506,11 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
         *value_bytes += result.value.size;
     }
     machine->read_all_well &= result.error == 0;
-    results_put(out, OP_GET, &result);
+    if (op->options == OP_OPTION_RETURN_TTL && result.error == 0) {
+        results_put_with_ttl(out, &result, read_ttl_ms(machine, op, &row.row));
+    } else {
+        results_put(out, OP_GET, &result);
+    }
     kv__row_release(machine, &row);
     return 0;
 }

@@ -279,10 +279,10 @@ void kv__publish_changes(struct kv_machine *machine);
 struct op;
 struct op_result;
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result);
-/* Judges packed steps; nothing stands in their way: makes the changes, if `changes`.
- * `id`: of a cross-shard transaction; otherwise NULL. */
-int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  const struct txn_id *id, struct op_result *result);
+/* Judges the steps of `part`, or of `op` if that is NULL. If they pass, makes the changes (except for
+ * TXN_PREPARE), and appends the resolved steps to `resolved`, which may be NULL. */
+int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
+                  struct buf *resolved, struct op_result *result);
 /* The changes of steps that were judged before. */
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result);

@@ -198,7 +198,7 @@ static const char *word_of(enum op_kind kind)
     static const char *const words[OP_KINDS_END] = {
 #define WORD(NAME, number, word, Method, access, arguments, level, others, help, more)             \
     [OP_##NAME] = #word,
-        OPERATIONS_ALL(WORD)
+        OPERATIONS_KNOWN(WORD)
 #undef WORD
     };
     return words[kind];

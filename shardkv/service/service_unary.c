@@ -6,6 +6,7 @@
 #include "base/assert.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
+#include "proto/transaction.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -216,7 +217,10 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
         error = ERR_INVALID;
         text = "ttl_ms must be 1 to 3153600000000 (100 years); use Persist to remove a TTL";
     }
-    error = error != 0 ? error : service__check_level(service, op_level(op->kind));
+    op->options = txn_op_options(op->kind, op->value);
+    if (error == 0) {
+        error = service__check_level(service, op_level_with(op->kind, op->options));
+    }
     if (error == 0) {
         struct kv_table *table = kv_machine_table(service->options.machine);
         op->shard = table->shard_count == 0 ? 0 : shard_of_key(op->key, table->shard_count);

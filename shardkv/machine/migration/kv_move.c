@@ -164,6 +164,13 @@ static int cursor_take(struct row_cursor *cursor)
         cursor->value = buf_view(&cursor->packed);
         return error;
     }
+    if (cursor->space == KEY_SPACE_TXN) {
+        buf_clear(&cursor->packed);
+        int error =
+            txn_row_downgrade(ops->iterator_key(cursor->iterator), cursor->value, &cursor->packed);
+        cursor->value = buf_view(&cursor->packed);
+        return error;
+    }
     return 0;
 }
 

@@ -3,16 +3,29 @@
  *
  * First everything is judged, against the rows as they are; then the changes are made, and none of them can fail
  * any more. Of a transaction over several shards the two are done by two entries, and the keys are locked in between
- * (kv_txn_part.c). */
+ * (kv_txn_part.c).
+ *
+ * Judging *resolves* each increment and TXN_PUT_KEEP_TTL into a put of the final value. If the key keeps a TTL, the step
+ * becomes a TXN_PUT_KEEP_TTL with the remaining time; otherwise a TXN_PUT or TXN_PUT_TTL. A prepared transaction stores
+ * resolved steps, so that it can migrate to a group of version 0.2 (txn_row_downgrade). */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/mutant.h"
 #include "proto/command.h"
+#include "proto/counter.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
 #include <stdlib.h>
 #include <string.h>
+
+/* A key as it will be after a step. */
+struct key_state {
+    size_t size;
+    uint64_t ttl_ms;                 /* 0: none */
+    uint8_t text[COUNTER_BYTES_MAX]; /* the value, if it fits */
+    bool found;
+};
 
 struct txn_run {
     struct kv_machine *machine;
@@ -21,7 +34,7 @@ struct txn_run {
     uint32_t locked_ms; /* the same */
     struct txn_step steps[TXN_STEPS_MAX];
     uint32_t count;
-    size_t sizes[TXN_STEPS_MAX]; /* of the key's value after each step that writes */
+    struct key_state states[TXN_STEPS_MAX]; /* after each step that writes */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
 };
 
@@ -38,45 +51,108 @@ static bool holds(const struct txn_step *step, const struct kv_row_view *row)
     case TXN_APPEND:
     case TXN_DELETE:
     case TXN_PUT_TTL:
+    case TXN_PUT_KEEP_TTL:
+    case TXN_INCR:
+    case TXN_INCR_KEEP_TTL:
         break;
     }
     UNREACHABLE();
 }
 
-/* Of the key, before step `at`; NULL: there is none. */
-static const size_t *size_made_before(const struct txn_run *run, uint32_t at)
+static void state_append(struct key_state *state, struct bytes tail)
 {
-    for (uint32_t i = at; i-- > 0;) {
-        const struct txn_step *step = &run->steps[i];
-        if (txn_step_writes(step) && bytes_equal(step->key, run->steps[at].key)) {
-            return &run->sizes[i];
-        }
+    if (tail.size > 0 && state->size + tail.size <= sizeof(state->text)) {
+        memcpy(state->text + state->size, tail.data, tail.size);
     }
-    return NULL;
+    state->size += tail.size;
+    state->found = true;
 }
 
-static int judge_append(struct txn_run *run, uint32_t at, int *refusal)
+/* Initializes the state of step `at` from the previous write to its key, or from the stored row. */
+static int load_state(struct txn_run *run, uint32_t at)
 {
     const struct txn_step *step = &run->steps[at];
-    const size_t *made = size_made_before(run, at);
-    size_t size = 0;
-    if (made != NULL) {
-        size = *made; /* its bytes came with the transaction, or were counted */
-    } else {
-        struct kv_row_view row;
-        int error = kv__row_get(run->machine, run->shard, step->key, &row);
-        if (error != 0) {
-            return error;
+    struct key_state *state = &run->states[at];
+    for (uint32_t i = at; i-- > 0;) {
+        if (txn_step_writes(&run->steps[i]) && bytes_equal(run->steps[i].key, step->key)) {
+            *state = run->states[i]; /* its bytes came with the transaction, or were counted */
+            return 0;
         }
-        size = row.row.value.size;
-        run->copied += size;
-        kv__row_release(run->machine, &row);
     }
-    run->sizes[at] = size + step->value.size;
-    bool fits = (run->sizes[at] <= VALUE_BYTES_MAX || MUTANT(txn_applied_in_part)) &&
-                run->copied <= TXN_APPENDED_BYTES_MAX;
-    *refusal = fits ? 0 : ERR_TOO_LARGE;
+    struct kv_row_view row;
+    int error = kv__row_get(run->machine, run->shard, step->key, &row);
+    if (error != 0) {
+        return error;
+    }
+    *state = (struct key_state){0};
+    if (row.found) {
+        state_append(state, row.row.value);
+    }
+    if (row.row.end_ms != 0) {
+        state->ttl_ms = row.row.end_ms - kv__shard_time(run->machine, run->shard);
+    }
+    run->copied += step->kind == TXN_APPEND ? state->size : 0;
+    kv__row_release(run->machine, &row);
     return 0;
+}
+
+/* Returns why the step is refused, or 0. */
+static int judge_append(struct txn_run *run, uint32_t at)
+{
+    state_append(&run->states[at], run->steps[at].value);
+    bool fits = (run->states[at].size <= VALUE_BYTES_MAX || MUTANT(txn_applied_in_part)) &&
+                run->copied <= TXN_APPENDED_BYTES_MAX;
+    return fits ? 0 : ERR_TOO_LARGE;
+}
+
+/* Resolves the step, and returns why it is refused, or 0. */
+static int resolve(struct txn_step *step, struct key_state *state)
+{
+    if (txn_step_increments(step)) {
+        if (state->size > sizeof(state->text)) {
+            return ERR_NOT_INTEGER;
+        }
+        struct bytes stored = bytes_of(state->text, state->size);
+        int64_t delta = 0;
+        int64_t sum = 0;
+        int refusal = counter_parse(step->value, &delta);
+        refusal = refusal != 0 ? refusal : counter_add(state->found ? &stored : NULL, delta, &sum);
+        if (refusal != 0) {
+            return refusal;
+        }
+        step->value = counter_format(sum, state->text);
+        state->size = step->value.size;
+        state->found = true;
+    } else {
+        state->size = 0;
+        state_append(state, step->value);
+    }
+    if (state->ttl_ms != 0 && (step->kind != TXN_INCR || step->ttl_ms == 0)) {
+        step->kind = TXN_PUT_KEEP_TTL;
+        step->ttl_ms = state->ttl_ms < TTL_MS_MAX ? state->ttl_ms : TTL_MS_MAX;
+    } else {
+        step->kind = step->ttl_ms != 0 ? TXN_PUT_TTL : TXN_PUT;
+        state->ttl_ms = step->ttl_ms;
+    }
+    return 0;
+}
+
+static int judge_write(struct txn_run *run, uint32_t at, int *refusal)
+{
+    struct txn_step *step = &run->steps[at];
+    struct key_state *state = &run->states[at];
+    if (step->kind == TXN_PUT || step->kind == TXN_PUT_TTL || step->kind == TXN_DELETE) {
+        *state = (struct key_state){.ttl_ms = step->ttl_ms};
+        if (step->kind != TXN_DELETE) {
+            state_append(state, step->value);
+        }
+        return 0;
+    }
+    int error = load_state(run, at);
+    if (error == 0) {
+        *refusal = step->kind == TXN_APPEND ? judge_append(run, at) : resolve(step, state);
+    }
+    return error;
 }
 
 /* Another transaction may have judged the key while it was there, and is not at its end: nobody says before that it is
@@ -94,12 +170,8 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
 {
     const struct txn_step *step = &run->steps[at];
     *refusal = 0;
-    if (step->kind == TXN_APPEND) {
-        return judge_append(run, at, refusal);
-    }
     if (txn_step_writes(step)) {
-        run->sizes[at] = step->value.size; /* of a delete: none */
-        return 0;
+        return judge_write(run, at, refusal);
     }
     struct kv_row_view row;
     int error = kv__row_get(run->machine, run->shard, step->key, &row);
@@ -135,12 +207,15 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
                                  .key = step->key,
                                  .value = step->value};
     struct kv_row_view row = {0};
-    if (step->kind == TXN_APPEND) {
+    if (step->value.data == run->states[step - run->steps].text) {
+        made.kind = KV_ROW_APPEND; /* to an empty base: copies the sum, which is freed with `run` */
+    }
+    if (step->kind == TXN_APPEND || step->kind == TXN_PUT_KEEP_TTL) {
         int error = kv__row_get(run->machine, run->shard, step->key, &row);
         if (error != 0) {
             return error;
         }
-        made.base = row.row.value;
+        made.base = step->kind == TXN_APPEND ? row.row.value : BYTES_EMPTY;
         made.end_ms = row.row.end_ms;
         made.filed_ms = row.filed_ms;
     } else if (step->kind == TXN_DELETE || step->kind == TXN_PUT_TTL) {
@@ -149,7 +224,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
             return error;
         }
     }
-    if (step->kind == TXN_PUT_TTL) {
+    if (step->kind == TXN_PUT_TTL || (step->kind == TXN_PUT_KEEP_TTL && made.end_ms == 0)) {
         kv__let_rows_end(run->machine);
         made.end_ms = kv__shard_time(run->machine, run->shard) + step->ttl_ms;
     }
@@ -217,18 +292,35 @@ static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
     return run;
 }
 
-int kv__txn_judge(struct kv_machine *machine, uint32_t shard, struct bytes steps, bool changes,
-                  const struct txn_id *id, struct op_result *result)
+/* Older replicas reject the newer steps. All replicas must do so unless the operation has the option,
+ * which a leader accepts only after the upgrade. */
+static int read_steps(struct txn_run *run, struct bytes steps, uint64_t options)
 {
-    struct txn_run *run = run_create(machine, shard, id);
+    int error = txn_read(steps, run->steps, &run->count);
+    for (uint32_t i = 0; error == 0 && i < run->count; i++) {
+        if (run->steps[i].kind >= TXN_PUT_KEEP_TTL && options != OP_OPTION_V0_3_STEPS) {
+            error = ERR_INVALID;
+        }
+    }
+    return error;
+}
+
+int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
+                  struct buf *resolved, struct op_result *result)
+{
+    struct txn_run *run = run_create(machine, op->shard, part != NULL ? &part->id : NULL);
+    bool changes = part == NULL || part->verb == TXN_DECIDE;
     int error = 0;
-    result->error = txn_read(steps, run->steps, &run->count);
+    result->error = read_steps(run, part != NULL ? part->steps : op->value, op->options);
     result->error = result->error != 0 ? result->error : check_keys(run);
     if (result->error == 0 && !MUTANT(txn_ignores_conditions)) {
         error = judge(run, result);
     }
     if (result->error == ERR_BUSY) {
         result->version = RESULT_LOCKED;
+    }
+    if (error == 0 && result->error == 0 && resolved != NULL) {
+        txn_put(resolved, run->steps, run->count);
     }
     if (error == 0 && result->error == 0 && changes) {
         error = make_changes(run, result);
@@ -262,5 +354,5 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
 
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    return kv__txn_judge(machine, op->shard, op->value, true, NULL, result);
+    return kv__txn_judge(machine, op, NULL, NULL, result);
 }

@@ -75,8 +75,17 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
         result->error = ERR_INVALID;
         return 0;
     }
-    int error = kv__txn_judge(machine, op->shard, part->steps, false, &part->id, result);
+    bool resolves = op->options == OP_OPTION_V0_3_STEPS;
+    struct buf resolved = {0};
+    if (resolves) {
+        buf_append(&resolved, op->value.data, op->value.size - part->steps.size);
+    }
+    int error = kv__txn_judge(machine, op, part, resolves ? &resolved : NULL, result);
+    if (resolved.size > VALUE_BYTES_MAX) {
+        result->error = ERR_TOO_LARGE;
+    }
     if (error != 0 || result->error != 0) {
+        buf_deinit(&resolved);
         return error;
     }
     struct txn_entry made = {.shard = op->shard,
@@ -84,7 +93,9 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
                              .id = part->id,
                              .since_ms = machine->time_ms,
                              .number = kv__shard_time(machine, op->shard)};
-    struct txn_entry *entry = txn_table_add(&machine->txns, machine->shard_count, &made, op->value);
+    struct txn_entry *entry = txn_table_add(&machine->txns, machine->shard_count, &made,
+                                            resolves ? buf_view(&resolved) : op->value);
+    buf_deinit(&resolved);
     result->error = entry == NULL ? ERR_BUSY : 0;
     if (entry != NULL) {
         put_entry(machine, entry);
@@ -122,7 +133,7 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
         result->error = ERR_BUSY;
         return 0;
     }
-    int error = kv__txn_judge(machine, op->shard, part->steps, true, &part->id, result);
+    int error = kv__txn_judge(machine, op, part, NULL, result);
     if (error == 0 && result->error == 0) {
         put_entry(machine, entry);
         kv__barriers_note_txn(machine, entry, TXN_DECIDE);

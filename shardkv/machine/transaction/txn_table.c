@@ -96,10 +96,35 @@ bool txn_row_is_valid(struct bytes store_key, struct bytes value)
     return valid;
 }
 
+int txn_row_downgrade(struct bytes store_key, struct bytes value, struct buf *out)
+{
+    struct txn_entry entry;
+    struct bytes packed;
+    if (read_row(store_key, value, &entry, &packed) != 0) {
+        return ERR_CORRUPT;
+    }
+    if (entry.role != TXN_ROLE_PREPARED || txn_op_options(OP_TXN_PART, packed) == 0) {
+        buf_append_bytes(out, value);
+        return 0;
+    }
+    if (open_packed(&entry, packed) != 0) {
+        return ERR_CORRUPT;
+    }
+    for (uint32_t i = 0; i < entry.step_count; i++) {
+        if (entry.steps[i].kind == TXN_PUT_KEEP_TTL) {
+            entry.steps[i].kind = TXN_PUT_TTL;
+        }
+    }
+    buf_append(out, value.data, value.size - entry.part.steps.size);
+    txn_put(out, entry.steps, entry.step_count);
+    free(entry.steps);
+    return 0;
+}
+
 static uint64_t ttl_prepared_ms(const struct txn_entry *entry)
 {
     for (uint32_t i = 0; i < entry->step_count; i++) {
-        if (entry->steps[i].kind == TXN_PUT_TTL) {
+        if (entry->steps[i].kind >= TXN_PUT_TTL) {
             return entry->number;
         }
     }

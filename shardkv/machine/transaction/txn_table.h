@@ -56,6 +56,9 @@ void txn_table_deinit(struct txn_table *table);
 void txn_entry_encode(const struct txn_entry *entry, struct buf *out);
 /* Whether this can be such a row. */
 bool txn_row_is_valid(struct bytes store_key, struct bytes value);
+/* Appends the row in a form that version 0.2 can read, for a migration. A step that keeps a TTL sets
+ * the TTL that remained at the PREPARE, so the key expires later by the time that it was locked. */
+int txn_row_downgrade(struct bytes store_key, struct bytes value, struct buf *out) MUST_USE;
 /* The shard time of the row's PREPARE if that transaction writes a TTL; 0 for any other row. */
 uint64_t txn_row_ttl_prepared_ms(struct bytes store_key, struct bytes value);
 /* The latest such time in a shard. */

@@ -68,7 +68,8 @@ uint64_t op_metrics_begin(struct op_metrics *metrics, const struct clock *clock)
 
 static bool is_answer(int error)
 {
-    return error == 0 || error == ERR_NOT_FOUND || error == ERR_VERSION_MISMATCH;
+    return error == 0 || error == ERR_NOT_FOUND || error == ERR_VERSION_MISMATCH ||
+           error == ERR_NOT_INTEGER || error == ERR_OVERFLOW;
 }
 
 static void add_to_shard(struct op_metrics *metrics, uint32_t shard, int error)
@@ -244,6 +245,7 @@ void op_metrics_text(const struct op_metrics *metrics, struct buf *out)
 #define LINES(NAME, number, word, Method, access, arguments, level, others, help, more)            \
     outcomes_text(out, OPERATIONS_TOTAL, "operation=\"" #word "\"", &metrics->kinds[OP_##NAME]);
     OPERATIONS(LINES)
+    OPERATIONS_BATCH_ONLY(LINES)
 #undef LINES
     metrics_head(out, OPERATION_SECONDS, METRIC_HISTOGRAM,
                  "latency of key operations");
@@ -251,5 +253,6 @@ void op_metrics_text(const struct op_metrics *metrics, struct buf *out)
     metrics_histogram(out, OPERATION_SECONDS, "operation=\"" #word "\"",                           \
                       &metrics->kinds[OP_##NAME].seconds);
     OPERATIONS(LINES)
+    OPERATIONS_BATCH_ONLY(LINES)
 #undef LINES
 }

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "proto/shard_hash.h"
+#include "proto/counter.h"
 #include "proto/transaction.h"
 #include "shardkv/service/quota/bucket.h"
 
@@ -250,9 +251,10 @@ static void touch(struct touched *touched, const struct op *op)
             touch_steps(touched, part.steps);
         }
     } else {
-        bool grows = op_is(op->kind, OP_TAKES_VALUE);
+        bool grows = op_is(op->kind, OP_TAKES_VALUE) || op->kind == OP_INCR;
+        size_t value_bytes = op->kind == OP_INCR ? COUNTER_BYTES_MAX : op->value.size;
         touched->one = (struct touched_key){.key = op->key,
-                                            .grows = grows ? op->key.size + op->value.size : 0};
+                                            .grows = grows ? op->key.size + value_bytes : 0};
         touched->count = 1;
         touched->keys = &touched->one;
     }

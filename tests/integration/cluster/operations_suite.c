@@ -61,6 +61,7 @@ static struct answer through_library(const struct call *call)
         OPERATIONS(CALL)
     case OP_TXN: /* have doors of their own */
     case OP_TXN_PART:
+    case OP_INCR:
         FAIL("not an operation on a key");
     }
     struct answer answer = {.code = -result.code, .version = result.version};
