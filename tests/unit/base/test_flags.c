@@ -160,7 +160,7 @@ static void test_flags_bad_value_says_what_would_be_right(void **state)
         {"--election-timeout=5", "--election-timeout=5 & unit & 250ms"},
         {"--election-timeout=9ms", "--election-timeout=9ms & 10ms & 1m"},
         {"--election-timeout=2h", "--election-timeout=2h & 10ms & 1m"},
-        {"--segment-size=5MB", "--segment-size=5MB & bytes & 8MiB"},
+        {"--segment-size=5Mb", "--segment-size=5Mb & bytes & 64KiB"},
         {"-v", "-v & dashes"},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
