@@ -33,7 +33,12 @@ for name, method, access in operations:
     request, response = described.get(f"/shardkv.v1.Kv/{method}", ("", wanted))
     if response != wanted:
         failures.append(f"{name}: a {access} is answered with a {wanted}, not with a {response}")
-if len(rows) == 0 or len(operations) == 0:
+OUTCOMES = {"NOT_DONE": "not executed", "UNKNOWN": "unknown"}
+errors = {(name, number, OUTCOMES[outcome])
+          for name, number, outcome in re.findall(r"X\((\w+),\s+(\d+), (\w+),", text("../base/error.h"))}
+codes = set(re.findall(r"CODE_(\w+) = (\d+);\s+// ([a-z ]+):", text("shardkv.proto")))
+failures += [f"{code} is in only one of base/error.h and shardkv.proto" for code in errors ^ codes]
+if len(rows) == 0 or len(errors) == 0 or len(operations) == 0:
     failures.append("no rows were found")  # a check that looked at nothing has not passed
 for failure in failures:
     print("FAIL:", failure)
