@@ -132,7 +132,25 @@ transfer_rows() {
     until_ready etcd_ready
 }
 
+# One address, as behind a load balancer: a follower of each system gets all calls.
+follower_rows() {
+    local operation outstanding system
+    local -A via=([unary]=${kv_address[1-$(($(kv_leader) % 3 + 1))]}
+        [etcd]=127.0.0.1:${etcd_client[($(etcd_leader) + 1) % 3]})
+    for operation in get put; do
+        for outstanding in 64 1000; do
+            for system in $(in_turn unary); do
+                bench "$system" "$operation-follower-$outstanding" --via="${via[$system]}" \
+                    --outstanding=$outstanding --mix=$operation=100
+            done
+        done
+    done
+}
+
 plain_rows() {
+    follower_rows
+    bench library hot-put --outstanding=1000 --keys=1 --key-size=18 --value-size=8
+    bench library hot-increment --outstanding=1000 --keys=1 --key-size=19 --mix=incr=100
     pair put-1 library --outstanding=1
     pair put-unary-64 unary --outstanding=64
     pair put-unary-1000 unary --outstanding=1000

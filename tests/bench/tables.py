@@ -40,6 +40,10 @@ ROWS = [
      False),
     ("get-library-64", "get, library, 64 in flight", "op/s", ("per_second",), False),
     ("get-library-1000", "get, library, 1000 in flight", "op/s", ("per_second",), False),
+    *((f"{operation}-follower-{count}", f"{operation} through a follower, {count} in flight", "op/s", ("per_second",), False)
+      for operation in ("put", "get") for count in (64, 1000)),
+    ("hot-put", "put of one key, 1000 in flight", "op/s", ("per_second",), False),
+    ("hot-increment", "increment of one key, 1000 in flight", "op/s", ("per_second",), False),
     ("mixed-library-256", "90 % get, 10 % put, library, 256 in flight", "op/s", ("per_second",), False),
     ("txn-library-1000", "transaction, library, 1000 in flight", "op/s", ("per_second",), False),
     ("ttl-library-1000", "put with a TTL, library, 1000 in flight", "op/s", ("per_second",), False),
@@ -153,7 +157,7 @@ def table(path, mode, peer):
             note = "none" if not any(bad) else f"{bad[0] or 'none'}; {bad[1] or 'none'}"
             rate = "".join(f" ({name} {runs[0]['rate']:,}/s)" for name, runs in (("shardkv", mine), ("etcd", theirs))
                            if row == "tail" and runs and "rate" in runs[0])
-            print(f"| {title}{rate} | {cell(ours, unit)} | {cell(peers, unit)} | {ratio} | {note} |")
+            print(f"| {title}{rate} | {cell(ours, unit)} | {cell(peers, unit) if theirs else '–'} | {ratio} | {note} |")
 
 
 def scale(path, mode):

@@ -313,6 +313,7 @@ static const char *etcd_encode(uint64_t cluster_id, const struct target_command 
         return ETCD_METHOD_TXN;
     case BENCH_APPEND: /* refused with the options, as is the next */
     case BENCH_CAS:
+    case BENCH_INCREMENT:
     case BENCH_KINDS:
         break;
     }

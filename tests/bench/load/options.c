@@ -27,6 +27,8 @@ const char *bench_kind_name(enum bench_kind kind)
         return "put_ttl";
     case BENCH_RANGE:
         return "range";
+    case BENCH_INCREMENT:
+        return "incr";
     case BENCH_KINDS:
         break;
     }
@@ -122,7 +124,7 @@ static int check_etcd(const struct bench_options *o, const struct words *words, 
     if (words->unary) {
         return complain(message, size, "--unary: etcd has only unary calls; leave it out");
     }
-    if (o->endpoints == NULL) {
+    if (o->endpoints == NULL && o->via == NULL) {
         return complain(message, size, "--target=etcd needs --endpoints=ADDR,...");
     }
     if (o->mix.percent[BENCH_APPEND] + o->mix.percent[BENCH_CAS] > 0) {
@@ -136,7 +138,7 @@ static int check(struct bench_options *o, const struct words *words, char *messa
 {
     if (bench_mix_parse(words->mix, &o->mix) != 0) {
         return complain(message, size,
-                        "--mix=%s: write get=P,put=P,append=P,cas=P,txn=P,put_ttl=P,range=P, "
+                        "--mix=%s: write get=P,put=P,append=P,cas=P,txn=P,put_ttl=P,range=P,incr=P, "
                         "percentages that give 100",
                         words->mix);
     }
@@ -160,6 +162,13 @@ static int check(struct bench_options *o, const struct words *words, char *messa
     if (o->event != NULL && o->operations == 0 && o->event_at_ns >= o->duration_ns) {
         return complain(message, size, "--event-at must lie within --duration");
     }
+    if (o->via != NULL && o->mix.percent[BENCH_GET] + o->mix.percent[BENCH_PUT] != 100) {
+        return complain(message, size, "--via measures only get and put");
+    }
+    if (o->mix.percent[BENCH_INCREMENT] > 0 &&
+        (words->unary || strcmp(words->target, "shardkv") != 0)) {
+        return complain(message, size, "--mix=%s: incr needs the library", words->mix);
+    }
     if (strcmp(words->target, "etcd") == 0) {
         o->target = BENCH_ETCD;
         return check_etcd(o, words, message, size);
@@ -167,11 +176,11 @@ static int check(struct bench_options *o, const struct words *words, char *messa
     if (strcmp(words->target, "shardkv") != 0) {
         return complain(message, size, "--target=%s: use shardkv or etcd", words->target);
     }
-    o->target = words->unary ? BENCH_UNARY : BENCH_LIBRARY;
+    o->target = words->unary || o->via != NULL ? BENCH_UNARY : BENCH_LIBRARY;
     if (o->target == BENCH_LIBRARY && o->mix.percent[BENCH_RANGE] > 0) {
         return complain(message, size, "--mix=%s: range needs --unary", words->mix);
     }
-    if (o->controllers == NULL) {
+    if (o->controllers == NULL && o->via == NULL) {
         return complain(message, size, "--controllers=ADDR,... (or SHARDKV_CONTROLLERS) is needed");
     }
     return 0;
@@ -223,8 +232,10 @@ int bench_options_parse(int argc, char **argv, struct bench_options *out, FILE *
          "one gRPC call an operation, as a client without the library makes them"},
         {"endpoints", FLAG_STRING, &o->endpoints, 0, 0, false, NULL, "ADDR,...",
          "the nodes of etcd"},
+        {"via", FLAG_STRING, &o->via, 0, 0, false, NULL, "ADDR",
+         "send unary calls to this one server, which forwards them to the leader"},
         {"mix", FLAG_STRING, &words.mix, 0, 0, false, NULL, "OP=P,...",
-         "percentages of get, put, append, cas, txn, put_ttl and range"},
+         "percentages of get, put, append, cas, txn, put_ttl, range and incr"},
         {"distribution", FLAG_STRING, &words.distribution, 0, 0, false, NULL, "NAME",
          "choice of keys: uniform, zipfian or latest"},
         {"zipf-hundredths", FLAG_UINT, &o->zipf_hundredths, 1, 1000, false, NULL, "N",

@@ -16,6 +16,7 @@ enum bench_kind {
     BENCH_TXN,     /* if the key is there, put it */
     BENCH_PUT_TTL, /* for BENCH_TTL_S; etcd: grant a lease, put with it */
     BENCH_RANGE,   /* BENCH_RANGE_ROWS from the key on, of those that are in its shard */
+    BENCH_INCREMENT,
     BENCH_KINDS
 };
 enum { BENCH_TTL_S = 60, BENCH_RANGE_ROWS = 100 };
@@ -37,6 +38,7 @@ struct bench_options {
     const char *controllers; /* of shardkv */
     const char *cluster;     /* NULL: not checked */
     const char *endpoints;   /* of etcd */
+    const char *via;         /* the one server that gets all calls, or NULL */
     struct bench_mix mix;
     enum key_distribution distribution;
     uint64_t zipf_hundredths;

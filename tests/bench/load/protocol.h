@@ -26,6 +26,7 @@ struct protocol {
 };
 
 extern const struct protocol protocol_shardkv;
+extern const struct protocol protocol_key_value; /* shardkv_api.proto; get and put only */
 extern const struct protocol protocol_etcd;
 
 #endif

@@ -53,6 +53,7 @@ static const char *shardkv_encode(uint64_t cluster_id, const struct target_comma
                                                            .rows_max = BENCH_RANGE_ROWS},
                                 out);
         return METHOD_KV_SCAN;
+    case BENCH_INCREMENT:
     case BENCH_KINDS:
         break;
     }

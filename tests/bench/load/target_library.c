@@ -49,6 +49,8 @@ static enum skv_op op_of(enum bench_kind kind)
         return SKV_CAS;
     case BENCH_PUT_TTL:
         return SKV_PUT_TTL;
+    case BENCH_INCREMENT:
+        return SKV_INCR;
     case BENCH_TXN: /* library_start has its own call for it */
     case BENCH_RANGE:
     case BENCH_KINDS:
@@ -89,6 +91,10 @@ static int library_start(struct target *target, const struct target_command *com
                               .timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1};
     if (command->kind == BENCH_PUT_TTL) {
         skv.expected = 1000 * BENCH_TTL_S;
+    } else if (command->kind == BENCH_INCREMENT) {
+        static const struct skv_update add_one = {.delta = 1};
+        skv.value = &add_one;
+        skv.value_size = sizeof(add_one);
     }
     int code = command->kind == BENCH_TXN ? start_transaction(library->client, &skv, call)
                                           : skv_start(library->client, &skv, on_done, call);

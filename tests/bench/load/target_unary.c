@@ -549,12 +549,21 @@ static bool leads(struct unary *unary, uint32_t channel)
     return yes;
 }
 
-static int open_etcd(struct unary *unary, const char *endpoints, char *why, size_t why_size)
+static int use_endpoints(struct unary *unary, const char *endpoints, char *why, size_t why_size)
 {
     unary->place_count = 1;
     unary->places = mem_calloc(1, sizeof(*unary->places));
     if (split(unary, endpoints, unary->places) != 0) {
         snprintf(why, why_size, "'%s' is no list of addresses", endpoints);
+        return ERR_INVALID;
+    }
+    unary->places->current = unary->places->channels[0];
+    return 0;
+}
+
+static int open_etcd(struct unary *unary, const char *endpoints, char *why, size_t why_size)
+{
+    if (use_endpoints(unary, endpoints, why, why_size) != 0) {
         return ERR_INVALID;
     }
     uint64_t end_ns = clock_now_ns(clock_system()) + OPEN_NS;
@@ -590,7 +599,10 @@ int target_unary_create(const struct bench_options *options, struct target **out
     atomic_init(&unary->retry_count, 0);
     unary->cluster_id = options->cluster != NULL ? cluster_id_of_name(options->cluster) : 0;
     unary->timer = rpc_timer_create(unary->rpc, on_timer, unary);
-    if (options->target == BENCH_ETCD) {
+    if (options->via != NULL) {
+        unary->protocol = options->target == BENCH_ETCD ? &protocol_etcd : &protocol_key_value;
+        error = use_endpoints(unary, options->via, why, why_size);
+    } else if (options->target == BENCH_ETCD) {
         unary->protocol = &protocol_etcd;
         error = open_etcd(unary, options->endpoints, why, why_size);
     } else {
