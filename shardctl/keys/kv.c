@@ -415,8 +415,8 @@ static bool read_number(struct ctl *ctl, enum op_kind kind, const char *word, ui
     uint64_t ns = 0;
     if (parse_duration_ns(word, &ns) != 0 || ns < TTL_NS_MIN || ns > TTL_NS_MAX) {
         (void)ctl_usage(ctl,
-                        "invalid TTL '%s': use a number with a unit, as in 250ms, 30s, 5m or "
-                        "24h, from 1ms up to 100 years",
+                        "invalid TTL '%s': use " DURATION_FORMS
+                        ", from 1ms up to 100 years",
                         word);
         return false;
     }

@@ -1,81 +1,55 @@
 /* txn: conditions and changes of several keys, all or nothing. Thread: main. */
 #include "shardctl/ctl.h"
 #include "formats/encoding.h"
+#include "shardctl/keys/txn_syntax.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-
-/* One step, as words; a value runs to the end of the line. */
-struct form {
-    const char *words; /* K: a key, V: a value, N: a number; others as they are */
-    enum skv_step_kind kind;
-};
-static const struct form forms[] = {
-    {"if K version N", SKV_IF_VERSION}, {"if K absent", SKV_IF_VERSION},
-    {"if K exists", SKV_IF_PRESENT},    {"if K = V", SKV_IF_VALUE},
-    {"put K V", SKV_THEN_PUT},          {"append K V", SKV_THEN_APPEND},
-    {"delete K", SKV_THEN_DELETE},      {"put_ttl K N V", SKV_THEN_PUT_TTL},
-};
 
 struct reading {
     struct ctl *ctl;
     enum encoding encoding;
+    bool literal;
+    bool noted_quotes;
     struct skv_step steps[SKV_STEPS_MAX];
     struct buf bytes[SKV_STEPS_MAX][2]; /* keys and values */
     char *lines[SKV_STEPS_MAX];
     size_t count;
 };
 
-/* Cuts the next word off `text`, or all that is left. */
-static struct bytes take_word(const char **text, bool all)
+static enum skv_step_kind kind_with_options(const struct typed_step *typed)
 {
-    const char *start = *text + strspn(*text, " \t");
-    size_t size = all ? strlen(start) : strcspn(start, " \t\r");
-    *text = start + size;
-    return bytes_of(start, size);
+    if (typed->keep_ttl) {
+        return typed->kind == SKV_THEN_PUT ? SKV_THEN_PUT_KEEP_TTL : SKV_THEN_INCR_KEEP_TTL;
+    }
+    return typed->kind == SKV_THEN_PUT && typed->ttl_ms != 0 ? SKV_THEN_PUT_TTL : typed->kind;
 }
 
-static bool take_field(struct reading *reading, char field, struct bytes word,
-                       struct skv_step *step)
+/* Returns NULL, or why the step is invalid. */
+static const char *add_step(struct reading *reading, const struct typed_step *typed)
 {
-    struct buf *out = &reading->bytes[reading->count][field == 'V'];
-    if (field == 'N') {
-        char *end = NULL;
-        step->version = strtoull((const char *)word.data, &end, 10);
-        return word.size > 0 && end == (const char *)word.data + word.size;
+    struct buf *key = &reading->bytes[reading->count][0];
+    struct buf *value = &reading->bytes[reading->count][1];
+    if (encoding_decode(reading->encoding, buf_view(&typed->key), key) != 0 ||
+        encoding_decode(reading->encoding, buf_view(&typed->value), value) != 0) {
+        return reading->encoding == ENCODING_HEX ? "the key or value is not hexadecimal"
+                                                 : "the key or value is not base64";
     }
-    buf_clear(out);
-    if (encoding_decode(reading->encoding, word, out) != 0 || (field == 'K' && out->size == 0)) {
-        return false;
+    if (key->size > SKV_KEY_BYTES_MAX) {
+        return "the key is longer than 4096 bytes";
     }
-    if (field == 'K') {
-        step->key = out->data;
-        step->key_size = out->size;
-    } else {
-        step->value = out->size > 0 ? (const void *)out->data : "";
-        step->value_size = out->size;
+    if (typed->kind == SKV_THEN_INCR) {
+        buf_printf(value, "%lld", (long long)typed->delta);
     }
-    return true;
-}
-
-static bool take_form(struct reading *reading, const struct form *form, const char *line)
-{
-    struct skv_step step = {.kind = form->kind};
-    const char *text = line;
-    for (const char *word = form->words; *word != '\0';) {
-        size_t size = strcspn(word, " ");
-        bool last = word[size] == '\0';
-        struct bytes given = take_word(&text, last && word[0] == 'V');
-        bool field = size == 1 && strchr("KVN", word[0]) != NULL;
-        bool fits = field ? take_field(reading, word[0], given, &step)
-                          : bytes_equal(given, bytes_of(word, size));
-        if (!fits) {
-            return false;
-        }
-        word += last ? size : size + 1;
-    }
-    reading->steps[reading->count] = step;
-    return text[strspn(text, " \t\r")] == '\0';
+    reading->steps[reading->count++] = (struct skv_step){
+        .kind = kind_with_options(typed),
+        .key = key->data,
+        .key_size = key->size,
+        .value = value->size > 0 ? (const void *)value->data : "",
+        .value_size = value->size,
+        .version = typed->kind == SKV_IF_VERSION ? typed->version : typed->ttl_ms};
+    return NULL;
 }
 
 static int take_step(struct reading *reading, const char *line)
@@ -84,18 +58,18 @@ static int take_step(struct reading *reading, const char *line)
         return ctl_usage(reading->ctl, "a transaction cannot have more than %d steps",
                          SKV_STEPS_MAX);
     }
-    for (size_t i = 0; i < sizeof(forms) / sizeof(forms[0]); i++) {
-        if (take_form(reading, &forms[i], line)) {
-            reading->lines[reading->count] = mem_strdup(line);
-            reading->count++;
-            return CTL_DONE;
-        }
+    struct typed_step typed;
+    reading->lines[reading->count] = mem_strdup(line);
+    const char *error = typed_step_parse(line, reading->literal, &typed);
+    error = error != NULL ? error : add_step(reading, &typed);
+    /* The value might be a JSON string, whose quotes are data. */
+    if (error == NULL && typed.quoted_value && !typed.quoted_key && !reading->noted_quotes) {
+        fprintf(stderr, "note: quotes around a value are removed; use --literal to keep them\n");
+        reading->noted_quotes = true;
     }
-    return ctl_usage(reading->ctl,
-                     "invalid step '%.100s'; examples of valid steps: 'if {a}x version 3', 'if "
-                     "{a}x = old', 'if {a}x absent', 'put {a}x new value', 'append {a}x more', "
-                     "'delete {a}x'",
-                     line);
+    typed_step_deinit(&typed);
+    return error == NULL ? CTL_DONE
+                         : ctl_usage(reading->ctl, "invalid step '%.100s': %s", line, error);
 }
 
 static int take_lines(struct reading *reading)
@@ -105,8 +79,21 @@ static int take_lines(struct reading *reading)
     ssize_t size = 0;
     int code = CTL_DONE;
     while (code == CTL_DONE && (size = getline(&line, &capacity, stdin)) > 0) {
-        line[strcspn(line, "\n")] = '\0';
-        code = line[0] != '\0' ? take_step(reading, line) : CTL_DONE;
+        if (strlen(line) != (size_t)size) {
+            code = ctl_usage(reading->ctl, "standard input contains a NUL byte; convert UTF-16 to "
+                                           "UTF-8, or use --hex for binary data");
+            break;
+        }
+        size -= line[size - 1] == '\n';
+        size -= size > 0 && line[size - 1] == '\r' && !reading->literal;
+        line[size] = '\0';
+        const char *text = line + (strncmp(line, "\ufeff", 3) == 0 ? 3 : 0);
+        text += strspn(text, " \t");
+        code = text[0] != '\0' && text[0] != '#' ? take_step(reading, text) : CTL_DONE;
+    }
+    if (code == CTL_DONE && ferror(stdin)) {
+        code = ctl_fail(reading->ctl, CTL_NOT_DONE, "cannot read standard input: %s",
+                        strerror(errno));
     }
     free(line);
     return code;
@@ -143,6 +130,10 @@ static int execute(struct reading *reading)
                         "nothing was changed because the value would be too large: %.100s",
                         reading->lines[result.version]);
     }
+    if ((result.code == SKV_NOT_INTEGER || result.code == SKV_OVERFLOW) && has_step) {
+        return ctl_fail(ctl, code, "nothing was changed: %s: %.100s", why,
+                        reading->lines[result.version]);
+    }
     if (code != CTL_DONE) {
         return ctl_fail(ctl, code, "nothing was changed: %s", why);
     }
@@ -169,9 +160,12 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
 {
     bool hex = false;
     bool base64 = false;
+    bool literal = false;
     const struct flag flags[] = {
         {"hex", FLAG_BOOL, &hex, 0, 0, false, NULL, NULL, "Keys and values are hexadecimal."},
         {"base64", FLAG_BOOL, &base64, 0, 0, false, NULL, NULL, "Keys and values are base64."},
+        {"literal", FLAG_BOOL, &literal, 0, 0, false, NULL, NULL,
+         "Treat quotes and options within a step as data. Use it for values from variables."},
     };
     const struct ctl_spec spec = {
         .name = "txn",
@@ -185,8 +179,11 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
                    "  Conditions: 'if KEY version N', 'if KEY = VALUE', 'if KEY exists', 'if KEY "
                    "absent'\n"
                    "  Writes:     'put KEY VALUE', 'append KEY VALUE', 'delete KEY',\n"
-                   "              'put_ttl KEY MILLISECONDS VALUE'\n"
-                   "A VALUE extends to the end of its step.\n"
+                   "              'put_ttl KEY MILLISECONDS VALUE', 'incr KEY [N]', 'decr KEY [N]'\n"
+                   "put, incr and decr take --ttl=TIME and --keep-ttl.\n"
+                   "Quote a KEY that contains spaces. A VALUE is one quoted string, or the rest of "
+                   "its step.\n"
+                   "Double quotes allow the escapes \\\", \\\\, \\n, \\r, \\t and \\xHH.\n"
                    "Without arguments, txn reads one step per line from standard input.\n"
                    "A transaction is fastest when all its keys share a {tag}.",
         .flags = flags,
@@ -202,6 +199,7 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
     }
     struct reading *reading = mem_calloc(1, sizeof(*reading));
     reading->ctl = ctl;
+    reading->literal = literal;
     reading->encoding = hex ? ENCODING_HEX : base64 ? ENCODING_BASE64 : ENCODING_PLAIN;
     if (hex && base64) {
         code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");

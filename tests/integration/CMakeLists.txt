@@ -84,6 +84,7 @@ skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
         ShardIsServedWhileItsNewGroupIsDead DryRunShowsWhatTheChangeDoes)
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
 skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
+skv_test(shardctl.Input integration COMMAND ${PYTHON3} ${here}/shardctl/test_input.py ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
 skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
 skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
