@@ -25,6 +25,10 @@ if(SHARDKV_PROGRAMS)
     find_package(RocksDB CONFIG REQUIRED)                         # librocksdb-dev
     skv_check_version(RocksDB "${RocksDB_VERSION}" ${RocksDB_DIR})
     pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)   # libjansson-dev
+    # zlib1g-dev, liblzma-dev, libzstd-dev, liblz4-dev
+    pkg_check_modules(COMPRESSION REQUIRED IMPORTED_TARGET zlib liblzma libzstd liblz4)
+    find_package(BZip2 REQUIRED)                                  # libbz2-dev
+    find_library(UNISTRING_LIBRARY unistring REQUIRED)            # libunistring-dev
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
     skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")
     pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev
