@@ -5,6 +5,7 @@
 #include "formats/jsonl.h"
 
 #include "formats/encoding.h"
+#include "formats/ttl_field.h"
 #include "proto/limits.h"
 #include <ctype.h>
 #include <jansson.h>
@@ -158,54 +159,75 @@ static int take_part(const json_t *row, const struct part *want, struct buf *out
     return 0;
 }
 
-static int take_ttl(const json_t *row, uint64_t *ttl_ms, char *why, size_t why_size)
+static enum ttl_result parse_ttl(enum ttl_field field, const json_t *member, uint64_t *ttl_ms)
 {
-    const json_t *ttl = json_object_get(row, "ttl_ms");
-    const json_t *digits = json_object_get(ttl, NUMBER_MEMBER); /* if numbers were kept as text */
-    json_int_t ms = json_integer_value(ttl);
-    *ttl_ms = 0;
-    if (ttl == NULL) {
-        return 0;
+    char digits[32] = "";
+    const json_t *text = field == TTL_FIELD_DURATION && json_is_string(member)
+                             ? member
+                             : json_object_get(member, NUMBER_MEMBER);
+    if (json_is_string(text)) {
+        return ttl_field_parse(field, bytes_of(json_string_value(text), json_string_length(text)),
+                               ttl_ms);
     }
-    if (digits != NULL) {
-        char *end = NULL;
-        ms = strtoll(json_string_value(digits), &end, 10);
-        ms = *end == '\0' ? ms : 0;
+    if (json_is_number(member)) {
+        (void)snprintf(digits, sizeof(digits), "%.17g", json_number_value(member));
+    } else if (!json_is_null(member)) {
+        return field == TTL_FIELD_DURATION ? TTL_NO_UNIT : TTL_INVALID;
     }
-    if (ms < 1 || (uint64_t)ms > TTL_MS_MAX) {
-        (void)snprintf(why, why_size,
-                       "invalid \"ttl_ms\": use 1 to %llu milliseconds, or omit the field",
-                       (unsigned long long)TTL_MS_MAX);
-        return ERR_INVALID;
-    }
-    *ttl_ms = (uint64_t)ms;
-    return 0;
+    return ttl_field_parse(field, bytes_of_string(digits), ttl_ms);
 }
 
-/* The first member that is lost. What other stores keep beside every row is no loss, but for a
- * lease: such a key would have ended by itself. */
-static void note_ignored(enum jsonl_dialect dialect, json_t *row, char out[JSONL_NAME_BYTES_MAX])
+/* Whether the member is the key, the value, or bookkeeping that another store adds to every row. */
+static bool is_expected(enum jsonl_dialect dialect, const json_t *row, const char *name,
+                        const json_t *member)
 {
-    static const char *const known[][8] = {
-        [JSONL_PLAIN] = {"key", "value", "key_base64", "value_base64", "ttl_ms"},
+    static const char *const known[][6] = {
+        [JSONL_PLAIN] = {"key", "value", "key_base64", "value_base64"},
         [JSONL_ETCD] = {"key", "value", "create_revision", "mod_revision", "version"},
-        [JSONL_CONSUL] = {"key", "value", "flags", "LockIndex", "CreateIndex", "ModifyIndex"},
+        [JSONL_CONSUL] = {"key", "value", "LockIndex", "CreateIndex", "ModifyIndex"},
         [JSONL_JOB] = {"key", "value", "key_base64", "value_base64"},
     };
-    const char *name;
-    json_t *unused;
-    out[0] = '\0';
-    json_object_foreach(row, name, unused)
-    {
-        bool is_known = false;
-        for (size_t i = 0; i < 8 && known[dialect][i] != NULL; i++) {
-            is_known = is_known || strcasecmp(name, known[dialect][i]) == 0;
-        }
-        if (!is_known) {
-            (void)snprintf(out, JSONL_NAME_BYTES_MAX, "%.*s", JSONL_NAME_BYTES_MAX - 1, name);
-            return;
+    for (const char *const *each = known[dialect]; *each != NULL; each++) {
+        if (strcasecmp(name, *each) == 0) {
+            return find_member(row, *each) == member;
         }
     }
+    return dialect == JSONL_CONSUL && strcasecmp(name, "flags") == 0 && json_is_integer(member) &&
+           json_integer_value(member) == 0;
+}
+
+/* Takes the TTL, and lists the members that are not stored. */
+static int take_other_members(enum jsonl_dialect dialect, json_t *row, struct jsonl_row *out,
+                              char *why, size_t why_size)
+{
+    const char *name;
+    json_t *member;
+    out->ttl_ms = 0;
+    buf_clear(&out->ignored);
+    json_object_foreach(row, name, member)
+    {
+        if (is_expected(dialect, row, name, member)) {
+            continue;
+        }
+        enum ttl_field field =
+            dialect == JSONL_JOB ? TTL_FIELD_NONE : ttl_field_of(bytes_of_string(name));
+        uint64_t ttl_ms = 0;
+        enum ttl_result result =
+            field != TTL_FIELD_NONE ? parse_ttl(field, member, &ttl_ms) : TTL_VALID;
+        if (result == TTL_INVALID) {
+            (void)snprintf(why, why_size, "invalid \"%s\": " TTL_FIELD_ADVICE, name);
+            return ERR_INVALID;
+        }
+        if (ttl_ms != 0 && out->ttl_ms != 0 && ttl_ms != out->ttl_ms) {
+            (void)snprintf(why, why_size, "the row has two different TTLs; remove one");
+            return ERR_INVALID;
+        }
+        out->ttl_ms = ttl_ms != 0 ? ttl_ms : out->ttl_ms;
+        if (field == TTL_FIELD_NONE || result == TTL_NO_UNIT) {
+            buf_append(&out->ignored, name, strlen(name) + 1);
+        }
+    }
+    return 0;
 }
 
 static bool has_revision(const json_t *row)
@@ -219,7 +241,8 @@ static bool has_revision(const json_t *row)
 static json_t *load_exactly(struct bytes line, json_error_t *error)
 {
     json_t *row = json_loadb((const char *)line.data, line.size, JSON_FLAGS, error);
-    const json_t *value = row != NULL ? find_member(row, "value") : NULL;
+    json_t *value = row != NULL ? find_member(row, "value") : NULL;
+    (void)json_object_del(value, NUMBER_MEMBER); /* an object must not pass for a number */
     bool overflow = row == NULL && json_error_code(error) == json_error_numeric_overflow;
     if (overflow || json_is_number(value)) {
         struct buf kept = {0};
@@ -246,7 +269,6 @@ int jsonl_parse_as(enum jsonl_dialect dialect, struct bytes line, struct jsonl_r
     } else if (!json_is_object(row)) {
         (void)snprintf(why, why_size, "expected an object {\"key\": ..., \"value\": ...}");
     } else {
-        note_ignored(dialect, row, out->ignored);
         out->has_revision = has_revision(row);
         error = take_part(row, &key, &out->key, why, why_size);
         if (error == 0 && out->key.size == 0 && !is_job) {
@@ -256,9 +278,8 @@ int jsonl_parse_as(enum jsonl_dialect dialect, struct bytes line, struct jsonl_r
         if (error == 0) {
             error = take_part(row, &value, &out->value, why, why_size);
         }
-        out->ttl_ms = 0;
-        if (error == 0 && dialect == JSONL_PLAIN) {
-            error = take_ttl(row, &out->ttl_ms, why, why_size);
+        if (error == 0) {
+            error = take_other_members(dialect, row, out, why, why_size);
         }
     }
     json_decref(row);
@@ -287,6 +308,7 @@ void jsonl_row_deinit(struct jsonl_row *row)
 {
     buf_deinit(&row->key);
     buf_deinit(&row->value);
+    buf_deinit(&row->ignored);
 }
 
 static void add_part(json_t *row, const char *name, struct bytes bytes)

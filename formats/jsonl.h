@@ -1,6 +1,6 @@
 /* Rows as JSON objects: {"key": "...", "value": "..."}; bytes that are not UTF-8 stand in base64
  * under "key_base64" and "value_base64". A number, true or false as a value is taken as it is
- * written, digit by digit. A row that is to expire has "ttl_ms", too. */
+ * written, digit by digit. A row that is to expire has "ttl_ms", too (ttl_field.h). */
 #ifndef CLIENT_CTL_JSONL_H
 #define CLIENT_CTL_JSONL_H
 
@@ -22,8 +22,9 @@ struct jsonl_row {
     struct buf key;
     struct buf value;
     uint64_t ttl_ms;                    /* 0: it does not expire */
-    char ignored[JSONL_NAME_BYTES_MAX]; /* a member that is not stored, without the dialect's own
-                                           bookkeeping; "": none */
+    /* The names of the members that are not stored, each followed by NUL. The dialect's own
+     * bookkeeping is omitted. */
+    struct buf ignored;
     bool has_revision;                  /* which only etcd writes */
 };
 

@@ -3,7 +3,6 @@
 #include "formats/import/rows_internal.h"
 
 #include <ctype.h>
-#include <stdarg.h>
 
 enum {
     SAMPLE_BYTES = 64 * 1024,
@@ -11,14 +10,12 @@ enum {
 };
 
 #define ONE_ROW "expected lines like {\"key\": \"...\", \"value\": \"...\"}"
-
-__attribute__((format(printf, 2, 3))) static void note(struct rows *rows, const char *format, ...)
-{
-    va_list arguments;
-    va_start(arguments, format);
-    (void)vsnprintf(rows->note, sizeof(rows->note), format, arguments);
-    va_end(arguments);
-}
+#define POSTGRES_DUMP                                                                              \
+    "this is an SQL dump; run: psql -c 'COPY (SELECT key, value FROM ...) TO STDOUT' | shardctl "  \
+    "load --format=postgres -"
+#define MYSQL_DUMP                                                                                 \
+    "this is an SQL dump; run: mysql -B -e 'SELECT `key`, value FROM ...' | shardctl load "        \
+    "--format=mysql -"
 
 /* The next line of `text`, which is moved behind it. */
 static struct bytes next_line(struct bytes *text)
@@ -61,17 +58,16 @@ static const char *advise(struct bytes text)
         const char *begin;
         const char *advice;
     } known[] = {
-        {"\x1f\x8b", "the input is compressed: zcat FILE | shardctl load -"},
-        {"\x28\xb5\x2f\xfd", "the input is compressed: zstdcat FILE | shardctl load -"},
-        {"BZh", "the input is compressed: bzcat FILE | shardctl load -"},
-        {"\xfd"
-         "7zXZ",
-         "the input is compressed: xzcat FILE | shardctl load -"},
-        {"PK\x03\x04", "this is a spreadsheet or a zip archive: save the sheet as CSV"},
+        {"--\n-- PostgreSQL", POSTGRES_DUMP},
+        {"PGDMP\x01", POSTGRES_DUMP},
+        {"-- MySQL dump", MYSQL_DUMP},
+        {"-- MariaDB dump", MYSQL_DUMP},
+        {"/*M!", MYSQL_DUMP},
+        {"INSERT INTO ", "these are SQL statements; export the table as CSV with a header"},
         {"\xd0\xcf\x11\xe0", "this is a spreadsheet: save the sheet as CSV"},
         {"SQLite format 3", "this is an SQLite database; run: sqlite3 -csv -header FILE 'SELECT "
                             "key, value FROM ...' | shardctl load -"},
-        {"REDIS", "this is a Redis RDB dump; " ONE_ROW},
+        {"REDIS00", "this is a Redis RDB dump; " ONE_ROW},
         {"*2\r\n$", "these are Redis commands; " ONE_ROW},
         {"*3\r\n$", "these are Redis commands; " ONE_ROW},
         {"SET ", "these are Redis commands; " ONE_ROW},
@@ -114,11 +110,12 @@ static void guess_dialect(struct rows *rows, struct bytes text, enum jsonl_diale
     }
     jsonl_row_deinit(&row);
     if (rows->format != ROWS_JSONL) {
-        note(rows,
-             "read as %s output, with %s in base64 (--format=%s; use --format=json to skip "
-             "decoding)",
-             dialect == JSONL_ETCD ? "etcdctl" : "consul",
-             dialect == JSONL_ETCD ? "keys and values" : "values", rows_format_name(rows->format));
+        rows__note(rows,
+                   "read as %s output, with %s in base64 (--format=%s; use --format=json to skip "
+                   "decoding)",
+                   dialect == JSONL_ETCD ? "etcdctl" : "consul",
+                   dialect == JSONL_ETCD ? "keys and values" : "values",
+                   rows_format_name(rows->format));
     }
 }
 
@@ -144,6 +141,14 @@ static struct bytes first_object(struct bytes text)
 
 static void guess_json(struct rows *rows, struct bytes text)
 {
+    /* The first object decides whether values are base64, and it can exceed the sample. */
+    while (!rows__is_answer(text) && first_object(text).size == 0 &&
+           source_ahead(&rows->source).size < ROWS_TEXT_BYTES_MAX && !rows->source.ended) {
+        size_t wanted = 2 * source_ahead(&rows->source).size;
+        while (source_ahead(&rows->source).size < wanted && source_read_on(&rows->source)) {
+        }
+        text = rows__trim(source_ahead(&rows->source));
+    }
     struct bytes object = first_object(text);
     struct bytes rest = text;
     bool wrapped = rows__is_answer(text);
@@ -156,7 +161,7 @@ static void guess_json(struct rows *rows, struct bytes text)
         rows->format = rows->format == ROWS_JSONL && !one_a_line ? ROWS_JSON : rows->format;
     }
     if (rows->format == ROWS_JSON && text.data[0] == '[') {
-        note(rows, "read as a JSON array (--format=json)");
+        rows__note(rows, "read as a JSON array (--format=json)");
     }
 }
 
@@ -166,14 +171,15 @@ static void guess_json(struct rows *rows, struct bytes text)
  * then, and only then. */
 static bool find_header(struct rows *rows, struct bytes text, char separator)
 {
-    struct rows trial = {.columns = {.separator = separator}};
+    struct rows trial = {.format = rows->format, .columns = {.separator = separator}};
     struct rows__record record;
     char why[64];
     bool found = false;
     /* The sample as a source of its own that has ended. */
     trial.source = (struct source){.fd = -1, .coding = SOURCE_UTF8, .line = 1, .ended = true};
     buf_append_bytes(&trial.source.text, text);
-    for (size_t i = 0; i < HEADER_LINES_MAX && !found; i++) {
+    size_t lines_max = rows__is_database(rows->format) ? 1 : HEADER_LINES_MAX;
+    for (size_t i = 0; i < lines_max && !found; i++) {
         uint64_t line = trial.source.line;
         if (rows__take_record(&trial, &record, why, sizeof(why)) != ROWS_ROW) {
             break;
@@ -181,8 +187,8 @@ static bool find_header(struct rows *rows, struct bytes text, char separator)
         found = rows__read_header(&record, separator, &rows->columns);
         bool names_separator = line == 2 && bytes_has_prefix(text, bytes_of_string("sep="));
         if (found && line > 1 && !names_separator) {
-            note(rows, "the header is in line %llu; the lines above it are ignored",
-                 (unsigned long long)line);
+            rows__note(rows, "the header is in line %llu; the lines above it are ignored",
+                       (unsigned long long)line);
         }
     }
     for (size_t i = trial.source.at; found && i > 0; i--) {
@@ -199,9 +205,10 @@ static bool guess_table(struct rows *rows, struct bytes text)
         bool wanted = rows->format == ROWS_AUTO || (rows->format == ROWS_TSV) == (i == 0);
         if (wanted && find_header(rows, text, separators[i])) {
             rows->format = separators[i] == '\t' ? ROWS_TSV : ROWS_CSV;
-            if (rows->guessed && rows->note[0] == '\0') {
-                note(rows, "read as delimited text with the columns key and value (--format=%s)",
-                     rows_format_name(rows->format));
+            if (rows->guessed && rows->notes.size == 0) {
+                rows__note(rows,
+                           "read as delimited text with the columns key and value (--format=%s)",
+                           rows_format_name(rows->format));
             }
             return true;
         }
@@ -232,16 +239,22 @@ static bool guess_pairs(struct bytes text)
 static const char *advise_lines(bool is_table, struct bytes text)
 {
     struct bytes line = next_line(&text);
+    if (!is_table && rows__is_pair(line)) {
+        return "not every line is KEY=value; choose the rules with --format=env or "
+               "--format=properties";
+    }
     if (memchr(line.data, ',', line.size) != NULL) {
         return "the input needs a header that names the columns key and value: (echo key,value; "
                "cat FILE) | shardctl load -";
     }
     if (is_table || memchr(line.data, ';', line.size) != NULL ||
         memchr(line.data, '\t', line.size) != NULL) {
-        return "the input needs a header that names the columns key and value";
+        return "the input needs a header that names the columns key and value; for database output "
+               "without one, use --format=postgres or --format=mysql";
     }
     return "the input is not JSON, CSV, TSV or KEY=value; " ONE_ROW
-           " (with etcdctl, use get -w json)";
+           " (with etcdctl, use get -w json; for multi-line values or Java properties, use "
+           "--format=env or --format=properties)";
 }
 
 /* [section] of an INI file, not an array of JSON */
@@ -250,25 +263,50 @@ static bool is_section(struct bytes text)
     return text.size > 1 && text.data[0] == '[' && isalpha(text.data[1]);
 }
 
+static bool starts_with_columns(struct bytes text)
+{
+    struct bytes line = next_line(&text);
+    return memchr(line.data, '\t', line.size) != NULL;
+}
+
+static void find_database_columns(struct rows *rows, struct bytes text)
+{
+    if (!find_header(rows, text, '\t')) {
+        rows->columns = (struct rows_columns){.separator = '\t', .count = 2, .key = 0, .value = 1};
+        rows__note(rows, "no header names the columns key and value; every line is read as a row");
+    }
+}
+
 void rows__guess(struct rows *rows)
 {
     bool is_table = rows->format == ROWS_CSV || rows->format == ROWS_TSV;
-    if (rows->format != ROWS_AUTO && !is_table) {
+    if (rows->format != ROWS_AUTO && rows->format != ROWS_PROPERTIES && !is_table &&
+        !rows__is_database(rows->format)) {
         return;
     }
     struct bytes text = take_sample(&rows->source);
     struct bytes trimmed = rows__trim(text);
     const char *advice = advise(trimmed);
-    if (trimmed.size == 0) {
+    rows->container = decompress_describe_container(text);
+    if (trimmed.size == 0 || rows->container != NULL) {
         rows->format = ROWS_JSONL; /* there is no row */
+    } else if (rows__is_database(rows->format) && (advice == NULL || starts_with_columns(text))) {
+        find_database_columns(rows, text);
+    } else if (advice == NULL && rows->format == ROWS_PROPERTIES) {
+        return;
     } else if (advice == NULL && !is_table && !is_section(trimmed) &&
                (trimmed.data[0] == '{' || trimmed.data[0] == '[')) {
         guess_json(rows, trimmed);
-    } else if (advice == NULL && guess_table(rows, text)) {
+    } else if (advice == NULL && !(rows->named_format != ROWS_AUTO && guess_pairs(text)) &&
+               guess_table(rows, text)) {
         return;
+    } else if (advice == NULL && !is_table && rows->named_format != ROWS_AUTO) {
+        rows->format = rows->named_format;
+        rows__note(rows, "read as --format=%s because of the file name",
+                   rows_format_name(rows->format));
     } else if (advice == NULL && !is_table && guess_pairs(text)) {
         rows->format = ROWS_ENV;
-        note(rows, "read as lines of KEY=value (--format=env)");
+        rows__note(rows, "read as lines of KEY=value (--format=env)");
     } else {
         rows->format = ROWS_JSONL;
         if (rows->from_line <= 1) {

@@ -32,12 +32,15 @@ enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *
                        rows_format_name(rows->format));
         return ROWS_BAD;
     }
-    if (row->ignored[0] != '\0' && !rows->told_ignored) {
-        rows->told_ignored = true;
-        (void)snprintf(rows->note, sizeof(rows->note),
-                       "only keys and values are loaded; \"%s\" and other extra fields are not "
-                       "stored",
-                       row->ignored);
+    for (size_t at = 0; at < row->ignored.size;) {
+        const char *name = (const char *)row->ignored.data + at;
+        rows__note_ignored(rows, "field", name);
+        at += strlen(name) + 1;
+    }
+    if (rows->format == ROWS_ETCD && row->value.size == 0) {
+        rows__note(
+            rows,
+            "keys without a value are loaded as empty; check that etcdctl ran without --keys-only");
     }
     return ROWS_ROW;
 }
@@ -75,6 +78,13 @@ static bool ends_in_kvs(struct bytes text)
            memcmp(text.data + text.size - (sizeof(name) - 1), name, sizeof(name) - 1) == 0;
 }
 
+/* A row may have a member named "kvs" too. */
+static bool is_row_so_far(struct bytes text)
+{
+    return memmem(text.data, text.size, "\"key", strlen("\"key")) != NULL ||
+           memmem(text.data, text.size, "\"Key", strlen("\"Key")) != NULL;
+}
+
 enum taken { TAKEN, TAKEN_ARRAY, TAKEN_TOO_LONG, TAKEN_NO_END };
 
 /* The rest of an object or array whose first bracket was taken, into `text`. TAKEN_ARRAY: it is
@@ -91,7 +101,8 @@ static enum taken take_rest(struct source *source, struct buf *text)
         if (text->size == ROWS_TEXT_BYTES_MAX) {
             return TAKEN_TOO_LONG;
         }
-        if (!in_string && c == '[' && depth == 1 && ends_in_kvs(buf_view(text))) {
+        if (!in_string && c == '[' && depth == 1 && ends_in_kvs(buf_view(text)) &&
+            !is_row_so_far(buf_view(text))) {
             return TAKEN_ARRAY;
         }
         uint8_t byte = (uint8_t)c;
@@ -144,9 +155,8 @@ static enum taken take_tail(struct rows *rows)
     const char *more = strstr((const char *)rows->text.data, "\"more\"");
     more = more != NULL ? more + strlen("\"more\"") : "";
     if (strncmp(more + strspn(more, " \t\r\n:"), "true", 4) == 0) {
-        (void)snprintf(rows->note, sizeof(rows->note),
-                       "the etcd output is incomplete: etcd has more rows; run etcdctl without "
-                       "--limit");
+        rows__note(rows, "the etcd output is incomplete: etcd has more rows; run etcdctl without "
+                         "--limit");
     }
     rows->in_wrapper = false;
     return taken;

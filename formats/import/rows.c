@@ -1,11 +1,21 @@
 /* See rows.h: choosing the reader, and the formats whose rows are lines. */
 #include "formats/import/rows_internal.h"
 
+#include <fnmatch.h>
 #include <jansson.h>
 
 static const char *const names[] = {
-    [ROWS_AUTO] = "auto",     [ROWS_JSONL] = "jsonl", [ROWS_JSON] = "json", [ROWS_ETCD] = "etcd",
-    [ROWS_CONSUL] = "consul", [ROWS_CSV] = "csv",     [ROWS_TSV] = "tsv",   [ROWS_ENV] = "env",
+    [ROWS_AUTO] = "auto",
+    [ROWS_JSONL] = "jsonl",
+    [ROWS_JSON] = "json",
+    [ROWS_ETCD] = "etcd",
+    [ROWS_CONSUL] = "consul",
+    [ROWS_CSV] = "csv",
+    [ROWS_TSV] = "tsv",
+    [ROWS_ENV] = "env",
+    [ROWS_POSTGRES] = "postgres",
+    [ROWS_MYSQL] = "mysql",
+    [ROWS_PROPERTIES] = "properties",
 };
 
 int rows_format_parse(const char *name, enum rows_format *out)
@@ -53,10 +63,21 @@ void rows_open(struct rows *rows, int fd, enum rows_format format, uint64_t from
     source_init(&rows->source, fd, stop);
 }
 
+void rows_set_path(struct rows *rows, const char *path)
+{
+    const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
+    if (fnmatch("*.properties?(.*)", name, FNM_EXTMATCH | FNM_CASEFOLD) == 0) {
+        rows->named_format = ROWS_PROPERTIES;
+    } else if (fnmatch("*.env?(.*)", name, FNM_EXTMATCH | FNM_CASEFOLD) == 0) {
+        rows->named_format = ROWS_ENV;
+    }
+}
+
 void rows_close(struct rows *rows)
 {
     source_deinit(&rows->source);
     buf_deinit(&rows->text);
+    buf_deinit(&rows->notes);
 }
 
 static enum rows_step next_of_lines(struct rows *rows, struct jsonl_row *row, uint64_t *line,
@@ -73,7 +94,8 @@ static enum rows_step next_of_lines(struct rows *rows, struct jsonl_row *row, ui
                          ? source_take_plain_line(&rows->source, ROWS_TEXT_BYTES_MAX, &rows->text)
                          : source_take_line(&rows->source, ROWS_TEXT_BYTES_MAX, &rows->text);
         struct bytes text = rows__trim(buf_view(&rows->text));
-        if (*line < rows->from_line || text.size == 0) {
+        /* An env value can span lines, so a skipped row must be parsed too. */
+        if ((*line < rows->from_line && rows->format != ROWS_ENV) || (whole && text.size == 0)) {
             continue;
         }
         if (!whole) {
@@ -98,7 +120,11 @@ static enum rows_step next(struct rows *rows, struct jsonl_row *row, uint64_t *l
         case ROWS_JSONL:
         case ROWS_ENV:
         case ROWS_AUTO: /* unknown: its first line is refused */
-            return next_of_lines(rows, row, line, why, why_size);
+            step = next_of_lines(rows, row, line, why, why_size);
+            break;
+        case ROWS_PROPERTIES:
+            step = rows__next_property(rows, row, line, why, why_size);
+            break;
         case ROWS_JSON:
         case ROWS_ETCD:
         case ROWS_CONSUL:
@@ -106,6 +132,8 @@ static enum rows_step next(struct rows *rows, struct jsonl_row *row, uint64_t *l
             break;
         case ROWS_CSV:
         case ROWS_TSV:
+        case ROWS_POSTGRES:
+        case ROWS_MYSQL:
             step = rows__next_record(rows, row, line, why, why_size);
             break;
         }
@@ -121,12 +149,18 @@ enum rows_step rows_next(struct rows *rows, struct jsonl_row *row, uint64_t *lin
         rows__guess(rows);
     }
     *line = rows->source.line;
+    if (rows->container != NULL) {
+        (void)snprintf(why, why_size, "the input is %s; extract it, or save its rows as CSV",
+                       rows->container);
+        return ROWS_BROKEN;
+    }
+    row->ttl_ms = 0;
     enum rows_step step = next(rows, row, line, why, why_size);
     if (rows->stop != NULL && *rows->stop != 0) {
         return ROWS_END; /* a row may be cut in two */
     }
     if (rows->source.error != 0) {
-        (void)snprintf(why, why_size, "cannot read the input: %s", strerror(rows->source.error));
+        (void)snprintf(why, why_size, "cannot read the input: %s", rows->source.error_text);
         return ROWS_BROKEN;
     }
     if (step == ROWS_BAD && rows->advice != NULL) {
@@ -134,11 +168,4 @@ enum rows_step rows_next(struct rows *rows, struct jsonl_row *row, uint64_t *lin
         rows->advice = NULL; /* what else is wrong has other reasons */
     }
     return step;
-}
-
-bool rows_take_note(struct rows *rows, char out[ROWS_NOTE_BYTES_MAX])
-{
-    memcpy(out, rows->note, ROWS_NOTE_BYTES_MAX);
-    rows->note[0] = '\0';
-    return out[0] != '\0';
 }

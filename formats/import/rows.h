@@ -13,14 +13,17 @@
  *     consul  as consul kv export prints them: values in base64
  *     csv     a row of column names, among them key and value; commas or semicolons; quotes
  *     tsv     the same with tabs
+ *     postgres, mysql  tabs, and that database's backslash escapes instead of quotes
  *     env     KEY=value in each line, # before comments
+ *     properties  Java properties
  *
  * Thread: one. */
 #ifndef CLIENT_CTL_ROWS_ROWS_H
 #define CLIENT_CTL_ROWS_ROWS_H
 
-#include "formats/jsonl.h"
 #include "formats/import/source.h"
+#include "formats/jsonl.h"
+#include "formats/ttl_field.h"
 #include "proto/limits.h"
 
 enum rows_format {
@@ -31,9 +34,12 @@ enum rows_format {
     ROWS_CONSUL,
     ROWS_CSV,
     ROWS_TSV,
+    ROWS_POSTGRES,
+    ROWS_MYSQL,
+    ROWS_PROPERTIES,
     ROWS_ENV,
 };
-#define ROWS_FORMATS "auto, jsonl, json, etcd, consul, csv, tsv or env"
+#define ROWS_FORMATS "auto, jsonl, json, etcd, consul, csv, tsv, postgres, mysql, env or properties"
 
 enum {
     /* The text of one row: its bytes may each stand as \u00ff. A quote or a bracket that never
@@ -43,28 +49,37 @@ enum {
     ROWS_NOTE_BYTES_MAX = 256,
 };
 
-struct rows_columns { /* csv and tsv */
+struct rows_columns { /* of delimited text */
     char separator;
     bool skips_blanks; /* the header has one behind each separator, so they are no part of values */
     size_t count;      /* of the header */
     size_t key, value; /* which column */
     bool key_is_base64, value_is_base64;
+    struct rows_column {
+        char name[JSONL_NAME_BYTES_MAX];
+        enum ttl_field ttl;
+        bool reported; /* as not loaded */
+    } all[ROWS_COLUMNS_MAX];
 };
 
 struct rows {
     struct source source;
     enum rows_format format; /* ROWS_AUTO until the first rows_next */
     bool guessed;
+    enum rows_format named_format; /* what the file name suggests, or ROWS_AUTO */
     uint64_t from_line; /* rows that begin before it are passed over */
     const volatile sig_atomic_t *stop;
     struct buf text; /* of the present row */
     struct rows_columns columns;
     bool in_array, in_wrapper; /* json: within [ ... ], within etcd's { "kvs": [ ... ] } */
     bool revisions_are_plain;  /* etcd's objects, whose text somebody has decoded already */
-    bool told_ignored, told_shortened;
+    bool told_shortened;
     const char *advice; /* for the first row that cannot be read; NULL: none */
     bool begun;
-    char note[ROWS_NOTE_BYTES_MAX]; /* "": none that is not told yet */
+    const char *container; /* not NULL: the input is this kind of archive, and has no rows */
+    struct buf notes;      /* every note so far, each followed by NUL */
+    size_t notes_taken_bytes;
+    size_t ignored_count; /* notes about fields that are not loaded */
 };
 
 /* ERR_INVALID: there is no such format. */
@@ -74,6 +89,8 @@ const char *rows_format_name(enum rows_format format);
 /* `stop`, see source.h. `fd` stays the caller's. */
 void rows_open(struct rows *rows, int fd, enum rows_format format, uint64_t from_line,
                const volatile sig_atomic_t *stop);
+/* Lets the file name decide between env and properties, which look alike. Call it before reading. */
+void rows_set_path(struct rows *rows, const char *path);
 void rows_close(struct rows *rows);
 
 enum rows_step {
@@ -85,7 +102,7 @@ enum rows_step {
 /* `*line`: where the row begins, from 1; at the end the line behind the last one. */
 enum rows_step rows_next(struct rows *rows, struct jsonl_row *row, uint64_t *line, char *why,
                          size_t why_size);
-/* Something that people should know and that has not been told yet, into `out`; false: nothing. */
+/* Copies the next note for the user to `out`; false: there is none. A row can add several. */
 bool rows_take_note(struct rows *rows, char out[ROWS_NOTE_BYTES_MAX]);
 
 #endif

@@ -24,9 +24,31 @@ enum rows_step rows__next_object(struct rows *rows, struct jsonl_row *row, uint6
 enum rows_step rows__next_record(struct rows *rows, struct jsonl_row *row, uint64_t *line,
                                  char *why, size_t why_size); /* table.c */
 
+enum rows_step rows__next_property(struct rows *rows, struct jsonl_row *row, uint64_t *line,
+                                   char *why, size_t why_size); /* properties.c */
+
+/* notes.c. A repeated note is dropped. All are kept in memory, so they must not vary by row. */
+void rows__note(struct rows *rows, const char *format, ...) __attribute__((format(printf, 2, 3)));
+/* Reports a "column" or "field" that is not loaded. */
+void rows__note_ignored(struct rows *rows, const char *kind, const char *name);
+
+/* escapes.c. Whether the text has backslashes, and each one ends it or precedes one of `escapes`. */
+bool rows__looks_escaped(struct bytes text, const char *escapes);
+/* The control character that `letter` stands for if it is one of `letters`, or else itself. */
+uint8_t rows__control_character(uint8_t letter, const char *letters);
+/* Decodes what follows a backslash in a database format. Returns -1 at the end of the input. */
+int rows__take_escape(struct source *source, enum rows_format format);
+static inline bool rows__is_database(enum rows_format format)
+{
+    return format == ROWS_POSTGRES || format == ROWS_MYSQL;
+}
+
+enum rows__field { FIELD_PLAIN, FIELD_QUOTED, FIELD_NULL, FIELD_END_MARKER };
+
 struct rows__record {
     size_t count;                          /* also of those over the maximum, which are not kept */
     struct bytes fields[ROWS_COLUMNS_MAX]; /* into rows->text */
+    enum rows__field kinds[ROWS_COLUMNS_MAX];
 };
 /* What the record's fields say of the columns; false: it is no header. (table.c) */
 bool rows__read_header(const struct rows__record *record, char separator,

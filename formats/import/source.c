@@ -4,7 +4,9 @@
 
 #include "base/codec.h"
 #include <errno.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { PIECE_BYTES = 64 * 1024 };
@@ -16,6 +18,8 @@ void source_init(struct source *source, int fd, const volatile sig_atomic_t *sto
 
 void source_deinit(struct source *source)
 {
+    decompressor_destroy(source->decompressor);
+    buf_deinit(&source->compressed);
     buf_deinit(&source->raw);
     buf_deinit(&source->text);
 }
@@ -28,7 +32,7 @@ struct bytes source_ahead(const struct source *source)
 }
 
 /* Up to a piece behind `out`; false at the end, or when reading failed. */
-static bool read_piece(struct source *source, struct buf *out)
+static bool read_bytes(struct source *source, struct buf *out)
 {
     uint8_t *at = buf_reserve(out, PIECE_BYTES);
     ssize_t got;
@@ -41,6 +45,8 @@ static bool read_piece(struct source *source, struct buf *out)
     } while (got < 0 && errno == EINTR);
     if (got <= 0) {
         source->error = got < 0 ? errno : 0;
+        (void)snprintf(source->error_text, sizeof(source->error_text), "%s",
+                       strerror(source->error));
         source->ended = true;
         return false;
     }
@@ -49,40 +55,83 @@ static bool read_piece(struct source *source, struct buf *out)
     return true;
 }
 
+static bool fail_decompression(struct source *source, const char *fault)
+{
+    (void)snprintf(source->error_text, sizeof(source->error_text), "the %s-compressed data is %s",
+                   decompressor_name(source->decompressor), fault);
+    source->error = EBADMSG;
+    source->ended = true;
+    return false;
+}
+
+/* As read_bytes, but decompressed. */
+static bool read_piece(struct source *source, struct buf *out)
+{
+    if (source->decompressor == NULL) {
+        return read_bytes(source, out);
+    }
+    size_t before = out->size;
+    while (decompressor_run(source->decompressor, &source->pending, out, PIECE_BYTES)) {
+        if (out->size > before) {
+            return true;
+        }
+        buf_clear(&source->compressed);
+        bool more = read_bytes(source, &source->compressed);
+        source->pending = buf_view(&source->compressed);
+        if (!more) {
+            bool aborted = source->error != 0 || (source->stop != NULL && *source->stop != 0);
+            return aborted || decompressor_is_complete(source->decompressor)
+                       ? false
+                       : fail_decompression(source, "truncated");
+        }
+    }
+    return fail_decompression(source, "corrupt");
+}
+
+static void detect_compression(struct source *source)
+{
+    while (source->raw.size < DECOMPRESS_MAGIC_BYTES && read_bytes(source, &source->raw)) {
+    }
+    source->decompressor = source->error == 0 ? decompressor_create(buf_view(&source->raw)) : NULL;
+    if (source->decompressor != NULL) {
+        buf_append_bytes(&source->compressed, buf_view(&source->raw));
+        buf_clear(&source->raw);
+        source->pending = buf_view(&source->compressed);
+        source->ended = false;
+    }
+}
+
+void source_verify(struct source *source)
+{
+    struct stat status;
+    struct source trial;
+    off_t start = lseek(source->fd, 0, SEEK_CUR);
+    if (start < 0 || fstat(source->fd, &status) != 0 || !S_ISREG(status.st_mode)) {
+        return;
+    }
+    source_init(&trial, source->fd, source->stop);
+    detect_compression(&trial);
+    while (trial.decompressor != NULL && read_piece(&trial, &trial.raw)) {
+        buf_clear(&trial.raw);
+    }
+    if (lseek(source->fd, start, SEEK_SET) != start) {
+        trial.error = errno;
+        (void)snprintf(trial.error_text, sizeof(trial.error_text), "%s", strerror(errno));
+    }
+    source->error = trial.error;
+    source->ended = trial.error != 0;
+    memcpy(source->error_text, trial.error_text, sizeof(source->error_text));
+    source_deinit(&trial);
+}
+
 static void drop_front(struct buf *buf, size_t size)
 {
     memmove(buf->data, buf->data + size, buf->size - size);
     buf->size -= size;
 }
 
-static void choose_coding(struct source *source)
-{
-    struct buf *raw = &source->raw;
-    while (raw->size < 3 && read_piece(source, raw)) {
-    }
-    const uint8_t *at = raw->data;
-    size_t mark = 0;
-    source->coding = SOURCE_UTF8;
-    if (raw->size >= 2 && at[0] == 0xff && at[1] == 0xfe) {
-        source->coding = SOURCE_UTF16_LE;
-        mark = 2;
-    } else if (raw->size >= 2 && at[0] == 0xfe && at[1] == 0xff) {
-        source->coding = SOURCE_UTF16_BE;
-        mark = 2;
-    } else if (raw->size >= 3 && memcmp(at, "\xef\xbb\xbf", 3) == 0) {
-        mark = 3;
-    } else if (raw->size >= 2 && at[0] != 0 && at[0] < 0x80 && at[1] == 0) {
-        source->coding = SOURCE_UTF16_LE;
-    } else if (raw->size >= 2 && at[0] == 0 && at[1] != 0 && at[1] < 0x80) {
-        source->coding = SOURCE_UTF16_BE;
-    }
-    if (mark > 0) {
-        drop_front(raw, mark);
-    }
-}
-
 /* A lone surrogate is written as if it were a character: UTF-8 has no such bytes. */
-static void put_character(struct buf *out, uint32_t c)
+void source_put_character(struct buf *out, uint32_t c)
 {
     if (c < 0x80) {
         put_u8(out, (uint8_t)c);
@@ -101,30 +150,66 @@ static void put_character(struct buf *out, uint32_t c)
     }
 }
 
+static size_t unit_bytes(const struct source *source)
+{
+    return source->coding == SOURCE_UTF32_LE || source->coding == SOURCE_UTF32_BE ? 4 : 2;
+}
+
 static uint32_t unit_at(const struct source *source, size_t at)
 {
-    const uint8_t *bytes = source->raw.data + at;
-    return source->coding == SOURCE_UTF16_LE ? (uint32_t)(bytes[1] << 8 | bytes[0])
-                                             : (uint32_t)(bytes[0] << 8 | bytes[1]);
+    bool little_endian = source->coding == SOURCE_UTF16_LE || source->coding == SOURCE_UTF32_LE;
+    size_t size = unit_bytes(source);
+    uint32_t unit = 0;
+    for (size_t i = 0; i < size; i++) {
+        unit = unit << 8 | source->raw.data[at + (little_endian ? size - 1 - i : i)];
+    }
+    return unit <= 0x10ffff ? unit : 0xdc00; /* a lone surrogate is invalid too */
+}
+
+static void choose_coding(struct source *source)
+{
+    /* UTF-32 comes first, because its little-endian mark starts with that of UTF-16. */
+    static const enum source_coding wide[] = {SOURCE_UTF32_LE, SOURCE_UTF32_BE, SOURCE_UTF16_LE,
+                                              SOURCE_UTF16_BE};
+    struct buf *raw = &source->raw;
+    detect_compression(source);
+    while (raw->size < 4 && !source->ended && read_piece(source, raw)) {
+    }
+    bool is_container = decompress_describe_container(buf_view(raw)) != NULL;
+    for (size_t i = 0; i < sizeof(wide) / sizeof(wide[0]) && !is_container; i++) {
+        source->coding = wide[i];
+        uint32_t first = raw->size >= unit_bytes(source) ? unit_at(source, 0) : 0;
+        if (first == 0xfeff) {
+            drop_front(raw, unit_bytes(source));
+            return;
+        }
+        if (first > 0 && first < 0x80 && !source->needs_mark) {
+            return;
+        }
+    }
+    source->coding = SOURCE_UTF8;
+    if (bytes_has_prefix(buf_view(raw), bytes_of_string("\xef\xbb\xbf"))) {
+        drop_front(raw, 3);
+    }
 }
 
 /* Whole characters only: half of one waits for the next piece, or is damage at the end. */
-static void decode_utf16(struct source *source)
+static void decode_units(struct source *source)
 {
     size_t at = 0;
-    while (source->raw.size - at >= 2) {
+    while (source->raw.size - at >= unit_bytes(source)) {
         uint32_t unit = unit_at(source, at);
-        bool first_half = (unit & 0xfc00) == 0xd800;
+        bool first_half = unit_bytes(source) == 2 && (unit & 0xfc00) == 0xd800;
         if (first_half && source->raw.size - at < 4 && !source->ended) {
             break;
         }
         uint32_t second = first_half && source->raw.size - at >= 4 ? unit_at(source, at + 2) : 0;
-        at += 2;
+        at += unit_bytes(source);
         if (first_half && (second & 0xfc00) == 0xdc00) {
             unit = 0x10000 + ((unit & 0x3ff) << 10 | (second & 0x3ff));
             at += 2;
         }
-        put_character(&source->text, unit);
+        source_put_character(&source->text, unit);
     }
     drop_front(&source->raw, at);
     if (source->ended && source->raw.size > 0) {
@@ -149,7 +234,7 @@ bool source_read_on(struct source *source)
             buf_append_bytes(&source->text, buf_view(&source->raw));
             buf_clear(&source->raw);
         } else {
-            decode_utf16(source);
+            decode_units(source);
         }
     }
     while (source->text.size == before && !source->ended) {
@@ -157,7 +242,7 @@ bool source_read_on(struct source *source)
             (void)read_piece(source, &source->text);
         } else {
             (void)read_piece(source, &source->raw);
-            decode_utf16(source);
+            decode_units(source);
         }
     }
     return source->text.size > before;
@@ -212,6 +297,9 @@ bool source_take_plain_line(struct source *source, size_t size_max, struct buf *
         if (whole) {
             buf_append(out, &byte, 1);
         }
+    }
+    if (source->after_return && source_peek(source) == '\n') {
+        (void)source_take(source);
     }
     return whole;
 }

@@ -66,11 +66,11 @@ static void take_json(const struct program *program, struct bytes line)
     if (jsonl_parse_as(JSONL_JOB, line, &row, why, sizeof(why)) != 0) {
         task_fail(program->task, "the program wrote a line that is not a valid row: %s", why);
     }
-    if (row.ignored[0] != '\0') {
+    if (row.ignored.size > 0) {
         task_fail(program->task,
                   "the program wrote a row with the unsupported member \"%s\"; a row has only a "
                   "key and a value",
-                  row.ignored);
+                  (const char *)row.ignored.data);
     }
     program->io->take(program->io->context, buf_view(&row.key), buf_view(&row.value));
     jsonl_row_deinit(&row);

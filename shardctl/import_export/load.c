@@ -198,7 +198,7 @@ static void print_row(struct loader *loader, const struct jsonl_row *row, uint64
 static void tell_notes(struct loader *loader, struct progress *progress)
 {
     char note[ROWS_NOTE_BYTES_MAX];
-    if (rows_take_note(&loader->rows_in, note)) {
+    while (rows_take_note(&loader->rows_in, note)) {
         progress_end(progress);
         fprintf(stderr, "note: %s\n", note);
     }
@@ -247,8 +247,9 @@ static void tell_nothing(const struct loader *loader, uint64_t next_line)
     if (rows->source.read_bytes == 0) {
         fprintf(stderr, "note: the input is empty; no rows were loaded\n");
     } else if (rows->from_line > 1 && next_line <= rows->from_line) {
-        fprintf(stderr, "note: --from-line=%llu is past the end: the input has %llu lines\n",
-                (unsigned long long)rows->from_line, (unsigned long long)next_line - 1);
+        fprintf(stderr, "note: --from-line=%llu is past the end: the input has %llu line%s\n",
+                (unsigned long long)rows->from_line, (unsigned long long)next_line - 1,
+                next_line == 2 ? "" : "s");
     } else {
         fprintf(stderr, "note: the input contains no rows\n");
     }
@@ -263,18 +264,21 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     double rate = seconds > 0 ? (double)loader->done / seconds : 0;
     char why[320] = "interrupted";
     if (failed && loader->first_is_said && !ctl->json) {
-        (void)snprintf(why, sizeof(why), "%llu rows were not loaded; the first is in line %llu",
+        (void)snprintf(why, sizeof(why), "%llu %s not loaded; the first is in line %llu",
                        (unsigned long long)(loader->not_done + loader->unknown),
+                       loader->not_done + loader->unknown == 1 ? "row was" : "rows were",
                        (unsigned long long)resume);
     } else if (failed) {
         (void)snprintf(why, sizeof(why), "line %llu: %s", (unsigned long long)resume,
                        loader->first_why);
     } else if (read_errno != 0) {
-        (void)snprintf(why, sizeof(why), "cannot read the input: %s", strerror(read_errno));
+        (void)snprintf(why, sizeof(why), "cannot read the input: %s",
+                       loader->rows_in.source.error_text);
     }
     if (loader->dry_run) {
         (void)fflush(stdout);
-        fprintf(stderr, "%llu rows read, none put (--dry-run)\n", (unsigned long long)loader->done);
+        fprintf(stderr, "%llu row%s read, none put (--dry-run)\n", (unsigned long long)loader->done,
+                loader->done == 1 ? "" : "s");
     } else if (ctl->json) {
         json_t *json =
             json_pack("{s:s, s:I, s:I, s:I, s:f}", "outcome",
@@ -291,8 +295,8 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
                                   json_string(rows_format_name(loader->rows_in.format)));
         ctl_print_json(json);
     } else {
-        printf("%llu rows put in %.1f s (%.0f/s), %llu not done, %llu unknown\n",
-               (unsigned long long)loader->done, seconds, rate,
+        printf("%llu row%s put in %.1f s (%.0f/s), %llu not done, %llu unknown\n",
+               (unsigned long long)loader->done, loader->done == 1 ? "" : "s", seconds, rate,
                (unsigned long long)loader->not_done, (unsigned long long)loader->unknown);
     }
     if (complete) {
@@ -303,7 +307,10 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     }
     (void)fflush(stdout);
     fprintf(stderr, "error: load: %s\n", why);
-    if (resume > 1 && !loader->dry_run) {
+    if (read_errno == EBADMSG && loader->done > 0 && !loader->dry_run) {
+        fprintf(stderr,
+                "the rows loaded so far may be corrupt too; load an intact copy from its start\n");
+    } else if (resume > 1 && !loader->dry_run) {
         fprintf(stderr, "every line before %llu is loaded; resume with --from-line=%llu\n",
                 (unsigned long long)resume, (unsigned long long)resume);
     }
@@ -378,8 +385,11 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
     uint64_t ms = ctl->timeout_ns / NS_PER_MS;
     loader.timeout_ms = ms > UINT32_MAX ? UINT32_MAX : (uint32_t)ms;
     rows_open(&loader.rows_in, fd, flags->format, flags->from_line, &interrupted);
+    rows_set_path(&loader.rows_in, standard_input ? "" : path);
+    source_verify(&loader.rows_in.source);
     int code = CTL_DONE;
-    if (path == NULL && source_peek(&loader.rows_in.source) < 0) {
+    if (path == NULL && source_peek(&loader.rows_in.source) < 0 &&
+        loader.rows_in.source.error == 0) {
         /* load $FILE, where FILE is not set, must not pass for done. */
         code = ctl_usage(ctl, "no FILE was given, and standard input is empty");
     } else if (!flags->dry_run) {
@@ -401,7 +411,8 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
     const char *format = rows_format_name(ROWS_AUTO);
     const struct flag rows[] = {
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "NAME",
-         "Input format: " ROWS_FORMATS ". By default it is detected from the start of the input."},
+         "Input format: " ROWS_FORMATS
+         ". By default it is detected from the start of the input and the file name."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "Print the rows as JSON Lines instead of writing them. Needs no cluster."},
         {"from-line", FLAG_UINT, &flags.from_line, 1, UINT64_MAX, false, NULL, "N",
@@ -420,15 +431,20 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
         .summary = "import rows from a file",
         .usage = "FILE|-",
         .details =
-            "The input can have any size and must be UTF-8 or UTF-16. Supported formats:\n"
-            "  jsonl   one {\"key\": \"a\", \"value\": \"b\"} per line, as written by export;\n"
-            "          \"key_base64\" and \"value_base64\" hold bytes that are not UTF-8\n"
-            "  json    the same objects in an array, or spread over several lines\n"
-            "  csv     comma- or semicolon-separated; the header names key and value\n"
-            "  tsv     like csv, but tab-separated\n"
-            "  env     one KEY=value per line\n"
-            "  etcd    the output of etcdctl get -w json\n"
-            "  consul  the output of consul kv export\n"
+            "The input can have any size and must be UTF-8, UTF-16 or UTF-32. It may be\n"
+            "compressed with gzip, bzip2, xz, zstd or lz4. Supported formats:\n"
+            "  jsonl       one {\"key\": \"a\", \"value\": \"b\"} per line, as written by export;\n"
+            "              \"key_base64\" and \"value_base64\" hold bytes that are not UTF-8\n"
+            "  json        the same objects in an array, or spread over several lines\n"
+            "  csv         comma- or semicolon-separated; the header names key and value\n"
+            "  tsv         like csv, but tab-separated\n"
+            "  postgres    the text output of COPY, with backslash escapes\n"
+            "  mysql       the output of mysql -B or INTO OUTFILE, with backslash escapes\n"
+            "  env         KEY=value, as in .env files\n"
+            "  properties  Java properties\n"
+            "  etcd        the output of etcdctl get -w json\n"
+            "  consul      the output of consul kv export\n"
+            "A column or field named ttl_ms or ttl_seconds sets the TTL.\n"
             "The exit code is 0 only if every row was written. Loading a row twice is safe.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),

@@ -206,7 +206,7 @@ printf '{"key":"Zg==","create_revision":2,"mod_revision":2,"version":1,"value":"
 is f ä1
 grep -q -- "--format=etcd" err || fail "the guess is not told"
 printf 'key;value\r\nf;"x;y"\r\n' >rows.csv
-expect 0 "1 rows put" "--format=csv" "$ctl" load rows.csv
+expect 0 "1 row put" "--format=csv" "$ctl" load rows.csv
 is f "x;y"
 expect 0 '{"key":"f","value":"x;y"}' "none put" "$ctl" load --dry-run rows.csv
 printf 'key,value\nf,1,2\n' >rows.csv

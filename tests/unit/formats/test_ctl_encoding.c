@@ -150,7 +150,7 @@ static void test_row_keeps_its_time_to_live(void **state)
     assert_int_equal(fclose(file), 0);
     assert_int_equal(parse(text, &row, why), 0);
     assert_int_equal(row.ttl_ms, 1500);
-    assert_string_equal(row.ignored, "");
+    assert_int_equal(row.ignored.size, 0);
     /* Beside a number that must keep its digits. */
     assert_int_equal(parse("{\"key\":\"k\",\"value\":1.50,\"ttl_ms\":1500}", &row, why), 0);
     assert_int_equal(row.ttl_ms, 1500);

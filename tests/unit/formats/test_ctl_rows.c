@@ -48,7 +48,7 @@ static char *read_all(struct rows *rows)
     enum rows_step step;
     do {
         step = rows_next(rows, &row, &line, why, sizeof(why));
-        if (rows_take_note(rows, note)) {
+        while (rows_take_note(rows, note)) {
             (void)fprintf(file, "# %s\n", note);
         }
         struct bytes value = buf_view(&row.value);
@@ -178,6 +178,15 @@ static void test_utf_16_is_read_with_and_without_its_mark(void **state)
         "! 1 not UTF-8\n");
 }
 
+static void test_gzip_split_at_every_byte_is_decompressed(void **state)
+{
+    (void)state;
+#define GZIP_G2                                                                                    \
+    "\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\x4b\xb7\x35\xe2\x02\x00\x0a\xdb\xa3\xa6\x04\x00\x00" \
+    "\x00"
+    EXPECT(GZIP_G2 GZIP_G2, "# env\n" G2 G2);
+}
+
 static void test_numbers_keep_every_digit(void **state)
 {
     (void)state;
@@ -211,9 +220,9 @@ static void test_other_stores_base64_is_decoded(void **state)
     EXPECT("{\"kvs\":[" ETCD_ROW "],\"header\":{}}", "# etcdctl\n" F1);
     EXPECT("{\"header\":{\"revision\":9}}\n", "# etcdctl\n"); /* it has no rows */
     EXPECT("{\"key\":\"Zw==\",\"mod_revision\":2}\n",         /* etcd leaves an empty value out */
-           "# etcdctl\n{\"key\":\"g\",\"value\":\"\"}\n");
+           "# etcdctl\n# --keys-only\n{\"key\":\"g\",\"value\":\"\"}\n");
     EXPECT("{\"key\":\"Zw==\",\"mod_revision\":2,\"lease\":7587862094951293959}\n",
-           "# \"lease\"\n{\"key\":\"g\",\"value\":\"\"}\n");
+           "# etcdctl\n# \"lease\"\n# --keys-only\n{\"key\":\"g\",\"value\":\"\"}\n");
     /* Somebody has decoded it before. */
     EXPECT("{\"key\":\"f\",\"mod_revision\":2,\"value\":\"\xc3\xa4"
            "1\"}\n",
@@ -222,7 +231,7 @@ static void test_other_stores_base64_is_decoded(void **state)
     EXPECT("[\n {\n \"key\": \"foo\",\n \"flags\": 0,\n \"value\": \"YmFy\"\n }\n]\n",
            "# consul\n{\"key\":\"foo\",\"value\":\"bar\"}\n");
     expect_as(ROWS_JSON, 1, bytes_of_string(ETCD_ROW),
-              "# create_revision\n{\"key\":\"Zg==\",\"value\":\"w6Qx\"}\n");
+              "# create_revision\n# mod_revision\n{\"key\":\"Zg==\",\"value\":\"w6Qx\"}\n");
     expect_as(ROWS_ETCD, 1, bytes_of_string(G2), "! 1 not base64\n");
 }
 
@@ -236,17 +245,17 @@ static void test_tables_are_read_as_spreadsheets_save_them(void **state)
     EXPECT("key\tvalue\rg\t2\r", "# tsv\n" G2);
     EXPECT("sep=;\r\nkey;value\r\ng;2\r\n", "# csv\n" G2);
     EXPECT("Our keys\n\nid,value,key,,\n7,2,g,,\n,,,,\n8,\"a\"\"b,\r\nc\",h,,\n",
-           "# line 3\n" G2 "{\"key\":\"h\",\"value\":\"a\\\"b,\\r\\nc\"}\n");
+           "# line 3\n# \"id\"\n" G2 "{\"key\":\"h\",\"value\":\"a\\\"b,\\r\\nc\"}\n");
     EXPECT("key, value\ng, 2\n", "# csv\n" G2);
     EXPECT("key,value\ng, 2\n", "# csv\n{\"key\":\"g\",\"value\":\" 2\"}\n");
     EXPECT("key_base64,value\nZw==,2\n?,3\n", "# csv\n" G2 "! 3 not base64\n");
-    EXPECT("key,value\na,1,5\ng,2\nb\n", "# csv\n! 2 3 columns\n" G2 "! 4 1 columns\n");
+    EXPECT("key,value\na,1,5\ng,2\nb\n", "# csv\n! 2 3 columns\n" G2 "! 4 1 column instead\n");
     EXPECT("key,value\n\"a\"b,1\ng,2\n", "# csv\n! 2 closing quote\n" G2);
     EXPECT("key,value\ng,2\n\"a,1\nb,2\n", "# csv\n" G2 "! 3 does not close\n");
     EXPECT("key,value\n,1\ng,2\n", "# csv\n! 2 key is empty\n" G2);
     EXPECT("key;value\ng;2\na;\xe4\n", "# csv\n" G2 "! 3 WINDOWS-1252\n");
     EXPECT("key,value\nn,1.23457E+17\n",
-           "# shortened\n{\"key\":\"n\",\"value\":\"1.23457E+17\"}\n");
+           "# csv\n# shortened\n{\"key\":\"n\",\"value\":\"1.23457E+17\"}\n");
     EXPECT("key,value\n", "# csv\n");
     EXPECT("key,value\ng,2\n\xef\xbb\xbfkey,value\ng,2\n",
            "# csv\n" G2 "# repeated header\n{\"key\":\"key\",\"value\":\"value\"}\n" G2);
@@ -277,7 +286,7 @@ static void test_pairs_are_read_where_all_agree_on_them(void **state)
 static void test_what_is_no_such_file_gets_one_right_line(void **state)
 {
     (void)state;
-    EXPECT("\x1f\x8b\x08\x00", "! 1 zcat\n");
+    EXPECT("\x1f\x8b\x08\x00", "! 1 truncated\n");
     EXPECT("PK\x03\x04xx", "! 1 CSV\n");
     EXPECT("REDIS0009", "! 1 {\"key\": \"...\", \"value\": \"...\"}\n");
     EXPECT("*3\r\n$3\r\nSET\r\n", "! 1 Redis\n! 2 not JSON\n! 3 not JSON\n");
@@ -390,6 +399,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_json_is_read_however_it_was_saved),
         cmocka_unit_test(test_utf_16_is_read_with_and_without_its_mark),
+        cmocka_unit_test(test_gzip_split_at_every_byte_is_decompressed),
         cmocka_unit_test(test_numbers_keep_every_digit),
         cmocka_unit_test(test_other_stores_base64_is_decoded),
         cmocka_unit_test(test_tables_are_read_as_spreadsheets_save_them),

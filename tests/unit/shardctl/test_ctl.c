@@ -336,7 +336,7 @@ static void test_load_stops_at_a_bad_line_and_says_where_to_go_on(void **state)
     assert_int_equal(run.code, 1);
     assert_non_null(strstr(error_of(&run), "line 2"));
     assert_non_null(strstr(error_of(&run), "--from-line=2"));
-    assert_non_null(strstr(out_of(&run), "1 rows put"));
+    assert_non_null(strstr(out_of(&run), "1 row put"));
     run_deinit(&run);
     FRESH();
     expect_error(RUN("get", "c"), 4, "not found");
@@ -352,7 +352,7 @@ static void test_load_stops_at_a_bad_line_and_says_where_to_go_on(void **state)
     expect_out(RUN("get", "c"), "3");
     run = run_with(rows, (const char *const[]){"load", "--from-line=3", "-", NULL});
     assert_int_equal(run.code, 0);
-    assert_non_null(strstr(out_of(&run), "1 rows put"));
+    assert_non_null(strstr(out_of(&run), "1 row put"));
     run_deinit(&run);
     setup_end(&setup);
 }
