@@ -86,8 +86,9 @@ static void tell_unconfirmed(const struct exporter *exporter)
             "note: the export is unconfirmed by a second replica; use --confirm=always to verify "
             "it, which reads all rows\n");
     } else if (exporter->unconfirmed_count > 0) {
-        fprintf(stderr, "note: %u of the shards are unconfirmed by a second replica; %s\n",
-                exporter->unconfirmed_count, exporter->unconfirmed_why);
+        fprintf(stderr, "note: %u of the shards %s unconfirmed by a second replica; %s\n",
+                exporter->unconfirmed_count, exporter->unconfirmed_count == 1 ? "is" : "are",
+                exporter->unconfirmed_why);
     }
 }
 
@@ -96,6 +97,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
     const char *output = NULL;
     const char *prefix = "";
     bool keys_only = false;
+    bool internal = false;
     bool per_shard = false;
     bool consistent = false;
     const char *format = "jsonl";
@@ -107,6 +109,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         {"prefix", FLAG_STRING, &prefix, 0, 0, false, NULL, "TEXT",
          "Export only keys with this prefix."},
         {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Omit the values."},
+        {"internal", FLAG_BOOL, &internal, 0, 0, false, NULL, NULL,
+         "Include the keys in which MapReduce stores its jobs."},
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl",
          "Output format. Only jsonl is supported."},
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
@@ -140,6 +144,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         struct exporter exporter = {.ctl = ctl,
                                     .prefix = bytes_of_string(prefix),
                                     .keys_only = keys_only,
+                                    .internal = internal,
                                     .per_shard = per_shard,
                                     .consistent = consistent};
         if (strcmp(format, "jsonl") != 0) {
@@ -161,7 +166,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
             tell_unconfirmed(&exporter);
         }
         if (code == CTL_DONE && (output != NULL || exporter.progress.terminal)) {
-            fprintf(stderr, "%llu rows\n", (unsigned long long)exporter.rows);
+            fprintf(stderr, "%llu row%s\n", (unsigned long long)exporter.rows,
+                    exporter.rows == 1 ? "" : "s");
         }
     }
     free(words);

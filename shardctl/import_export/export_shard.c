@@ -2,6 +2,7 @@
 #include "shardctl/import_export/export_shard.h"
 
 #include "formats/jsonl.h"
+#include "shardctl/keys/internal_keys.h"
 
 #include <errno.h>
 #include <string.h>
@@ -42,6 +43,13 @@ struct pass { /* through one moment */
 };
 
 /* ---- printing ---- */
+
+bool export_includes(const struct exporter *exporter, struct bytes key)
+{
+    return bytes_has_prefix(key, exporter->prefix) &&
+           (exporter->internal || internal_keys_are_named(exporter->prefix) ||
+            !internal_keys_contain(key));
+}
 
 /* The time that a row has left is another one at each moment. */
 static struct backup_sums timeless_sums(struct shard_row row)
@@ -133,7 +141,8 @@ static int scan_rest(struct printed *printed, bool late)
     while (code == CTL_DONE && (row = skv_scan_next(scan, wait_ms))->code != SKV_NOT_FOUND) {
         if (row->code != SKV_OK) {
             code = fail_scan(exporter, printed->shard, scan);
-        } else if (!is_printed(printed, bytes_of(row->key, row->key_size))) {
+        } else if (export_includes(exporter, bytes_of(row->key, row->key_size)) &&
+                   !is_printed(printed, bytes_of(row->key, row->key_size))) {
             code = print_row(printed,
                              &(struct shard_row){.key = bytes_of(row->key, row->key_size),
                                                  .ttl_ms = row->ttl_ms,
@@ -149,10 +158,9 @@ static int scan_rest(struct printed *printed, bool late)
 
 static int take_row(struct printed *printed, struct pass *pass, const struct shard_row *row)
 {
-    struct bytes prefix = printed->exporter->prefix;
     struct backup_sums sums = shard_row_sums(row);
     backup_sums_add(&pass->all, &sums);
-    if (row->key.size < prefix.size || !bytes_equal(bytes_of(row->key.data, prefix.size), prefix)) {
+    if (!export_includes(printed->exporter, row->key)) {
         return CTL_DONE;
     }
     if (is_printed(printed, row->key)) {

@@ -25,6 +25,7 @@ struct exporter {
     FILE *out;
     bool can_take_back; /* `out` is a file that nobody else sees yet */
     struct bytes prefix;
+    bool internal; /* include MapReduce's keys */
     bool keys_only;
     bool per_shard;                             /* no cluster snapshot is wanted */
     bool consistent;                            /* fail if there is none */
@@ -37,6 +38,9 @@ struct exporter {
     uint32_t unconfirmed_count;                     /* shards */
     char unconfirmed_why[RPC_ERROR_TEXT_BYTES_MAX]; /* of the first of them */
 };
+
+/* Whether the row belongs in the output. */
+bool export_includes(const struct exporter *exporter, struct bytes key);
 
 /* Shards come in ascending order. An exit code; what failed is said already. */
 int export_shard(struct exporter *exporter, uint32_t shard);

@@ -99,7 +99,7 @@ static int take_row(struct export_run *run, struct shard_read *read, const struc
     const struct backup_sums sums =
         shard_row_sums(&(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
     backup_sums_add(&read->all, &sums);
-    if (!bytes_has_prefix(row->key, exporter->prefix)) {
+    if (!export_includes(exporter, row->key)) {
         return CTL_DONE;
     }
     const struct backup_sums timeless =

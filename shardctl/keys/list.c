@@ -1,6 +1,9 @@
 /* ls, count, and a get of many rows: scans of the library. Thread: main. */
 #include "shardctl/keys/list.h"
 
+#include "proto/job_keys.h"
+#include "shardctl/keys/internal_keys.h"
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,6 +16,7 @@ struct list {
     struct ctl *ctl;
     enum list_form form;
     enum encoding encoding;
+    bool internal; /* include MapReduce's keys */
     uint64_t count;
     struct buf text;
 };
@@ -77,29 +81,31 @@ static int tell_failure(const struct list *list, struct skv_client *client,
     if (row->code == SKV_UNAVAILABLE && ctl_tell_no_owner(ctl, NULL)) {
         return code;
     }
-    return ctl_fail(ctl, code, "after %llu rows: %s", (unsigned long long)list->count,
-                    ctl_reason(client, row->code, why));
+    return ctl_fail(ctl, code, "after %llu row%s: %s", (unsigned long long)list->count,
+                    list->count == 1 ? "" : "s", ctl_reason(client, row->code, why));
 }
 
-static int run(struct list *list, const struct skv_scan_options *options)
+/* Prints rows until there are `limit` in total. A hidden row would count against the scan's own
+ * limit, so a scan that has one stops there and copies the row's key to `hidden`. */
+static int print_scan(struct list *list, struct skv_client *client,
+                      const struct skv_scan_options *options, uint64_t limit, struct buf *hidden)
 {
-    struct ctl *ctl = list->ctl;
-    struct skv_client *client;
     struct skv_scan *scan;
     char why[SKV_ERROR_TEXT_BYTES];
-    int code = ctl_open(ctl, 0, &client);
-    if (code != CTL_DONE) {
-        return code;
-    }
     if (skv_scan_open(client, options, &scan, why, sizeof(why)) != SKV_OK) {
-        skv_close(client);
-        return ctl_usage(ctl, "%s", why);
+        return ctl_usage(list->ctl, "%s", why);
     }
-    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
+    uint64_t timeout_ms = list->ctl->timeout_ns / NS_PER_MS;
     uint32_t row_ms = timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms;
     const struct skv_row *row;
     while ((row = skv_scan_next(scan, row_ms))->code == SKV_OK) {
-        list->count++;
+        if (!list->internal && internal_keys_contain(bytes_of(row->key, row->key_size))) {
+            if (options->limit == 0) {
+                continue;
+            }
+            buf_append(hidden, row->key, row->key_size);
+            break;
+        }
         if (list->form != LIST_COUNT) {
             print_row(list, row);
         }
@@ -107,12 +113,40 @@ static int run(struct list *list, const struct skv_scan_options *options)
             ctl_end_if_unread(stdout, errno); /* main() says what else it may be */
             break;
         }
+        if (++list->count == limit) {
+            break;
+        }
     }
-    if (row->code != SKV_OK && row->code != SKV_NOT_FOUND) {
-        code = tell_failure(list, client, row);
-    }
+    bool failed = row->code != SKV_OK && row->code != SKV_NOT_FOUND;
+    int code = failed ? tell_failure(list, client, row) : CTL_DONE;
     skv_scan_close(scan);
+    return code;
+}
+
+static int run(struct list *list, const struct skv_scan_options *wanted)
+{
+    struct skv_client *client;
+    struct skv_scan_options options = *wanted;
+    struct buf hidden = {0};
+    int code = ctl_open(list->ctl, 0, &client);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    bool may_hide =
+        !list->internal && bytes_has_prefix(bytes_of_string(JOB_OWN_PREFIX),
+                                            bytes_of(options.prefix, options.prefix_size));
+    if (may_hide && options.consistent) {
+        options.limit = 0; /* a second scan would read another snapshot */
+    }
+    code = print_scan(list, client, &options, wanted->limit, &hidden);
+    if (hidden.size > 0) {
+        options.limit = 0;
+        *(options.backward ? &options.to : &options.from) = hidden.data;
+        *(options.backward ? &options.to_size : &options.from_size) = hidden.size;
+        code = print_scan(list, client, &options, wanted->limit, &hidden);
+    }
     skv_close(client);
+    buf_deinit(&hidden);
     buf_deinit(&list->text);
     return code;
 }
@@ -143,6 +177,14 @@ static struct flag consistent_flag(struct list_flags *flags)
                          "Read one snapshot of the cluster, in which no transaction is split."};
 }
 
+static struct flag internal_flag(struct list_flags *flags)
+{
+    return (struct flag){
+        "internal", FLAG_BOOL, &flags->internal,
+        0,          0,         false,
+        NULL,       NULL,      "Include the keys in which MapReduce stores its jobs."};
+}
+
 /* ---- get ---- */
 
 void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUNT])
@@ -159,6 +201,7 @@ void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUN
         {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
          "With --prefix or --from-key: use descending key order."},
         consistent_flag(flags),
+        internal_flag(flags),
     };
     memcpy(rows, all, sizeof(all));
 }
@@ -187,6 +230,7 @@ int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding enco
                                        .consistent = flags->consistent};
     *(flags->prefix ? &options.prefix : &options.from) = key.data;
     *(flags->prefix ? &options.prefix_size : &options.from_size) = key.size;
+    list.internal = flags->internal || (flags->prefix && internal_keys_are_named(key));
     return run(&list, &options);
 }
 
@@ -256,6 +300,7 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
                                                  .keys_only = 1,
                                                  .backward = flags->reverse,
                                                  .consistent = flags->consistent};
+        list->internal = flags->internal || internal_keys_are_named(buf_view(&prefix));
         code = run(list, &options);
         note_pattern(list, buf_view(&prefix));
         if (code == CTL_DONE) {
@@ -275,6 +320,7 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
         {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL,
          "Use descending key order."},
         consistent_flag(&flags),
+        internal_flag(&flags),
         {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
          "Suppress the note that ls prints no values."},
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
@@ -304,6 +350,7 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
     const struct flag rows[] = {
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Stop counting at N."},
         consistent_flag(&flags),
+        internal_flag(&flags),
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
          "Keys and PREFIX are base64."},

@@ -10,10 +10,11 @@ struct list_flags {
     bool keys_only;
     bool reverse;
     bool consistent;
+    bool internal;
     uint64_t limit;
     bool hex, base64; /* of ls and count; a get has its own */
 };
-enum { LIST_FLAG_COUNT = 6 };
+enum { LIST_FLAG_COUNT = 7 };
 /* The flags of a get that is about many rows. */
 void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUNT]);
 /* True when any of them was given; *code: not CTL_DONE when they do not go together, said already. */
