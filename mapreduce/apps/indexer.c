@@ -1,29 +1,16 @@
 /* Index: for each word the number of files that have it, and their names in order: "2 a.txt,b.txt". Words are those of
- * wc.c. */
+ * words.h. */
 #include <shardkv/mapreduce.h>
 
-#include <stdbool.h>
+#include "mapreduce/apps/words.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-static const bool in_word[256] = {
-    ['A' ... 'Z'] = true, ['a' ... 'z'] = true, [0x80 ... 0xff] = true};
-
 static void map(struct mr_bytes key, struct mr_bytes value, struct mr_emit *emit)
 {
-    const unsigned char *at = value.data, *end = at + value.size;
-    while (at < end) {
-        const unsigned char *word = at;
-        while (at < end && in_word[*at]) {
-            at++;
-        }
-        if (at > word) {
-            mr_emit_row(emit, word, (size_t)(at - word), key.data, key.size);
-        } else {
-            at++;
-        }
-    }
+    words_emit(value, key, emit);
 }
 
 struct names {

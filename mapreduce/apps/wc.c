@@ -1,29 +1,16 @@
-/* Word count: how often each word is in the input. A word is letters of ASCII, and whatever is not ASCII, as all of
- * that is in UTF-8. */
+/* Word count: how often each word is in the input. To build it from the root of the source tree:
+ *
+ *     cc -shared -fPIC -I. -o wc.so mapreduce/apps/wc.c mapreduce/apps/words.c -lunistring */
 #include <shardkv/mapreduce.h>
 
-#include <stdbool.h>
-#include <stdio.h>
-#include <stdlib.h>
+#include "mapreduce/apps/words.h"
 
-static const bool in_word[256] = {
-    ['A' ... 'Z'] = true, ['a' ... 'z'] = true, [0x80 ... 0xff] = true};
+#include <stdio.h>
 
 static void map(struct mr_bytes key, struct mr_bytes value, struct mr_emit *emit)
 {
-    const unsigned char *at = value.data, *end = at + value.size;
     (void)key;
-    while (at < end) {
-        const unsigned char *word = at;
-        while (at < end && in_word[*at]) {
-            at++;
-        }
-        if (at > word) {
-            mr_emit_row(emit, word, (size_t)(at - word), "1", 1);
-        } else {
-            at++;
-        }
-    }
+    words_emit(value, (struct mr_bytes){"1", 1}, emit);
 }
 
 static void add(struct mr_bytes key, struct mr_values *values, struct mr_emit *emit)

@@ -146,7 +146,7 @@ void broker_serve(struct task *task, int socket)
         if (task->work == NULL) {
             store_output(task, socket);
         }
-    } else if (!json_is_string(json_object_get(task->input, "file"))) {
+    } else if (input_path(task) == NULL) {
         send_rows(task, socket); /* input files are opened only inside the sandbox */
     }
 }

@@ -4,6 +4,7 @@
 
 #include "base/codec.h"
 #include "base/threads/thread.h"
+#include "formats/import/source.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "mapreduce/worker/broker.h"
@@ -26,8 +27,7 @@ static json_int_t number_of(const struct task *task, const char *name)
     return json_integer_value(json_object_get(task->input, name));
 }
 
-/* NULL: the file is empty. */
-static const uint8_t *map_file(struct task *task, const char *path, size_t size)
+static int open_file(struct task *task, const char *path, size_t size)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     struct stat stat;
@@ -41,6 +41,13 @@ static const uint8_t *map_file(struct task *task, const char *path, size_t size)
         task_fail(task, "%s had %zu bytes when the job was submitted, but now has %lld", path, size,
                   (long long)stat.st_size);
     }
+    return fd;
+}
+
+/* NULL: the file is empty. */
+static const uint8_t *map_file(struct task *task, const char *path, size_t size)
+{
+    int fd = open_file(task, path, size);
     const uint8_t *bytes = size > 0 ? mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0) : NULL;
     if (bytes == MAP_FAILED) {
         task_fail(task, "cannot read %s: %s", path, strerror(errno));
@@ -65,7 +72,9 @@ static void read_lines(struct task *task, const uint8_t *file, size_t size, stru
     while (at < stop) {
         const uint8_t *newline = memchr(at, '\n', (size_t)(end - at));
         const uint8_t *line_end = newline != NULL ? newline : end;
-        each(context, (uint64_t)(at - file), name, bytes_of(at, (size_t)(line_end - at)));
+        bool has_bom = at == file && size >= 3 && memcmp(file, "\xef\xbb\xbf", 3) == 0;
+        const uint8_t *text = has_bom ? at + 3 : at;
+        each(context, (uint64_t)(at - file), name, bytes_of(text, (size_t)(line_end - text)));
         at = newline != NULL ? newline + 1 : end;
         atomic_store_explicit(&task->page->at, (uint64_t)(at - file) - from, memory_order_relaxed);
     }
@@ -84,6 +93,45 @@ static void read_file(struct task *task, const char *path, input_row_fn each, vo
     if (file != NULL) {
         (void)munmap((void *)(uintptr_t)file, size);
     }
+}
+
+/* Streams a file that is compressed, UTF-16 or UTF-32. A row's ID is its line number. */
+static void read_encoded_file(struct task *task, const char *path, input_row_fn each, void *context)
+{
+    size_t size = (size_t)number_of(task, "size"), searched = 0;
+    struct bytes name = bytes_of_string(json_string_value(json_object_get(task->input, "name")));
+    bool whole = json_is_true(json_object_get(task->job, "whole_files"));
+    uint64_t id = 0;
+    struct source source;
+    source_init(&source, open_file(task, path, size), NULL);
+    source.needs_mark = json_is_true(json_object_get(task->input, "needs_mark"));
+    atomic_store(&task->page->total, size);
+    while (source_read_on(&source) && source.error == 0) {
+        struct bytes text = source_ahead(&source);
+        const uint8_t *newline;
+        while (!whole &&
+               (newline = memchr(text.data + searched, '\n', text.size - searched)) != NULL) {
+            size_t length = (size_t)(newline - text.data);
+            each(context, id++, name, bytes_of(text.data, length));
+            source.at += length + 1;
+            text = source_ahead(&source);
+            searched = 0;
+            if (task->program == NULL) { /* a program's progress shows in its pipes */
+                task_step(task);
+            }
+        }
+        searched = text.size;
+        atomic_store_explicit(&task->page->at, source.read_bytes - source.pending.size,
+                              memory_order_relaxed);
+    }
+    if (source.error != 0) {
+        task_fail(task, "cannot read %s: %s", path, source.error_text);
+    }
+    if (whole || source_ahead(&source).size > 0) {
+        each(context, id, name, source_ahead(&source));
+    }
+    (void)close(source.fd);
+    source_deinit(&source);
 }
 
 /* ---- rows of the cluster ---- */
@@ -241,12 +289,20 @@ static void read_shards(struct task *task, input_row_fn each, void *context)
     }
 }
 
+const char *input_path(const struct task *task)
+{
+    const json_t *path = json_object_get(task->input, "file");
+    return json_string_value(path != NULL ? path : json_object_get(task->input, "encoded_file"));
+}
+
 void input_read(struct task *task, input_row_fn each, void *context)
 {
-    const char *path = json_string_value(json_object_get(task->input, "file"));
-    if (path != NULL) {
+    const char *path = input_path(task);
+    if (path == NULL) {
+        read_shards(task, each, context);
+    } else if (json_object_get(task->input, "file") != NULL) {
         read_file(task, path, each, context);
     } else {
-        read_shards(task, each, context);
+        read_encoded_file(task, path, each, context);
     }
 }

@@ -4,6 +4,7 @@
 
 #include "base/clock.h"
 #include "base/threads/thread.h"
+#include "mapreduce/executable.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -20,6 +21,8 @@
 
 enum { PIPE_BYTES = 1024 * 1024, READ_BYTES = 256 * 1024 };
 
+enum { EXIT_NOT_EXECUTABLE = 126, EXIT_NOT_FOUND = 127 }; /* of shells, env and the loader */
+
 struct running {
     const struct program_process *process;
     pid_t pid;
@@ -33,12 +36,33 @@ struct running {
     bool ended, hung;
 };
 
+/* `report` closes when exec succeeds, and otherwise carries its errno. */
+static void wait_for_exec(struct task *task, int report)
+{
+    char why[EXECUTABLE_WHY_BYTES];
+    int error = 0;
+    while (read(report, &error, sizeof(error)) < 0 && errno == EINTR) {
+    }
+    (void)close(report);
+    if (error == 0) {
+        return;
+    }
+    task_fail(task, "cannot start the program: %s",
+              executable_explain_failure(task->program, why) ? why
+              : error == ENOENT
+                  ? "its dynamic loader is not installed on the worker; link it statically"
+              : error == EACCES
+                  ? "permission denied by the worker's sandbox, file permissions, or a noexec mount"
+              : error == ENOEXEC ? "it is not a complete, linked executable"
+                                 : strerror(error));
+}
+
 static void start(struct running *running)
 {
     const struct program_process *process = running->process;
     struct task *task = process->task;
-    int in[2], out[2];
-    if (pipe2(in, O_CLOEXEC) != 0 || pipe2(out, O_CLOEXEC) != 0) {
+    int in[2], out[2], report[2];
+    if (pipe2(in, O_CLOEXEC) != 0 || pipe2(out, O_CLOEXEC) != 0 || pipe2(report, O_CLOEXEC) != 0) {
         task_fail(task, "cannot create a pipe: %s", strerror(errno));
     }
     (void)fcntl(in[1], F_SETPIPE_SZ, PIPE_BYTES); /* fewer switches; a smaller one does as well */
@@ -59,9 +83,10 @@ static void start(struct running *running)
             (void)execl(task->program, task->program, process->verb, (char *)NULL);
         }
         int error = errno;
-        dprintf(STDERR_FILENO, "cannot run %s: %s\n", task->program, strerror(error));
-        _exit(127);
+        _exit(write(report[1], &error, sizeof(error)) > 0 ? 1 : EXIT_NOT_FOUND);
     }
+    (void)close(report[1]);
+    wait_for_exec(task, report[0]);
     running->input_end = in[0];
     (void)close(out[1]);
     running->input = fdopen(in[1], "w");
@@ -220,6 +245,20 @@ static void *watch(void *context)
 
 /* ---- the end ---- */
 
+/* env and the dynamic loader fail only after exec has succeeded. */
+static void describe_exit(const struct program_process *process, int code, char *why)
+{
+    char found[EXECUTABLE_WHY_BYTES];
+    const char *cause = executable_explain_failure(process->task->program, found) ? found
+                        : code == EXIT_NOT_FOUND
+                            ? "a command or shared library may be missing on the worker"
+                        : code == EXIT_NOT_EXECUTABLE
+                            ? "file permissions or the worker's sandbox may have blocked a command"
+                            : "";
+    (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' failed with exit code %d%s%.200s",
+                   process->verb, code, cause[0] != '\0' ? "; " : "", cause);
+}
+
 static bool judge(const struct running *running, bool unread, char *why)
 {
     int status = running->status;
@@ -233,8 +272,7 @@ static bool judge(const struct running *running, bool unread, char *why)
         (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' was killed by signal %d (%s)", verb,
                        WTERMSIG(status), strsignal(WTERMSIG(status)));
     } else if (WEXITSTATUS(status) != 0) {
-        (void)snprintf(why, PROGRAM_WHY_BYTES, "'program %s' failed with exit code %d", verb,
-                       WEXITSTATUS(status));
+        describe_exit(running->process, WEXITSTATUS(status), why);
     } else if (unread) {
         (void)snprintf(why, PROGRAM_WHY_BYTES,
                        "'program %s' exited before it had read all of its input", verb);

@@ -177,9 +177,9 @@ static void task_failed(struct worker *worker, struct claim *claim, struct endin
                   : "stopped");
     json_int_t failures_max = json_integer_value(json_object_get(claim->spec, "attempts"));
     if (code == SKV_OK && failure.counts && failure.failures >= failures_max) {
-        (void)snprintf(text, sizeof(text), "%s task %u has failed %lld times: %s%s%s",
+        (void)snprintf(text, sizeof(text), "%s task %u has failed %lld time%s: %s%s%s",
                        job_phase_name(claim->name.phase), claim->name.number,
-                       (long long)failure.failures, ending->error,
+                       (long long)failure.failures, failure.failures == 1 ? "" : "s", ending->error,
                        row[0] != '\0' ? "; at row " : "", row);
         (void)job_end(worker->client, claim->job, "failed", text);
     }

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "mapreduce/executable.h"
 #include "mapreduce/groups.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/worker/broker.h"
@@ -154,7 +155,10 @@ static void load_object(struct task *task, const char *path)
     const struct mr_application *functions =
         object != NULL ? dlsym(object, "mapreduce_application") : NULL;
     if (functions == NULL) {
-        task_fail(task, "cannot load the application: %s", dlerror());
+        char why[EXECUTABLE_WHY_BYTES];
+        bool explained =
+            !executable_find_defect(path, why) && executable_explain_failure(path, why);
+        task_fail(task, "cannot load the application: %s", explained ? why : dlerror());
     }
     if (functions->size < sizeof(*functions) || functions->map == NULL ||
         functions->reduce == NULL) {

@@ -140,7 +140,8 @@ static void batch_put(struct batch *batch)
         batch->count = left;
     }
     if (batch->count > 0) {
-        task_fail(batch->task, "cannot put %zu rows: %s", batch->count, skv_code_text(code));
+        task_fail(batch->task, "cannot put %zu row%s: %s", batch->count,
+                  batch->count == 1 ? "" : "s", skv_code_text(code));
     }
     batch->bytes = 0;
 }

@@ -134,7 +134,7 @@ static void write_row(void *context, uint64_t id, struct bytes key, struct bytes
     struct mapper *mapper = context;
     (void)id;
     mapper->input_rows++;
-    if (mapper->task->json_lines || json_object_get(mapper->task->input, "file") == NULL) {
+    if (mapper->task->json_lines || input_path(mapper->task) == NULL) {
         program_write(mapper->program, key, value);
     } else {
         program_write_line(mapper->program, value);

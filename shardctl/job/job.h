@@ -19,9 +19,9 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
  * (job_owner.c) */
 int job_set_owner(struct ctl *ctl, struct skv_client *client, char id[JOB_ID_BYTES], json_t *job);
 /* The map tasks of the input: an array of {"input": ...}. gives *out; otherwise the exit code, said already.
- * (job_input.c) */
+ * `built_in`: the application is wc or indexer, which read only text. (job_input.c) */
 int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
-                   json_t **out);
+                   bool built_in, json_t **out);
 /* The moments as of which these tasks read rows (mapreduce/moments.h). */
 void job_take_moments(struct skv_client *client, const char *id, const json_t *maps);
 

@@ -1,21 +1,53 @@
 /* The input of a job, cut into map tasks: pieces of files, or shards of the cluster. */
 #include "shardctl/job/job.h"
 
-#include "shardctl/view.h"
+#include "formats/import/source.h"
 #include "mapreduce/moments.h"
+#include "shardctl/view.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <glob.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 static void add_piece(json_t *tasks, json_t *input)
 {
     (void)json_array_append_new(tasks, json_pack("{s:o}", "input", input));
 }
 
-static int add_file(struct ctl *ctl, const struct job_flags *flags, const char *name, json_t *tasks)
+/* Finds out whether workers must decode the file, and refuses archives. */
+static int inspect_file(struct ctl *ctl, const char *name, bool built_in, bool *encoded)
+{
+    enum { HEAD_BYTES = 512 };
+    struct source source;
+    int code = CTL_DONE, fd = open(name, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) { /* the workers may have more permissions */
+        fprintf(stderr, "warning: cannot read %s: %s; assuming uncompressed UTF-8\n", name,
+                strerror(errno));
+        return CTL_DONE;
+    }
+    source_init(&source, fd, NULL);
+    source.needs_mark = !built_in;
+    while (source_ahead(&source).size < HEAD_BYTES && source_read_on(&source)) {
+    }
+    const char *container = decompress_describe_container(source_ahead(&source));
+    if (source.error != 0) {
+        code = ctl_usage(ctl, "cannot read %s: %s", name, source.error_text);
+    } else if (container != NULL) {
+        code = ctl_usage(ctl, "%s is %s; extract its text first%s", name, container,
+                         built_in ? "" : ", or pass its bytes with --whole-files");
+    }
+    *encoded = source.decompressor != NULL || source.coding != SOURCE_UTF8;
+    source_deinit(&source);
+    (void)close(fd);
+    return code;
+}
+
+static int add_file(struct ctl *ctl, const struct job_flags *flags, bool built_in, const char *name,
+                    json_t *tasks)
 {
     struct stat found;
     char *path = realpath(name, NULL);
@@ -28,13 +60,20 @@ static int add_file(struct ctl *ctl, const struct job_flags *flags, const char *
         free(path);
         return code;
     }
+    bool encoded = false, raw = flags->whole_files && !built_in;
+    int code = raw ? CTL_DONE : inspect_file(ctl, name, built_in, &encoded);
+    if (code != CTL_DONE) {
+        free(path);
+        return code;
+    }
     json_int_t size = (json_int_t)found.st_size, step = (json_int_t)flags->split_bytes;
-    bool whole = flags->whole_files, named = true;
+    bool whole = flags->whole_files || encoded, named = true;
     for (json_int_t from = 0; named && (from < size || (whole && from == 0));
          from = whole || step >= size - from ? size + 1 : from + step) {
         json_int_t to = whole || step >= size - from ? size : from + step;
-        json_t *input = json_pack("{s:s, s:s, s:I, s:I, s:I}", "file", path, "name", name, "from",
-                                  from, "to", to, "size", size);
+        json_t *input =
+            json_pack("{s:s, s:s, s:I, s:I, s:I, s:b}", encoded ? "encoded_file" : "file", path,
+                      "name", name, "from", from, "to", to, "size", size, "needs_mark", !built_in);
         named = input != NULL;
         if (named) {
             add_piece(tasks, input);
@@ -44,7 +83,7 @@ static int add_file(struct ctl *ctl, const struct job_flags *flags, const char *
     return named ? CTL_DONE : ctl_usage(ctl, "a file's name is not UTF-8: %s", name);
 }
 
-static int find_files(struct ctl *ctl, const struct job_flags *flags, json_t *tasks)
+static int find_files(struct ctl *ctl, const struct job_flags *flags, bool built_in, json_t *tasks)
 {
     glob_t found;
     int error = glob(flags->input, GLOB_BRACE | GLOB_TILDE, NULL, &found);
@@ -55,7 +94,7 @@ static int find_files(struct ctl *ctl, const struct job_flags *flags, json_t *ta
     }
     int code = CTL_DONE;
     for (size_t i = 0; i < found.gl_pathc && code == CTL_DONE; i++) {
-        code = add_file(ctl, flags, found.gl_pathv[i], tasks);
+        code = add_file(ctl, flags, built_in, found.gl_pathv[i], tasks);
     }
     globfree(&found);
     return code;
@@ -241,10 +280,10 @@ void job_take_moments(struct skv_client *client, const char *id, const json_t *m
 }
 
 int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
-                   json_t **out)
+                   bool built_in, json_t **out)
 {
     const char *prefix = job_prefix_of(flags->input);
     *out = json_array();
     return prefix != NULL ? find_shards(ctl, client, flags, prefix, *out)
-                          : find_files(ctl, flags, *out);
+                          : find_files(ctl, flags, built_in, *out);
 }

@@ -2,6 +2,7 @@
 #include "shardctl/job/job.h"
 
 #include "base/rng.h"
+#include "mapreduce/executable.h"
 #include "mapreduce/files.h"
 #include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
@@ -47,6 +48,16 @@ static bool is_object(const char *path)
 {
     size_t size = strlen(path);
     return size > 3 && strcmp(path + size - 3, ".so") == 0;
+}
+
+static int check_script(struct ctl *ctl, const char *path)
+{
+    char why[EXECUTABLE_WHY_BYTES];
+    struct stat file;
+    bool is_script = !is_object(path) && stat(path, &file) == 0 && S_ISREG(file.st_mode);
+    return is_script && executable_find_defect(path, why)
+               ? ctl_fail(ctl, CTL_NOT_DONE, "cannot run %s: %s", path, why)
+               : CTL_DONE;
 }
 
 /* Workers run this copy, so that nobody changes the program between two tasks. */
@@ -100,12 +111,11 @@ static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *
     int code = skv_scan_next(scan, JOB_ANSWER_MS)->code;
     skv_scan_close(scan);
     return code == SKV_NOT_FOUND ? CTL_DONE
-           : code == SKV_OK
-               ? ctl_fail(
-                     ctl, CTL_NOT_DONE,
-                     "rows already exist under key:%s; choose another prefix, or delete them",
-                     prefix)
-               : job_fail_code(ctl, code, "checking the output");
+           : code == SKV_OK      ? ctl_fail(ctl, CTL_NOT_DONE,
+                                            "rows already exist under key:%s; choose another prefix, or "
+                                                 "delete them with: shardctl delete --prefix '%s'",
+                                            prefix, prefix)
+                                 : job_fail_code(ctl, code, "checking the output");
 }
 
 /* An empty folder can be replaced as one that is not there. */
@@ -421,7 +431,11 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
     json_t *maps = NULL, *job = NULL;
     int code = find_program(ctl, program, path);
     code = code == CTL_DONE ? check_flags(ctl, flags, is_object(path)) : code;
-    code = code == CTL_DONE ? job_find_input(ctl, client, flags, &maps) : code;
+    code =
+        code == CTL_DONE
+            ? job_find_input(ctl, client, flags,
+                             strcmp(program, "wc") == 0 || strcmp(program, "indexer") == 0, &maps)
+            : code;
     if (code == CTL_DONE) {
         make_id(ctl, id);
         job = describe(ctl, flags, program, path, id);
@@ -429,6 +443,7 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
                            : ctl_usage(ctl, "the program's name is not UTF-8");
     }
     code = code == CTL_DONE ? find_output(ctl, client, flags, id, job) : code;
+    code = code == CTL_DONE ? check_script(ctl, path) : code;
     if (code == CTL_DONE) {
         (void)json_object_set_new(job, "maps", json_integer((json_int_t)json_array_size(maps)));
         if (job_prefix_of(flags->input) != NULL) {

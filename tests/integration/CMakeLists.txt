@@ -118,6 +118,7 @@ foreach(compiler g++ clang++)
 endforeach()
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
+skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${SHARDKV_RELEASE_DIR})
 
 # ---- MapReduce, with applications that are built as users build theirs
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)
@@ -134,6 +135,8 @@ mapreduce_tests(integration test_jobs.py More Programs RowsOfAnyBytes WorkerWher
     TwoJobsOnePlace Refusals)
 mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners RowsWhileShardsMove
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
+mapreduce_tests(integration test_inputs.py Inputs EncodedFiles ProgramsThatCannotStart InternalKeys)
+mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)

@@ -3,8 +3,10 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import gzip
 import json
 import os
+import shutil
 import socket
 import struct
 import subprocess
@@ -156,6 +158,18 @@ class Security(Jobs):
             wait_until(lambda job=job: not self.rows(f"{{mapreduce}}clean/{job}"), "the job's files are deleted")
             self.assertEqual(self.rows(f"{{mapreduce:{job}"), {})
         self.assertTrue((self.certs / "worker.key").exists())
+
+    def test_SandboxedInputs(self) -> None:
+        interpreter = shutil.copy("/bin/sh", self.path("hidden-sh"))
+        self.start_worker(f"--hide={interpreter}")
+        book, program = Path(self.dir, "book.gz"), Path(self.dir, "program")
+        book.write_bytes(gzip.compress("café—café".encode()))
+        self.assertEqual(self.outcome(self.submit("alice", "wc", source=str(book))), "done")
+        self.assertEqual(self.rows("alice/1/"), {"café": "2"})
+        for line in (interpreter, f"/usr/bin/env {interpreter}"):
+            program.write_text(f"#!{line}\ncat\n")
+            self.assertRegex(self.outcome(self.submit("alice", str(program))), "hidden-sh.*sandbox")
+        self.assertNotIn("mapreduce", self.ctl("root", "ls"))
 
     def test_Revocation(self) -> None:
         self.start_worker("--slots=9")
