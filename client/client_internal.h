@@ -107,7 +107,7 @@ enum {                      /* how to start a command; any of these, or 0 */
 /* skv_start, but told how. */
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
                   skv_done_fn done, void *context);
-/* Several, but not SKV_TXN; what goes to one server leaves in one message. Starts them in their order, as many as there
+/* Several, each in one shard; what goes to one server leaves in one message. Starts them in their order, as many as there
  * is room for, and sets *started to that number before the first can end. Waits for room for the first one only.
  * An error: none was started. */
 int client__start_together(struct skv_client *client, const struct skv_command *commands,

@@ -1,0 +1,12 @@
+/* Condition variables whose timeouts use the monotonic clock. */
+#ifndef BASE_THREADS_CONDITION_H
+#define BASE_THREADS_CONDITION_H
+
+#include <pthread.h>
+#include <stdint.h>
+
+void condition_init(pthread_cond_t *condition);
+/* Waits for at most `wait_ns`. As pthread_cond_wait, it may return early. */
+void condition_wait_for(pthread_cond_t *condition, pthread_mutex_t *mutex, uint64_t wait_ns);
+
+#endif

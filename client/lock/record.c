@@ -1,0 +1,64 @@
+#include "client/lock/record.h"
+
+#include "client/shardkv.h"
+
+#include <stdio.h>
+
+int lock_key_encode(struct bytes name, struct buf *key, char *why, size_t why_size)
+{
+    const struct bytes suffix = bytes_of_string(".lock");
+    if (name.data == NULL || name.size == 0) {
+        (void)snprintf(why, why_size, "the lock's name is empty");
+        return SKV_INVALID;
+    }
+    if (name.size > SKV_KEY_BYTES_MAX - suffix.size) {
+        (void)snprintf(why, why_size, "the lock's name has %zu bytes, but the maximum is %zu",
+                       name.size, SKV_KEY_BYTES_MAX - suffix.size);
+        return SKV_TOO_LARGE;
+    }
+    buf_append_bytes(key, name);
+    buf_append_bytes(key, suffix);
+    return SKV_OK;
+}
+
+void lock_record_encode(const struct lock_record *record, struct buf *out)
+{
+    buf_clear(out);
+    buf_append_bytes(out, record->owner);
+    buf_printf(out, " %llu ", (unsigned long long)record->token);
+    buf_append_bytes(out, record->value);
+}
+
+static bool is_digit(uint8_t byte)
+{
+    return byte >= '0' && byte <= '9';
+}
+
+bool lock_record_decode(struct bytes stored, struct lock_record *out)
+{
+    const size_t token_at = LOCK_OWNER_BYTES + 1;
+    if (stored.size < token_at || stored.data[LOCK_OWNER_BYTES] != ' ') {
+        return false;
+    }
+    for (size_t i = 0; i < LOCK_OWNER_BYTES; i++) {
+        if (!is_digit(stored.data[i]) && (stored.data[i] < 'a' || stored.data[i] > 'f')) {
+            return false;
+        }
+    }
+    uint64_t token = 0;
+    size_t at = token_at;
+    for (; at < stored.size && is_digit(stored.data[at]); at++) {
+        uint64_t digit = (uint64_t)stored.data[at] - '0';
+        if (token > (UINT64_MAX - digit) / 10) {
+            return false;
+        }
+        token = token * 10 + digit;
+    }
+    if (at == token_at || at == stored.size || stored.data[at] != ' ') {
+        return false;
+    }
+    *out = (struct lock_record){.owner = bytes_of(stored.data, LOCK_OWNER_BYTES),
+                                .token = token,
+                                .value = bytes_of(stored.data + at + 1, stored.size - at - 1)};
+    return true;
+}

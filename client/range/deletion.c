@@ -1,0 +1,342 @@
+/* Deletes a range: scans its keys, and deletes them with one batch in flight at a time. Scans and
+ * commands already follow failovers and migrations.
+ *
+ * A plain delete does not report whether the key existed. Each key is therefore deleted by the
+ * transaction "if present, delete", which keeps the count exact when keys expire or other clients
+ * delete them, and gives watchers no duplicate change.
+ *
+ * Threads: the caller's, except for on_reply. */
+#include "client/range/deletion.h"
+
+#include "base/threads/condition.h"
+#include "client/client_internal.h"
+#include "client/reason.h"
+#include "client/sized_options.h"
+#include "proto/transaction.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+enum {
+    TIMEOUT_MS_DEFAULT = 10000,
+    BATCH_KEYS_DEFAULT = 512,
+    BATCH_KEYS_MAX = 4096,
+    BATCH_BYTES_MAX = 256 * 1024, /* of the keys that one step adds */
+    READ_AHEAD_BYTES = 8 * 1024 * 1024,
+};
+
+struct entry {
+    struct skv_deletion *deletion;
+    struct buf key;
+    struct buf steps;
+    bool uncertain;     /* an attempt is in flight, or had an unknown outcome */
+    bool was_uncertain; /* before the current attempt */
+    enum skv_outcome outcome;
+    int code;
+};
+
+struct skv_deletion {
+    struct skv_client *client;
+    uint32_t timeout_ms;
+    uint32_t batch_keys;
+    bool dry_run;
+    deletion_keep_fn keep;
+    void *keep_context;
+
+    struct skv_scan *scan;
+    bool scan_finished;
+    uint64_t row_deadline_ns; /* 0: the scan is not waiting for a row */
+    struct entry *entries;    /* [batch_keys]; the first `count` remain to be deleted */
+    uint32_t count;
+    atomic_uint sent; /* the first `sent` entries belong to on_reply until all have replies */
+    struct skv_deletion_progress progress;
+
+    pthread_mutex_t mutex; /* guards all below */
+    pthread_cond_t batch_done;
+    uint32_t replies;
+    bool closed; /* the last reply frees the deletion */
+};
+
+static void destroy(struct skv_deletion *deletion)
+{
+    for (uint32_t i = 0; i < deletion->batch_keys; i++) {
+        buf_deinit(&deletion->entries[i].key);
+        buf_deinit(&deletion->entries[i].steps);
+    }
+    free(deletion->entries);
+    pthread_cond_destroy(&deletion->batch_done);
+    pthread_mutex_destroy(&deletion->mutex);
+    free(deletion);
+}
+
+/* ---- finding keys ---- */
+
+static void add_key(struct skv_deletion *deletion, struct bytes key)
+{
+    if (deletion->keep != NULL && deletion->keep(deletion->keep_context, key)) {
+        return;
+    }
+    if (deletion->dry_run) {
+        deletion->progress.deleted++;
+        return;
+    }
+    const struct txn_step steps[] = {{.kind = TXN_IF_PRESENT, .key = key},
+                                     {.kind = TXN_DELETE, .key = key}};
+    struct entry *entry = &deletion->entries[deletion->count++];
+    entry->deletion = deletion;
+    entry->uncertain = false;
+    buf_clear(&entry->key);
+    buf_append_bytes(&entry->key, key);
+    buf_clear(&entry->steps);
+    txn_put(&entry->steps, steps, 2);
+}
+
+static bool is_throttled(int code)
+{
+    return code == SKV_BUSY || code == SKV_SLOW_DOWN;
+}
+
+/* Waits for one row, and adds those that have arrived with it. */
+static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
+{
+    const struct clock *clock = deletion->client->clock;
+    if (deletion->row_deadline_ns == 0) {
+        deletion->row_deadline_ns = clock_now_ns(clock) + deletion->timeout_ms * NS_PER_MS;
+    }
+    wait_ms = wait_ms < deletion->timeout_ms ? wait_ms : deletion->timeout_ms;
+    int code = SKV_OK;
+    uint32_t rows = 0;
+    for (size_t bytes = 0; rows < deletion->batch_keys && bytes < BATCH_BYTES_MAX; rows++) {
+        const struct skv_row *row = skv_scan_next(deletion->scan, rows == 0 ? wait_ms : 0);
+        code = row->code;
+        if (code != SKV_OK) {
+            break;
+        }
+        bytes += row->key_size;
+        add_key(deletion, bytes_of(row->key, row->key_size));
+    }
+    deletion->scan_finished = code == SKV_NOT_FOUND;
+    bool transient = code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || is_throttled(code);
+    if (rows == 0 && transient && clock_now_ns(clock) < deletion->row_deadline_ns) {
+        return SKV_OK;
+    }
+    deletion->row_deadline_ns = 0;
+    return deletion->scan_finished || (rows > 0 && transient) ? SKV_OK : code;
+}
+
+/* ---- deleting them ---- */
+
+static void on_reply(void *context, const struct skv_result *result)
+{
+    struct entry *entry = context;
+    struct skv_deletion *deletion = entry->deletion;
+    entry->outcome = result->outcome;
+    entry->code = result->code;
+    pthread_mutex_lock(&deletion->mutex);
+    bool last = ++deletion->replies == deletion->sent;
+    bool abandoned = last && deletion->closed;
+    if (last) {
+        pthread_cond_signal(&deletion->batch_done);
+    }
+    pthread_mutex_unlock(&deletion->mutex);
+    if (abandoned) {
+        destroy(deletion);
+    }
+}
+
+static void set_uncertain(struct entry *entry, bool uncertain)
+{
+    entry->deletion->progress.unknown += uncertain;
+    entry->deletion->progress.unknown -= entry->uncertain;
+    entry->uncertain = uncertain;
+}
+
+/* Sends as many entries as the client's limits allow. */
+static int send_batch(struct skv_deletion *deletion)
+{
+    struct skv_command *commands = mem_calloc(deletion->count, sizeof(*commands));
+    void **contexts = mem_calloc(deletion->count, sizeof(*contexts));
+    for (uint32_t i = 0; i < deletion->count; i++) {
+        struct entry *entry = &deletion->entries[i];
+        contexts[i] = entry;
+        commands[i] = (struct skv_command){.op = SKV_TXN,
+                                           .key = entry->key.data,
+                                           .key_size = entry->key.size,
+                                           .value = entry->steps.data,
+                                           .value_size = entry->steps.size,
+                                           .timeout_ms = deletion->timeout_ms};
+    }
+    int error = client__start_together(deletion->client, commands, deletion->count, CLIENT_WAITS,
+                                       on_reply, contexts, &deletion->sent);
+    for (uint32_t i = 0; i < deletion->sent; i++) {
+        deletion->entries[i].was_uncertain = deletion->entries[i].uncertain;
+        set_uncertain(&deletion->entries[i], true);
+    }
+    free(contexts);
+    free(commands);
+    return client__code(error);
+}
+
+static bool wait_for_batch(struct skv_deletion *deletion, uint64_t deadline_ns)
+{
+    pthread_mutex_lock(&deletion->mutex);
+    uint64_t now_ns = clock_now_ns(deletion->client->clock);
+    while (deletion->replies < deletion->sent && now_ns < deadline_ns) {
+        condition_wait_for(&deletion->batch_done, &deletion->mutex, deadline_ns - now_ns);
+        now_ns = clock_now_ns(deletion->client->clock);
+    }
+    bool done = deletion->replies == deletion->sent;
+    pthread_mutex_unlock(&deletion->mutex);
+    return done;
+}
+
+/* True if the key is gone. A key that a retry finds absent stays in the unknown count: either the
+ * earlier attempt or another client deleted it. */
+static bool count_reply(struct entry *entry)
+{
+    bool deleted = entry->outcome == SKV_DONE;
+    entry->deletion->progress.deleted += deleted;
+    set_uncertain(entry, !deleted && (entry->was_uncertain || entry->outcome == SKV_UNKNOWN));
+    return deleted || entry->code == SKV_VERSION_MISMATCH;
+}
+
+/* Counts the replies, and keeps the failed and unsent entries for the next step. */
+static int finish_batch(struct skv_deletion *deletion)
+{
+    int failure = SKV_OK;
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < deletion->count; i++) {
+        struct entry *entry = &deletion->entries[i];
+        if (i < deletion->sent) {
+            if (count_reply(entry)) {
+                continue;
+            }
+            failure = failure == SKV_OK || is_throttled(failure) ? entry->code : failure;
+        }
+        struct entry spare = deletion->entries[kept];
+        deletion->entries[kept++] = *entry;
+        *entry = spare;
+    }
+    bool advanced = kept < deletion->count;
+    deletion->count = kept;
+    deletion->sent = 0;
+    deletion->replies = 0;
+    /* A rate limit may admit less than a batch within the timeout. */
+    return advanced && is_throttled(failure) ? SKV_OK : failure;
+}
+
+int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
+                      struct skv_deletion_progress *progress)
+{
+    uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
+    int code = SKV_OK;
+    if (deletion->count == 0 && !deletion->scan_finished) {
+        code = fill_batch(deletion, wait_ms);
+    }
+    if (code == SKV_OK && deletion->count > 0 && deletion->sent == 0) {
+        code = send_batch(deletion);
+    }
+    if (deletion->sent > 0 && wait_for_batch(deletion, deadline_ns)) {
+        code = finish_batch(deletion);
+    }
+    deletion->progress.finished = deletion->scan_finished && deletion->count == 0;
+    *progress = deletion->progress;
+    return code;
+}
+
+/* ---- open and close ---- */
+
+/* NULL if the options are valid. skv_scan_open has checked the pointers and sizes. */
+static const char *find_mistake(const struct skv_deletion_options *options)
+{
+    struct bytes from = bytes_of(options->from, options->from_size);
+    struct bytes to = bytes_of(options->to, options->to_size);
+    if (options->prefix_size == 0 && (from.size == 0 || to.size == 0) && !options->unbounded) {
+        return "the range is unbounded; give a non-empty prefix or both of its ends, or set the "
+               "option 'unbounded'";
+    }
+    if (to.size > 0 && bytes_compare(from, to) > 0) {
+        return "the start of the range sorts after its end; keys are compared as bytes";
+    }
+    return options->batch_keys > BATCH_KEYS_MAX ? "batch_keys must be at most 4096" : NULL;
+}
+
+int skv_deletion_open(struct skv_client *client, const struct skv_deletion_options *options,
+                      struct skv_deletion **out, char *why, size_t why_size)
+{
+    why_size = why != NULL ? why_size : 0;
+    if (!sized_options_check(options, sizeof(*options), "skv_deletion_options", why, why_size)) {
+        return SKV_INVALID;
+    }
+    const struct skv_scan_options keys = {.size = sizeof(keys),
+                                          .prefix = options->prefix,
+                                          .prefix_size = options->prefix_size,
+                                          .from = options->from,
+                                          .from_size = options->from_size,
+                                          .to = options->to,
+                                          .to_size = options->to_size,
+                                          .bytes_max = READ_AHEAD_BYTES,
+                                          .keys_only = 1};
+    struct skv_scan *scan;
+    int code = skv_scan_open(client, &keys, &scan, why, why_size);
+    if (code != SKV_OK) {
+        return code;
+    }
+    const char *mistake = find_mistake(options);
+    if (mistake != NULL) {
+        (void)snprintf(why, why_size, "%s", mistake);
+        skv_scan_close(scan);
+        return SKV_INVALID;
+    }
+    struct skv_deletion *deletion = mem_calloc(1, sizeof(*deletion));
+    deletion->client = client;
+    deletion->scan = scan;
+    deletion->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_MS_DEFAULT;
+    deletion->batch_keys = options->batch_keys != 0 ? options->batch_keys : BATCH_KEYS_DEFAULT;
+    deletion->dry_run = options->dry_run != 0;
+    deletion->entries = mem_calloc(deletion->batch_keys, sizeof(*deletion->entries));
+    pthread_mutex_init(&deletion->mutex, NULL);
+    condition_init(&deletion->batch_done);
+    *out = deletion;
+    return SKV_OK;
+}
+
+void deletion_set_filter(struct skv_deletion *deletion, deletion_keep_fn keep, void *context)
+{
+    deletion->keep = keep;
+    deletion->keep_context = context;
+}
+
+void skv_deletion_close(struct skv_deletion *deletion)
+{
+    if (deletion == NULL) {
+        return;
+    }
+    skv_scan_close(deletion->scan);
+    pthread_mutex_lock(&deletion->mutex);
+    deletion->closed = true;
+    bool idle = deletion->replies == deletion->sent;
+    pthread_mutex_unlock(&deletion->mutex);
+    if (idle) {
+        destroy(deletion);
+    }
+}
+
+int skv_delete_range(struct skv_client *client, const struct skv_deletion_options *options,
+                     struct skv_deletion_progress *progress, char *why, size_t why_size)
+{
+    *progress = (struct skv_deletion_progress){0};
+    struct skv_deletion *deletion;
+    int code = skv_deletion_open(client, options, &deletion, why, why_size);
+    if (code != SKV_OK) {
+        return code;
+    }
+    while (code == SKV_OK && !progress->finished) {
+        code = skv_deletion_step(deletion, SKV_WAIT_FOREVER, progress);
+    }
+    if (code != SKV_OK && why != NULL) {
+        client__reason(client, code, why, why_size);
+    }
+    skv_deletion_close(deletion);
+    return code;
+}

@@ -1,0 +1,14 @@
+/* What shardctl needs of a deletion beyond client/shardkv.h. */
+#ifndef CLIENT_RANGE_DELETION_H
+#define CLIENT_RANGE_DELETION_H
+
+#include "base/bytes.h"
+#include "client/shardkv.h"
+
+typedef bool (*deletion_keep_fn)(void *context, struct bytes key);
+
+/* The deletion neither deletes nor counts the keys for which `keep` returns true. Call it before
+ * the first step. `keep` runs within skv_deletion_step, once for each key. */
+void deletion_set_filter(struct skv_deletion *deletion, deletion_keep_fn keep, void *context);
+
+#endif

@@ -1,0 +1,13 @@
+/* Public option structs that begin with their own size, so that later versions can add fields. */
+#ifndef CLIENT_SIZED_OPTIONS_H
+#define CLIENT_SIZED_OPTIONS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+/* True if `options` has all `size` bytes of this version's struct `name`, and sets no later field.
+ * Otherwise `why` has the reason. */
+bool sized_options_check(const void *options, size_t size, const char *name, char *why,
+                         size_t why_size);
+
+#endif
