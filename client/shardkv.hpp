@@ -161,23 +161,18 @@ struct raw_results {
     }
 };
 
-/* The client is closed after its last scan. */
-struct scan_closer {
+/* Keeps the client open until the handle is closed. */
+template <typename Handle, void (*close)(Handle *)> struct closer {
     std::shared_ptr<skv_client> client;
-    void operator()(skv_scan *scan) const noexcept
+    void operator()(Handle *handle) const noexcept
     {
-        skv_scan_close(scan);
+        close(handle);
     }
 };
-using scan_pointer = std::unique_ptr<skv_scan, scan_closer>;
-struct watch_closer {
-    std::shared_ptr<skv_client> client;
-    void operator()(skv_watch *watch) const noexcept
-    {
-        skv_watch_close(watch);
-    }
-};
-using watch_pointer = std::unique_ptr<skv_watch, watch_closer>;
+template <typename Handle, void (*close)(Handle *)>
+using owned = std::unique_ptr<Handle, closer<Handle, close>>;
+using scan_pointer = owned<skv_scan, skv_scan_close>;
+using watch_pointer = owned<skv_watch, skv_watch_close>;
 
 /* For skv_start. No exception may pass through the library, so the future takes it. */
 inline void keep_promise(void *context, const skv_result *raw) noexcept
@@ -406,6 +401,12 @@ class client
     }
     client(client &&) noexcept = default;
     client &operator=(client &&) noexcept = default;
+
+    /* For calls of shardkv.h, as in shardkv_lock.hpp and shardkv_range.hpp. */
+    const std::shared_ptr<skv_client> &handle() const noexcept
+    {
+        return client_;
+    }
 
     /* Why the last command or scan that ended with SKV_DENIED or SKV_SLOW_DOWN was refused: see skv_denied. */
     std::string denied()

@@ -22,7 +22,8 @@ list(JOIN ARCHIVE_GRPC " " PC_ARCHIVE_GRPC)
 set(version_script ${CMAKE_CURRENT_SOURCE_DIR}/install/shardkv.map)
 set(library_include ${PROJECT_BINARY_DIR}/include)  # the public headers and no other
 file(MAKE_DIRECTORY ${library_include})
-foreach(header shardkv.h shardkv.hpp)
+set(public_headers shardkv.h shardkv.hpp shardkv_lock.hpp shardkv_range.hpp)
+foreach(header ${public_headers})
     file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/${header} ${library_include}/${header} SYMBOLIC)
 endforeach()
 
@@ -62,7 +63,7 @@ add_dependencies(shardkv::static libshardkv-static)
 install(FILES ${archive} DESTINATION ${CMAKE_INSTALL_LIBDIR} COMPONENT library)
 
 # ---- the headers, and how to find it all
-install(FILES shardkv.h shardkv.hpp DESTINATION ${CMAKE_INSTALL_INCLUDEDIR} COMPONENT library)
+install(FILES ${public_headers} DESTINATION ${CMAKE_INSTALL_INCLUDEDIR} COMPONENT library)
 set(SHARED_FILE libshardkv.so.${PROJECT_VERSION})
 set(SHARED_SONAME libshardkv.so.${PROJECT_VERSION_MAJOR})
 set(package_dir ${CMAKE_INSTALL_LIBDIR}/cmake/shardkv)
