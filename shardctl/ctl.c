@@ -117,7 +117,7 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
     int error =
         words_translate(rows, set.count, argc, argv, &words, &word_count, message, sizeof(message));
     if (error == 0) {
-        if (message[0] != '\0') {
+        if (message[0] != '\0' && !ctl->json) { /* once, if a command parses twice */
             fprintf(stderr, "note: %s\n", message);
         }
         error = flags_parse(&set, word_count, words, positional, count, message, sizeof(message));

@@ -140,6 +140,7 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv);      /* list.c */
 int ctl_count(struct ctl *ctl, int argc, char **argv);
 int ctl_watch(struct ctl *ctl, int argc, char **argv);  /* watch.c */
 int ctl_txn(struct ctl *ctl, int argc, char **argv);    /* txn.c */
+int ctl_lock(struct ctl *ctl, int argc, char **argv);   /* lock.c */
 int ctl_load(struct ctl *ctl, int argc, char **argv);   /* load.c */
 int ctl_export(struct ctl *ctl, int argc, char **argv); /* export.c */
 int ctl_backup(struct ctl *ctl, int argc, char **argv); /* backup/command.c */

@@ -20,6 +20,7 @@ static const struct ctl_command commands[] = {
     {"ls", "list keys in sorted order", ctl_ls},
     {"count", "count keys", ctl_count},
     {"watch", "stream changes to keys", ctl_watch},
+    {"lock", "run a command while holding a distributed lock", ctl_lock},
     {"load", "import rows from a file", ctl_load},
     {"export", "export rows as JSON Lines", ctl_export},
     {"backup", "create and manage full, incremental and continuous backups", ctl_backup},
@@ -54,6 +55,7 @@ static const struct {
 } topics[] = {
     {"get", "Keys and transactions"},
     {"ls", "Scans and watches"},
+    {"lock", "Coordination"},
     {"load", "Import and export"},
     {"backup", "Backup and recovery"},
     {"join", "Shards and groups"},

@@ -35,9 +35,11 @@ void progress_show(struct progress *progress, uint64_t count, uint64_t at, uint6
             bar[i] = i < filled ? '#' : '.';
         }
         bar[BAR_COLUMNS] = '\0';
-        fprintf(stderr, "\r\033[K%s%s%s %3.0f%%  %llu %s  %.0f/s", total > 0 ? "[" : "",
-                total > 0 ? bar : "", total > 0 ? "]" : "", share * 100, (unsigned long long)count,
-                progress->what, rate);
+        fprintf(stderr, "\r\033[K");
+        if (total > 0) {
+            fprintf(stderr, "[%s] %3.0f%%  ", bar, share * 100);
+        }
+        fprintf(stderr, "%llu %s  %.0f/s", (unsigned long long)count, progress->what, rate);
         progress->drawn = true;
     } else {
         fprintf(stderr, "%llu %s, %.0f/s", (unsigned long long)count, progress->what, rate);

@@ -103,7 +103,8 @@ static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *
            : code == SKV_OK
                ? ctl_fail(
                      ctl, CTL_NOT_DONE,
-                     "rows already exist under key:%s; choose another prefix, or delete them",
+                     "rows already exist under key:%s; choose another prefix, or delete them "
+                     "with 'shardctl delete --prefix'",
                      prefix)
                : job_fail_code(ctl, code, "checking the output");
 }

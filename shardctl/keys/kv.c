@@ -2,6 +2,7 @@
 #include "client/client_internal.h"
 #include "shardctl/ctl.h"
 #include "formats/encoding.h"
+#include "shardctl/keys/delete_range.h"
 #include "shardctl/keys/list.h"
 
 #include "base/assert.h"
@@ -387,6 +388,10 @@ static int get_keys(struct ctl *ctl, enum encoding encoding, char *const *words,
 
 int ctl_operate(struct ctl *ctl, int argc, char **argv)
 {
+    int range_code = CTL_DONE;
+    if (strcmp(ctl->command, "delete") == 0 && delete_range_run(ctl, argc, argv, &range_code)) {
+        return range_code;
+    }
     const struct operation *operation = operation_of(ctl->command);
     enum op_kind kind = operation->kind;
     struct kv_flags flags = {0};
