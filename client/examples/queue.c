@@ -26,8 +26,7 @@
  *     {queue:NAME}/NUMBER/text
  *
  * A worker sets its claim again and again, if that is still its own. Each time gives it another
- * version. Whoever has seen one version for LEASE_MS by its own clock takes the item. lock.c says
- * more. */
+ * version. Whoever has seen one version for LEASE_MS by its own clock takes the item. */
 #define _GNU_SOURCE
 #include <err.h>
 #include <shardkv.h>

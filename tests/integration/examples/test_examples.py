@@ -12,7 +12,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 from collections import Counter
 
@@ -22,7 +21,6 @@ sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 from cluster import Cluster, wait_until  # noqa: E402  (found a moment ago)
 
 WARNINGS = ["-std=c17", "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Werror"]
-LEASE_S = 4.0  # LEASE_MS of the examples
 
 cluster: Cluster
 work: str
@@ -48,20 +46,12 @@ def setUpModule() -> None:
     work = unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="shardkv-examples-"))
     build(os.path.join(work, "root"))
     dead = os.environ | {"SHARDKV_CONTROLLERS": "127.0.0.1:1"}
-    for command in (["lock", "l", "true"], ["queue", "add", "q", "x"], ["queue", "work", "q", "true"]):
+    for command in (["lock", "l"], ["queue", "add", "q", "x"], ["queue", "work", "q", "true"]):
         command[0] = os.path.join(work, command[0])
         process = subprocess.Popen(command, env=dead, stderr=subprocess.PIPE, text=True)
         without_cluster.append(unittest.enterModuleContext(process))
     cluster = unittest.enterModuleContext(Cluster(os.path.join(BUILD, "bin")))
     os.environ["SHARDKV_CONTROLLERS"] = cluster.controllers
-
-
-def is_running(process: str) -> bool:
-    try:
-        with open(f"/proc/{process}/stat", encoding="ascii") as stat:
-            return stat.read().rpartition(")")[2].split()[0] not in "ZX"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
 
 
 class Example(unittest.TestCase):
@@ -70,12 +60,12 @@ class Example(unittest.TestCase):
         with open(self.log, "x", encoding="ascii"):
             pass
 
-    def start(self, *arguments: str) -> subprocess.Popen[str]:
+    def start(self, *arguments: str, stdin: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
         """One of the examples, of which nothing is left after the test."""
         process = subprocess.Popen(
             [os.path.join(work, arguments[0]), *arguments[1:]],
             env=os.environ | {"LOG": self.log},
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stderr=subprocess.PIPE,
             text=True,
         )
@@ -103,48 +93,18 @@ class Example(unittest.TestCase):
 
 
 class Lock(Example):
-    HOLD = 'echo $PPID $$ $LOCK_TOKEN >>"$LOG"; exec sleep 30'  # until it is killed
-
-    def test_holders_never_run_at_the_same_time(self) -> None:
-        command = 'echo begin $LOCK_TOKEN >>"$LOG"; sleep 0.02; echo end $LOCK_TOKEN >>"$LOG"; exit 7'
-        for process in [self.start("lock", "turns", "sh", "-c", command) for _ in range(8)]:
-            self.ends(process, 7)
-        log = self.lines()
-        tokens = [int(token) for _, token in log[::2]]
-        self.assertEqual(log, [[what, str(token)] for token in tokens for what in ("begin", "end")])
-        self.assertEqual(tokens, sorted(set(tokens)))
-        self.assertEqual(len(tokens), 8)
-
-    def test_a_killed_holder_and_a_paused_one_are_followed(self) -> None:
-        """Two locks, so that both leases run out at the same time."""
-        killed, paused = (self.start("lock", name, "sh", "-c", self.HOLD) for name in ("killed", "paused"))
-        before = {holder: [command, token] for holder, command, token in self.wait_for_lines(2)}
-        waiters = [self.start("lock", name, "sh", "-c", self.HOLD) for name in ("killed", "paused")]
-        killed.kill()
-        paused.send_signal(signal.SIGSTOP)
-        after = {holder: [command, token] for holder, command, token in self.wait_for_lines(4)[2:]}
-        for holder, waiter in zip((killed, paused), waiters):
-            self.assertGreater(int(after[str(waiter.pid)][1]), int(before[str(holder.pid)][1]))
-        self.assertFalse(is_running(before[str(killed.pid)][0]), "the command of a killed holder goes on")
-        self.assertTrue(is_running(before[str(paused.pid)][0]))  # which is why there are tokens
-        paused.send_signal(signal.SIGCONT)
-        self.assertIn("lock:paused", self.ends(paused, 123))
-        self.assertFalse(is_running(before[str(paused.pid)][0]))
-
-        for waiter in waiters:
-            waiter.send_signal(signal.SIGTERM)
-            self.ends(waiter, 128 + signal.SIGTERM)
-        row = cluster.ctl("get", "lock:killed")
-        self.assertEqual((row.returncode, row.stdout.strip()), (0, ""), "the lock was not given back")
-
-    def test_a_holder_without_a_cluster_stops_its_command_in_time(self) -> None:
-        holder = self.start("lock", "alone", "sh", "-c", self.HOLD)
-        [[_, command, _]] = self.wait_for_lines(1)
-        with cluster.stopped_group():
-            start = time.monotonic()
-            wait_until(lambda: not is_running(command), "the command was stopped")
-            self.assertLess(time.monotonic() - start, LEASE_S)
-            self.ends(holder, 123)
+    def test_a_paused_leader_is_replaced_and_cannot_write(self) -> None:
+        first = self.start("lock", "report", stdin=subprocess.PIPE)
+        first_token = int(first.stderr.readline().split()[-1])
+        first.send_signal(signal.SIGSTOP)
+        second = self.start("lock", "report", stdin=subprocess.PIPE)
+        second.stdin.write("new\n")
+        self.assertGreater(int(self.ends(second, 0).split()[-1]), first_token)
+        first.send_signal(signal.SIGCONT)
+        first.stdin.write("stale\n")
+        self.ends(first, 123)
+        self.assertEqual(cluster.ctl("get", "report").stdout, "new")
+        self.assertEqual(cluster.ctl("get", "report.lock").returncode, 4)
 
 
 class Queue(Example):
@@ -217,9 +177,8 @@ class Refusals(Example):
     def test_wrong_arguments(self) -> None:
         for wrong in (
             ["lock"],
-            ["lock", "name"],
-            ["lock", "", "true"],
-            ["lock", "n" * 201, "true"],
+            ["lock", ""],
+            ["lock", "name", "true"],
             ["queue", "add", "q"],
             ["queue", "take", "q", "x"],
             ["queue", "add", "{q}", "x"],
