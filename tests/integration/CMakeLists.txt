@@ -90,6 +90,15 @@ skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
+# ---- Locks and range deletion
+skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION SurvivesMigrationAndFailover RenewalAndLoss UnknownOutcomes)
+target_link_options(lock_suite PRIVATE -Wl,--wrap=skv_txn)
+skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
+    INTEGRATION EachKeyCountsOnce ResumesAfterAnOutage FULL MillionKeys)
+skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin})
+skv_test(deletion.Command integration COMMAND ${PYTHON3} ${here}/locks/test_delete_command.py ${bin})
+set_tests_properties(lock.RenewalAndLoss lock.Command PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
+
 # ---- Backups
 skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})

@@ -96,9 +96,19 @@ refuse 1 "no admin permission" bob transfer 1
 refuse 1 "no admin permission" bob user add eve --role=admin
 refuse 1 "no admin permission" bob auth disable
 refuse 1 "no admin permission" bob scrub
+refuse 1 "'bob' & write & 'orders/1' & no key was deleted" bob delete --prefix orders/
+refuse 0 "would delete 1 key" bob delete --prefix orders/ --dry-run
+refuse 1 "'bob' & write & 'orders/job.lock' & not run" bob lock orders/job -- true
 allow bob status
 allow root role grant-permission orders write orders/
 until_true 3 can bob "$ctl" put orders/1 two || fail "the right to write is not known within 3 seconds"
+
+# ---- locks and range deletion need permission to read and write their keys
+
+allow bob lock orders/job -- "$ctl" put orders/old 1
+refuse 1 "'bob' & read & 'job.lock'" bob lock job -- true
+refuse 1 "'bob' & read & no key was deleted" bob delete --from orders/o --to p
+refuse 0 "deleted 1 key" bob delete --from orders/o --to orders/p
 
 # ---- a transaction needs the right to each of its keys
 

@@ -1,6 +1,8 @@
 /* Every call of shardkv.hpp, on the cluster that SHARDKV_CONTROLLERS names. test_binding.py builds
  * and runs it, and stops and wakes the cluster's group when a line says so. */
 #include <shardkv.hpp>
+#include <shardkv_lock.hpp>
+#include <shardkv_range.hpp>
 
 #include <cstdlib>
 #include <iostream>
@@ -327,6 +329,41 @@ static void tell(const char *what)
     EQUAL(answer, "done");
 }
 
+static void test_locks(client &db)
+{
+    shardkv::observer observer(db, "election");
+    EQUAL(observer.current().has_value(), false);
+    shardkv::lock first = [] {
+        client temporary{shardkv::options()};
+        return shardkv::campaign(temporary, "election", "first", 1h);
+    }();
+    EQUAL(observer.next(), true);
+    EQUAL(observer.current().value().token, first.token());
+    EQUAL(observer.next(0ms), false);
+    EQUAL(shardkv::get_leader(db, "election").value().value, "first");
+    EQUAL(shardkv::lock::try_acquire(db, "election", 20ms).has_value(), false);
+    EQUAL(first.wait_lost(1ms), false);
+    must(db.run(first.guard().then_put("guarded", "1")));
+    EQUAL(first.resign(), SKV_OK);
+    EQUAL(first.held(), false);
+    EQUAL(db.run(first.guard().then_put("guarded", "2")).code, SKV_VERSION_MISMATCH);
+    EQUAL(shardkv::lock(db, "election").token() > first.token(), true);
+    EQUAL(shardkv::get_leader(db, "election").has_value(), false);
+    EQUAL(thrown([&] { shardkv::lock(db, "election", {"", -1s}); }), SKV_INVALID);
+    EQUAL(thrown([&] { shardkv::observer(db, ""); }), SKV_INVALID);
+}
+
+static void test_deletion(client &db)
+{
+    for (const char *key : {"old/1", "old/2", "old/3", "old0"}) {
+        must(db.put(key, ""));
+    }
+    EQUAL(thrown([&] { shardkv::remove_prefix(db, ""); }), SKV_INVALID);
+    EQUAL(shardkv::remove_range(db, {"", "old/2", "old/3"}).deleted, 1u);
+    EQUAL(shardkv::remove_prefix(db, "old/").deleted, 2u);
+    EQUAL(keys_of(db.scan("old")), "old0= ");
+}
+
 static void test_unknown(client &db)
 {
     client other{shardkv::options()};
@@ -366,6 +403,8 @@ int main()
     test_snapshot(db);
     test_changes(db);
     test_moves();
+    test_locks(db);
+    test_deletion(db);
     test_unknown(db);
     std::cout << failures << " failed" << std::endl;
     return failures == 0 ? EXIT_SUCCESS : EXIT_FAILURE;

@@ -27,7 +27,9 @@ from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
 from cluster import PATIENCE_S, Cluster, Violation, expect  # noqa: E402
 from credentials import Credentials  # noqa: E402
+from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
+from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
@@ -45,6 +47,7 @@ from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
+    Locks, RangeDeletes,
     Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
     InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention,
     Compactions, Queue, Credentials)}
