@@ -1,12 +1,13 @@
 #include "client/lock/record.h"
 
 #include "client/shardkv.h"
+#include "proto/lock_key.h"
 
 #include <stdio.h>
 
 int lock_key_encode(struct bytes name, struct buf *key, char *why, size_t why_size)
 {
-    const struct bytes suffix = bytes_of_string(".lock");
+    const struct bytes suffix = bytes_of_string(LOCK_KEY_SUFFIX);
     if (name.data == NULL || name.size == 0) {
         (void)snprintf(why, why_size, "the lock's name is empty");
         return SKV_INVALID;

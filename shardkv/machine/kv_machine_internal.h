@@ -11,6 +11,7 @@
 #include "shardkv/machine/read/key_gaps.h"
 #include "shardkv/machine/read/row_readers.h"
 #include "shardkv/machine/session_cache.h"
+#include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/transaction/txn_table.h"
 
 #include <pthread.h>
@@ -107,6 +108,7 @@ struct kv_machine {
     char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. */
     struct txn_table txns;
+    struct kv_renewals renewals;
     atomic_bool txns_told; /* `changed` was called for them since kv_machine_txns_due found none */
     /* not 0: rows have ended by this time of their shard, and not by the present one */
     uint64_t judged_ms;

@@ -3,6 +3,7 @@
  * of their own, which goes the way of all blocks; the others are refused, each in its place. Sequences stay as they are,
  * so a retry finds what was executed. */
 #include "auth/auth.h"
+#include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/service/service_internal.h"
 
 #include "base/assert.h"
@@ -96,10 +97,12 @@ static uint32_t judge_each(struct kv_service *service, struct bytes block,
 bool service__pauses_writes(struct kv_service *service)
 {
     uint64_t until_ms = kv_barriers_pause_until(service->options.machine);
+    uint64_t renewal_ms = kv_renewals_pause_until(service->options.machine);
+    until_ms = renewal_ms > until_ms ? renewal_ms : until_ms;
     return until_ms != 0 && node_log_time(service->options.node) < until_ms;
 }
 
-/* Refuses the writes that a snapshot's barrier pauses; returns how many. */
+/* Refuses the writes that a snapshot's barrier or a lock's renewal pauses; returns how many. */
 static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
                               struct refusals *refusals)
 {
@@ -112,7 +115,8 @@ static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
                                        .age_ms = reader.header.age_ms};
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
         if (refusals->refused[i].error == 0 &&
-            kv_barriers_pause(service->options.machine, &op, time)) {
+            (kv_barriers_pause(service->options.machine, &op, time) ||
+             kv_renewals_pause(service->options.machine, &op, time))) {
             refusals->refused[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
             refused++;
         }

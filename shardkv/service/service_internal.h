@@ -93,7 +93,7 @@ extern const char service_braked_text[];
 /* True: it is to be refused, with ERR_BUSY. Else it has been counted. */
 bool service__is_braked(struct kv_service *service, const struct op *op);
 extern const char service_paused_text[];
-/* Whether a snapshot's barrier pauses some writes. One atomic load while there is no barrier. */
+/* Whether a snapshot's barrier or a lock's renewal pauses some writes. Two atomic loads if neither does. */
 bool service__pauses_writes(struct kv_service *service);
 struct refusals;
 /* NULL: there are none. Else `block` becomes one without them, and `owner`, a reference, its

@@ -262,5 +262,7 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
 
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    return kv__txn_judge(machine, op->shard, op->value, true, NULL, result);
+    int error = kv__txn_judge(machine, op->shard, op->value, true, NULL, result);
+    kv_renewals_note(machine, op, result);
+    return error;
 }

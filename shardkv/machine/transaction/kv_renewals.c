@@ -1,0 +1,88 @@
+#include "shardkv/machine/transaction/kv_renewals.h"
+
+#include "base/crc32c.h"
+#include "proto/lock_key.h"
+#include "shardkv/machine/kv_machine_internal.h"
+
+#include <stdlib.h>
+
+enum {
+    PAUSE_MS = 250, /* longer than a client's backoff on a locked key */
+    /* An older PREPARE is admitted. It may be a retry whose first attempt holds the read lock. */
+    OVERTAKE_MS = 1000,
+};
+
+/* NULL if `key` is not a lock's. */
+static _Atomic uint64_t *slot_of(struct kv_machine *machine, struct bytes key)
+{
+    const struct bytes suffix = bytes_of(LOCK_KEY_SUFFIX, sizeof(LOCK_KEY_SUFFIX) - 1);
+    if (key.size <= suffix.size ||
+        !bytes_equal(bytes_of(key.data + key.size - suffix.size, suffix.size), suffix)) {
+        return NULL;
+    }
+    return &machine->renewals.until_ms[crc32c_extend(0, key.data, key.size) % KV_RENEWAL_SLOTS];
+}
+
+/* gives. No steps if they are malformed. */
+static struct txn_step *read_steps(struct bytes packed, uint32_t *count)
+{
+    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
+    if (txn_read(packed, steps, count) != 0) {
+        *count = 0;
+    }
+    return steps;
+}
+
+/* A guarded transaction also begins with the lock's key, but does not write it. */
+static bool writes_first_key(const struct op *op)
+{
+    uint32_t count;
+    struct txn_step *steps = read_steps(op->value, &count);
+    bool writes = false;
+    for (uint32_t i = 0; i < count && !writes; i++) {
+        writes = txn_step_writes(&steps[i]) && bytes_equal(steps[i].key, op->key);
+    }
+    free(steps);
+    return writes;
+}
+
+void kv_renewals_note(struct kv_machine *machine, const struct op *op,
+                      const struct op_result *result)
+{
+    bool refused = result->error == ERR_BUSY;
+    _Atomic uint64_t *slot = slot_of(machine, op->key);
+    if (slot == NULL || (!refused && *slot == 0) || !writes_first_key(op)) {
+        return;
+    }
+    *slot = refused ? machine->time_ms + PAUSE_MS : 0;
+    uint64_t latest_ms = 0;
+    for (size_t i = 0; i < KV_RENEWAL_SLOTS; i++) {
+        uint64_t until_ms = machine->renewals.until_ms[i];
+        latest_ms = until_ms > latest_ms ? until_ms : latest_ms;
+    }
+    machine->renewals.latest_ms = latest_ms > machine->time_ms ? latest_ms : 0;
+}
+
+uint64_t kv_renewals_pause_until(struct kv_machine *machine)
+{
+    return atomic_load_explicit(&machine->renewals.latest_ms, memory_order_relaxed);
+}
+
+bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time)
+{
+    struct txn_part part;
+    if (op->kind != OP_TXN_PART || time.now_ms >= kv_renewals_pause_until(machine) ||
+        time.age_ms >= OVERTAKE_MS || txn_part_read(op->value, &part) != 0 ||
+        part.verb != TXN_PREPARE) {
+        return false;
+    }
+    uint32_t count;
+    struct txn_step *steps = read_steps(part.steps, &count);
+    bool paused = false;
+    for (uint32_t i = 0; i < count && !paused; i++) {
+        _Atomic uint64_t *slot = slot_of(machine, steps[i].key);
+        paused = slot != NULL && time.now_ms < *slot;
+    }
+    free(steps);
+    return paused;
+}

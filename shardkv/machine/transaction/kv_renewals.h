@@ -1,0 +1,29 @@
+/* Keeps guarded transactions from starving the renewal of a distributed lock (proto/lock_key.h).
+ *
+ * A cross-shard transaction read-locks the key of its guard. If such transactions keep overlapping,
+ * the key is never writable, and the lock expires. So after a write to a lock's key is refused, the
+ * leader admits no new PREPARE on that key until the write's retry has run.
+ *
+ * This only affects which commands enter the log. It is not replicated, and needs no feature
+ * level. Keys that share a slot are paused together. Times are log times. */
+#ifndef SHARDKV_MACHINE_TRANSACTION_KV_RENEWALS_H
+#define SHARDKV_MACHINE_TRANSACTION_KV_RENEWALS_H
+
+#include "shardkv/machine/read/kv_barrier.h"
+
+enum { KV_RENEWAL_SLOTS = 256 };
+
+struct kv_renewals {
+    _Atomic uint64_t until_ms[KV_RENEWAL_SLOTS]; /* by the key's hash; 0: no write is waiting */
+    _Atomic uint64_t latest_ms;                  /* the maximum of those */
+};
+
+/* Records the result of a single-shard transaction. Apply thread. */
+void kv_renewals_note(struct kv_machine *machine, const struct op *op,
+                      const struct op_result *result);
+/* Nothing is paused from this time on; 0: nothing is now. Any thread. */
+uint64_t kv_renewals_pause_until(struct kv_machine *machine);
+/* Whether `op` is to be refused with BUSY. Any thread. */
+bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time);
+
+#endif
