@@ -2,7 +2,7 @@
 
 #include "client/range/deletion.h"
 #include "formats/encoding.h"
-#include "proto/job_keys.h"
+#include "shardctl/keys/internal_keys.h"
 #include "shardctl/progress.h"
 
 #include <signal.h>
@@ -100,16 +100,10 @@ static int report_failure(const struct range_delete *run, struct skv_client *cli
 
 /* ---- deleting ---- */
 
-static bool is_internal(struct bytes key)
-{
-    return bytes_has_prefix(key, bytes_of_string(JOB_TAG)) ||
-           bytes_has_prefix(key, bytes_of_string(JOB_FILE_PREFIX));
-}
-
 static bool skip_internal(void *context, struct bytes key)
 {
     struct range_delete *run = context;
-    bool skip = is_internal(key);
+    bool skip = internal_keys_contain(key);
     run->skipped += skip;
     return skip;
 }
@@ -158,8 +152,7 @@ static int execute(struct range_delete *run)
         skv_close(client);
         return ctl_usage(run->ctl, "%s", why);
     }
-    if (!run->internal &&
-        !bytes_has_prefix(buf_view(&bounds[BOUND_PREFIX]), bytes_of_string(JOB_OWN_PREFIX))) {
+    if (!run->internal && !internal_keys_are_named(buf_view(&bounds[BOUND_PREFIX]))) {
         deletion_set_filter(deletion, skip_internal, run);
     }
     int failure = run_steps(run, deletion);

@@ -326,7 +326,6 @@ static const char *const examples[OP_KINDS_END] = {
                "shardctl put --ttl=30s session/42 alice\n"
                "shardctl put photo --stdin <photo.jpg",
     [OP_APPEND] = "shardctl append log 'started;'",
-    [OP_DELETE] = "shardctl delete greeting",
     [OP_CAS] = "shardctl cas owner 0 alice\n"
                "shardctl cas owner 7 bob",
     [OP_PUT_TTL] = "shardctl put_ttl session/42 30s alice",

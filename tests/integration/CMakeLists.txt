@@ -91,13 +91,14 @@ skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bi
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
 # ---- Locks and range deletion
-skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION SurvivesMigrationAndFailover RenewalAndLoss UnknownOutcomes)
+skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION RenewalAndLoss UnknownOutcomes FULL SurvivesMigrationAndFailover)
 target_link_options(lock_suite PRIVATE -Wl,--wrap=skv_txn)
 skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
-    INTEGRATION EachKeyCountsOnce ResumesAfterAnOutage FULL MillionKeys)
-skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin})
+    INTEGRATION EachKeyCountsOnce FULL ResumesAfterAnOutage MillionKeys)
+skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} Command)
+skv_test(lock.SlowCommand full COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} SlowCommand)
 skv_test(deletion.Command integration COMMAND ${PYTHON3} ${here}/locks/test_delete_command.py ${bin})
-set_tests_properties(lock.RenewalAndLoss lock.Command PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
+set_tests_properties(lock.RenewalAndLoss lock.Command lock.SlowCommand PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
 
 # ---- Backups
 skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})

@@ -65,7 +65,7 @@ class Delete(ClusterTest):
         self.assertEqual(self.missing(), [])
 
     def test_mapreduce_keys_stay_unless_asked_for(self) -> None:
-        for key in "{mapreduce}job/1", "{mapreduce:1}chunk", "{other}":
+        for key in "{mapreduce}job/20250101-120000-abcde", "{mapreduce:20250101-120000-abcde}0", "{other}":
             self.ctl("put", key, "v")
         self.assertEqual(self.finish(self.start("delete", "--prefix", "{"), 0, "skipped 2"), "deleted 1 key\n")
         self.assertEqual(self.ctl("delete", "--prefix", "{mapreduce}"), "deleted 1 key\n")
