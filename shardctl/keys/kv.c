@@ -4,6 +4,7 @@
 #include "client/client_internal.h"
 #include "shardctl/ctl.h"
 #include "formats/encoding.h"
+#include "shardctl/keys/delete_range.h"
 #include "shardctl/keys/list.h"
 
 #include "base/assert.h"
@@ -387,7 +388,6 @@ static const char *const examples[OP_KINDS_END] = {
                "shardctl put --ttl=30s session/42 alice\n"
                "shardctl put photo --stdin <photo.jpg",
     [OP_APPEND] = "shardctl append log 'started;'",
-    [OP_DELETE] = "shardctl delete greeting",
     [OP_CAS] = "shardctl cas owner 0 alice\n"
                "shardctl cas --keep-ttl owner 7 bob",
     [OP_PUT_TTL] = "shardctl put_ttl session/42 30s alice",
@@ -446,6 +446,10 @@ static int get_keys(struct ctl *ctl, enum encoding encoding, char *const *words,
 
 int ctl_operate(struct ctl *ctl, int argc, char **argv)
 {
+    int range_code = CTL_DONE;
+    if (strcmp(ctl->command, "delete") == 0 && delete_range_run(ctl, argc, argv, &range_code)) {
+        return range_code;
+    }
     const struct operation *operation = operation_of(ctl->command);
     enum op_kind kind = operation->kind;
     struct kv_flags flags = {0};
