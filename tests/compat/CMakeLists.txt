@@ -17,6 +17,8 @@ skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_t
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
+skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
+    COMMAND ${here}/../integration/shardctl/counters_test.sh ${bin} ${v0_2}/bin)
 
 if(SHARDKV_OTHER_BIN_DIR)  # programs of this version that were built with other libraries
     skv_test(cluster.RocksDbVersions full TIMEOUT 600 COMMAND ${here}/rocksdb_versions_test.sh ${bin} ${SHARDKV_OTHER_BIN_DIR})

@@ -172,6 +172,40 @@ static void test_transaction(client &db)
     EQUAL(db.run(shardkv::transaction().then_put_ttl("lock", "me", 0ms)).code, SKV_INVALID);
 }
 
+static void test_counters(client &db)
+{
+    const shardkv::ttl_options keep{{}, true};
+    EQUAL(db.get_ex("count").has_value(), false);
+    EQUAL(db.increment("count", -2, {1h}).value, -2);
+    EQUAL(db.increment("count", INT64_MIN).code, SKV_OVERFLOW);
+    EQUAL(db.increment("count", 1, {0ms}).code, SKV_INVALID);
+    must(db.put_ex("count", "5", keep));
+    must(db.compare_and_set_ex("count", db.get_ex("count")->version, "6", {2h, true}));
+    must(db.run(shardkv::transaction().then_put_ex("count", "7", keep).then_increment("count")));
+    EQUAL(db.get_ex("count")->value, "8");
+    EQUAL(db.get_ex("count")->ttl.value() <= 1h, true);
+    EQUAL(db.start({SKV_PUT_EX, "count", std::string(sizeof(skv_update), 'x')}).get().code,
+          SKV_INVALID);
+
+    shardkv::transaction across;
+    for (unsigned i = 0; i < 8; i++) {
+        across.then_increment("count" + std::to_string(i), 3);
+    }
+    for (unsigned i = 0; i < 8; i++) {
+        const std::string key = "count" + std::to_string(i);
+        must(db.put(key, "text"));
+        const result refused = db.run(across);
+        EQUAL(refused.code, SKV_NOT_INTEGER);
+        EQUAL(refused.version, i);
+        must(db.remove(key));
+    }
+    must(db.run(across));
+    for (unsigned i = 0; i < 8; i++) {
+        EQUAL(db.increment("count" + std::to_string(i)).value, 4);
+    }
+    EQUAL(db.get_ex("count0")->ttl.value() == shardkv::milliseconds::max(), true);
+}
+
 static void test_many(client &db)
 {
     std::vector<shardkv::command> puts;
@@ -365,6 +399,7 @@ int main()
     test_rows(db);
     test_snapshot(db);
     test_changes(db);
+    test_counters(db);
     test_moves();
     test_unknown(db);
     std::cout << failures << " failed" << std::endl;

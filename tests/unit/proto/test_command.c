@@ -263,7 +263,7 @@ static void test_results_over_their_limits_are_refused(void **state)
     put_varint(&results, 1);
     put_varint(&results, 0);
     put_varint(&results, 1);
-    put_varint(&results, VALUE_BYTES_MAX + 1);
+    put_varint(&results, VALUE_BYTES_MAX + RESULT_TTL_BYTES + 1);
     assert_int_equal(results_open(buf_view(&results), &reader, &count), 0);
     assert_int_equal(results_next(&reader, OP_GET, &result), ERR_TOO_LARGE);
     buf_clear(&results);

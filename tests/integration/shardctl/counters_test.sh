@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# incr, decr and the TTL options of put, cas and get.
+#   counters_test.sh BIN_DIR [OLD_BIN_DIR]     with OLD_BIN_DIR, the cluster is first upgraded from 0.2.0
+old=${2:-}
+if [ -n "$old" ] && [ ! -x "$old/shardkv" ]; then
+    echo "SKIP: the programs of 0.2.0 are not in $old"
+    exit 77
+fi
+# shellcheck source-path=SCRIPTDIR source=../../support/cluster/servers.sh
+. "$(dirname "$0")/../../support/cluster/servers.sh"
+SHARDKV_CONTROLLERS=$(at 0)
+export SHARDKV_CLUSTER=counters SHARDKV_CONTROLLERS
+
+restart() { # BIN_DIR
+    for name in "${!process[@]}"; do end "$name" TERM; done
+    start ctl "$1/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4 ${old:+--keep-way-back}
+    start g1 "$1/shardkv" --group 1 --id 1 --peers "1=$(at 1)" ${old:+--keep-way-back}
+}
+prints() { # TEXT arguments...
+    expect 0 "" "$ctl" "${@:2}"
+    [ "$(cat "$work/out")" = "$1" ] || fail "does not print '$1': ${*:2}"
+}
+has() { # KEY VALUE TTL_HOURS
+    json "o['value'] == '$2' and round(o.get('ttl_ms', 0) / 3600e3) == $3" "$ctl" get "$1"
+}
+
+restart "${old:-$bin}"
+until_true 60 "$ctl" join --wait "1=$(at 1)" || fail "the group does not join"
+
+if [ -n "$old" ]; then
+    for programs in "$old" "$bin" "$old" "$bin"; do
+        echo "== before the upgrade is finalized: $programs"
+        restart "$programs"
+        until_true 60 "$ctl" put old 1 --ttl=1h || fail "put --ttl fails"
+        expect 1 upgrade "$ctl" incr old
+        expect 1 upgrade "$ctl" put old 2 --keep-ttl
+        expect 1 upgrade "$ctl" cas new 0 2 --ttl=1h
+        expect 4 "" "$ctl" get new --json
+        has old 1 1
+    done
+    until_true 60 "$ctl" upgrade finish || fail "the upgrade is not finalized"
+    prints 2 incr old
+    has old 2 1
+fi
+
+echo "== counters"
+prints 1 incr n
+prints 11 incrby n +10
+prints -9 incr n -20
+prints -10 decr n
+prints -5 decrby n -5 --timeout=30s
+prints -2 incr -- -1 -2
+json 'o == {"outcome": "done", "value": -4}' "$ctl" incr --hex 6e
+for amount in 1.5 -1.5 1k 0x10 '' +-1 9223372036854775808; do expect 2 amount "$ctl" incr n "$amount"; done
+expect 2 amount "$ctl" decr n -9223372036854775808
+expect 2 negative "$ctl" incr n --ttl -5s
+expect 1 overflow "$ctl" decr n 9223372036854775807
+has n -4 0
+prints OK put text hello
+expect 1 integer "$ctl" incr text
+
+echo "== TTL options"
+prints 1 incr k --ttl=1h --keep-ttl
+prints 2 incr k --ttl=2h --keep-ttl
+prints 3 incr k
+prints OK put k 7 --keep-ttl
+has k 7 1
+prints 8 incr k --ttl=2h
+version() { "$ctl" get k --json | sed 's/.*"version":\([0-9]*\).*/\1/'; }
+prints OK cas k "$(version)" a --keep-ttl
+expect 5 "$(version)" "$ctl" cas k 0 b --ttl=3h
+has k a 2
+prints OK cas k "$(version)" b --ttl=3h
+has k b 3
+prints OK cas k "$(version)" ''
+has k '' 0
+
+echo "== a full storage quota refuses increments"
+expect 0 "" "$ctl" quota set --prefix=q/ --bytes=1KiB
+long_key=q/$(printf '%02000d' 0)
+until_true 30 refuses "$ctl" put "$long_key" 1 || fail "the quota does not apply"
+expect 1 quota "$ctl" incr "$long_key"
+exit $((failures > 0))
