@@ -173,6 +173,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         return;
     }
     delivering = client;
+    bool may_call = client__callbacks_begin();
     for (uint32_t i = 0; i < round->completion_count; i++) {
         struct router_completion *completion = &round->completions[i];
         struct started *started = completion->context;
@@ -183,10 +184,13 @@ static void deliver_completions(struct skv_client *client, struct round *round)
             .value = completion->value.data,
             .value_size = completion->value.size,
         };
-        started->done(started->context, &result);
+        if (may_call) {
+            started->done(started->context, &result);
+        }
         blob_unref(completion->owner);
         free(started);
     }
+    client__callbacks_end();
     delivering = NULL;
     pthread_mutex_lock(&client->mutex);
     client->undelivered -= round->completion_count;
@@ -372,6 +376,9 @@ int client__start_together(struct skv_client *client, const struct skv_command *
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
                   skv_done_fn done, void *context)
 {
+    if (client__is_inherited(client)) {
+        return ERR_SHUTDOWN;
+    }
     if (command->key == NULL || (command->value == NULL && command->value_size > 0)) {
         return ERR_INVALID;
     }
@@ -409,6 +416,10 @@ int skv_start(struct skv_client *client, const struct skv_command *command, skv_
 
 void skv_stats(struct skv_client *client, struct skv_stats *out)
 {
+    if (client__is_inherited(client)) {
+        *out = (struct skv_stats){0};
+        return;
+    }
     struct router_stats stats;
     pthread_mutex_lock(&client->mutex);
     router_stats(client->router, &stats);
@@ -443,7 +454,7 @@ const char *skv_code_text(int code)
     case SKV_UNAVAILABLE:
         return "no leader could be reached";
     case SKV_SHUTDOWN:
-        return "the client is closing";
+        return "the client is closing, or was opened before fork(); open a new one";
     case SKV_UNSUPPORTED:
         return "not supported by the servers' version; upgrade them and run `shardctl upgrade "
                "finish`";
@@ -588,6 +599,7 @@ static struct skv_client *make_client(const struct skv_options *options)
     struct skv_client *client = mem_calloc(1, sizeof(*client));
     pthread_condattr_t attributes;
     client->clock = clock_system();
+    client->fork_depth = client__fork_depth();
     client->asleep_ns = clock_asleep_ns();
     client->timer_ns = UINT64_MAX;
     client->idle_check_ns = clock_now_ns(client->clock) + CLIENT_IDLE_CHECK_NS;
@@ -598,35 +610,6 @@ static struct skv_client *make_client(const struct skv_options *options)
     ASSERT(pthread_cond_init(&client->changed, &attributes) == 0);
     pthread_condattr_destroy(&attributes);
     return client;
-}
-
-/* gRPC's threads and the set of its connections are the process's. A child that was forked while a client was open
- * has a copy of that set and none of the threads; with a client of its own it would take the parent's events, and
- * both would crash. */
-static atomic_uint open_clients;
-static atomic_bool forked_amid;
-
-static void note_fork(void)
-{
-    atomic_store(&forked_amid, atomic_load(&forked_amid) || atomic_load(&open_clients) > 0);
-}
-
-static void watch_forks(void)
-{
-    (void)pthread_atfork(NULL, NULL, note_fork);
-}
-
-static bool may_open(char *why, size_t why_size)
-{
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    (void)pthread_once(&once, watch_forks);
-    if (atomic_load(&forked_amid)) {
-        (void)snprintf(why, why_size,
-                       "this process was forked while its parent had a client open; fork first "
-                       "and then open clients, or call exec in the child");
-        return false;
-    }
-    return true;
 }
 
 /* What a program's own, perhaps older, struct has of it. */
@@ -644,10 +627,9 @@ int skv_open(const struct skv_options *options, struct skv_client **out, char *w
     return skv_open_login(options, NULL, out, why, why_size);
 }
 
-int skv_open_login(const struct skv_options *options, const struct skv_login *given,
-                   struct skv_client **out, char *why, size_t why_size)
+static int open_client(const struct skv_options *options, const struct skv_login *login,
+                       struct skv_client **out, char *why, size_t why_size)
 {
-    const struct skv_login login = read_login(given);
     const struct skv_options none = {0};
     char unused[SKV_ERROR_TEXT_BYTES];
     options = options != NULL ? options : &none;
@@ -664,17 +646,13 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
                        "\"host:port,host:port\"");
         return SKV_INVALID;
     }
-    if (!may_open(why, why_size)) {
-        return SKV_INVALID;
-    }
-    atomic_fetch_add(&open_clients, 1);
     struct skv_client *client = make_client(options);
     uint64_t timeout_ms = options->open_timeout_ms != 0 ? options->open_timeout_ms : 5000;
     uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
     int error = make_router(options, client, why, why_size);
     if (error == 0) {
         struct client_tls_files files = {options->tls_ca_file, options->tls_certificate_file,
-                                         options->tls_key_file, login.token, login.token_file};
+                                         options->tls_key_file, login->token, login->token_file};
         error = client__rpc_create(&files, &client->rpc, why, why_size);
     }
     if (error == 0) {
@@ -694,15 +672,25 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
     }
     if (error != 0) {
         destroy(client);
-        atomic_fetch_sub(&open_clients, 1);
         return client__code(error);
     }
     *out = client;
     return 0;
 }
 
+int skv_open_login(const struct skv_options *options, const struct skv_login *given,
+                   struct skv_client **out, char *why, size_t why_size)
+{
+    const struct skv_login login = read_login(given);
+    return client__open_guarded(open_client, options, &login, out, why, why_size);
+}
+
 void skv_denied(struct skv_client *client, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why_size, CLIENT_INHERITED_TEXT);
+        return;
+    }
     pthread_mutex_lock(&client->mutex);
     (void)snprintf(why, why_size, "%s", router_denied(client->router));
     pthread_mutex_unlock(&client->mutex);
@@ -710,8 +698,7 @@ void skv_denied(struct skv_client *client, char *why, size_t why_size)
 
 void skv_close(struct skv_client *client)
 {
-    if (client != NULL) {
+    if (client != NULL && !client__is_inherited(client)) {
         destroy(client);
-        atomic_fetch_sub(&open_clients, 1);
     }
 }

@@ -9,7 +9,9 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
+#include "client/callbacks.h"
 #include "client/controller/controller_client.h"
+#include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
 #include "rpc/rpc.h"
@@ -41,6 +43,7 @@ struct asked_group {
 
 struct skv_client {
     const struct clock *clock;
+    uint32_t fork_depth; /* of the process that opened it */
     uint64_t asleep_ns; /* the machine, as far as the router knows */
     struct rpc *rpc;
     struct rpc_timer *timer;

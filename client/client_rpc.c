@@ -102,7 +102,13 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
             options.tls_files = &again;
         }
         error = rpc_create(&options, out);
-        if (error != 0) {
+        if (error == ERR_UNSUPPORTED) {
+            (void)snprintf(why, why_size,
+                           "cannot restart gRPC in this forked process, because the application "
+                           "uses gRPC itself or links it statically; fork before you open the "
+                           "first client, or call exec in the child");
+            error = ERR_INVALID;
+        } else if (error != 0) {
             (void)snprintf(why, why_size, "cannot start gRPC: %s", err_text(error));
         }
     }

@@ -10,6 +10,7 @@
  * The same happens when the channel's route (routes.h) changes between TLS and plaintext. */
 #include "base/flags/flags.h"
 #include "base/mutant.h"
+#include "rpc/handshakes.h"
 #include "rpc/routes.h"
 #include "rpc/rpc_internal.h"
 #include <arpa/inet.h>
@@ -135,7 +136,7 @@ void rpc__connection_unref(struct rpc__connection *connection)
 {
     connection_report(connection);
     if (atomic_fetch_sub_explicit(&connection->refs, 1, memory_order_acq_rel) == 1) {
-        grpc_channel_destroy(connection->channel);
+        rpc__handshake_destroy_channel(connection->channel);
         free(connection);
     }
 }
@@ -181,7 +182,9 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     }
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
+    rpc__handshake_prepare();
     connection->channel = rpc__tls_channel_create(rpc, target, plan.plaintext, &arguments);
+    rpc__handshake_track(rpc->tls != NULL ? connection->channel : NULL);
     connection->plan = plan;
     return connection;
 }

@@ -1,77 +1,31 @@
-/* See grpc_lifetime.h. gRPC's C API cannot wait for the threads, so they are found by name. */
+/* See grpc_lifetime.h. */
 #include "rpc/grpc_lifetime.h"
 
-#include "base/clock.h"
 #include "base/threads/thread.h"
+#include "rpc/grpc_globals.h"
 
-#include <dirent.h>
-#include <fcntl.h>
 #include <grpc/grpc.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdbool.h>
-#include <stdio.h>
-#include <string.h>
 #include <time.h>
-#include <unistd.h>
 
-#define FORK_WAIT_MAX_NS (3 * NS_PER_S)
+static pthread_mutex_t start_mutex = PTHREAD_MUTEX_INITIALIZER;
+static atomic_bool was_started;  /* by this process or an ancestor */
+static atomic_bool is_inherited; /* gRPC's state is that of an ancestor */
+static atomic_bool is_shared;    /* the application started gRPC first, and has objects in it */
 
-static atomic_uint user_count;
-static atomic_bool may_be_stopping;
-
-static bool is_grpc_thread(const char *id)
+static void in_child(void)
 {
-    static const char *const prefixes[] = {"event_engine", "lifeguard", "timer_manager", "grpc_"};
-    char path[64];
-    char name[32] = "";
-    (void)snprintf(path, sizeof(path), "/proc/self/task/%.20s/comm", id);
-    int file = open(path, O_RDONLY | O_CLOEXEC);
-    if (file < 0) {
-        return false;
-    }
-    ssize_t size = read(file, name, sizeof(name) - 1);
-    (void)close(file);
-    for (size_t i = 0; size > 0 && i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
-        if (strncmp(name, prefixes[i], strlen(prefixes[i])) == 0) {
-            return true;
-        }
-    }
-    return false;
+    (void)pthread_mutex_init(&start_mutex, NULL);
+    atomic_store(&is_inherited, atomic_load(&was_started));
 }
 
-static bool has_grpc_threads(void)
+/* The priority puts it before the constructors of a program that links the static library. */
+__attribute__((constructor(101))) static void prepare_for_forks(void)
 {
-    DIR *threads = opendir("/proc/self/task");
-    if (threads == NULL) {
-        return false;
-    }
-    const struct dirent *entry = readdir(threads);
-    while (entry != NULL && (entry->d_name[0] == '.' || !is_grpc_thread(entry->d_name))) {
-        entry = readdir(threads);
-    }
-    bool found = entry != NULL;
-    (void)closedir(threads);
-    return found;
-}
-
-static void before_fork(void)
-{
-    if (atomic_load(&user_count) > 0 || !atomic_load(&may_be_stopping)) {
-        return;
-    }
-    uint64_t deadline_ns = clock_now_ns(clock_system()) + FORK_WAIT_MAX_NS;
-    /* Two quiet checks in a row, because a listing can miss a thread while another one exits. */
-    for (int quiet = 0; quiet < 2 && clock_now_ns(clock_system()) < deadline_ns;) {
-        (void)nanosleep(&(struct timespec){.tv_nsec = NS_PER_MS}, NULL);
-        quiet = grpc_is_initialized() || has_grpc_threads() ? 0 : quiet + 1;
-    }
-    atomic_store(&may_be_stopping, false);
-}
-
-static void register_fork_handler(void)
-{
-    (void)pthread_atfork(before_fork, NULL, NULL);
+    rpc__grpc_globals_save();
+    (void)pthread_atfork(NULL, NULL, in_child);
 }
 
 static void *shutdown_main(void *unused)
@@ -82,7 +36,7 @@ static void *shutdown_main(void *unused)
 }
 
 /* After a large write, grpc_shutdown can block for ten seconds (seen with 1.62 and 1.65). */
-static void shut_down(void)
+void rpc__grpc_release(void)
 {
     pthread_t thread;
     if (thread_start(&thread, "grpc_shutdown", shutdown_main, NULL) != 0) {
@@ -97,18 +51,19 @@ static void shut_down(void)
     }
 }
 
-void rpc__grpc_acquire(void)
+int rpc__grpc_acquire(void)
 {
-    atomic_fetch_add(&user_count, 1);
+    pthread_mutex_lock(&start_mutex);
+    if (!atomic_exchange(&was_started, true)) {
+        atomic_store(&is_shared, grpc_is_initialized() != 0);
+    }
+    bool is_usable =
+        !atomic_load(&is_inherited) || (!atomic_load(&is_shared) && rpc__grpc_globals_restore());
+    atomic_store(&is_inherited, !is_usable);
+    pthread_mutex_unlock(&start_mutex);
+    if (!is_usable) {
+        return ERR_UNSUPPORTED;
+    }
     grpc_init();
-}
-
-void rpc__grpc_release(void)
-{
-    /* Registered after gRPC's own fork handlers, so that it runs before them. */
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    (void)pthread_once(&once, register_fork_handler);
-    shut_down();
-    atomic_store(&may_be_stopping, true);
-    atomic_fetch_sub(&user_count, 1);
+    return 0;
 }

@@ -1,13 +1,13 @@
-/* Initializes gRPC and shuts it down, so that a process can fork after its last rpc_destroy.
- *
- * grpc_shutdown may return while gRPC's threads are still stopping. A child that is forked then
- * inherits their locks, and hangs or crashes when it uses gRPC. So the first fork after the last
- * release waits for those threads, usually for a few milliseconds. If the application keeps gRPC
- * running for itself, that fork proceeds after three seconds. Any thread. */
+/* Initializes gRPC and shuts it down. A forked child starts a new gRPC (grpc_globals.h), and must
+ * neither use nor release what its parent acquired. Any thread. */
 #ifndef RPC_GRPC_LIFETIME_H
 #define RPC_GRPC_LIFETIME_H
 
-void rpc__grpc_acquire(void);
+#include "base/error.h"
+
+/* ERR_UNSUPPORTED: this is a forked child whose gRPC cannot be reset, because it is linked
+ * statically or because the application has started it too. */
+int rpc__grpc_acquire(void) MUST_USE;
 /* Once for each acquire. A shutdown that takes over a second continues in the background. */
 void rpc__grpc_release(void);
 

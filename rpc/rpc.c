@@ -172,9 +172,12 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
         (options->token != NULL && options->tls == NULL)) {
         return ERR_INVALID;
     }
-    rpc__grpc_acquire();
+    int error = rpc__grpc_acquire();
+    if (error != 0) {
+        return error;
+    }
     struct rpc *rpc = mem_calloc(1, sizeof(*rpc));
-    int error = options->tls == NULL ? 0 : rpc__tls_create(options, &rpc->tls);
+    error = options->tls == NULL ? 0 : rpc__tls_create(options, &rpc->tls);
     if (error != 0) {
         free(rpc);
         rpc__grpc_release();

@@ -112,6 +112,10 @@ static void destroy(struct skv_lock *lock)
 int skv_lock_start(struct skv_client *client, const struct skv_lock_options *options,
                    struct skv_lock **out, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
+        return SKV_SHUTDOWN;
+    }
     why_size = why != NULL ? why_size : 0;
     int code = check_options(options, why, why_size);
     if (code != SKV_OK) {

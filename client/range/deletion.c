@@ -228,6 +228,10 @@ static int finish_batch(struct skv_deletion *deletion)
 int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
                       struct skv_deletion_progress *progress)
 {
+    if (client__is_inherited(deletion->client)) {
+        *progress = deletion->progress;
+        return SKV_SHUTDOWN;
+    }
     uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
     int code = SKV_OK;
     if (deletion->count == 0 && !deletion->scan_finished) {
@@ -309,7 +313,7 @@ void deletion_set_filter(struct skv_deletion *deletion, deletion_keep_fn keep, v
 
 void skv_deletion_close(struct skv_deletion *deletion)
 {
-    if (deletion == NULL) {
+    if (deletion == NULL || client__is_inherited(deletion->client)) {
         return;
     }
     skv_scan_close(deletion->scan);

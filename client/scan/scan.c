@@ -243,6 +243,10 @@ static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
 
 const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
 {
+    if (client__is_inherited(scan->client)) {
+        scan->row = (struct skv_row){.outcome = SKV_NOT_DONE, .code = SKV_SHUTDOWN};
+        return &scan->row;
+    }
     const struct msg_scan_row *row = NULL;
     uint64_t now_ns = clock_now_ns(scan->client->clock);
     uint64_t deadline_ns = now_ns + timeout_ms * NS_PER_MS;
@@ -282,6 +286,10 @@ const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
 
 const void *skv_scan_cursor(struct skv_scan *scan, size_t *size)
 {
+    if (client__is_inherited(scan->client)) {
+        *size = 0;
+        return "";
+    }
     pthread_mutex_lock(&scan->mutex);
     scan_cursor_encode(&scan->range, scan_merge_last(scan->merge), &scan->cursor);
     pthread_mutex_unlock(&scan->mutex);
@@ -291,6 +299,9 @@ const void *skv_scan_cursor(struct skv_scan *scan, size_t *size)
 
 uint32_t skv_scan_changed(struct skv_scan *scan)
 {
+    if (client__is_inherited(scan->client)) {
+        return 0;
+    }
     pthread_mutex_lock(&scan->mutex);
     uint32_t changed = scan->consistent ? 0 : scan_merge_changed(scan->merge);
     pthread_mutex_unlock(&scan->mutex);
@@ -417,6 +428,10 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
 int skv_scan_open(struct skv_client *client, const struct skv_scan_options *options,
                   struct skv_scan **out, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
+        return SKV_SHUTDOWN;
+    }
     return open_scan(client, options, ALL_SHARDS, out, why, why_size);
 }
 
@@ -438,7 +453,7 @@ int client__scan_error(struct skv_scan *scan, char *text, size_t text_size)
 
 void skv_scan_close(struct skv_scan *scan)
 {
-    if (scan != NULL) {
+    if (scan != NULL && !client__is_inherited(scan->client)) {
         scan_pin_destroy(scan->pin);
         pthread_mutex_lock(&scan->mutex);
         scan->closed = true;

@@ -76,16 +76,20 @@ void client__watches_free(struct skv_client *client)
 
 void watch__unlock(struct watch_room *room, struct skv_watch *ready, bool pump)
 {
-    pthread_mutex_unlock(&room->mutex);
     while (ready != NULL) {
         struct skv_watch *watch = ready;
         ready = watch->next_ready;
-        watch->ready(watch->ready_context);
+        watch->is_listed = false;
+        pthread_mutex_unlock(&room->mutex);
+        if (client__callbacks_begin()) {
+            watch->ready(watch->ready_context);
+        }
+        client__callbacks_end();
         pthread_mutex_lock(&room->mutex);
         watch->calling--;
         pthread_cond_broadcast(&watch->changed); /* skv_watch_close may wait for it */
-        pthread_mutex_unlock(&room->mutex);
     }
+    pthread_mutex_unlock(&room->mutex);
     if (pump) {
         client__pump(room->client); /* the router may want another config */
     }
@@ -209,6 +213,10 @@ static int wait_for_places(struct skv_watch *watch, uint64_t deadline_ns, char *
 int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
                    uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
+        return SKV_SHUTDOWN;
+    }
     struct skv_watch_options options;
     char unused[SKV_ERROR_TEXT_BYTES];
     if (why == NULL || why_size == 0) {
@@ -303,6 +311,10 @@ static int code_of_silence(const struct skv_watch *watch)
 
 const struct skv_change *skv_watch_next(struct skv_watch *watch, uint32_t timeout_ms)
 {
+    if (client__is_inherited(watch->room->client)) {
+        watch->change = (struct skv_change){.outcome = SKV_NOT_DONE, .code = SKV_SHUTDOWN};
+        return &watch->change;
+    }
     struct watch_room *room = watch->room;
     free(watch->given);
     watch->given = NULL;
@@ -325,6 +337,10 @@ const struct skv_change *skv_watch_next(struct skv_watch *watch, uint32_t timeou
 
 const void *skv_watch_token(struct skv_watch *watch, size_t *size)
 {
+    if (client__is_inherited(watch->room->client)) {
+        *size = 0;
+        return "";
+    }
     pthread_mutex_lock(&watch->room->mutex);
     struct skv_client *client = watch->room->client;
     pthread_mutex_lock(&client->mutex);
@@ -338,7 +354,7 @@ const void *skv_watch_token(struct skv_watch *watch, size_t *size)
 
 void skv_watch_close(struct skv_watch *watch)
 {
-    if (watch == NULL) {
+    if (watch == NULL || client__is_inherited(watch->room->client)) {
         return;
     }
     struct watch_room *room = watch->room;

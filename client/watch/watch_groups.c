@@ -221,6 +221,9 @@ static void check_silence(struct watched_group *group, uint64_t now_ns)
     if (now_ns >= due_ns && group->asked) {
         LOG_DBG("watch.silent", "group=%" PRIu64, group->id);
         group->ending = true;
+        for (struct watch_part *part = group->parts; part != NULL; part = part->next) {
+            watch__disconnected(part, group->heard_ns);
+        }
         group->silences += group->silences < SILENCE_DOUBLINGS_MAX;
         rpc_stream_cancel(group->stream);
         return;
@@ -306,6 +309,7 @@ void watch__place(struct watch_room *room, struct watch_part *part)
         return;
     }
     uint64_t now_ns = clock_now_ns(room->client->clock);
+    watch__disconnected(part, now_ns);
     struct watched_group *group = choose_group(room, part);
     if (group == NULL) {
         watch__part_wait(room, part, now_ns + watch__backoff_ns(++part->failures));
@@ -365,5 +369,6 @@ void watch__timer_fired(void *context)
     for (struct watched_group *group = room->groups; group != NULL; group = group->next) {
         check_silence(group, now_ns);
     }
+    watch__check_outages(room, now_ns, &ready);
     watch__unlock(room, ready, true);
 }

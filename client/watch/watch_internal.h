@@ -59,11 +59,16 @@ struct watch_part {
     /* the group that knows what comes behind `after`; 0: the one that the config names */
     uint64_t home;
     uint64_t replacements; /* router_identity's, when the part was last placed */
+    uint64_t disconnected_ns; /* since when it has been looking for a leader; 0: it is not */
+    bool in_outage;           /* for at least SKV_WATCH_OUTAGE_MS */
 };
 
 struct skv_watch {
     struct watch_room *room;
     struct skv_watch *next_ready; /* of those whose `ready` is to be called */
+    bool is_listed;               /* among those */
+    uint32_t outage_count;        /* parts that are in an outage */
+    uint64_t outage_since_ns;
     enum watch_what what;
     struct buf name;
     uint32_t shard_count; /* the cluster's */
@@ -112,6 +117,7 @@ struct watch_room {
     pthread_cond_t idle;
     struct rpc_timer *timer;
     uint64_t timer_ns;
+    uint64_t outage_check_ns; /* 0: no check is due */
     struct watched_group *groups;
     struct watch_part *waiting;
     struct watch_part **parts; /* by slot; NULL: free */
@@ -139,6 +145,15 @@ void watch__part_wait(struct watch_room *room, struct watch_part *part, uint64_t
 /* A message of the group's. *ready: watches to be woken. True: the stream is of no use any more. */
 bool watch__take(struct watched_group *group, const struct msg_watch_keys_response *message,
                  struct skv_watch **ready);
+/* Wakes skv_watch_next, and adds the watch to *ready if its callback is due. */
+void watch__wake(struct skv_watch *watch, struct skv_watch **ready);
+
+/* ---- watch_outage.c: with the mutex ---- */
+/* Keeps the earlier time if the part is already disconnected. */
+void watch__disconnected(struct watch_part *part, uint64_t since_ns);
+void watch__connected(struct watch_part *part, struct skv_watch **ready);
+/* Call it whenever the timer fires. */
+void watch__check_outages(struct watch_room *room, uint64_t now_ns, struct skv_watch **ready);
 
 /* ---- watch_groups.c: with the mutex ---- */
 /* Asks for it at whoever should have the shard, or lets it wait. */

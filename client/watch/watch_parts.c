@@ -108,10 +108,11 @@ void watch__part_close(struct watch_room *room, struct watch_part *part)
 
 /* ---- what the program gets ------------------------------------------------------------------- */
 
-static void wake(struct skv_watch *watch, struct skv_watch **ready)
+void watch__wake(struct skv_watch *watch, struct skv_watch **ready)
 {
     pthread_cond_signal(&watch->changed);
-    if (watch->found_nothing && watch->ready != NULL) {
+    if (watch->found_nothing && watch->ready != NULL && !watch->is_listed) {
+        watch->is_listed = true;
         watch->found_nothing = false;
         watch->calling++;
         watch->next_ready = *ready;
@@ -148,7 +149,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
     part->queued++;
     part->after = number;
     part->failures = 0;
-    wake(watch, ready);
+    watch__wake(watch, ready);
 }
 
 /* The servers keep what the program has no room for. */
@@ -205,6 +206,7 @@ static void part_begun(struct watch_part *part, const struct msg_watch_keys_resp
             "shard=%u group=%" PRIu64 " after=%" PRIu64 " wanted=%" PRIu64 " lost=%d", part->shard,
             part->group->id, message->after, part->after, message->lost);
     part->begun = true;
+    watch__connected(part, ready);
     part->home = part->group->id;
     part->group->failures = 0;
     part->failures = 0;
@@ -280,7 +282,7 @@ void watch__deny(struct skv_watch *watch, const char *reason, struct skv_watch *
         }
         watch__part_wait(watch->room, part, UINT64_MAX);
     }
-    wake(watch, ready);
+    watch__wake(watch, ready);
 }
 
 bool watch__take(struct watched_group *group, const struct msg_watch_keys_response *message,

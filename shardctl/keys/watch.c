@@ -123,10 +123,11 @@ static int follow(struct watching *watching, struct skv_client *client, struct s
             print_change(watching, watch, change);
             count++;
         }
-        bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
+        bool told = (change->outcome == SKV_DONE || change->code == SKV_TIMEOUT) &&
+                    skv_watch_outage_ms(watch) == 0;
         if (!told && !silent) {
             fprintf(stderr, "note: %s; the watch will resume automatically\n",
-                    skv_code_text(change->code));
+                    skv_code_text(change->outcome == SKV_DONE ? SKV_UNAVAILABLE : change->code));
         }
         silent = !told;
     }

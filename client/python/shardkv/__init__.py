@@ -22,22 +22,43 @@ Unknown (it may have been executed). Invalid arguments raise TypeError or ValueE
 from ._async import AsyncClient, AsyncScan, connect_async
 from ._async_watch import AsyncWatch
 from ._client import Client, connect
-from ._errors import Code, ConditionFailed, LibraryError, NotDone, ShardkvError, Unknown, VersionMismatch
+from ._election import Leader
+from ._errors import (
+    Code,
+    ConditionFailed,
+    Incomplete,
+    LibraryError,
+    LockBusy,
+    LockLost,
+    NotDone,
+    OutageWarning,
+    ShardkvError,
+    Unknown,
+    VersionMismatch,
+)
+from ._lock import AsyncLock, Lock
 from ._scan import Scan
-from ._txn import if_absent, if_present, if_value, if_version, then_append, then_delete, then_put
+from ._txn import if_absent, if_present, if_value, if_version, then_append, then_delete, then_incr, then_put
 from ._watch import Change, Watch
 from ._words import Row
 
 __all__ = [
     "AsyncClient",
+    "AsyncLock",
     "AsyncScan",
     "AsyncWatch",
     "Change",
     "Client",
     "Code",
     "ConditionFailed",
+    "Incomplete",
+    "Leader",
     "LibraryError",
+    "Lock",
+    "LockBusy",
+    "LockLost",
     "NotDone",
+    "OutageWarning",
     "Row",
     "Scan",
     "ShardkvError",
@@ -52,5 +73,6 @@ __all__ = [
     "if_version",
     "then_append",
     "then_delete",
+    "then_incr",
     "then_put",
 ]

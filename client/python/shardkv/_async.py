@@ -7,28 +7,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
+import os
 import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
 from . import _library
 from ._async_watch import AsyncWatch
-from ._client import Path, check_opened, to_login, to_options
-from ._connection import Connection
+from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
+from ._client import Path, to_login, to_options
+from ._connection import ROOM_RETRY_S, Connection
+from ._connector import Connector, check_opened
+from ._election import Leader, Observer, read_leader
 from ._errors import Code, NotDone
-from ._library import Command, Login, Options
-from ._scan import FINAL, SLICE_S, Scan, to_scan_options
+from ._library import Command, Login, Options, Update
+from ._lock import AsyncLock
+from ._scan import FINAL, Scan, to_scan_options
 from ._txn import Step, pack, to_outcome
-from ._watch import Watch, to_watch_options
+from ._waiting import SLICE_S, DaemonExecutor, cleanup_timeout, in_background
+from ._watch import OutageReporter, Watch, to_watch_options
 from ._words import (
     Answer,
+    Duration,
     Row,
     Text,
     not_done,
     to_command,
+    to_counter,
+    to_key,
     to_keys,
     to_ms,
     to_put,
@@ -37,10 +46,12 @@ from ._words import (
     to_seconds,
     to_ttl,
     to_ttl_ms,
+    to_update,
     to_version,
 )
 
 SCAN_THREADS_MAX = 8  # those that wait for rows; commands need none
+PUTS_IN_FLIGHT = 512  # of one put_many
 ROWS_IN_A_ROW = 256  # then others get their turn
 
 
@@ -65,98 +76,163 @@ class AsyncClient:
     second. Cancelling a task does not cancel a command that it has sent.
     """
 
-    def __init__(self, options: Options, timeout: float, login: Login | None = None) -> None:
-        self._options = options
-        self._login = login or to_login(None, None)
+    def __init__(self, options: Options, timeout: Duration, login: Login | None = None) -> None:
         self._timeout_s = to_seconds("timeout", timeout)
-        self._connection: Connection | None = None
+        self._new_connector = partial(Connector, options, login or to_login(None, None))
+        self._process = 0  # whose event loop owns the client; 0: it is not open yet
+
+    def _adopt_loop(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._process = os.getpid()
+        self._threads = DaemonExecutor(SCAN_THREADS_MAX)
         self._answers: deque[tuple[asyncio.Future[Answer], Answer]] = deque()
         self._woken = False
         self._waiting: deque[Waiting] = deque()
+        self._retry: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> AsyncClient:
-        if self._connection is not None:
+        if self._process:
             raise RuntimeError("this client was opened before: call connect_async again")
-        self._loop = asyncio.get_running_loop()
-        self._threads = ThreadPoolExecutor(SCAN_THREADS_MAX, "shardkv-scan")
-        connection = Connection()
-        opened: asyncio.Future[tuple[int, str]] = self._loop.create_future()
+        self._connector = self._new_connector()
+        self._adopt_loop()
         try:
-            connection.open(self._options, self._login, partial(tell, self._loop, opened))
-            check_opened(*await opened)
+            await self._connected()
         except BaseException:
-            connection.abandon()
+            self._connector.abandon()
+            self._process = 0
             raise
-        self._connection = connection
         return self
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:
         """Connects without a with block: db = await shardkv.connect_async(...). Call await db.close() when done."""
         return self.__aenter__().__await__()
 
+    def _seconds(self, timeout: Duration | None) -> float:
+        return self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+
     # ---- commands
 
-    async def get(self, key: Text, *, timeout: float | None = None) -> Row | None:
+    async def get(self, key: Text, *, with_ttl: bool = False, timeout: Duration | None = None) -> Row | None:
         """Returns the row, or None if the key does not exist: row = await db.get("name")"""
-        return to_row(key, await self._run(_library.GET, key, b"", 0, timeout))
+        key = to_key(key)
+        return to_row(key, await self._run(_library.GET_EX if with_ttl else _library.GET, key, b"", 0, timeout), with_ttl)
 
-    async def get_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
+    async def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently: name, mail = await db.get_many(["user:7:name", "user:7:mail"])"""
         return await self._read_many(keys, False, timeout)
 
-    async def snapshot(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
+    async def snapshot(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads up to 1024 keys from one snapshot: rows = await db.snapshot(["account:1", "account:2"])"""
         return await self._read_many(keys, True, timeout)
 
-    async def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: float | None) -> list[Row | None]:
+    async def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: Duration | None) -> list[Row | None]:
         given = to_keys(keys)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
-        connection = self._opened()
+        timeout_s = self._seconds(timeout)
+        connection = await self._connected()
         answers: asyncio.Future[list[Answer]] = self._loop.create_future()
         connection.read_many(given, at_once, timeout_s, partial(tell, self._loop, answers))
         return to_rows(given, await answers)
 
-    async def put(self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None) -> int:
+    async def put(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
         """Sets the value and returns the key's new version: await db.put("name", "value", ttl=30)"""
-        op, ttl_ms = to_put(ttl)
-        return to_version(op, await self._run(op, key, value, ttl_ms, timeout))
+        op, argument = to_put(value, ttl, keep_ttl)
+        return to_version(_library.PUT, await self._run(op, key, argument, 0, timeout))
 
-    async def append(self, key: Text, value: Text, *, timeout: float | None = None) -> int:
+    async def incr(
+        self,
+        key: Text,
+        delta: int = 1,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Atomically adds `delta` to a counter and returns the new value. See Client.incr."""
+        return to_counter(await self._run(_library.INCR, key, to_update(b"", ttl, keep_ttl, delta), 0, timeout))
+
+    async def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
+        """Returns whether the key exists, without transferring its value. See Client.exists."""
+        key = to_key(key)
+        answer = await self._run(_library.TTL, key, b"", 0, timeout)
+        if answer.code == Code.UNSUPPORTED:  # servers of version 0.1
+            answer = await self._run(_library.GET, key, b"", 0, timeout)
+        return to_row(key, answer) is not None
+
+    async def put_many(
+        self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None
+    ) -> list[int]:
+        """Writes a mapping or (key, value) pairs concurrently, and returns their versions. See Client.put_many."""
+        puts = Puts(items)
+        to_put(b"", ttl, keep_ttl)  # validates the options
+        timeout_s = self._seconds(timeout)
+        await self._connected()
+        rows = iter(puts.rows.items())
+
+        async def write() -> None:
+            while not puts.failed and (row := next(rows, None)) is not None:
+                op, argument = to_put(row[1], ttl, keep_ttl)
+                try:
+                    puts.record(row[0], await self._run(op, row[0], argument, 0, timeout_s))
+                except NotDone as error:
+                    puts.record(row[0], Answer(_library.NOT_DONE, error.code, 0, b""))
+
+        await asyncio.gather(*(write() for _ in range(min(len(puts.rows), PUTS_IN_FLIGHT))))
+        return puts.versions()
+
+    async def append(self, key: Text, value: Text, *, timeout: Duration | None = None) -> int:
         """Appends to the value and returns the key's new version: await db.append("log", "paid;")"""
         return to_version(_library.APPEND, await self._run(_library.APPEND, key, value, 0, timeout))
 
-    async def delete(self, key: Text, *, timeout: float | None = None) -> None:
+    async def delete(self, key: Text, *, timeout: Duration | None = None) -> None:
         """Deletes the key. A missing key is not an error: await db.delete("name")"""
         to_version(_library.DELETE, await self._run(_library.DELETE, key, b"", 0, timeout))
 
-    async def cas(self, key: Text, value: Text, *, version: int, timeout: float | None = None) -> int:
+    async def cas(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        version: int,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
         """Sets the value if the key has this version (0: the key is absent). Otherwise raises VersionMismatch.
 
         await db.cas("name", "first", version=0)
         """
-        return to_version(_library.CAS, await self._run(_library.CAS, key, value, version, timeout))
+        update = to_update(value, ttl, keep_ttl)
+        return to_version(_library.CAS, await self._run(_library.CAS_EX, key, update, version, timeout))
 
-    async def ttl(self, key: Text, *, timeout: float | None = None) -> float | None:
+    async def ttl(self, key: Text, *, timeout: Duration | None = None) -> float | None:
         """Returns the TTL in seconds (math.inf: no TTL; None: no such key): await db.ttl("session")"""
         return to_ttl(await self._run(_library.TTL, key, b"", 0, timeout))
 
-    async def touch(self, key: Text, ttl: float, *, timeout: float | None = None) -> int:
+    async def touch(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> int:
         """Sets the key's TTL in seconds; see Client.touch: await db.touch("session", 30)"""
         return to_version(_library.TOUCH, await self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
 
-    async def persist(self, key: Text, *, timeout: float | None = None) -> int:
+    async def persist(self, key: Text, *, timeout: Duration | None = None) -> int:
         """Removes the key's TTL; see Client.persist: await db.persist("session")"""
         return to_version(_library.PERSIST, await self._run(_library.PERSIST, key, b"", 0, timeout))
 
-    async def txn(self, *steps: Step, timeout: float | None = None) -> int:
+    async def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
         """Runs an atomic transaction; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
         key, packed = pack(steps)
         return to_outcome(steps, await self._run(_library.TXN, key, packed, 0, timeout))
 
-    async def _run(self, op: int, key: Text, value: Text, version: int, timeout: float | None) -> Answer:
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+    async def _run(self, op: int, key: Text, value: Text | Update, version: int, timeout: Duration | None) -> Answer:
+        timeout_s = self._seconds(timeout)
         command = to_command(op, key, value, version, timeout_s)
-        self._opened()
+        await self._connected()
         answer: asyncio.Future[Answer] = self._loop.create_future()
         waiting = Waiting(command, answer, self._loop.time() + timeout_s)
         self._waiting.append(waiting)
@@ -169,16 +245,34 @@ class AsyncClient:
         finally:
             timer.cancel()
 
-    def _opened(self) -> Connection:
-        if self._connection is None:
+    def _check_loop(self) -> None:
+        if not self._process:
             raise RuntimeError("this client is not open yet: use it in 'async with shardkv.connect_async(...) as db'")
+        if self._process != os.getpid():
+            self._adopt_loop()
         if asyncio.get_running_loop() is not self._loop:
             raise RuntimeError("this client belongs to another event loop: connect in this one")
-        return self._connection
+
+    async def _connected(self) -> Connection:
+        self._check_loop()
+        connection = self._connector.current
+        if connection is None or not connection.was_opened:
+            connection, opened = self._connector.start()
+            check_opened(*await asyncio.wrap_future(opened))
+        return connection
+
+    def _opened(self) -> Connection:
+        """For methods that cannot await. It blocks only to reconnect after a fork."""
+        self._check_loop()
+        return self._connector.connect()
+
+    def _retry_waiting(self) -> None:
+        self._retry = None
+        self._start_waiting()
 
     def _start_waiting(self) -> None:
-        """Whoever is refused for want of room is tried again when a command ends; there is one under way then."""
-        connection = self._opened()
+        """A command that finds no free slot is tried again when another one ends, or after ROOM_RETRY_S."""
+        connection = self._connector.connect()
         while self._waiting:
             waiting = self._waiting[0]
             if not waiting.answer.done():
@@ -189,6 +283,7 @@ class AsyncClient:
                     waiting.answer.set_exception(error)
                 else:
                     if code == Code.BUSY:
+                        self._retry = self._retry or self._loop.call_later(ROOM_RETRY_S, self._retry_waiting)
                         return
                     if code != Code.OK:
                         waiting.answer.set_result(Answer(_library.NOT_DONE, code, 0, b""))
@@ -227,9 +322,9 @@ class AsyncClient:
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
-        cursor: bytes | None = None,
+        cursor: Text | None = None,
         bytes_max: int = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncScan:
         """Iterates over rows in key order. Takes the arguments of Client.scan.
 
@@ -237,7 +332,7 @@ class AsyncClient:
             print(row.key, row.value)
         """
         options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+        timeout_s = self._seconds(timeout)
         return AsyncScan(Scan(self._opened(), self, options, timeout_s), timeout_s, self._threads)
 
     def watch(
@@ -246,9 +341,10 @@ class AsyncClient:
         *,
         prefix: Text | None = None,
         tag: Text | None = None,
-        token: bytes | None = None,
+        token: Text | None = None,
         bytes_max: int = 0,
-        timeout: float | None = None,
+        outage_timeout: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Watches keys for changes. Takes the arguments of Client.watch. Any number of tasks may watch.
 
@@ -256,32 +352,101 @@ class AsyncClient:
             print(change.kind, change.key, change.value)
         """
         options = to_watch_options(key, prefix, tag, token, bytes_max)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
-        return AsyncWatch(partial(Watch, self._opened(), self, options, timeout_s), self._threads)
+        timeout_s = self._seconds(timeout)
+        begin = partial(Watch, self._opened(), self, options, timeout_s, OutageReporter(outage_timeout))
+        return AsyncWatch(begin, self._threads)
+
+    async def count(
+        self,
+        *,
+        prefix: Text | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
+        tag: Text | None = None,
+        consistent: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Counts the keys that scan would return. See Client.count."""
+        await self._connected()
+        async with self.scan(
+            prefix=prefix, from_=from_, to=to, tag=tag, consistent=consistent, keys_only=True, timeout=timeout
+        ) as rows:
+            total = 0
+            async for _ in rows:
+                total += 1
+            return total
+
+    async def delete_prefix(
+        self, prefix: Text, *, progress: Progress | None = None, timeout: Duration | None = None
+    ) -> int:
+        """Deletes the keys with a non-empty prefix, and returns their number. See Client.delete_prefix."""
+        return await self.delete_range(prefix=to_key(prefix, "prefix"), progress=progress, timeout=timeout)
+
+    async def delete_range(
+        self,
+        from_: Text | None = None,
+        to: Text | None = None,
+        *,
+        prefix: Text | None = None,
+        unbounded: bool = False,
+        progress: Progress | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Deletes the keys from `from_` up to but excluding `to`, and returns their number. See Client.delete_range."""
+        timeout_s = self._seconds(timeout)
+        options = to_deletion_options(prefix, from_, to, unbounded, timeout_s)
+        with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
+            while not deletion.totals.finished:
+                if await asyncio.wrap_future(self._threads.submit(deletion.step)) and progress is not None:
+                    reported = progress(deletion.totals.deleted)
+                    if inspect.isawaitable(reported):
+                        await reported
+            return int(deletion.totals.deleted)
+
+    # ---- locks and leader election
+
+    def lock(self, name: Text, *, ttl: Duration = 10, wait: Duration | None = None, value: Text = b"") -> AsyncLock:
+        """Returns a distributed lock, which a with block acquires and releases. See Client.lock."""
+        return AsyncLock(self._connected, name, value, ttl, wait)
+
+    def campaign(self, name: Text, value: Text, *, ttl: Duration = 10, wait: Duration | None = None) -> AsyncLock:
+        """Returns a lock whose holder is the leader of an election. See Client.campaign."""
+        return self.lock(name, ttl=ttl, wait=wait, value=value)
+
+    async def leader(self, name: Text, *, timeout: Duration | None = None) -> Leader | None:
+        """Returns the leader of an election or the holder of a lock, or None. See Client.leader."""
+        name = to_key(name, "name")
+        connection, timeout_s = await self._connected(), self._seconds(timeout)
+        return await asyncio.wrap_future(self._threads.submit(read_leader, connection, name, timeout_s))
+
+    async def observe(self, name: Text, *, timeout: Duration | None = None) -> AsyncIterator[Leader | None]:
+        """Yields the current leader or None, then each change, until the client closes. See Client.observe."""
+        name = to_key(name, "name")
+        connection, timeout_s = await self._connected(), self._seconds(timeout)
+        observer = await asyncio.wrap_future(self._threads.submit(Observer, connection, name, timeout_s))
+        with contextlib.closing(observer):
+            while not connection.closing:
+                for state in await asyncio.wrap_future(in_background(observer.step)):
+                    yield state
 
     # ---- its end
 
     async def close(self) -> None:
         """Closes the client after the commands in flight finish or time out. Unsent commands raise NotDone."""
-        connection = self._connection
-        if connection is None or connection.forked:
+        connection = self._connector.abandon() if self._process else None
+        if connection is None:
             return
         while self._waiting:
             waiting = self._waiting.popleft()
             waiting.started = True
             set_unless_done(waiting.answer, Answer(_library.NOT_DONE, Code.SHUTDOWN, 0, b""))
-        closed: asyncio.Future[None] = self._loop.create_future()
-        connection.when_closed(partial(tell, self._loop, closed, None))
-        try:
-            await closed
-        finally:
-            self._threads.shutdown(wait=False)
+        await connection.wait_closed_async()
 
     async def __aexit__(self, *error: object) -> None:
         await self.close()
 
     def __del__(self) -> None:
-        connection: Connection | None = getattr(self, "_connection", None)
+        connection = self._connector.current if hasattr(self, "_connector") else None
         if connection is not None and connection.is_open:
             connection.abandon()  # first, as a warning may be made an error
             warnings.warn("a shardkv client was not closed: use it in 'async with'", ResourceWarning, source=self)
@@ -302,7 +467,7 @@ def tell(loop: asyncio.AbstractEventLoop, future: asyncio.Future[Any], result: o
 class AsyncScan(AsyncIterator[Row]):
     """The asynchronous iterator over rows that AsyncClient.scan returns. See Scan; close() must be awaited."""
 
-    def __init__(self, scan: Scan, timeout_s: float, threads: ThreadPoolExecutor) -> None:
+    def __init__(self, scan: Scan, timeout_s: float, threads: DaemonExecutor) -> None:
         self._scan = scan
         self._timeout_s = timeout_s
         self._threads = threads
@@ -352,7 +517,7 @@ class AsyncScan(AsyncIterator[Row]):
 
     async def close(self) -> None:
         """Closes the scan and frees its memory."""
-        await asyncio.get_running_loop().run_in_executor(None, self._scan.close)
+        await asyncio.wait([asyncio.wrap_future(in_background(self._scan.close))], timeout=cleanup_timeout())
 
     async def __aenter__(self) -> AsyncScan:
         return self
@@ -365,8 +530,8 @@ def connect_async(
     controllers: str | None = None,
     *,
     cluster: str | None = None,
-    timeout: float = 10.0,
-    open_timeout: float = 5.0,
+    timeout: Duration = 10.0,
+    open_timeout: Duration = 5.0,
     outstanding_max: int = 0,
     outstanding_bytes_max: int = 0,
     tls_ca_file: Path | None = None,

@@ -8,8 +8,9 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any
 
+from ._waiting import SLICE_S, cleanup_timeout, in_background
 from ._watch import Change, Watch
-from ._words import to_seconds
+from ._words import Duration, to_seconds
 
 CHANGES_IN_A_ROW = 256  # then others get their turn
 
@@ -45,7 +46,8 @@ class AsyncWatch(AsyncIterator[Change]):
             loop = asyncio.get_running_loop()
             self._begun = loop.run_in_executor(self._threads, self._begin, partial(wake, loop, self._news))
         begun = self._begun
-        await asyncio.wait([begun])
+        if not begun.done():
+            await asyncio.wait([begun])
         if begun.exception() is not None and self._begun is begun:
             self._begun = None  # the next call tries again
         return begun.result()
@@ -61,7 +63,9 @@ class AsyncWatch(AsyncIterator[Change]):
                 change = watch.next_within(0)
                 if change is None or isinstance(change, Change):
                     return change
-                await self._news.wait()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(SLICE_S if watch.outage else None):  # for outage_timeout
+                        await self._news.wait()
             return None
 
     def __aiter__(self) -> AsyncWatch:
@@ -73,7 +77,7 @@ class AsyncWatch(AsyncIterator[Change]):
             raise StopAsyncIteration
         return change
 
-    async def next(self, timeout: float) -> Change | None:
+    async def next(self, timeout: Duration) -> Change | None:
         """Returns the next change, or None if none arrives within `timeout` seconds or the watch is closed."""
         try:
             return await asyncio.wait_for(self._take(), to_seconds("timeout", timeout))
@@ -86,13 +90,19 @@ class AsyncWatch(AsyncIterator[Change]):
         begun = self._begun
         return begun.result().token if begun is not None and begun.done() and begun.exception() is None else b""
 
+    @property
+    def outage(self) -> float:
+        """See Watch.outage."""
+        begun = self._begun
+        return begun.result().outage if begun is not None and begun.done() and begun.exception() is None else 0
+
     async def close(self) -> None:
         """Closes the watch. `token` remains available."""
         self._closed = True
         self._news.set()
-        if self._begun is not None:
+        if self._begun is not None and (self._begun.done() or cleanup_timeout() is None):
             watch = await self._open()
-            await asyncio.get_running_loop().run_in_executor(None, watch.close)
+            await asyncio.wrap_future(in_background(watch.close))
 
     def __await__(self) -> Generator[Any, None, AsyncWatch]:
         """Starts the watch: watch = await db.watch("name")"""

@@ -1,28 +1,38 @@
 """The blocking client."""
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
+import pathlib
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from queue import SimpleQueue
 from typing import Union
 
 from . import _library
+from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
 from ._connection import Connection
-from ._errors import Code, NotDone
-from ._library import Login, Options
+from ._connector import Connector
+from ._election import Leader, Observer, read_leader
+from ._errors import Code
+from ._library import Login, Options, Update
+from ._lock import Lock
 from ._scan import Scan, to_scan_options
 from ._txn import Step, pack, to_outcome
-from ._watch import Watch, to_watch_options
+from ._waiting import in_background
+from ._watch import OutageReporter, Watch, to_watch_options
 from ._words import (
     Answer,
+    Duration,
     Row,
     Text,
     not_done,
     to_bytes,
     to_command,
     to_count,
+    to_counter,
+    to_key,
     to_keys,
     to_ms,
     to_put,
@@ -31,16 +41,22 @@ from ._words import (
     to_seconds,
     to_ttl,
     to_ttl_ms,
+    to_update,
     to_version,
 )
 
 Path = Union[str, "os.PathLike[str]"]
 
 
+def to_path(path: Path | None) -> bytes | None:
+    """Makes the path absolute, because a forked child may reconnect from another directory."""
+    return None if path is None else os.fsencode(pathlib.Path(os.fsdecode(path)).absolute())
+
+
 def to_options(
     controllers: str | None,
     cluster: str | None,
-    open_timeout: float,
+    open_timeout: Duration,
     outstanding_max: int,
     outstanding_bytes_max: int,
     tls_ca_file: Path | None,
@@ -58,9 +74,9 @@ def to_options(
         outstanding_max=to_count("outstanding_max", outstanding_max, 32),
         outstanding_bytes_max=to_count("outstanding_bytes_max", outstanding_bytes_max),
         open_timeout_ms=to_ms(to_seconds("open_timeout", open_timeout)),
-        tls_ca_file=os.fsencode(tls_ca_file) if tls_ca_file is not None else None,
-        tls_certificate_file=os.fsencode(tls_certificate_file) if tls_certificate_file is not None else None,
-        tls_key_file=os.fsencode(tls_key_file) if tls_key_file is not None else None,
+        tls_ca_file=to_path(tls_ca_file),
+        tls_certificate_file=to_path(tls_certificate_file),
+        tls_key_file=to_path(tls_key_file),
     )
 
 
@@ -70,92 +86,147 @@ def to_login(token: str | None, token_file: Path | None) -> Login:
     return Login(
         size=ctypes.sizeof(Login),
         token=token.encode() if token is not None else None,
-        token_file=os.fsencode(token_file) if token_file is not None else None,
+        token_file=to_path(token_file),
     )
 
 
-def check_opened(code: int, why: str) -> None:
-    if code == Code.INVALID:
-        raise ValueError(why)
-    if code != Code.OK:
-        raise NotDone(f"not connected: {why}", code)
-
-
 class Client:
-    """The blocking client that shardkv.connect returns. It is thread-safe.
+    """The blocking client that shardkv.connect returns. It is thread-safe, and reconnects in a forked child.
 
-    Every command takes `timeout`, in seconds. The default is the timeout given to connect.
+    Every command takes `timeout`, in seconds or as a timedelta. The default is the timeout given to connect.
     """
 
-    def __init__(self, options: Options, timeout: float, login: Login | None = None) -> None:
+    def __init__(self, options: Options, timeout: Duration, login: Login | None = None) -> None:
         self._timeout_s = to_seconds("timeout", timeout)
-        connection = Connection()
-        opened: SimpleQueue[tuple[int, str]] = SimpleQueue()
+        self._connector = Connector(options, login or to_login(None, None))
         try:
-            connection.open(options, login or to_login(None, None), opened.put)
-            check_opened(*opened.get())
-            self._connection = connection
+            self._connector.connect()
         except BaseException:
-            connection.abandon()
+            self._connector.abandon()
             raise
+
+    @property
+    def _connection(self) -> Connection:
+        return self._connector.connect()
+
+    def _seconds(self, timeout: Duration | None) -> float:
+        return self._timeout_s if timeout is None else to_seconds("timeout", timeout)
 
     # ---- commands
 
-    def get(self, key: Text, *, timeout: float | None = None) -> Row | None:
-        """Returns the row, or None if the key does not exist.
+    def get(self, key: Text, *, with_ttl: bool = False, timeout: Duration | None = None) -> Row | None:
+        """Returns the row, or None if the key does not exist. `with_ttl` also reads row.ttl, atomically.
 
         row = db.get("name")
         if row is not None:
             print(row.value, row.version, str(row))
         """
-        return to_row(key, self._run(_library.GET, key, b"", 0, timeout))
+        key = to_key(key)
+        return to_row(key, self._run(_library.GET_EX if with_ttl else _library.GET, key, b"", 0, timeout), with_ttl)
 
-    def get_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
+    def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently and returns a row or None for each. For an atomic read, use snapshot.
 
         name, mail = db.get_many(["user:7:name", "user:7:mail"])
         """
         return self._read_many(keys, False, timeout)
 
-    def snapshot(self, keys: Iterable[Text], *, timeout: float | None = None) -> list[Row | None]:
+    def snapshot(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads up to 1024 keys, in any shards, from one consistent snapshot. Returns a row or None for each.
 
         total = sum(int(row.value) for row in db.snapshot(["account:1", "account:2"]))
         """
         return self._read_many(keys, True, timeout)
 
-    def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: float | None) -> list[Row | None]:
+    def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: Duration | None) -> list[Row | None]:
         given = to_keys(keys)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+        timeout_s = self._seconds(timeout)
         answers: SimpleQueue[list[Answer]] = SimpleQueue()
         self._connection.read_many(given, at_once, timeout_s, answers.put)
-        return to_rows(given, answers.get())
+        return to_rows(given, self._connection.wait(answers.get, timeout_s))
 
-    def put(self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None) -> int:
+    def put(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
         """Sets the value and returns the new version. The key expires after `ttl` seconds, or never without `ttl`.
 
         db.put("name", "value")
         db.put(b"\\x00\\xff", b"any bytes", timeout=0.5)
         db.put("session", "1", ttl=30)
-        """
-        op, ttl_ms = to_put(ttl)
-        return to_version(op, self._run(op, key, value, ttl_ms, timeout))
 
-    def append(self, key: Text, value: Text, *, timeout: float | None = None) -> int:
+        With `keep_ttl`, a key that has a TTL keeps it, and `ttl` applies only to a key without one.
+        """
+        op, argument = to_put(value, ttl, keep_ttl)
+        return to_version(_library.PUT, self._run(op, key, argument, 0, timeout))
+
+    def incr(
+        self,
+        key: Text,
+        delta: int = 1,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Atomically adds `delta` to a counter and returns the new value. A missing key counts as 0.
+
+        db.incr("requests:alice", ttl=60, keep_ttl=True)    # the first increment starts a 60-second window
+
+        The key keeps its TTL unless you pass `ttl`; see put. Raises NotDone with Code.NOT_INTEGER or Code.OVERFLOW.
+        """
+        return to_counter(self._run(_library.INCR, key, to_update(b"", ttl, keep_ttl, delta), 0, timeout))
+
+    def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
+        """Returns whether the key exists, without transferring its value."""
+        key = to_key(key)
+        answer = self._run(_library.TTL, key, b"", 0, timeout)
+        if answer.code == Code.UNSUPPORTED:  # servers of version 0.1
+            answer = self._run(_library.GET, key, b"", 0, timeout)
+        return to_row(key, answer) is not None
+
+    def put_many(
+        self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None
+    ) -> list[int]:
+        """Writes a mapping or (key, value) pairs concurrently, and returns their versions. It is not atomic; see txn.
+
+        The last value of a repeated key wins. `timeout` applies to each put. After a failure it sends no more, and
+        raises NotDone if nothing was written, or else Incomplete.
+        """
+        puts = Puts(items)
+        connection, timeout_s = self._connection, self._seconds(timeout)
+        connection.wait(lambda: puts.run(connection, ttl, keep_ttl, timeout_s), timeout_s)
+        return puts.versions()
+
+    def append(self, key: Text, value: Text, *, timeout: Duration | None = None) -> int:
         """Appends to the value, creating the key if necessary. Returns the new version.
 
         db.append("log", "one more line\\n")
         """
         return to_version(_library.APPEND, self._run(_library.APPEND, key, value, 0, timeout))
 
-    def delete(self, key: Text, *, timeout: float | None = None) -> None:
+    def delete(self, key: Text, *, timeout: Duration | None = None) -> None:
         """Deletes the key. A missing key is not an error.
 
         db.delete("name")
         """
         to_version(_library.DELETE, self._run(_library.DELETE, key, b"", 0, timeout))
 
-    def cas(self, key: Text, value: Text, *, version: int, timeout: float | None = None) -> int:
+    def cas(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        version: int,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
         """Compare and set: sets the value if the key has this version (0: it is absent). Returns the new version.
 
         row = db.get("name")
@@ -163,10 +234,13 @@ class Client:
             db.cas("name", row.value.upper(), version=row.version)
         except shardkv.VersionMismatch as error:
             print("conflict; the current version is", error.version)
-        """
-        return to_version(_library.CAS, self._run(_library.CAS, key, value, version, timeout))
 
-    def ttl(self, key: Text, *, timeout: float | None = None) -> float | None:
+        Like put, it removes the key's TTL unless you pass `ttl` or `keep_ttl`.
+        """
+        update = to_update(value, ttl, keep_ttl)
+        return to_version(_library.CAS, self._run(_library.CAS_EX, key, update, version, timeout))
+
+    def ttl(self, key: Text, *, timeout: Duration | None = None) -> float | None:
         """Returns the remaining TTL in seconds, math.inf if the key has no TTL, or None if it does not exist.
 
         db.put("session", "1", ttl=30)
@@ -174,21 +248,21 @@ class Client:
         """
         return to_ttl(self._run(_library.TTL, key, b"", 0, timeout))
 
-    def touch(self, key: Text, ttl: float, *, timeout: float | None = None) -> int:
+    def touch(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> int:
         """Makes the key expire `ttl` seconds from now, replacing any earlier TTL. Returns the new version.
 
         db.touch("session", 30)  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
         return to_version(_library.TOUCH, self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
 
-    def persist(self, key: Text, *, timeout: float | None = None) -> int:
+    def persist(self, key: Text, *, timeout: Duration | None = None) -> int:
         """Removes the key's TTL and returns its version.
 
         db.persist("session")  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
         return to_version(_library.PERSIST, self._run(_library.PERSIST, key, b"", 0, timeout))
 
-    def txn(self, *steps: Step, timeout: float | None = None) -> int:
+    def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
         """Runs a transaction: if all conditions hold, applies all changes atomically. It is fastest when the keys share
         a {tag}. Returns the version of the last row that was put or appended to, which may be 0 (unknown) across
         shards.
@@ -205,14 +279,15 @@ class Client:
         key, packed = pack(steps)
         return to_outcome(steps, self._run(_library.TXN, key, packed, 0, timeout))
 
-    def _run(self, op: int, key: Text, value: Text, version: int, timeout: float | None) -> Answer:
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+    def _run(self, op: int, key: Text, value: Text | Update, version: int, timeout: Duration | None) -> Answer:
+        timeout_s = self._seconds(timeout)
         command = to_command(op, key, value, version, timeout_s)
         answers: SimpleQueue[Answer] = SimpleQueue()
-        code = self._connection.start_when_room(command, answers.put, timeout_s)
+        connection = self._connection
+        code = connection.start_when_room(command, answers.put, timeout_s)
         if code != Code.OK:
             return Answer(_library.NOT_DONE, code, 0, b"")
-        return answers.get()  # the library answers by the deadline
+        return connection.wait(answers.get, timeout_s)  # the library answers by the deadline
 
     # ---- rows
 
@@ -227,9 +302,9 @@ class Client:
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
-        cursor: bytes | None = None,
+        cursor: Text | None = None,
         bytes_max: int = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Scan:
         """Iterates over the rows of all shards in bytewise key order. A row must satisfy all given bounds.
 
@@ -243,7 +318,7 @@ class Client:
         contains part of a transaction.
         """
         options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
+        timeout_s = self._seconds(timeout)
         return Scan(self._connection, self, options, timeout_s)
 
     def watch(
@@ -252,9 +327,10 @@ class Client:
         *,
         prefix: Text | None = None,
         tag: Text | None = None,
-        token: bytes | None = None,
+        token: Text | None = None,
         bytes_max: int = 0,
-        timeout: float | None = None,
+        outage_timeout: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Watch:
         """Watches a key, a prefix, a {tag}, or all keys. Delivers each change once, in order for each key.
 
@@ -263,16 +339,100 @@ class Client:
 
         The watch starts now, or resumes after `token`; see Watch.token. `timeout` applies only to opening the watch.
         `bytes_max` limits the memory for unread changes (0: 16 MiB).
+
+        The watch survives outages, and reports each with an OutageWarning. With `outage_timeout`, it raises NotDone
+        after an outage of that length instead, and remains usable. See also Watch.outage.
         """
         options = to_watch_options(key, prefix, tag, token, bytes_max)
-        timeout_s = self._timeout_s if timeout is None else to_seconds("timeout", timeout)
-        return Watch(self._connection, self, options, timeout_s)
+        timeout_s = self._seconds(timeout)
+        return Watch(self._connection, self, options, timeout_s, OutageReporter(outage_timeout))
+
+    def count(
+        self,
+        *,
+        prefix: Text | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
+        tag: Text | None = None,
+        consistent: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Counts the keys that scan would return. It reads every such key, but no values."""
+        with self.scan(
+            prefix=prefix, from_=from_, to=to, tag=tag, consistent=consistent, keys_only=True, timeout=timeout
+        ) as rows:
+            return sum(1 for _ in rows)
+
+    def delete_prefix(self, prefix: Text, *, progress: Progress | None = None, timeout: Duration | None = None) -> int:
+        """Deletes the keys with a non-empty prefix, and returns their number. See delete_range."""
+        return self.delete_range(prefix=to_key(prefix, "prefix"), progress=progress, timeout=timeout)
+
+    def delete_range(
+        self,
+        from_: Text | None = None,
+        to: Text | None = None,
+        *,
+        prefix: Text | None = None,
+        unbounded: bool = False,
+        progress: Progress | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Deletes the keys from `from_` up to but excluding `to`, and returns their number.
+
+        It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
+        after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
+        """
+        timeout_s = self._seconds(timeout)
+        options = to_deletion_options(prefix, from_, to, unbounded, timeout_s)
+        with contextlib.closing(Deletion(self._connection, options)) as deletion:
+            while not deletion.totals.finished:
+                if deletion.connection.wait(deletion.step, timeout_s) and progress is not None:
+                    progress(deletion.totals.deleted)
+            return int(deletion.totals.deleted)
+
+    # ---- locks and leader election
+
+    def lock(self, name: Text, *, ttl: Duration = 10, wait: Duration | None = None, value: Text = b"") -> Lock:
+        """Returns a distributed lock, which a with block acquires and releases. It is renewed automatically.
+
+        with db.lock("report") as lock:
+            db.txn(lock.guard, shardkv.then_put("report", "done"))
+
+        `ttl` is how long the lock outlives a crashed holder. `wait` limits the wait for another holder (0: try once).
+        """
+        return Lock(lambda: self._connection, name, value, ttl, wait)
+
+    def campaign(self, name: Text, value: Text, *, ttl: Duration = 10, wait: Duration | None = None) -> Lock:
+        """Returns a lock whose holder is the leader of an election. Other clients read `value` with leader or observe.
+
+        with db.campaign("scheduler", "host1:8080") as leadership:
+            while not leadership.wait_lost(timeout=1):
+                schedule_jobs()
+        """
+        return self.lock(name, ttl=ttl, wait=wait, value=value)
+
+    def leader(self, name: Text, *, timeout: Duration | None = None) -> Leader | None:
+        """Returns the leader of an election or the holder of a lock, or None."""
+        name = to_key(name, "name")
+        connection, timeout_s = self._connection, self._seconds(timeout)
+        return connection.wait(in_background(read_leader, connection, name, timeout_s).result, timeout_s)
+
+    def observe(self, name: Text, *, timeout: Duration | None = None) -> Iterator[Leader | None]:
+        """Yields the current leader or None, then each change, until the client closes."""
+        name = to_key(name, "name")
+        connection, timeout_s = self._connection, self._seconds(timeout)
+        observer = connection.wait(in_background(Observer, connection, name, timeout_s).result, timeout_s)
+        with contextlib.closing(observer):
+            while not connection.closing:
+                yield from observer.step()
 
     # ---- its end
 
     def close(self) -> None:
         """Closes the client after the commands in flight finish or time out. Later commands raise NotDone."""
-        self._connection.close()
+        connection = self._connector.abandon()
+        if connection is not None:
+            connection.wait_closed()
 
     def __enter__(self) -> Client:
         return self
@@ -281,7 +441,7 @@ class Client:
         self.close()
 
     def __del__(self) -> None:
-        connection: Connection | None = getattr(self, "_connection", None)
+        connection = self._connector.current if hasattr(self, "_connector") else None
         if connection is not None and connection.is_open:
             connection.abandon()  # first, as a warning may be made an error
             warnings.warn("a shardkv client was not closed: use it in a with block", ResourceWarning, source=self)
@@ -291,8 +451,8 @@ def connect(
     controllers: str | None = None,
     *,
     cluster: str | None = None,
-    timeout: float = 10.0,
-    open_timeout: float = 5.0,
+    timeout: Duration = 10.0,
+    open_timeout: Duration = 5.0,
     outstanding_max: int = 0,
     outstanding_bytes_max: int = 0,
     tls_ca_file: Path | None = None,

@@ -8,29 +8,37 @@ finds its Python object, and skv_close runs once, when nobody is inside with the
 - skv_open and skv_close run on threads that get no signals. The caller waits in Python, where Ctrl-C ends the waiting.
 - No destructor waits or takes a lock: the garbage collector may run it anywhere, also in a callback of the library.
 
-Nothing here polls, and every command ends by its deadline, so closing ends, too.
+Every command ends by its deadline, so closing ends, too. An exiting process does not wait that long: it stops the
+library's callbacks instead.
 """
 from __future__ import annotations
 
+import asyncio
 import atexit
 import contextlib
 import ctypes
 import itertools
+import math
 import os
-import signal
+import sys
 import threading
 import time
 import weakref
 from _thread import start_new_thread
 from queue import SimpleQueue
-from typing import Any, Callable, Protocol
+from typing import Any, Callable, Protocol, TypeVar
 
 from . import _library
 from ._errors import Code, NotDone
 from ._library import Command, Key, Login, Options, Result
+from ._waiting import GRACE_S, cleanup_timeout, in_background
 from ._words import Answer, not_done, to_ms
 
 Done = Callable[[Answer], object]
+T = TypeVar("T")
+
+EXIT_WAIT_S = 2  # for commands in flight
+ROOM_RETRY_S = 0.05  # the library's own commands, such as those of a deletion, free their slots without a callback
 
 # A thread of the library that calls Python gets a thread state, which costs more than all else in a callback. It is kept
 # until the thread has ended, which it has when skv_close returns.
@@ -60,17 +68,18 @@ class Closable(Protocol):
 
 
 class Connection:
+    callbacks_stopped = False
+    _getpid = staticmethod(os.getpid)  # destructors may run after the module's globals are gone
+
     def __init__(self) -> None:
-        if _forked_too_late:
-            raise NotDone(
-                "not connected: this process was forked after its parent had connected, and they cannot share gRPC state; "
-                "fork first and then connect, or start processes with multiprocessing.get_context('spawn')",
-                Code.SHUTDOWN,
-            )
+        if Connection.callbacks_stopped:
+            raise NotDone("not connected: the process is exiting", Code.SHUTDOWN)
         self.library = _library.library()
         self.scans: dict[int, weakref.ref[Closable]] = {}  # to be closed before the client
         self.closing = False
-        self.forked = False  # this is a child's copy, without the threads that would do the work
+        self.was_opened = False
+        self._process = os.getpid()
+        self._interrupted_until = 0.0  # the deadline of the last call whose caller was interrupted
         self._pointer = ctypes.c_void_p()
         self._handles: list[Handle] = []  # one while it is open; who takes it out closes the client
         self._nobody_inside: SimpleQueue[object] = SimpleQueue()
@@ -83,6 +92,23 @@ class Connection:
         self._room = threading.Condition()
         self._room_waiters = 0
 
+    @property
+    def detached(self) -> bool:
+        """The library no longer serves this object: it was inherited through fork(), or the process is exiting."""
+        return self._process != self._getpid() or self.callbacks_stopped
+
+    @property
+    def interrupted(self) -> bool:
+        return time.monotonic() < self._interrupted_until
+
+    def wait(self, result: Callable[[], T], timeout_s: float) -> T:
+        """Returns result(). If Ctrl-C interrupts it, close() does not wait for the abandoned call."""
+        try:
+            return result()
+        except (KeyboardInterrupt, SystemExit):
+            self._interrupted_until = max(self._interrupted_until, time.monotonic() + timeout_s)
+            raise
+
     # ---- open and close
 
     def open(self, options: Options, login: Login, opened: Callable[[tuple[int, str]], object]) -> None:
@@ -90,8 +116,6 @@ class Connection:
         start_new_thread(self._open, (options, login, opened))
 
     def _open(self, options: Options, login: Login, opened: Callable[[tuple[int, str]], object]) -> None:
-        global _has_connected
-        _has_connected = True
         _connections[id(self)] = self
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         code = self.library.skv_open_login(
@@ -102,6 +126,7 @@ class Connection:
             self._watch = weakref.ref(handle, self._nobody_inside.put)
             self._handles.append(handle)
             del handle
+            self.was_opened = True
         else:
             self._has_closed()
         opened((code, why.value.decode(errors="replace")))
@@ -112,29 +137,26 @@ class Connection:
         """Closes it, now or when it has been opened, and waits for nothing."""
         self._abandoned = True
         if self._handles:
-            start_new_thread(self._close, ())
+            try:
+                start_new_thread(self._close, ())
+            except RuntimeError:  # Python 3.12 starts no threads during shutdown
+                if not self._under_way and not self.interrupted:
+                    self._close()
 
-    def close(self) -> None:
-        """Waits until every command under way has ended. Ctrl-C ends the waiting, not the closing."""
-        if self.forked:
-            return
-        self.abandon()
+    def wait_closed(self) -> None:
+        """After abandon(), waits for the commands in flight. Ctrl-C ends the waiting, not the closing."""
         if threading.get_ident() not in self._states:  # a destructor on the library's thread would wait for itself
-            self._closed.wait()
+            timeout_s = GRACE_S if self.interrupted else cleanup_timeout()
+            if not self.wait(lambda: self._closed.wait(timeout_s), math.inf):
+                self._interrupted_until = math.inf
 
-    def close_here(self) -> None:
-        """The same, on this thread: at the end of a process there are no new ones."""
-        self._abandoned = True
-        self._close()
-        self._closed.wait()
-
-    def when_closed(self, done: Callable[[], object]) -> None:
-        def wait() -> None:
-            self._closed.wait()
-            done()
-
-        self.abandon()
-        start_new_thread(wait, ())
+    async def wait_closed_async(self) -> None:
+        task = asyncio.current_task()
+        timeout_s = GRACE_S if task is not None and task.cancelling() else cleanup_timeout()
+        try:
+            await asyncio.wrap_future(in_background(self._closed.wait, timeout_s))
+        finally:
+            self._interrupted_until = math.inf  # if it is still closing, the exit does not wait again
 
     def _close(self) -> None:
         self.closing = True
@@ -166,15 +188,14 @@ class Connection:
 
     @property
     def is_open(self) -> bool:
-        return bool(self._handles) and not self.forked
+        return bool(self._handles) and not self.detached
 
     def handle(self) -> Handle:
         """For an argument of a call; never keep it in a variable."""
-        if self.forked:
-            raise NotDone(
-                "this client was connected before fork(), and works in the parent only: fork first and then connect",
-                Code.SHUTDOWN,
-            )
+        if self._process != os.getpid():
+            raise NotDone("this object was opened before fork(), and works only in the parent: open a new one", Code.SHUTDOWN)
+        if self.callbacks_stopped:
+            raise not_done("a command", Code.SHUTDOWN)
         try:
             return self._handles[0]
         except IndexError:
@@ -259,7 +280,8 @@ class Connection:
             self._room_waiters += 1  # before trying again, so that no end of a command is missed
             try:
                 while (code := self.start(command, done)) == Code.BUSY:
-                    if not self._room.wait(end - time.monotonic()):
+                    self.wait(lambda: self._room.wait(min(ROOM_RETRY_S, end - time.monotonic())), timeout_s)
+                    if time.monotonic() >= end:
                         break
                     command.timeout_ms = max(0, to_ms(end - time.monotonic()))
             finally:
@@ -268,27 +290,23 @@ class Connection:
 
 
 _connections: dict[int, Connection] = {}  # from before skv_open until after skv_close
-# gRPC keeps an epoll set for as long as the process lives. Parent and children would share it, get each other's events, and
-# crash.
-_has_connected = False
-_forked_too_late = False
 
 
 def _at_exit() -> None:
-    """While the interpreter is taken apart no callback may come any more."""
-    with contextlib.suppress(ValueError):  # not the main thread, which alone gets Ctrl-C
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
-    for connection in list(_connections.values()):
-        connection.close_here()
-
-
-def _in_child() -> None:
-    global _forked_too_late
-    _forked_too_late = _has_connected
-    for connection in _connections.values():
-        connection.forked = True
-    _connections.clear()
+    """No callback may arrive once the interpreter is finalizing."""
+    connections = [connection for connection in list(_connections.values()) if not connection.detached]
+    interrupted = isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
+    start = time.monotonic()
+    with contextlib.suppress(KeyboardInterrupt):
+        for connection in connections:
+            connection.abandon()
+        for connection in connections:
+            if connection.was_opened:
+                wait_s = GRACE_S if interrupted or connection.interrupted else EXIT_WAIT_S
+                connection._closed.wait(start + wait_s - time.monotonic())
+    if any(connection.was_opened and not connection._closed.is_set() for connection in connections):
+        Connection.callbacks_stopped = True
+        _library.library().skv_stop_callbacks()
 
 
 atexit.register(_at_exit)
-os.register_at_fork(after_in_child=_in_child)

@@ -25,6 +25,8 @@ class Code(enum.IntEnum):
     WRONG_CLUSTER = 24
     SESSION_EXPIRED = 30
     VERSION_MISMATCH = 40
+    NOT_INTEGER = 41
+    OVERFLOW = 42
 
     @classmethod
     def _missing_(cls, value: object) -> Code:
@@ -51,6 +53,8 @@ REASONS = {
     Code.SNAPSHOT_LOST: "the servers no longer have the snapshot of this scan: start the scan again",
     Code.WRONG_CLUSTER: "the servers belong to another cluster: check the addresses and cluster=",
     Code.SESSION_EXPIRED: "the client's session has expired: try again",
+    Code.NOT_INTEGER: "the value is not a signed 64-bit decimal integer: put a number, or use another key",
+    Code.OVERFLOW: "the result would not fit into a signed 64-bit integer",
 }
 
 
@@ -112,3 +116,34 @@ class Unknown(ShardkvError):
 
     def __str__(self) -> str:
         return str(self.args[0])
+
+
+class Incomplete(ShardkvError):
+    """put_many or a range deletion failed partway: it changed `done` keys, and may have changed `unknown` more.
+
+    For put_many, `errors` maps each key that was not certainly written to its NotDone or Unknown.
+    """
+
+    def __init__(
+        self, text: str, code: int, done: int, unknown: int, errors: dict[bytes, NotDone | Unknown] | None = None
+    ) -> None:
+        super().__init__(text, code, done, unknown)
+        self.code = Code(code)
+        self.done = done
+        self.unknown = unknown
+        self.errors = errors or {}
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class LockBusy(NotDone):
+    """The lock had another holder throughout the wait."""
+
+
+class LockLost(ShardkvError):
+    """The lock was lost before its release, so another client may have held it meanwhile."""
+
+
+class OutageWarning(RuntimeWarning):
+    """A watch cannot reach the servers of some of its keys. It resumes automatically."""

@@ -1,9 +1,10 @@
 """libshardkv as ctypes sees it: shardkv.h in Python's words, and where the library is found."""
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
-import threading
+import site
 from ctypes import POINTER, c_char_p, c_int, c_int64, c_size_t, c_uint32, c_uint64, c_void_p
 
 from ._errors import LibraryError
@@ -17,6 +18,7 @@ ERROR_TEXT_BYTES = 256
 DONE, NOT_DONE, UNKNOWN = 0, 1, 2
 GET, PUT, APPEND, DELETE, CAS, TXN = 1, 2, 3, 4, 5, 6
 PUT_TTL, TTL, TOUCH, PERSIST = 7, 8, 9, 10
+INCR, PUT_EX, CAS_EX, GET_EX = 12, 13, 14, 15
 
 
 class Options(ctypes.Structure):
@@ -129,6 +131,63 @@ class WatchChange(ctypes.Structure):
     ]
 
 
+class Update(ctypes.Structure):
+    _fields_ = [
+        ("value", c_char_p),
+        ("value_size", c_size_t),
+        ("delta", c_int64),
+        ("ttl_ms", c_uint64),
+        ("keep_ttl", c_int),
+    ]
+
+
+class TxnStep(ctypes.Structure):
+    _fields_ = [
+        ("kind", c_int),
+        ("key", c_void_p),
+        ("key_size", c_size_t),
+        ("value", c_void_p),
+        ("value_size", c_size_t),
+        ("version", c_uint64),
+    ]
+
+
+class DeletionOptions(ctypes.Structure):
+    _fields_ = [
+        ("size", c_size_t),
+        ("prefix", c_char_p),
+        ("prefix_size", c_size_t),
+        ("from_", c_char_p),
+        ("from_size", c_size_t),
+        ("to", c_char_p),
+        ("to_size", c_size_t),
+        ("timeout_ms", c_uint32),
+        ("batch_keys", c_uint32),
+        ("unbounded", c_int),
+        ("dry_run", c_int),
+    ]
+
+
+class DeletionProgress(ctypes.Structure):
+    _fields_ = [
+        ("deleted", c_uint64),
+        ("unknown", c_uint64),
+        ("finished", c_int64),
+    ]
+
+
+class LockOptions(ctypes.Structure):
+    _fields_ = [
+        ("size", c_size_t),
+        ("name", c_char_p),
+        ("name_size", c_size_t),
+        ("value", c_char_p),
+        ("value_size", c_size_t),
+        ("ttl_ms", c_uint32),
+        ("wait_ms", c_uint32),
+    ]
+
+
 DoneFunction = ctypes.CFUNCTYPE(None, c_void_p, POINTER(Result))
 ReadyFunction = ctypes.CFUNCTYPE(None, c_void_p)
 
@@ -153,22 +212,40 @@ FUNCTIONS = {
     "skv_watch_next": (POINTER(WatchChange), [c_void_p, c_uint32]),
     "skv_watch_token": (c_void_p, [c_void_p, POINTER(c_size_t)]),
     "skv_watch_close": (None, [c_void_p]),
+    "skv_watch_outage_ms": (c_uint64, [c_void_p]),
+    "skv_deletion_open": (c_int, [c_void_p, POINTER(DeletionOptions), POINTER(c_void_p), c_char_p, c_size_t]),
+    "skv_deletion_step": (c_int, [c_void_p, c_uint32, POINTER(DeletionProgress)]),
+    "skv_deletion_close": (None, [c_void_p]),
+    "skv_lock_start": (c_int, [c_void_p, POINTER(LockOptions), POINTER(c_void_p), c_char_p, c_size_t]),
+    "skv_lock_wait": (c_int, [c_void_p, c_uint32, c_char_p, c_size_t]),
+    "skv_lock_token": (c_uint64, [c_void_p]),
+    "skv_lock_guard": (POINTER(TxnStep), [c_void_p]),
+    "skv_lock_remaining_ms": (c_uint32, [c_void_p]),
+    "skv_lock_wait_lost": (c_int, [c_void_p, c_uint32, c_char_p, c_size_t]),
+    "skv_lock_release": (c_int, [c_void_p, c_uint32]),
+    "skv_lock_close": (None, [c_void_p]),
+    "skv_leader_get": (c_int, [c_void_p, c_char_p, c_size_t, c_uint32, POINTER(Result)]),
+    "skv_observer_open": (c_int, [c_void_p, c_char_p, c_size_t, c_uint32, POINTER(c_void_p), c_char_p, c_size_t]),
+    "skv_observer_next": (c_int, [c_void_p, c_uint32, POINTER(Result)]),
+    "skv_observer_close": (None, [c_void_p]),
+    "skv_stop_callbacks": (None, []),
     "skv_version": (c_char_p, []),
 }
 
 _loaded: ctypes.CDLL | None = None
-_loading = threading.Lock()
 
 
 def _installed() -> str:
     """The library that was installed with this package, or else the one that the system's loader finds."""
     here = os.path.dirname(__file__)
-    try:
-        with open(os.path.join(here, "library-path"), encoding="utf-8") as file:  # made by CMake's install
-            path = os.path.normpath(os.path.join(here, file.read().strip()))
-    except OSError:
-        return NAME
-    return path if os.path.exists(path) else NAME
+    sites = [*site.getsitepackages(), site.getusersitepackages()]
+    # CMake's install and wheels write the first file. An editable install writes the second into site-packages.
+    for folder, name in [(here, "library-path"), *((folder, "shardkv-library-path") for folder in sites)]:
+        with contextlib.suppress(OSError), open(os.path.join(folder, name), encoding="utf-8") as file:
+            path = os.path.normpath(os.path.join(folder, file.read().strip()))
+            if os.path.exists(path):
+                return path
+    return NAME
 
 
 def _load() -> ctypes.CDLL:
@@ -194,7 +271,5 @@ def library() -> ctypes.CDLL:
     """Loads it at the first call."""
     global _loaded
     if _loaded is None:
-        with _loading:
-            if _loaded is None:
-                _loaded = _load()
+        _loaded = _load()  # no lock: loading twice is harmless, and a forked child could inherit it
     return _loaded

@@ -7,15 +7,16 @@ import threading
 import time
 import weakref
 from collections.abc import Iterator
+from concurrent import futures
+from functools import partial
 
 from . import _library
 from ._connection import Connection, Handle
 from ._errors import Code
 from ._library import ScanOptions
+from ._waiting import SLICE_S, cleanup_timeout, in_background
 from ._words import Row, Text, not_done, to_bytes, to_count, to_ms
 
-# Ctrl-C and close are seen after so long at the latest, while no row comes.
-SLICE_S = 0.1
 # What asking again does not mend.
 FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
 
@@ -25,7 +26,7 @@ def to_scan_options(
     from_: Text | None,
     to: Text | None,
     tag: Text | None,
-    cursor: bytes | None,
+    cursor: Text | None,
     limit: int,
     bytes_max: int,
     keys_only: bool,
@@ -40,7 +41,7 @@ def to_scan_options(
         backward=bool(backward),
         consistent=bool(consistent),
     )
-    if cursor is not None and not isinstance(cursor, bytes):
+    if isinstance(cursor, str):
         raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes from scan.cursor")
     texts = {"prefix": prefix, "from_": from_, "to": to, "tag": tag, "cursor": cursor}
     for name, text in texts.items():
@@ -68,6 +69,7 @@ class Scan(Iterator[Row]):
         self._cursor = b""
         self._changed = 0
         self._end = False
+        self._consistent = bool(options.consistent)
         self._handle: Handle | None = None
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         connection.scans[id(self)] = weakref.ref(self)
@@ -107,7 +109,7 @@ class Scan(Iterator[Row]):
 
     def next_within(self, seconds: float) -> Row | int | None:
         """Returns the next row, None at the end, or a Code that explains why no row arrived."""
-        if self._connection.forked:
+        if self._connection.detached:
             self._connection.handle()  # says what is wrong
         if self._connection.closing and not self._end:
             raise not_done("scan", Code.SHUTDOWN)
@@ -151,7 +153,7 @@ class Scan(Iterator[Row]):
         return self._changed
 
     def _look(self) -> None:
-        if not self._connection.forked:
+        if not self._connection.detached:
             with self._lock:
                 self._look_locked()
 
@@ -166,20 +168,27 @@ class Scan(Iterator[Row]):
 
     def close(self) -> None:
         """Closes the scan and frees its memory. `cursor` and `changed` remain available."""
-        if not self._connection.forked:
+        if not self._connection.detached:
             with self._lock:
                 self._close_locked()
 
     def _close_locked(self) -> None:
         self._look_locked()
-        self._free()
+        closing = self._free()
+        if closing is not None:
+            self._connection.wait(partial(futures.wait, [closing], cleanup_timeout()), self._timeout_s)
 
-    def _free(self) -> None:
+    def _free(self) -> futures.Future[None] | None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()
-        if pointer:
-            self._connection.library.skv_scan_close(pointer)
-        self._connection.scans.pop(id(self), None)
-        self._handle = None
+        close = self._connection.library.skv_scan_close
+        try:
+            if pointer and self._consistent:  # releasing the snapshot waits for the servers
+                return in_background(lambda _client: close(pointer), self._handle)
+            close(pointer)
+            return None
+        finally:
+            self._connection.scans.pop(id(self), None)
+            self._handle = None
 
     def __enter__(self) -> Scan:
         return self
@@ -188,5 +197,5 @@ class Scan(Iterator[Row]):
         self.close()
 
     def __del__(self) -> None:
-        if hasattr(self, "_handle") and not self._connection.forked:
+        if hasattr(self, "_handle") and not self._connection.detached:
             self._free()  # nobody else has it, so without the lock

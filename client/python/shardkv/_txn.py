@@ -5,10 +5,17 @@ from typing import NamedTuple
 
 from . import _library
 from ._errors import Code, ConditionFailed, Unknown
-from ._words import Answer, Text, not_done, to_bytes, to_count, to_key, to_ttl_ms
+from ._words import Answer, Duration, Text, not_done, to_count, to_delta, to_key, to_ttl_ms, to_value
 
 STEPS_MAX = 1024
 IF_VERSION, IF_VALUE, IF_PRESENT, PUT, APPEND, DELETE, PUT_TTL = 1, 2, 3, 16, 17, 18, 19
+PUT_KEEP_TTL, INCR, INCR_KEEP_TTL = 20, 21, 22
+STEP_FAILURES: dict[int, str] = {
+    Code.VERSION_MISMATCH: "does not hold",
+    Code.TOO_LARGE: "would make the value too large",
+    Code.NOT_INTEGER: "found a value that is not a signed 64-bit decimal integer",
+    Code.OVERFLOW: "would overflow a signed 64-bit integer",
+}
 
 
 class Step(NamedTuple):
@@ -30,13 +37,11 @@ def _varint(number: int) -> bytes:
 
 def _step(kind: int, text: str, key: Text, rest: bytes = b"") -> Step:
     key_bytes = to_key(key)
-    return Step(key_bytes, bytes([kind]) + _varint(len(key_bytes)) + key_bytes + rest, f"{text}({key!r})")
+    return Step(key_bytes, bytes([kind]) + _varint(len(key_bytes)) + key_bytes + rest, f"{text}({key if isinstance(key, str) else key_bytes!r})")
 
 
 def _sized(value: Text) -> bytes:
-    value_bytes = to_bytes("value", value)
-    if len(value_bytes) > _library.VALUE_BYTES_MAX:
-        raise ValueError(f"value has {len(value_bytes)} bytes; give at most {_library.VALUE_BYTES_MAX}")
+    value_bytes = to_value(value)
     return _varint(len(value_bytes)) + value_bytes
 
 
@@ -60,11 +65,20 @@ def if_value(key: Text, value: Text) -> Step:
     return _step(IF_VALUE, "if_value", key, _sized(value))
 
 
-def then_put(key: Text, value: Text, *, ttl: float | None = None) -> Step:
-    """Change: sets the value, with an optional TTL in seconds: then_put("lock", "me", ttl=10)"""
-    if ttl is not None:
-        return _step(PUT_TTL, "then_put", key, _varint(to_ttl_ms(ttl)) + _sized(value))
+def _ttl(ttl: Duration | None) -> bytes:
+    return _varint(0 if ttl is None else to_ttl_ms(ttl))
+
+
+def then_put(key: Text, value: Text, *, ttl: Duration | None = None, keep_ttl: bool = False) -> Step:
+    """Change: sets the value. The TTL options are those of Client.put: then_put("session", "me", ttl=10)"""
+    if ttl is not None or keep_ttl:
+        return _step(PUT_KEEP_TTL if keep_ttl else PUT_TTL, "then_put", key, _ttl(ttl) + _sized(value))
     return _step(PUT, "then_put", key, _sized(value))
+
+
+def then_incr(key: Text, delta: int = 1, *, ttl: Duration | None = None, keep_ttl: bool = False) -> Step:
+    """Change: adds to a counter, as Client.incr does. The transaction does not return the new value."""
+    return _step(INCR_KEEP_TTL if keep_ttl else INCR, "then_incr", key, _ttl(ttl) + _sized(str(to_delta(delta))))
 
 
 def then_append(key: Text, value: Text) -> Step:
@@ -93,8 +107,8 @@ def pack(steps: tuple[Step, ...]) -> tuple[bytes, bytes]:
 def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:
     if answer.outcome == _library.UNKNOWN:
         raise Unknown("the transaction may have been executed, or may be executed later; read a key to check", answer.code)
-    if answer.code in (Code.VERSION_MISMATCH, Code.TOO_LARGE) and answer.version < len(steps):
-        why = "does not hold" if answer.code == Code.VERSION_MISMATCH else "would make the value too large"
+    if answer.code in STEP_FAILURES and answer.version < len(steps):
+        why = STEP_FAILURES[answer.code]
         raise ConditionFailed(f"nothing was changed: {steps[answer.version].text} {why}", answer.version, answer.code)
     if answer.outcome != _library.DONE:
         raise not_done("the transaction", answer.code, answer.value)

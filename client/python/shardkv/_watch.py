@@ -5,6 +5,7 @@ import ctypes
 import math
 import threading
 import time
+import warnings
 import weakref
 from _thread import start_new_thread
 from collections.abc import Callable, Iterator
@@ -13,10 +14,10 @@ from typing import Any, Literal
 
 from . import _library
 from ._connection import Connection, Handle
-from ._errors import Code
+from ._errors import Code, NotDone, OutageWarning
 from ._library import WatchOptions
-from ._scan import SLICE_S
-from ._words import Text, not_done, to_bytes, to_count, to_ms, to_seconds
+from ._waiting import SLICE_S, in_background
+from ._words import Duration, Text, not_done, to_bytes, to_count, to_ms, to_seconds
 
 Kind = Literal["put", "delete", "expired", "lost"]
 KINDS: dict[int, Kind] = {1: "put", 2: "delete", 3: "expired", 4: "lost"}
@@ -42,10 +43,10 @@ class Change:
 
 
 def to_watch_options(
-    key: Text | None, prefix: Text | None, tag: Text | None, token: bytes | None, bytes_max: int
+    key: Text | None, prefix: Text | None, tag: Text | None, token: Text | None, bytes_max: int
 ) -> WatchOptions:
     options = WatchOptions(size=ctypes.sizeof(WatchOptions), bytes_max=to_count("bytes_max", bytes_max))
-    if token is not None and not isinstance(token, bytes):
+    if isinstance(token, str):
         raise TypeError(f"token is of type {type(token).__name__}; give the bytes from watch.token")
     for name, text in {"key": key, "prefix": prefix, "tag": tag, "token": token}.items():
         if text is not None:
@@ -53,6 +54,28 @@ def to_watch_options(
             setattr(options, name, given)
             setattr(options, name + "_size", len(given))
     return options
+
+
+class OutageReporter:
+    """Reports each outage once as a warning. With a timeout, raises NotDone after each such interval instead."""
+
+    def __init__(self, timeout: Duration | None) -> None:
+        self._timeout_s = None if timeout is None else to_seconds("outage_timeout", timeout)
+        self._reported_s = 0.0
+
+    def report(self, outage_s: float) -> None:
+        if outage_s < self._reported_s:
+            self._reported_s = 0
+        if outage_s == 0:
+            return
+        text = f"watched keys have been unreachable for {outage_s:.0f} seconds; check 'shardctl health'"
+        if self._timeout_s is None and self._reported_s == 0:
+            self._reported_s = outage_s
+            # warnings.warn would show only the first outage of a process.
+            warnings.warn_explicit(f"{text}. The watch will resume automatically", OutageWarning, "shardkv", 0, "shardkv")
+        elif self._timeout_s is not None and outage_s >= self._reported_s + self._timeout_s:
+            self._reported_s = outage_s
+            raise NotDone(text, Code.UNAVAILABLE)
 
 
 class Watch(Iterator[Change]):
@@ -70,10 +93,12 @@ class Watch(Iterator[Change]):
         owner: object,
         options: WatchOptions,
         timeout_s: float,
+        reporter: OutageReporter,
         ready: Callable[[], object] | None = None,
     ) -> None:
         """After next_within finds nothing, any thread may call `ready` when a change arrives or the watch closes."""
         self._connection = connection
+        self._reporter = reporter
         self._ready = ready
         self._ready_function = None if ready is None else connection.ready_function(ready)
         if self._ready_function is not None:
@@ -83,6 +108,13 @@ class Watch(Iterator[Change]):
         self._pointer = ctypes.c_void_p()
         self._token = b""
         self._handle: Handle | None = None
+        if threading.get_ident() == threading.main_thread().ident:  # the only thread that Ctrl-C interrupts
+            connection.wait(in_background(self._open, options, timeout_s).result, timeout_s)
+        else:
+            self._open(options, timeout_s)
+
+    def _open(self, options: WatchOptions, timeout_s: float) -> None:
+        connection = self._connection
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         connection.scans[id(self)] = weakref.ref(self)
         try:
@@ -110,7 +142,7 @@ class Watch(Iterator[Change]):
             if change is None:
                 raise StopIteration
 
-    def next(self, timeout: float) -> Change | None:
+    def next(self, timeout: Duration) -> Change | None:
         """Returns the next change, or None if none arrives within `timeout` seconds or the watch is closed."""
         end = time.monotonic() + to_seconds("timeout", timeout)
         while True:
@@ -123,8 +155,9 @@ class Watch(Iterator[Change]):
 
     def next_within(self, seconds: float) -> Change | int | None:
         """Returns the next change, None if the watch is closed, or a Code that explains why no change arrived."""
-        if self._connection.forked:
+        if self._connection.detached:
             self._connection.handle()  # says what is wrong
+        self._reporter.report(self.outage)  # first, so that an exception loses no change
         with self._lock:
             if not self._pointer:
                 return None
@@ -145,9 +178,17 @@ class Watch(Iterator[Change]):
             )
 
     @property
+    def outage(self) -> float:
+        """For how many seconds some watched keys have been unreachable, or 0. Less than 3 seconds is no outage."""
+        if self._connection.detached:
+            return 0
+        with self._lock:
+            return int(self._connection.library.skv_watch_outage_ms(self._pointer)) / 1000 if self._pointer else 0
+
+    @property
     def token(self) -> bytes:
         """The position after the last change returned. Any process can pass it to a watch of the same keys."""
-        if not self._connection.forked:
+        if not self._connection.detached:
             with self._lock:
                 self._look_locked()
         return self._token
@@ -160,7 +201,7 @@ class Watch(Iterator[Change]):
 
     def close(self) -> None:
         """Closes the watch. `token` remains available."""
-        if not self._connection.forked:
+        if not self._connection.detached:
             with self._lock:
                 self._look_locked()
                 self._free()
@@ -185,7 +226,7 @@ class Watch(Iterator[Change]):
         self.close()
 
     def __del__(self) -> None:
-        if hasattr(self, "_handle") and not self._connection.forked:
+        if hasattr(self, "_handle") and not self._connection.detached:
             self._free(None if self._ready is None else self._close_elsewhere)  # nobody else has it, so without the lock
 
 

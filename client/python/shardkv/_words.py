@@ -1,15 +1,24 @@
 """What people write, as the C library takes it; and its answers, as people read them."""
 from __future__ import annotations
 
+import ctypes
 import math
+import numbers
 from collections.abc import Iterable
-from typing import NamedTuple, Union
+from datetime import timedelta
+from typing import TYPE_CHECKING, NamedTuple, Union
 
 from . import _library
 from ._errors import REASONS, Code, NotDone, Unknown, VersionMismatch
-from ._library import Command
+from ._library import Command, Update
 
-Text = Union[str, bytes]
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+else:
+    ReadableBuffer = Union[bytes, bytearray, memoryview]
+
+Text = Union[str, ReadableBuffer]
+Duration = Union[float, timedelta]  # a number is in seconds
 TIMEOUT_S_MAX = (2**32 - 1) // 1000
 NAMES = {
     _library.GET: "get",
@@ -21,6 +30,7 @@ NAMES = {
     _library.TTL: "ttl",
     _library.TOUCH: "touch",
     _library.PERSIST: "persist",
+    _library.INCR: "incr",
 }
 
 
@@ -38,8 +48,8 @@ class Row(_Row):
     str(row)          # "value"; a value that is not UTF-8 raises UnicodeDecodeError
     db.cas("name", "new", version=row.version)
 
-    For a row from a scan, `ttl` is the remaining TTL in seconds when the row was read, or math.inf if it has none. For
-    other rows it is None; use db.ttl.
+    For a row from a scan or from get(with_ttl=True), `ttl` is the remaining TTL in seconds when the row was read, or
+    math.inf if it has none. For other rows it is None.
     """
 
     ttl: float | None = None
@@ -62,7 +72,22 @@ def to_bytes(name: str, value: Text) -> bytes:
         return value.encode()
     if isinstance(value, bytes):
         return value
-    raise TypeError(f"{name} is of type {type(value).__name__}; give str or bytes")
+    try:
+        view = memoryview(value)
+    except TypeError:
+        raise TypeError(f"{name} is of type {type(value).__name__}; give str or bytes, or a bytes-like object") from None
+    with view:
+        # A NumPy scalar is a number rather than data, and an array of objects holds addresses.
+        if isinstance(value, numbers.Number) or view.format == "O":
+            raise TypeError(f"{name} is of type {type(value).__name__}; convert it to str or bytes")
+        return view.tobytes()
+
+
+def to_value(value: Text) -> bytes:
+    value_bytes = to_bytes("value", value)
+    if len(value_bytes) > _library.VALUE_BYTES_MAX:
+        raise ValueError(f"value has {len(value_bytes)} bytes; give at most {_library.VALUE_BYTES_MAX}")
+    return value_bytes
 
 
 def to_key(value: Text, name: str = "key") -> bytes:
@@ -80,40 +105,59 @@ def to_count(name: str, value: int, bits: int = 64) -> int:
     return value
 
 
-def to_seconds(name: str, value: float) -> float:
+def to_delta(delta: int) -> int:
+    if not isinstance(delta, int) or isinstance(delta, bool):
+        raise TypeError(f"delta is of type {type(delta).__name__}; give int")
+    if not -(2**63) <= delta < 2**63:
+        raise ValueError(f"delta is {delta}; give a signed 64-bit integer")
+    return int(delta)
+
+
+def to_seconds(name: str, value: Duration, maximum: int = TIMEOUT_S_MAX) -> float:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
     if not isinstance(value, (int, float)) or isinstance(value, bool):
-        raise TypeError(f"{name} is of type {type(value).__name__}; give seconds as float or int")
-    if not 0 < value <= TIMEOUT_S_MAX:
-        raise ValueError(f"{name} is {value} seconds; give more than 0 and at most {TIMEOUT_S_MAX}")
+        raise TypeError(f"{name} is of type {type(value).__name__}; give seconds as float or int, or a timedelta")
+    if not 0 < value <= maximum:
+        raise ValueError(f"{name} is {value} seconds; give more than 0 and at most {maximum}")
     return float(value)
+
+
+def to_wait(name: str, value: Duration | None) -> float | None:
+    """Like to_seconds, but also accepts zero, and None for no limit."""
+    if value is None or value == math.inf:
+        return None
+    return 0.0 if value in (0, timedelta()) else to_seconds(name, value)
 
 
 def to_ms(seconds: float) -> int:
     return math.ceil(seconds * 1000)
 
 
-def to_ttl_ms(seconds: float) -> int:
-    if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
-        raise TypeError(f"ttl is of type {type(seconds).__name__}; give seconds as float or int")
-    if not 0 < seconds <= _library.TTL_MS_MAX // 1000:
-        raise ValueError(f"ttl is {seconds} seconds; give more than 0 and at most {_library.TTL_MS_MAX // 1000}")
-    return to_ms(seconds)
+def to_ttl_ms(ttl: Duration) -> int:
+    return to_ms(to_seconds("ttl", ttl, _library.TTL_MS_MAX // 1000))
 
 
-def to_put(ttl: float | None) -> tuple[int, int]:
-    """The operation, and the number that it takes."""
-    return (_library.PUT, 0) if ttl is None else (_library.PUT_TTL, to_ttl_ms(ttl))
+def to_update(value: Text, ttl: Duration | None, keep_ttl: bool, delta: int = 0) -> Update:
+    value_bytes = to_value(value)
+    return Update(value_bytes, len(value_bytes), to_delta(delta), 0 if ttl is None else to_ttl_ms(ttl), bool(keep_ttl))
 
 
-def to_command(op: int, key: Text, value: Text, version: int, timeout_s: float) -> Command:
+def to_put(value: Text, ttl: Duration | None, keep_ttl: bool) -> tuple[int, Text | Update]:
+    """Returns the operation and its argument. A plain put skips the cost of an Update."""
+    return (_library.PUT, value) if ttl is None and not keep_ttl else (_library.PUT_EX, to_update(value, ttl, keep_ttl))
+
+
+def to_command(op: int, key: Text, value: Text | Update, version: int, timeout_s: float) -> Command:
     """Everything is checked here, before anything is sent."""
     key_bytes = to_key(key)
-    value_bytes = to_bytes("value", value)
-    if len(value_bytes) > _library.VALUE_BYTES_MAX:
-        raise ValueError(f"value has {len(value_bytes)} bytes; give at most {_library.VALUE_BYTES_MAX}")
-    return Command(
-        op, key_bytes, len(key_bytes), value_bytes, len(value_bytes), to_count("version", version), to_ms(timeout_s)
-    )
+    version = to_count("version", version)
+    if isinstance(value, Update):
+        command = Command(op, key_bytes, len(key_bytes), ctypes.addressof(value), ctypes.sizeof(value), version, to_ms(timeout_s))
+        command.update = value  # keeps it alive
+        return command
+    value_bytes = to_value(value)
+    return Command(op, key_bytes, len(key_bytes), value_bytes, len(value_bytes), version, to_ms(timeout_s))
 
 
 def not_done(what: str, code: int, why: bytes = b"") -> NotDone:
@@ -138,13 +182,23 @@ def to_version(op: int, answer: Answer) -> int:
     return answer.version
 
 
-def to_row(key: Text, answer: Answer) -> Row | None:
+def to_counter(answer: Answer) -> int:
+    return ctypes.c_int64(to_version(_library.INCR, answer)).value
+
+
+def to_row(key: bytes, answer: Answer, with_ttl: bool = False) -> Row | None:
     version = to_version(_library.GET, answer)
-    return None if answer.code == Code.NOT_FOUND else Row(to_bytes("key", key), answer.value, version)
+    if answer.code == Code.NOT_FOUND:
+        return None
+    if not with_ttl:
+        return Row(key, answer.value, version)
+    row = Row(key, answer.value[:-8], version)  # as skv_result_split_ttl
+    row.ttl = int.from_bytes(answer.value[-8:], "little") / 1000 or math.inf
+    return row
 
 
 def to_keys(keys: Iterable[Text]) -> list[bytes]:
-    if isinstance(keys, (str, bytes)):
+    if isinstance(keys, (str, bytes, bytearray, memoryview)):
         raise TypeError(f"keys is of type {type(keys).__name__}; give a list of keys")
     return [to_key(key) for key in keys]
 

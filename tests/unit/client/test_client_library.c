@@ -106,18 +106,16 @@ static void test_open_with_bad_options_says_what_is_wrong(void **state)
     assert_null(client);
 }
 
-/* With one of its own it would take the parent's events, and both would crash. */
-static void test_child_of_a_process_with_a_client_opens_none(void **state)
+static void test_inherited_client_is_refused_in_a_child(void **state)
 {
     (void)state;
     struct setup setup = setup_make(0);
-    struct skv_options options = {.controllers = setup.one->address};
     pid_t child = fork();
     if (child == 0) {
-        struct skv_client *client = NULL;
-        char why[SKV_ERROR_TEXT_BYTES] = "";
-        int code = skv_open(&options, &client, why, sizeof(why));
-        _exit(code == SKV_INVALID && strstr(why, "forked") != NULL ? 0 : 1);
+        struct skv_result refused;
+        int code = skv_put(setup.client, "k", 1, "v", 1, TIMEOUT_MS, &refused);
+        skv_close(setup.client);
+        _exit(code == SKV_SHUTDOWN && refused.outcome == SKV_NOT_DONE ? 0 : 1);
     }
     int status = 0;
     assert_int_equal(waitpid(child, &status, 0), child);
@@ -533,7 +531,7 @@ int main(void)
         cmocka_unit_test(test_silent_leader_is_left_for_the_next),
         cmocka_unit_test(test_new_config_is_learned_by_itself),
         cmocka_unit_test(test_many_appends_at_once_execute_once_each_in_few_batches),
-        cmocka_unit_test(test_child_of_a_process_with_a_client_opens_none),
+        cmocka_unit_test(test_inherited_client_is_refused_in_a_child),
         cmocka_unit_test(test_many_commands_end_each_with_its_result),
         cmocka_unit_test(test_callbacks_may_start_further_commands),
         cmocka_unit_test(test_appends_across_dying_leaders_execute_once_each),

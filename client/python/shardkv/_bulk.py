@@ -1,0 +1,119 @@
+"""The parts of put_many and delete_range that both clients share."""
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from queue import SimpleQueue
+from typing import Any
+
+from . import _library
+from ._connection import Connection
+from ._errors import REASONS, Code, Incomplete, NotDone, Unknown
+from ._library import DeletionOptions, DeletionProgress
+from ._resource import Resource
+from ._waiting import SLICE_S
+from ._words import Answer, Duration, Text, not_done, to_bytes, to_command, to_key, to_ms, to_put, to_value, to_version
+
+Items = Mapping[Any, Text] | Iterable[tuple[Text, Text]]
+Progress = Callable[[int], object]
+
+
+class Puts:
+    """The validated rows of a put_many, and their answers. The last value of a repeated key wins."""
+
+    def __init__(self, items: Items) -> None:
+        self._keys: list[bytes] = []
+        self.rows: dict[bytes, bytes] = {}
+        self.answers: dict[bytes, Answer] = {}
+        self.failed = False
+        for item in items.items() if isinstance(items, Mapping) else items:
+            if not isinstance(item, (tuple, list)) or len(item) != 2:
+                raise TypeError("items must be a mapping, or an iterable of (key, value) pairs")
+            self._keys.append(to_key(item[0]))
+            self.rows[self._keys[-1]] = to_value(item[1])
+
+    def record(self, key: bytes, answer: Answer) -> None:
+        self.answers[key] = answer
+        if answer.outcome != _library.DONE:
+            self.failed = True
+
+    def run(self, connection: Connection, ttl: Duration | None, keep_ttl: bool, timeout_s: float) -> None:
+        """Sends the puts until one fails, and blocks until all that were sent have an answer."""
+        finished: SimpleQueue[None] = SimpleQueue()
+
+        def done(key: bytes, answer: Answer) -> None:
+            self.record(key, answer)
+            finished.put(None)
+
+        sent = 0
+        for key, value in self.rows.items():
+            op, argument = to_put(value, ttl, keep_ttl)
+            try:
+                code = connection.start_when_room(to_command(op, key, argument, 0, timeout_s), partial(done, key), timeout_s)
+            except NotDone as error:
+                code = error.code
+            if code != Code.OK:
+                done(key, Answer(_library.NOT_DONE, code, 0, b""))
+            sent += 1
+            if self.failed:
+                break
+        for _ in range(sent):
+            finished.get()
+
+    def versions(self) -> list[int]:
+        if not self.failed:
+            return [self.answers[key].version for key in self._keys]
+        errors: dict[bytes, NotDone | Unknown] = {}
+        unsent = NotDone("put was not sent, because an earlier one failed", Code.CANCELED)
+        for key in self.rows:
+            try:
+                to_version(_library.PUT, self.answers[key])
+            except KeyError:
+                errors[key] = unsent
+            except (NotDone, Unknown) as error:
+                errors[key] = error.with_traceback(None)
+        first = next(iter(errors.values()))
+        done = len(self.rows) - len(errors)
+        unknown = sum(isinstance(error, Unknown) for error in errors.values())
+        if done == unknown == 0:
+            raise first
+        text = f"put_many wrote {done} of {len(self.rows)} keys, and possibly {unknown} more: {first}"
+        raise Incomplete(text, first.code, done, unknown, errors)
+
+
+def to_deletion_options(
+    prefix: Text | None, from_: Text | None, to: Text | None, unbounded: bool, timeout_s: float
+) -> DeletionOptions:
+    options = DeletionOptions(size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded))
+    for name, text in {"prefix": prefix, "from_": from_, "to": to}.items():
+        if text is not None:
+            bound = to_bytes(name, text)
+            if name == "to" and not bound:  # the C library would read it as "no upper bound"
+                raise ValueError("to is empty; give a key, or None for no upper bound")
+            setattr(options, name, bound)
+            setattr(options, name.rstrip("_") + "_size", len(bound))
+    return options
+
+
+class Deletion(Resource):
+    def __init__(self, connection: Connection, options: DeletionOptions) -> None:
+        super().__init__(connection, "deletion", connection.library.skv_deletion_open, ctypes.byref(options))
+        self.totals = DeletionProgress()
+
+    def step(self) -> bool:
+        """Works for one slice at most. Returns whether more keys were deleted."""
+        before = self.totals.deleted
+        try:
+            code, why = self.call(
+                "step", to_ms(SLICE_S), ctypes.byref(self.totals), copy=lambda code: (code, self.connection.reason(code))
+            )
+        except NotDone as error:
+            code, why = error.code, b""
+        done, unknown = self.totals.deleted, self.totals.unknown
+        if code == Code.OK:
+            return bool(done > before)
+        if done == unknown == 0:
+            raise not_done("the deletion", code, why)
+        reason = why.decode(errors="replace") or REASONS.get(Code(code), Code(code).name)
+        raise Incomplete(f"the deletion stopped after {done} keys, and possibly {unknown} more: {reason}", code, done, unknown)
