@@ -9,7 +9,9 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
+#include "client/callbacks.h"
 #include "client/controller/controller_client.h"
+#include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
 #include "rpc/rpc.h"
@@ -41,6 +43,7 @@ struct asked_group {
 
 struct skv_client {
     const struct clock *clock;
+    uint32_t fork_depth; /* of the process that opened it */
     uint64_t asleep_ns; /* the machine, as far as the router knows */
     struct rpc *rpc;
     struct rpc_timer *timer;
@@ -110,7 +113,7 @@ enum {                      /* how to start a command; any of these, or 0 */
 /* skv_start, but told how. */
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
                   skv_done_fn done, void *context);
-/* Several, but not SKV_TXN; what goes to one server leaves in one message. Starts them in their order, as many as there
+/* Several, each in one shard; what goes to one server leaves in one message. Starts them in their order, as many as there
  * is room for, and sets *started to that number before the first can end. Waits for room for the first one only.
  * An error: none was started. */
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
