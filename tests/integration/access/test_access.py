@@ -334,6 +334,30 @@ class Access(unittest.TestCase):
         self.ctl("cert revoke reader.pem")
         self.assert_denied("revoked", watch.next, HANG_S)
 
+    def test_increment(self) -> None:
+        """An increment needs both permissions. TTL options need only those of their operation."""
+        self.add_users()
+        for command in ("role grant-permission k write w/", "role grant-permission k readwrite rw/", "auth enable"):
+            self.ctl(command)
+        self.cluster.await_rules()
+        self.cluster.issue("app", user="reader")
+        db = self.connect("app")
+        allowed = [shardkv.then_incr(f"rw/{i}") for i in range(8)]
+        for key, missing in (("k/n", "write"), ("w/n", "read")):
+            reason = f"{missing} '{key}'"
+            self.assert_denied(reason, db.incr, key)
+            for step in (shardkv.then_incr(key), shardkv.then_incr(key, ttl=3600, keep_ttl=True)):
+                self.assert_denied(reason, db.txn, step)
+                self.assert_denied(reason, db.txn, *allowed, step)
+            self.ctl(f"get {key}", code=4)
+        db.txn(*allowed)
+        self.assertEqual(db.incr("rw/0"), 2)
+        db.cas("w/n", "2", version=db.put("w/n", "1", keep_ttl=True), ttl=3600)
+        self.assertEqual(db.get("k/row", with_ttl=True).value, b"secret")
+        self.assert_denied("read 'w/n'", lambda: db.get("w/n", with_ttl=True))
+        self.assert_denied("write 'k/row'", lambda: db.put("k/row", "1", keep_ttl=True))
+        self.assert_denied("write 'k/row'", db.txn, shardkv.then_put("k/row", "1", keep_ttl=True))
+
     def test_renewal(self) -> None:
         """Revoking a certificate that its client has replaced interrupts nothing."""
         self.enable()
