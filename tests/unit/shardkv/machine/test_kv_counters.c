@@ -50,6 +50,8 @@ static void migrate(void)
         assert_int_equal(
             kv_single_config(&groups[i], 2, SHARDS, (const uint64_t[]){2, 1}, first_owners), 0);
     }
+    /* This lets the destination accept rows with a TTL. */
+    assert_int_equal(kv_single_run(&groups[1], &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
     assert_int_equal(kv_copy_shard(&groups[0], &groups[1], 0, 2, 64), 0);
     owner = &groups[1];
 }
