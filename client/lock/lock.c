@@ -4,6 +4,7 @@
 #include "base/rng.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "client/fork.h"
 #include "client/sized_options.h"
 
 #include <stdio.h>
@@ -112,6 +113,10 @@ static void destroy(struct skv_lock *lock)
 int skv_lock_start(struct skv_client *client, const struct skv_lock_options *options,
                    struct skv_lock **out, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
+        return SKV_SHUTDOWN;
+    }
     why_size = why != NULL ? why_size : 0;
     int code = check_options(options, why, why_size);
     if (code != SKV_OK) {
