@@ -1,0 +1,23 @@
+/* Writes with a request ID: exactly-once across clients, for servers that forward calls.
+ *
+ * A session protects the retries of one client. A request ID also protects a retry that reaches
+ * the cluster through another client, even while the first attempt is still running.
+ * docs/internals/request-ids.md describes the protocol. Internal to the project. Thread: any. */
+#ifndef CLIENT_REQUEST_ID_H
+#define CLIENT_REQUEST_ID_H
+
+#include "base/bytes.h"
+#include "client/shardkv.h"
+#include "proto/request_id.h"
+
+/* Like client__start, for any write, including SKV_TXN across shards. `id` comes from
+ * request_id_of. If it is all zeros, or the command is a read, this is client__start.
+ *
+ * For REQUEST_WINDOW_MS after the first execution, the same command with the same ID changes
+ * nothing and completes with the first result. That includes failures that depend on the data,
+ * such as a failed condition. SKV_INVALID with the version RESULT_ID_REUSED means that the shard
+ * has seen the ID with a different command; this command was not executed. */
+int client__start_once(struct skv_client *client, const struct skv_command *command,
+                       struct request_id id, uint32_t manner, skv_done_fn done, void *context);
+
+#endif
