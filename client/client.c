@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
+#include "client/request_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -345,8 +346,8 @@ static struct router_command make_routed(const struct skv_client *client,
 }
 
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
-                           uint32_t count, uint32_t manner, skv_done_fn done, void *const *contexts,
-                           atomic_uint *started)
+                           const struct request_tag *const *tags, uint32_t count, uint32_t manner,
+                           skv_done_fn done, void *const *contexts, atomic_uint *started)
 {
     uint32_t taken = 0;
     int error = 0;
@@ -354,6 +355,7 @@ int client__start_together(struct skv_client *client, const struct skv_command *
     while (taken < count && error == 0) {
         struct router_command routed =
             make_routed(client, &commands[taken], manner, done, contexts[taken]);
+        routed.request = tags[taken];
         error = submit_waiting(client, &routed, taken == 0 && (manner & CLIENT_WAITS) != 0);
         if (error == 0) {
             taken++;
@@ -375,17 +377,34 @@ int client__start_together(struct skv_client *client, const struct skv_command *
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
                   skv_done_fn done, void *context)
 {
+    return client__start_once(client, command, (struct request_id){{0, 0}}, manner, done, context);
+}
+
+int client__start_once(struct skv_client *client, const struct skv_command *command,
+                       struct request_id id, uint32_t manner, skv_done_fn done, void *context)
+{
     if (command->key == NULL || (command->value == NULL && command->value_size > 0)) {
         return ERR_INVALID;
+    }
+    struct skv_command limited;
+    if (request_id_is_set(id) && command->timeout_ms > REQUEST_ATTEMPT_MS_MAX) {
+        limited = *command;
+        limited.timeout_ms = REQUEST_ATTEMPT_MS_MAX;
+        command = &limited;
     }
     if (command->op == SKV_TXN) {
         struct txn_across *across = NULL;
         int error = client__across_create(client, command, done, context, &across);
         if (error != 0 || across != NULL) {
-            return error != 0 ? error : client__across_start(across, manner);
+            return error != 0 ? error : client__across_start(across, id, manner);
         }
     }
     struct router_command routed = make_routed(client, command, manner, done, context);
+    struct request_tag tag;
+    if (request_id_is_set(id)) {
+        tag = request_tag_of(id, 0);
+        routed.request = &tag;
+    }
     pthread_mutex_lock(&client->mutex);
     int error = submit_waiting(client, &routed, (manner & CLIENT_WAITS) != 0);
     bool corked = delivering == client;

@@ -112,10 +112,10 @@ int client__start(struct skv_client *client, const struct skv_command *command, 
                   skv_done_fn done, void *context);
 /* Several, but not SKV_TXN; what goes to one server leaves in one message. Starts them in their order, as many as there
  * is room for, and sets *started to that number before the first can end. Waits for room for the first one only.
- * An error: none was started. */
+ * An error: none was started. `tags` has a request tag or NULL for each command. */
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
-                           uint32_t count, uint32_t manner, skv_done_fn done, void *const *contexts,
-                           atomic_uint *started) MUST_USE;
+                           const struct request_tag *const *tags, uint32_t count, uint32_t manner,
+                           skv_done_fn done, void *const *contexts, atomic_uint *started) MUST_USE;
 
 /* ---- txn_across.c ---- */
 struct txn_across;
@@ -124,7 +124,7 @@ struct txn_across;
 int client__across_create(struct skv_client *client, const struct skv_command *command,
                           skv_done_fn done, void *context, struct txn_across **out) MUST_USE;
 /* takes it. As client__start */
-int client__across_start(struct txn_across *across, uint32_t manner);
+int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner);
 
 /* ---- scan.c ---- */
 /* skv_scan_open for the rows of one shard. For shardctl. */
