@@ -10,6 +10,9 @@
 #include "client/shardkv.h"
 #include "proto/request_id.h"
 
+/* A longer timeout is reduced to this, so that an attempt cannot outlast another one's record. */
+enum { REQUEST_ATTEMPT_MS_MAX = REQUEST_WINDOW_MS / 2 };
+
 /* Like client__start, for any write, including SKV_TXN across shards. `id` comes from
  * request_id_of. If it is all zeros, or the command is a read, this is client__start.
  *

@@ -18,7 +18,7 @@
 /* One largest operation travels alone: its kind, options, sequence, shard, expected version and two sizes,
  * after a header of a version, a client id and three varints. */
 static_assert(1 + 8 + 3 * VARINT_BYTES_MAX + 1 + 6 * VARINT_BYTES_MAX + KEY_BYTES_MAX +
-                      VALUE_BYTES_MAX <=
+                      REQUEST_TAG_BYTES + VALUE_BYTES_MAX <=
                   BLOCK_BYTES_MAX,
               "the largest operation fits a block");
 
@@ -69,6 +69,16 @@ static uint8_t *store_sized(uint8_t *at, struct bytes bytes)
     return at + bytes.size;
 }
 
+static size_t tag_bytes(enum op_kind kind)
+{
+    return kind == OP_TXN_PART ? REQUEST_TAG_BYTES : REQUEST_ID_BYTES;
+}
+
+static uint64_t wire_options(const struct op *op)
+{
+    return op->options | (op->request != NULL ? OP_OPTION_REQUEST : 0);
+}
+
 /* Makes room once and stores the fields there: a client does this for every command. */
 void block_put_op(struct buf *out, const struct op *op)
 {
@@ -78,13 +88,17 @@ void block_put_op(struct buf *out, const struct op *op)
     bool has_value = op_is(op->kind, OP_TAKES_VALUE);
     size_t value_bytes = has_value ? op->value.size : 0;
     ASSERT_CMP(value_bytes, <=, VALUE_BYTES_MAX);
-    size_t bytes_max = 1 + 6 * VARINT_BYTES_MAX + op->key.size + value_bytes;
+    size_t bytes_max = 1 + 6 * VARINT_BYTES_MAX + REQUEST_TAG_BYTES + op->key.size + value_bytes;
     uint8_t *start = buf_reserve(out, bytes_max);
     uint8_t *at = start;
     *at++ = (uint8_t)op->kind;
-    if (op->options != 0) {
+    if (wire_options(op) != 0) {
         *start |= OP_KIND_HAS_OPTIONS;
-        at = store_varint(at, op->options);
+        at = store_varint(at, wire_options(op));
+        if (op->request != NULL) {
+            memcpy(at, op->request, tag_bytes(op->kind));
+            at += tag_bytes(op->kind);
+        }
     }
     at = store_varint(at, op->sequence);
     at = store_varint(at, op->shard);
@@ -103,8 +117,8 @@ size_t block_op_bytes(const struct op *op)
 {
     size_t bytes = 1 + varint_bytes(op->sequence) + varint_bytes(op->shard) +
                    varint_bytes(op->key.size) + op->key.size;
-    if (op->options != 0) {
-        bytes += varint_bytes(op->options);
+    if (wire_options(op) != 0) {
+        bytes += varint_bytes(wire_options(op)) + (op->request != NULL ? tag_bytes(op->kind) : 0);
     }
     if (op_is(op->kind, OP_TAKES_NUMBER)) {
         bytes += varint_bytes(op->expected_version);
@@ -181,10 +195,15 @@ static int read_op(struct reader *reader, struct op *out)
 {
     enum op_kind kind = (enum op_kind)get_u8(reader);
     uint64_t options = 0;
+    const uint8_t *request = NULL;
     if (!op_is_known(kind)) {
         kind = (enum op_kind)((unsigned)kind ^ OP_KIND_HAS_OPTIONS);
         options = get_varint(reader);
-        if (!options_are_valid(kind, options)) {
+        if ((options & OP_OPTION_REQUEST) != 0 && op_is(kind, OP_IS_WRITE)) {
+            options ^= OP_OPTION_REQUEST;
+            request = get_bytes(reader, tag_bytes(kind)).data;
+        }
+        if ((request == NULL || options != 0) && !options_are_valid(kind, options)) {
             return ERR_PROTOCOL;
         }
     }
@@ -214,6 +233,7 @@ static int read_op(struct reader *reader, struct op *out)
     }
     out->kind = kind;
     out->options = options;
+    out->request = request;
     out->sequence = sequence;
     out->shard = (uint32_t)shard;
     out->expected_version = number;
@@ -276,7 +296,7 @@ int block_check(struct bytes block, bool reads, uint32_t shard_count, struct blo
             return error;
         }
         sequence_before = op.sequence;
-        uint32_t level = op_level_with(op.kind, op.options);
+        uint32_t level = op_level_with(op.kind, wire_options(&op));
         reader.header.level = level > reader.header.level ? level : reader.header.level;
     }
     if (error != ERR_NOT_FOUND) {

@@ -11,6 +11,7 @@
  *     count x operation
  * Operation:
  *     u8 kind, with the bit OP_KIND_HAS_OPTIONS: varint options (not 0),
+ *     OP_OPTION_REQUEST: a request tag (proto/request_id.h),
  *     varint sequence (0 with client_id 0 and with reads), varint shard, sized key,
  *     OP_TAKES_VERSION: varint expected_version, OP_TAKES_TTL: varint ttl_ms,
  *     OP_TAKES_DELTA: varint delta (two's complement), OP_TAKES_VALUE: sized value
@@ -30,6 +31,7 @@
 #include "base/error.h"
 #include "proto/limits.h"
 #include "proto/operations.h"
+#include "proto/request_id.h"
 
 /* Options need NODE_LEVEL_V0_3. An older leader takes the kind for an unknown one and refuses the
  * block, so options never reach the log of a group whose replicas would disagree about them. */
@@ -38,6 +40,7 @@ enum {
     OP_OPTION_KEEP_TTL = 1,   /* PUT, CAS, INCR: a key that has a TTL keeps it */
     OP_OPTION_RETURN_TTL = 2, /* GET: the result's value ends with a u64 TTL; 0: none */
     OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
+    OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
 };
@@ -54,6 +57,7 @@ struct op {
     struct bytes key;
     struct bytes value; /* OP_TAKES_VALUE */
     uint64_t options;
+    const uint8_t *request; /* the bytes of a request tag; NULL: the write has no request ID */
 };
 
 struct block_header {

@@ -118,6 +118,9 @@ void txn_part_put(struct buf *out, const struct txn_part *part)
         put_varint(out, part->epoch);
         put_varint(out, part->key_count);
         buf_append_bytes(out, part->keys);
+    } else if (part->verb == TXN_RESOLVE) {
+        put_varint(out, err_to_wire(part->failure));
+        put_varint(out, part->failed_step);
     }
     buf_append_bytes(out, part->steps);
 }
@@ -151,6 +154,11 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
     } else if (verb == TXN_DECIDE) {
         out->epoch = get_varint(&reader);
         right = read_keys(&reader, out);
+    } else if (verb == TXN_RESOLVE) {
+        uint64_t code = get_varint(&reader);
+        out->failure = code == 0 ? 0 : err_from_wire((unsigned)code);
+        out->failed_step = get_varint(&reader);
+        right = code == 0 || (code <= UINT32_MAX && txn_is_step_failure(out->failure));
     }
     if (verb == TXN_PREPARE || verb == TXN_DECIDE) {
         out->steps = get_bytes(&reader, reader_left(&reader));

@@ -15,6 +15,7 @@
  *     u8 verb, u64 id, u64 id, then
  *     PREPARE   varint owner's time in milliseconds, sized key of the home, steps as above
  *     DECIDE    varint epoch, varint count, count x sized key: one of each shard, the home's first; steps as above
+ *     RESOLVE   varint code of a failure, or 0; varint index of the failed step
  *     others    nothing
  *
  *     verb      at      does                                                result's version
@@ -25,6 +26,8 @@
  *     CANCEL    others  gives the locks back
  *     ASK       home    is it decided? If not, it never will be             1: it is
  *     FORGET    home    every other shard has finished                      the epoch; also with nothing to forget
+ *     RESOLVE   any     returns the result recorded for its request tag;    the recorded one
+ *                       if there is none, records the failure
  *
  * BUSY: a key is locked, or there is no room; it was not executed, and the same command may come again. Only PREPARE
  * and DECIDE must run once, and need a client's session; the others may come any number of times. */
@@ -91,6 +94,13 @@ bool txn_step_is_valid(const struct txn_step *step);
 /* The options (command.h) that an operation needs for the steps in its value, if it has any. */
 uint64_t txn_op_options(enum op_kind kind, struct bytes value);
 
+/* Whether the result's version is the index of the step that caused this error. */
+static inline bool txn_is_step_failure(int error)
+{
+    return error == ERR_VERSION_MISMATCH || error == ERR_TOO_LARGE || error == ERR_NOT_INTEGER ||
+           error == ERR_OVERFLOW;
+}
+
 void txn_put(struct buf *out, const struct txn_step *steps, uint32_t count);
 /* Views into `packed`; room for TXN_STEPS_MAX. ERR_INVALID: an unknown step, a key that is none, too many or
  * none at all, or bytes that are not right. */
@@ -103,6 +113,7 @@ enum txn_verb {
     TXN_CANCEL = 4,
     TXN_ASK = 5,
     TXN_FORGET = 6,
+    TXN_RESOLVE = 7, /* only with a request tag: docs/internals/request-ids.md */
 };
 
 struct txn_id { /* drawn at random for each attempt */
@@ -122,6 +133,8 @@ struct txn_part {
     struct bytes keys;  /* as packed, for txn_part_key */
     uint32_t key_count; /* up to TXN_SHARDS_MAX */
     struct bytes steps; /* PREPARE, DECIDE: for txn_read */
+    int failure;        /* RESOLVE: an enum err, or 0 to record nothing */
+    uint64_t failed_step;
 };
 /* Appends to the list that txn_part.keys is. */
 void txn_part_add_key(struct buf *keys, struct bytes key);

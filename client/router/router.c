@@ -205,7 +205,8 @@ int router_submit(struct router *router, const struct router_command *command, u
         shard->issued - shard->first->ordinal >= SESSION_OUTSTANDING_MAX) {
         return ERR_BUSY;
     }
-    struct command *taken = mem_alloc(sizeof(*taken) + bytes);
+    size_t tag_bytes = write && command->request != NULL ? REQUEST_TAG_BYTES : 0;
+    struct command *taken = mem_alloc(sizeof(*taken) + bytes + tag_bytes);
     *taken = (struct command){
         .timer = {.kind = TIMER_COMMAND},
         .kind = command->kind,
@@ -222,6 +223,10 @@ int router_submit(struct router *router, const struct router_command *command, u
     memcpy(taken->bytes, command->key.data, command->key.size);
     if (command->value.size > 0) {
         memcpy(taken->bytes + command->key.size, command->value.data, command->value.size);
+    }
+    if (tag_bytes > 0) {
+        taken->options |= OP_OPTION_REQUEST;
+        memcpy(taken->bytes + bytes, command->request->bytes, tag_bytes);
     }
     if (write) {
         router__shard_append(shard, taken);

@@ -51,6 +51,7 @@ struct router_command {
     struct bytes value;        /* copied */
     uint64_t expected_version; /* or the time to live, of what takes one */
     uint64_t options;          /* as in struct op */
+    const struct request_tag *request; /* copied; NULL: the write has no request ID */
     uint64_t deadline_ns;
     /* Ends when it is told BUSY, where others come again: NOT_DONE, or UNKNOWN when a former attempt may yet be
      * executed. */

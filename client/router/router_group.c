@@ -323,6 +323,9 @@ struct op router__command_op(const struct command *command)
         .options = command->options,
         .key = bytes_of(command->bytes, command->key_size),
         .value = bytes_of(command->bytes + command->key_size, command->value_size),
+        .request = (command->options & OP_OPTION_REQUEST) != 0
+                       ? command->bytes + command->key_size + command->value_size
+                       : NULL,
     };
 }
 

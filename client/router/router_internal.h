@@ -89,7 +89,7 @@ struct command {
     uint64_t version;
     struct bytes value;
     struct blob *owner;
-    uint8_t bytes[]; /* key, value */
+    uint8_t bytes[]; /* key, value; with OP_OPTION_REQUEST also the request tag */
 };
 
 struct command_list {

@@ -18,6 +18,9 @@
  *   2. what comes before the shard that was waited for stays prepared, so a transaction has at most as many rounds as
  *      shards, and those that disturb each other by locks that they give back come to an end of that.
  *
+ * With a request ID, the home decides between the attempts. An attempt that cannot commit gets its
+ * result from there with RESOLVE, before it cancels (docs/internals/request-ids.md).
+ *
  * Threads. Rounds of commands are under way one after the other. The callbacks of a round share `left`, and each its
  * own part; the last one goes on. */
 #include "client/client_internal.h"
@@ -59,6 +62,9 @@ struct txn_across {
     uint32_t part_count;
     uint32_t last_write; /* the part that has the last change, */
     bool writes;         /* if there is one */
+    bool has_request;
+    struct request_tag request;     /* names the result at the home */
+    struct request_tag version_tag; /* names the version at the part `last_write` */
 
     struct txn_id id;         /* of this attempt, and: */
     uint64_t epoch;           /* of the home */
@@ -208,13 +214,36 @@ static struct skv_command command_of(const struct part *part, const struct buf *
                                 .timeout_ms = timeout_ms};
 }
 
+static struct part *home_of(struct txn_across *across)
+{
+    return &across->parts[across->part_count - 1];
+}
+
+static const struct request_tag *tag_of(const struct part *part, enum txn_verb verb)
+{
+    struct txn_across *across = part->across;
+    if (!across->has_request ||
+        (verb != TXN_PREPARE && verb != TXN_DECIDE && verb != TXN_RESOLVE)) {
+        return NULL;
+    }
+    if (part == home_of(across)) {
+        return &across->request;
+    }
+    bool has_version = across->writes && part == &across->parts[across->last_write];
+    return has_version ? &across->version_tag : NULL;
+}
+
 static int send(struct part *part, const struct txn_part *packed, uint32_t timeout_ms,
                 uint32_t manner, skv_done_fn done)
 {
     struct buf value = {0};
     txn_part_put(&value, packed);
     struct skv_command command = command_of(part, &value, timeout_ms);
-    int error = client__start(part->across->client, &command, manner, done, part);
+    const struct request_tag *tag = tag_of(part, packed->verb);
+    void *context = part;
+    atomic_uint started;
+    int error = client__start_together(part->across->client, &command, &tag, 1, manner, done,
+                                       &context, &started);
     buf_deinit(&value);
     return error;
 }
@@ -223,11 +252,6 @@ static int send(struct part *part, const struct txn_part *packed, uint32_t timeo
 static struct skv_result not_started(int error)
 {
     return (struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)};
-}
-
-static struct part *home_of(struct txn_across *across)
-{
-    return &across->parts[across->part_count - 1];
 }
 
 /* ---- the end ---- */
@@ -246,6 +270,16 @@ static void forgotten(void *context, const struct skv_result *result)
     across_free(((struct part *)context)->across);
 }
 
+static void send_resolve(struct part *part, int failure, uint64_t failed_step, skv_done_fn done)
+{
+    struct txn_part packed = {.verb = TXN_RESOLVE, .failure = failure, .failed_step = failed_step};
+    int error = send(part, &packed, left_ms(part->across), 0, done);
+    if (error != 0) {
+        struct skv_result result = not_started(error);
+        done(part, &result);
+    }
+}
+
 /* FORGET is sent first: who is told may close the client at once. */
 static void end(struct txn_across *across)
 {
@@ -261,6 +295,24 @@ static void end(struct txn_across *across)
     tell(&last);
 }
 
+static void version_resolved(void *context, const struct skv_result *result)
+{
+    struct txn_across *across = ((struct part *)context)->across;
+    across->result.version = result->outcome == SKV_DONE ? result->version : 0;
+    end(across);
+}
+
+/* All attempts of a request report the same version, whichever of them sent FINISH. */
+static void parts_ended(struct txn_across *across)
+{
+    if (across->has_request && across->result.outcome == SKV_DONE && across->writes &&
+        !across->told && across->result.version == 0) {
+        send_resolve(&across->parts[across->last_write], 0, 0, version_resolved);
+    } else {
+        end(across);
+    }
+}
+
 static void ended(void *context, const struct skv_result *result)
 {
     struct part *part = context;
@@ -271,7 +323,7 @@ static void ended(void *context, const struct skv_result *result)
         across->result.version = result->version;
     }
     if (atomic_fetch_sub(&across->left, 1) == 1) {
-        end(across);
+        parts_ended(across);
     }
 }
 
@@ -301,8 +353,29 @@ static void end_parts(struct txn_across *across, enum txn_verb verb)
         }
     }
     if (atomic_fetch_sub(&across->left, 1) == 1) {
-        end(across);
+        parts_ended(across);
     }
+}
+
+/* ---- the result of a request ID ---- */
+
+static void resolved(void *context, const struct skv_result *result)
+{
+    struct txn_across *across = ((struct part *)context)->across;
+    struct part *last = &across->parts[across->last_write];
+    across->result = (struct skv_result){
+        .outcome = result->outcome, .code = result->code, .version = result->version};
+    if (result->outcome == SKV_DONE && last != home_of(across)) {
+        across->result.version = 0; /* parts_ended asks for it */
+    }
+    bool is_final = result->outcome == SKV_DONE || txn_is_step_failure(-result->code) ||
+                    result->code == SKV_INVALID || result->code == SKV_UNSUPPORTED ||
+                    result->code == SKV_DENIED;
+    if (!is_final) { /* another attempt may have committed */
+        across->result.outcome = SKV_UNKNOWN;
+        across->result.code = result->code == SKV_NOT_FOUND ? SKV_SESSION_EXPIRED : result->code;
+    }
+    end_parts(across, TXN_CANCEL);
 }
 
 /* ---- the beginning ---- */
@@ -314,10 +387,13 @@ static void refuse(struct txn_across *across, const struct part *part,
                    const struct skv_result *result)
 {
     across->result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = result->code};
-    bool of_step = result->code == SKV_VERSION_MISMATCH || result->code == SKV_TOO_LARGE ||
-                   result->code == SKV_NOT_INTEGER || result->code == SKV_OVERFLOW;
+    bool of_step = txn_is_step_failure(-result->code);
     if (of_step && result->version < part->count) {
         across->result.version = part->places[result->version];
+    }
+    if (of_step && across->has_request && !MUTANT(retry_reports_own_failure)) {
+        send_resolve(home_of(across), -result->code, across->result.version, resolved);
+        return;
     }
     end_parts(across, TXN_CANCEL);
 }
@@ -402,6 +478,8 @@ static void decided(void *context, const struct skv_result *result)
     } else if (result->outcome == SKV_UNKNOWN) {
         across->result = (struct skv_result){.outcome = SKV_UNKNOWN, .code = result->code};
         end(across);
+    } else if (result->code == SKV_INVALID && result->version == RESULT_ID_RECORDED) {
+        send_resolve(home_of(across), 0, 0, resolved);
     } else if (result->code == SKV_NOT_FOUND) {
         /* The home has begun another epoch, since some transaction's owner was gone. */
         learn_epoch(across, result->version);
@@ -452,6 +530,7 @@ static int ask(struct txn_across *across, uint32_t manner)
     uint32_t owner_ms = TXN_OWNER_MS + across->part_count * SHARD_MS;
     struct skv_command *commands = mem_calloc(across->part_count, sizeof(*commands));
     struct buf *values = mem_calloc(across->part_count, sizeof(*values));
+    const struct request_tag *tags[TXN_SHARDS_MAX] = {NULL};
     void **parts = mem_calloc(across->part_count, sizeof(*parts));
     uint32_t count = 0;
     for (struct part *part = across->parts; part < home_of(across); part++) {
@@ -467,10 +546,11 @@ static int ask(struct txn_across *across, uint32_t manner)
         txn_part_put(&values[count], &packed);
         commands[count] = command_of(part, &values[count], left_ms(across));
         part->answer = not_started(ERR_BUSY);
+        tags[count] = tag_of(part, part->asked);
         parts[count++] = part;
     }
-    int error = client__start_together(across->client, commands, count, manner, answered, parts,
-                                       &across->left);
+    int error = client__start_together(across->client, commands, tags, count, manner, answered,
+                                       parts, &across->left);
     for (uint32_t i = 0; i < count; i++) {
         buf_deinit(&values[i]);
     }
@@ -562,8 +642,15 @@ static void met(void *context, const struct skv_result *result)
     }
 }
 
-int client__across_start(struct txn_across *across, uint32_t manner)
+int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner)
 {
+    if (request_id_is_set(id)) {
+        uint64_t fingerprint = request_fingerprint(0, buf_view(&across->packed));
+        across->has_request = true;
+        across->request = request_tag_of(id, fingerprint);
+        id.part[0] ^= fingerprint;
+        across->version_tag = request_tag_of(id, REQUEST_VERSION_FINGERPRINT);
+    }
     uint64_t epoch = 0;
     bool known = known_epoch(across, &epoch);
     begin(across, epoch);

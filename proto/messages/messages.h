@@ -702,6 +702,7 @@ struct msg_peer_move_request {
     bool live;
     bool rows_end;
     bool parts;
+    bool requests;
     bool forget;
     bool hurry;
 };

@@ -133,6 +133,7 @@ static void put_move(shardkv_peer_v1_MoveRequest *pb, const struct msg_peer_move
     pb->live = message->live;
     pb->rows_end = message->rows_end;
     pb->parts = message->parts;
+    pb->requests = message->requests;
     pb->forget = message->forget;
     pb->hurry = message->hurry;
 }
@@ -151,6 +152,7 @@ static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move
     out->live = pb->live;
     out->rows_end = pb->rows_end;
     out->parts = pb->parts;
+    out->requests = pb->requests;
     out->forget = pb->forget;
     out->hurry = pb->hurry;
     return 0;

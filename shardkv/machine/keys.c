@@ -107,6 +107,21 @@ void key_of_txn(uint32_t shard, uint8_t role, const uint64_t id[2], struct store
     out->size = TXN_KEY_BYTES;
 }
 
+void key_of_request(uint32_t shard, uint64_t number, struct store_key *out)
+{
+    put_prefix(KEY_SPACE_REQUEST, shard, out);
+    store_u64_be(out->data + KEY_PREFIX_BYTES, number);
+    out->size = KEY_PREFIX_BYTES + 8;
+}
+
+void key_of_request_id(uint32_t shard, const uint64_t id[2], struct store_key *out)
+{
+    put_prefix(KEY_SPACE_REQUEST_ID, shard, out);
+    store_u64_be(out->data + KEY_PREFIX_BYTES, id[0]);
+    store_u64_be(out->data + KEY_PREFIX_BYTES + 8, id[1]);
+    out->size = KEY_PREFIX_BYTES + 16;
+}
+
 void key_of_data(uint32_t shard, struct bytes key, struct store_key *out)
 {
     ASSERT_CMP(key.size, <=, KEY_BYTES_MAX);
@@ -194,6 +209,15 @@ bool key_parse_change(struct bytes key, uint64_t *number)
     return true;
 }
 
+bool key_parse_request(struct bytes key, uint64_t *number)
+{
+    if (key.size != KEY_PREFIX_BYTES + 8 || key.data[0] != KEY_SPACE_REQUEST) {
+        return false;
+    }
+    *number = load_u64_be(key.data + KEY_PREFIX_BYTES);
+    return true;
+}
+
 bool key_parse_txn(struct bytes key, uint32_t *shard, uint8_t *role, uint64_t id[2])
 {
     if (key.size != TXN_KEY_BYTES || key.data[0] != KEY_SPACE_TXN) {
@@ -240,7 +264,9 @@ bool key_of_row(uint32_t shard, struct bytes row_key, struct store_key *out)
     bool end =
         row_key.data[0] == KEY_SPACE_END && rest > END_BYTES && rest <= END_BYTES + KEY_BYTES_MAX;
     bool txn = row_key.data[0] == KEY_SPACE_TXN && rest == TXN_KEY_BYTES - KEY_PREFIX_BYTES;
-    if (!data && !numbered && !end && !txn) {
+    bool request = (row_key.data[0] == KEY_SPACE_REQUEST && rest == 8) ||
+                   (row_key.data[0] == KEY_SPACE_REQUEST_ID && rest == 16);
+    if (!data && !numbered && !end && !txn && !request) {
         return false;
     }
     put_prefix(row_key.data[0], shard, out);

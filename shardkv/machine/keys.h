@@ -16,12 +16,15 @@
  *     d <shard u16> <key>              data_row.h
  *     e <shard u16> <end u64> <key>    empty: the key expires then (kv_expiry.c)
  *     c <shard u16> <number u64>       a key that this change was made to, while its shard moves (kv_live.c)
+ *     q <shard u16> <number u64>       the result of a write with a request ID (kv_requests.h)
+ *     r <shard u16> <request ID>       the number of that record
  *     t <shard u16> <role u8> <id>     what the shard has to do with a transaction over several (txn_table.h)
  *
  * A row of a move is a store key without its shard, so that the destination makes the same keys of
  * it:
  *
  *     d <key>          as stored
+ *     s <0 u64> <number u64>   a request record: request_row_key in shard_record.h
  *     s <client u64>   as stored, but with its age for its time: move_rows.h
  *     t <role u8> <id> as stored, but its time begins anew
  *     v                the shard's version counter; behind it the shard's time, if rows of it have an end
@@ -53,6 +56,8 @@ enum key_space {
     KEY_SPACE_END = 'e',
     KEY_SPACE_SHARD = 'h',
     KEY_SPACE_META = 'm',
+    KEY_SPACE_REQUEST = 'q',
+    KEY_SPACE_REQUEST_ID = 'r',
     KEY_SPACE_SESSION = 's',
     KEY_SPACE_TXN = 't',
     ROW_SPACE_VERSION = 'v', /* rows of a move only */
@@ -85,6 +90,8 @@ void key_of_session(uint32_t shard, uint64_t client_id, struct store_key *out);
 void key_of_change(uint32_t shard, uint64_t number, struct store_key *out);
 /* `id`: two numbers, as struct txn_id has them. */
 void key_of_txn(uint32_t shard, uint8_t role, const uint64_t id[2], struct store_key *out);
+void key_of_request(uint32_t shard, uint64_t number, struct store_key *out);
+void key_of_request_id(uint32_t shard, const uint64_t id[2], struct store_key *out);
 void key_of_data(uint32_t shard, struct bytes key, struct store_key *out);
 /* An empty `key`: before all that end then. */
 void key_of_end(uint32_t shard, uint64_t end_ms, struct bytes key, struct store_key *out);
@@ -100,11 +107,12 @@ void key_range_all_txns(struct store_key *from, struct store_key *to);   /* of `
 bool key_parse_shard(struct bytes key, uint32_t *shard);
 bool key_parse_session(struct bytes key, uint32_t *shard, uint64_t *client_id);
 bool key_parse_change(struct bytes key, uint64_t *number);
+bool key_parse_request(struct bytes key, uint64_t *number);
 bool key_parse_txn(struct bytes key, uint32_t *shard, uint8_t *role, uint64_t id[2]);
 bool key_parse_end(struct bytes store_key, uint64_t *end_ms, struct bytes *key); /* a view */
 bool key_parse_pending(struct bytes key, uint32_t *shard, uint64_t *number);
 
-/* `d`, `e`, `s`, `t` or `c` row key -> store key. False for anything else, the counter's row too. */
+/* `d`, `e`, `q`, `r`, `s`, `t` or `c` row key -> store key. False for anything else, the counter's row too. */
 bool key_of_row(uint32_t shard, struct bytes row_key, struct store_key *out);
 /* Store key of these spaces -> row key. */
 void row_key_of(struct bytes store_key, struct store_key *out);

@@ -10,6 +10,7 @@
 #include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/counter.h"
+#include "shardkv/machine/request/kv_requests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -257,6 +258,14 @@ static int run(struct kv_machine *machine, const struct op *op, struct op_result
     UNREACHABLE();
 }
 
+static int run_once(const struct block_run *block, const struct op *op, struct op_result *result)
+{
+    if (op->request != NULL || op->kind == OP_TXN_PART) {
+        return kv__run_once(block->machine, op, block->time_ms, run, result);
+    }
+    return run(block->machine, op, result);
+}
+
 static void read_row(struct kv_machine *machine, const struct op *op, const struct data_row *row,
                      struct op_result *result)
 {
@@ -332,7 +341,7 @@ static int run_with_session(struct block_run *block, const struct op *op, uint32
         result->error = ERR_BUSY;
         return 0;
     }
-    error = run(machine, op, result);
+    error = run_once(block, op, result);
     if (error == 0 && result->error != ERR_BUSY) {
         session_record(&entry->session, &(struct session_result){
                                             .sequence = op->sequence,
@@ -358,7 +367,7 @@ static int run_op(struct block_run *block, const struct op *op, uint32_t fingerp
         return 0;
     }
     if (block->header->client_id == 0) {
-        return run(block->machine, op, result);
+        return run_once(block, op, result);
     }
     if (block->header->age_ms > COMMAND_AGE_MS_MAX && !MUTANT(expired_command_executed)) {
         result->error = ERR_SESSION_EXPIRED;

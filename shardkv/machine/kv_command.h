@@ -97,6 +97,10 @@ enum kv_command_kind {
     KV_COMMAND_SAMPLE_MISMATCH = 0xd5, /* shard: a backup found that the stores do not match */
     KV_COMMAND_SAMPLE_RESET = 0xd6,    /* every shard with a mismatch gets a new baseline */
     KV_COMMAND_FILL_SAMPLED = 0xd7,    /* as FILL, with the sample of the rows before the table */
+    /* request/kv_requests.h */
+    KV_COMMAND_EXPIRE_REQUESTS = 0xe8, /* shard, number 0: removes expired request records */
+    /* As HAND_OVER_PARTS, which is refused while the shard has request records. */
+    KV_COMMAND_HAND_OVER_REQUESTS = 0xe9,
     /* kv_floor.c. */
     KV_COMMAND_RAISE_VERSIONS = 0xd8, /* shard 0, number: the floor for all served shards */
     KV_COMMAND_RECOVERED = 0xd9,      /* shard 0, number: Unix time of `recover` in microseconds */

@@ -43,7 +43,7 @@ uint64_t kv__freed_bytes(void *sm)
 static void reclaim(struct kv_machine *machine, const uint32_t *shards, uint32_t count)
 {
     const enum key_space spaces[] = {KEY_SPACE_DATA, KEY_SPACE_END, KEY_SPACE_SESSION,
-                                     KEY_SPACE_TXN};
+                                     KEY_SPACE_TXN, KEY_SPACE_REQUEST, KEY_SPACE_REQUEST_ID};
     for (uint32_t i = 0; i < count; i++) {
         for (size_t j = 0; j < sizeof(spaces) / sizeof(spaces[0]); j++) {
             struct store_key from;

@@ -166,6 +166,7 @@ void kv__unload(struct kv_machine *machine)
     change_log_clear(machine->changes);
     machine->note_count = 0;
     overlay_clear(&machine->overlay);
+    overlay_clear(&machine->requests);
     if (!MUTANT(session_cache_survives_snapshot)) {
         session_cache_clear(&machine->sessions);
     }

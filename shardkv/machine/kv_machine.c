@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "shardkv/machine/expiry_index.h"
+#include "shardkv/machine/request/kv_requests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -245,6 +246,7 @@ static int write_overlay(struct kv_machine *machine)
     }
     kv__write_notes(machine);
     overlay_clear(&machine->overlay);
+    overlay_clear(&machine->requests);
     txn_table_sweep(&machine->txns);
     return error;
 }
@@ -371,6 +373,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_SHORT_STEP:
     case KV_COMMAND_FORGET:
     case KV_COMMAND_PRUNE_ENDS:
+    case KV_COMMAND_EXPIRE_REQUESTS:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
         return !MUTANT(scan_command_skips_barrier) &&
@@ -384,6 +387,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return !MUTANT(ingest_skips_barrier);
+    case KV_COMMAND_HAND_OVER_REQUESTS:
     case KV_COMMAND_HAND_OVER_PARTS:
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
@@ -429,6 +433,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_note(machine, command, of->position.index, answer);
     case KV_COMMAND_HAND_OVER:
     case KV_COMMAND_HAND_OVER_ENDS:
+    case KV_COMMAND_HAND_OVER_REQUESTS:
     case KV_COMMAND_HAND_OVER_PARTS:
         return kv__apply_hand_over(machine, command, time_ms, answer);
     case KV_COMMAND_PULL_LIVE:
@@ -470,6 +475,8 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_step(machine, command, answer);
     case KV_COMMAND_DROP_CONFIRMED:
         return kv__apply_drop_confirmed(machine, command, answer);
+    case KV_COMMAND_EXPIRE_REQUESTS:
+        return kv__apply_expire_requests(machine, command, time_ms);
     case KV_COMMAND_EXPIRE:
         return kv__apply_expire(machine, command, time_ms, answer);
     case KV_COMMAND_TIME:
@@ -617,6 +624,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
                                                ? options->session_cache_bytes
                                                : SESSION_CACHE_BYTES_DEFAULT);
     overlay_init(&machine->overlay);
+    overlay_init(&machine->requests);
     machine->gaps = key_gaps_create();
     machine->changes = change_log_create(options->changes_bytes_max > 0 ? options->changes_bytes_max
                                                                         : KV_CHANGES_BYTES_DEFAULT);
@@ -643,6 +651,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     machine->store.ops->batch_destroy(machine->batch);
     session_cache_deinit(&machine->sessions);
     overlay_deinit(&machine->overlay);
+    overlay_deinit(&machine->requests);
     key_gaps_destroy(machine->gaps);
     buf_deinit(&machine->scratch);
     buf_deinit(&machine->ended);

@@ -287,6 +287,7 @@ struct kv_live_state {
     uint64_t given_up_to; /* notes up to this change are not there any more */
     bool rows_end;        /* keys of it expire: only who can read them gets it */
     bool parts;           /* the same of transactions over several shards */
+    bool requests;        /* the same of request records */
 };
 struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, uint64_t number,
                                    uint64_t to_group);
@@ -298,6 +299,7 @@ struct kv_live_changes {
     uint64_t to;     /* all changes up to this number are in them, or in earlier ones */
     bool end;        /* there were no others */
     bool frozen;     /* nor will there be any */
+    uint64_t last_request; /* the number of the shard's newest request record; 0: it has none */
 };
 /* What was changed behind change number `after`. Replaces what `out` held. ERR_SEQUENCE_STALE: not all of it is noted
  * any more, so the copy has to begin anew. */

@@ -121,6 +121,7 @@ struct kv_machine {
     uint32_t pending_capacity;
     struct session_cache sessions;
     struct overlay overlay;
+    struct overlay requests;    /* request records that are in `batch`, by ID */
     struct noted_change *notes; /* since the overlay was written */
     uint32_t note_count;
     uint32_t note_capacity;

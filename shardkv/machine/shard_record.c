@@ -16,6 +16,10 @@ enum extension_tag {
     TAG_SAMPLE_STATE,
     TAG_SAMPLE_ROWS,
     TAG_SAMPLE_CHECKSUM,
+    TAG_REQUESTS_EXPIRED,
+    TAG_REQUESTS_LAST,
+    TAG_REQUESTS_REPLACED,
+    TAG_REQUESTS_DUE_MS,
     TAG_COUNT,
 };
 
@@ -24,6 +28,10 @@ static void extensions_from_record(const struct shard_record *record, uint64_t v
     values[TAG_SAMPLE_STATE] = record->sample.state;
     values[TAG_SAMPLE_ROWS] = record->sample.sums.rows;
     values[TAG_SAMPLE_CHECKSUM] = record->sample.sums.checksum;
+    values[TAG_REQUESTS_EXPIRED] = record->requests.expired;
+    values[TAG_REQUESTS_LAST] = record->requests.last;
+    values[TAG_REQUESTS_REPLACED] = record->requests.replaced;
+    values[TAG_REQUESTS_DUE_MS] = record->requests.due_ms;
 }
 
 /* False if a value is out of range. */
@@ -32,6 +40,10 @@ static bool extensions_to_record(const uint64_t values[TAG_COUNT], struct shard_
     record->sample.state = (enum key_sample_state)values[TAG_SAMPLE_STATE];
     record->sample.sums.rows = values[TAG_SAMPLE_ROWS];
     record->sample.sums.checksum = values[TAG_SAMPLE_CHECKSUM];
+    record->requests.expired = values[TAG_REQUESTS_EXPIRED];
+    record->requests.last = values[TAG_REQUESTS_LAST];
+    record->requests.replaced = values[TAG_REQUESTS_REPLACED];
+    record->requests.due_ms = values[TAG_REQUESTS_DUE_MS];
     return values[TAG_SAMPLE_STATE] <= KEY_SAMPLE_MISMATCH;
 }
 
@@ -180,6 +192,7 @@ void shard_record_restart(struct shard_record *record)
     record->checksum = 0;
     record->version = 0;
     record->session_count = 0;
+    record->requests = (struct request_queue){0};
     record->live = false;
     record->noted_to = 0;
     record->clock_ahead_ms = 0;
@@ -204,6 +217,22 @@ struct bytes shard_record_keys_end(void)
     /* The session of client 0, which no client is. */
     static const uint8_t end[9] = {KEY_SPACE_SESSION};
     return bytes_of(end, sizeof(end));
+}
+
+struct bytes request_row_key(uint64_t number, uint8_t out[REQUEST_ROW_KEY_BYTES])
+{
+    struct bytes prefix = shard_record_keys_end();
+    memcpy(out, prefix.data, prefix.size);
+    store_u64_be(out + prefix.size, number);
+    return bytes_of(out, REQUEST_ROW_KEY_BYTES);
+}
+
+uint64_t request_row_number(struct bytes row_key)
+{
+    struct bytes prefix = shard_record_keys_end();
+    bool matches = row_key.size == REQUEST_ROW_KEY_BYTES &&
+                   memcmp(row_key.data, prefix.data, prefix.size) == 0;
+    return matches ? load_u64_be(row_key.data + prefix.size) : 0;
 }
 
 int shard_record_serves(const struct shard_record *record)

@@ -16,6 +16,14 @@ static inline uint64_t kv_job_name(const struct config_job *job)
     return KV_JOB_NAMES + job->since;
 }
 
+/* A shard's request records have numbers in (expired, last]: request/kv_requests.h. */
+struct request_queue {
+    uint64_t expired;
+    uint64_t last;
+    uint64_t replaced; /* a record up to this number may share its ID with a newer one */
+    uint64_t due_ms;   /* log time of the next expiry step */
+};
+
 struct shard_record {
     enum shard_state state;
     /* config under which it got this state, or the job; the fence of every move verb */
@@ -63,6 +71,7 @@ struct shard_record {
     /* Fields from here on are stored as tagged extensions (shard_record.c). They must stay 0 below
      * NODE_LEVEL_V0_3, because older versions cannot read a record that has one. */
     struct key_sample sample; /* kv_sample.c */
+    struct request_queue requests;
 };
 
 void shard_record_encode(const struct shard_record *record, struct buf *out);
@@ -82,6 +91,28 @@ struct bytes shard_record_keys_end(void);
 static inline bool shard_record_has_all_keys(const struct shard_record *record)
 {
     return bytes_compare(shard_record_last_row(record), shard_record_keys_end()) >= 0;
+}
+
+/* In a migration, request records follow shard_record_keys_end() and precede the sessions. The
+ * destination can thus copy most of them early, and resume after its last row once the shard is
+ * frozen. */
+enum { REQUEST_ROW_KEY_BYTES = 1 + 8 + 8 };
+struct bytes request_row_key(uint64_t number, uint8_t out[REQUEST_ROW_KEY_BYTES]);
+uint64_t request_row_number(struct bytes row_key); /* 0: not a request record */
+/* Whether request records, if there are any more, come directly after this row. */
+static inline bool request_rows_follow(struct bytes row_key)
+{
+    return bytes_equal(row_key, shard_record_keys_end()) || request_row_number(row_key) != 0;
+}
+static inline bool shard_record_has_requests(const struct shard_record *record)
+{
+    return record->requests.expired < record->requests.last;
+}
+/* The log time at which to propose KV_COMMAND_EXPIRE_REQUESTS; UINT64_MAX: never. */
+static inline uint64_t shard_record_requests_due_ms(const struct shard_record *record)
+{
+    bool expires = record->state == SHARD_SERVING && shard_record_has_requests(record);
+    return expires ? record->requests.due_ms : UINT64_MAX;
 }
 
 /* PULLING, while a config still gives it to its source: kv_ahead.c */
@@ -129,7 +160,8 @@ static inline bool shard_record_is_given_up(const struct shard_record *record)
 /* PULLING, and nothing is here yet that its source has only once it does not serve any more. */
 static inline bool shard_record_source_may_serve(const struct shard_record *record)
 {
-    struct bytes served = record->live ? shard_record_keys_end() : BYTES_EMPTY;
+    uint8_t key[REQUEST_ROW_KEY_BYTES];
+    struct bytes served = record->live ? request_row_key(UINT64_MAX, key) : BYTES_EMPTY;
     return record->state == SHARD_PULLING && !shard_record_is_ahead(record) &&
            record->peer_group != 0 && !record->complete &&
            bytes_compare(shard_record_last_row(record), served) <= 0;

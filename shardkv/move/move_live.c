@@ -46,9 +46,13 @@ static bool changes_job(void *context, bool stopping)
     } else {
         kv_service_release(call->service->options.status, call->request.shard);
     }
+    uint8_t key[REQUEST_ROW_KEY_BYTES];
+    struct bytes last_request =
+        changes.last_request != 0 ? request_row_key(changes.last_request, key) : BYTES_EMPTY;
     move__reply_read(call->service, call->call,
                      &(struct msg_peer_read_response){.error = error,
                                                       .rows = buf_view(&changes.rows),
+                                                      .last_row = last_request,
                                                       .end = changes.end,
                                                       .to_change = changes.to,
                                                       .frozen = changes.frozen});

@@ -206,7 +206,8 @@ int move__propose_hand_over(struct move_call *call, const struct kv_live_state *
                             move_proposed_fn done)
 {
     return move__propose(call,
-                         state->parts      ? KV_COMMAND_HAND_OVER_PARTS
+                         state->requests   ? KV_COMMAND_HAND_OVER_REQUESTS
+                         : state->parts    ? KV_COMMAND_HAND_OVER_PARTS
                          : state->rows_end ? KV_COMMAND_HAND_OVER_ENDS
                                            : KV_COMMAND_HAND_OVER,
                          done);
@@ -221,7 +222,8 @@ void move__set_delay(const struct move_call *call, enum msg_delay delay, bool ho
 bool move__cannot_read(struct move_call *call, const struct kv_live_state *state)
 {
     const struct msg_peer_move_request *request = &call->request;
-    if ((!state->rows_end || request->rows_end) && (!state->parts || request->parts)) {
+    if ((!state->rows_end || request->rows_end) && (!state->parts || request->parts) &&
+        (!state->requests || request->requests)) {
         move__set_delay(call, MSG_DELAY_UPGRADE, false);
         return false;
     }
@@ -230,9 +232,9 @@ bool move__cannot_read(struct move_call *call, const struct kv_live_state *state
               "shard=%u config=%" PRIu64 " to=%" PRIu64
               " text=\"%s, and a replica of that group is too old to read them\"",
               (unsigned)request->shard, request->config_number, request->to_group,
-              state->rows_end && !request->rows_end
-                  ? "the shard has keys with a TTL"
-                  : "the shard has cross-shard transactions");
+              state->rows_end && !request->rows_end ? "the shard has keys with a TTL"
+              : state->parts && !request->parts     ? "the shard has cross-shard transactions"
+                                                    : "the shard has request IDs");
     move__finish(call, ERR_BUSY, NULL);
     return true;
 }

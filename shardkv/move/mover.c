@@ -162,11 +162,13 @@ static void run_ended(struct mover *mover, struct task *task, uint64_t now_ns)
     uint64_t time_ms = mover__log_time(mover, now_ns);
     for (uint32_t i = 0; i < table->shard_count; i++) {
         mover->ended_shard = (mover->ended_shard + 1) % table->shard_count;
-        if (shard_record_has_ended_rows(&table->shards[mover->ended_shard], time_ms)) {
+        const struct shard_record *record = &table->shards[mover->ended_shard];
+        bool requests = shard_record_requests_due_ms(record) <= time_ms;
+        if (requests || shard_record_has_ended_rows(record, time_ms)) {
+            enum kv_command_kind kind =
+                requests ? KV_COMMAND_EXPIRE_REQUESTS : KV_COMMAND_REMOVE_ENDED;
             task->shard = mover->ended_shard;
-            mover__propose(
-                mover, task,
-                &(struct kv_command){.kind = KV_COMMAND_REMOVE_ENDED, .shard = task->shard});
+            mover__propose(mover, task, &(struct kv_command){.kind = kind, .shard = task->shard});
             return;
         }
     }
@@ -182,7 +184,7 @@ static enum mover_verb pull_verb(const struct task *task, const struct shard_rec
     if (record->complete) {
         return MOVER_TOTALS;
     }
-    if (record->live && !shard_record_has_all_keys(record)) {
+    if (record->live && (!shard_record_has_all_keys(record) || task->requests_until != 0)) {
         return MOVER_READ_LIVE;
     }
     if (record->live && !(task->frozen && (record->noted_to >= task->last_change ||
@@ -232,6 +234,8 @@ static void begin_attempt(struct task *task, uint64_t generation)
     task->last_change = 0;
     task->round_bytes = 0;
     task->last_round_bytes = 0;
+    task->requests_until = 0;
+    task->requests_round = 0;
     task->ttl_prepared_ms = 0;
     task->generation = generation;
 }
@@ -318,6 +322,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     action->live = mover->level >= NODE_LEVEL_V0_2;
     action->rows_end = mover->table->rows_end;
     action->parts = mover->level >= NODE_LEVEL_V0_2;
+    action->requests = mover->level >= NODE_LEVEL_V0_3;
     action->after_change = record->noted_to;
     action->brakes = task->brakes;
     task->after_change = record->noted_to;
@@ -531,7 +536,7 @@ static void find_drops(struct mover *mover, uint64_t now_ns)
     }
 }
 
-/* When there will be keys to remove; UINT64_MAX: never. */
+/* When there will be keys or request records to remove; UINT64_MAX: never. */
 static uint64_t next_end_ns(const struct mover *mover, uint64_t now_ns)
 {
     const struct kv_table *table = mover->table;
@@ -539,6 +544,9 @@ static uint64_t next_end_ns(const struct mover *mover, uint64_t now_ns)
     uint64_t left_ms = UINT64_MAX;
     for (uint32_t i = 0; i < table->shard_count; i++) {
         const struct shard_record *record = &table->shards[i];
+        uint64_t due_ms = shard_record_requests_due_ms(record);
+        uint64_t due_in_ms = due_ms > time_ms ? due_ms - time_ms : 0;
+        left_ms = due_in_ms < left_ms ? due_in_ms : left_ms;
         if (record->state == SHARD_SERVING && record->first_end_ms != 0) {
             uint64_t shard_ms = time_ms + record->clock_ahead_ms;
             uint64_t left = record->first_end_ms > shard_ms ? record->first_end_ms - shard_ms : 0;

@@ -33,6 +33,7 @@
  *   members that can all read of them
  *   the same of keys that expire            TIME, once
  *   keys that have expired                  REMOVE_ENDED, shard after shard
+ *   request records that have expired       EXPIRE_REQUESTS, likewise
  *   other replicas of this group listed     UPDATE_MEMBERS, told to the controllers
  *   in the newest config than its log has,
  *   or no foundation
@@ -127,6 +128,7 @@ struct mover_action {
     bool live;             /* OPEN: we can copy what is served on */
     bool rows_end;         /* we can take keys that expire, */
     bool parts;            /* and parts of transactions over several shards */
+    bool requests;         /* and request records */
     uint32_t bytes_max;
     uint64_t timeout_ns;
 };

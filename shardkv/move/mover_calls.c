@@ -159,6 +159,16 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
     if (task->number >= KV_JOB_NAMES) {
         mover__count_copied(mover, task, rows.size, now_ns);
     }
+    /* More request records can follow until the shard is frozen, so they never end the copy. */
+    bool requests =
+        task->verb == MOVER_READ_LIVE && request_rows_follow(buf_view(&task->after_row));
+    if (requests && (end || request_row_number(last_row) >= task->requests_until)) {
+        task->requests_until = 0;
+        end = true;
+    }
+    if (requests && rows.size == 0) {
+        return;
+    }
     struct buf scratch = {0};
     if (mover->level < NODE_LEVEL_V0_3) {
         rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
@@ -172,7 +182,7 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
                        .after_row = buf_view(&task->after_row),
                        .last_row = last_row,
                        .rows = rows,
-                       .end = end,
+                       .end = end && !requests,
                    });
     buf_deinit(&scratch);
     task->piece_id = task->waiting_id;

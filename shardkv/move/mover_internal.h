@@ -97,6 +97,8 @@ struct task {
     bool live;               /* and that it serves on, */
     uint64_t from_change;    /* and behind which change a copy's changes begin */
     bool near;               /* PULL, live: when we asked last, it was time to hand over */
+    uint64_t requests_until; /* PULL, live: first copy the request records up to this number */
+    uint64_t requests_round; /* how many records the last such round had to copy */
     bool brakes;             /* PULL, live: the source is to slow down writes, until then */
     bool frozen;             /* PULL, live: there are no changes behind `last_change` */
     bool ready;              /* PULL, ahead of a config: it could be handed over, */

@@ -16,6 +16,9 @@
 #define FROZEN_AGAIN_NS    NS_PER_MS
 #define FROZEN_AGAIN_TIMES 5
 
+/* Up to this many request records are left for the frozen shard. */
+#define NEAR_REQUESTS 1024
+
 #define NS_TO_MS(NS) ((double)(NS) / (double)NS_PER_MS)
 
 METRIC(move_chunk_damaged_count, COUNTER, "migration chunks received with a wrong checksum");
@@ -266,6 +269,26 @@ static bool is_near(const struct mover *mover, struct task *task, const struct m
     return near;
 }
 
+/* Request records are copied before the handover, so that clients do not wait for them. Changes
+ * accumulate meanwhile, so another round of both follows as long as the rounds shrink. */
+static void plan_requests(const struct mover *mover, struct task *task,
+                          const struct mover_reply *reply)
+{
+    uint64_t copied = mover->table->shards[task->shard].requests.last;
+    uint64_t last = request_row_number(reply->last_row);
+    if (!task->near || reply->frozen || mover->level < NODE_LEVEL_V0_3 ||
+        last <= copied + NEAR_REQUESTS) {
+        return;
+    }
+    if (task->requests_round == 0 || last - copied < task->requests_round / 2) {
+        task->near = false;
+        task->round_bytes = 0;
+        task->last_round_bytes = 0;
+    }
+    task->requests_until = last;
+    task->requests_round = last - copied;
+}
+
 static void propose_changes(struct mover *mover, struct task *task, const struct mover_reply *reply)
 {
     mover__propose(mover, task,
@@ -291,6 +314,7 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
     }
     task->history.due = reply->has_history;
     task->near = is_near(mover, task, reply);
+    plan_requests(mover, task, reply);
     task->frozen = reply->end && reply->frozen;
     task->last_change = reply->to_change;
     /* else nothing was changed */
@@ -299,7 +323,8 @@ static void changes_replied(struct mover *mover, struct task *task, const struct
         propose_changes(mover, task, reply);
     }
     if (task->frozen) { /* everybody waits: what comes next is asked for while these get into the log */
-        mover__ask_ahead(mover, task, MOVER_READ, shard_record_keys_end(), now_ns);
+        mover__ask_ahead(mover, task, MOVER_READ,
+                         shard_record_last_row(&mover->table->shards[task->shard]), now_ns);
         mover__ask_totals(mover, task, now_ns);
     }
 }

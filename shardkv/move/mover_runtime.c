@@ -364,6 +364,7 @@ static const char *encode_call(const struct mover_runtime *runtime,
         .live = action->live,
         .rows_end = action->rows_end,
         .parts = action->parts,
+        .requests = action->requests,
     };
     struct msg_peer_read_request read = {.move = move,
                                          .after_row = buf_view(&action->after_row),

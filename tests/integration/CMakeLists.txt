@@ -19,6 +19,7 @@ skv_suite(cluster SOURCES cluster/process_suite.c TIMEOUT 900
 set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
 skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 FULL MoneyStaysTheSame)
+skv_suite(requests SOURCES cluster/requests_suite.c TIMEOUT 400 INTEGRATION ExactlyOnce)
 skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
     INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes CancelledHalfway FULL BusyShardArrives SourceGetsItsDiskBack)

@@ -58,7 +58,7 @@ set(sim_tests
     sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination sim.ControllersRestoredFromAnOlderSave
     sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
     sim.GroupsWaitForALostOneUntilTold sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced
-    sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone)
+    sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal)
 foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()
@@ -67,7 +67,7 @@ set(long_sim_tests sim.Swarm sim.ShardGoesThereAndBack sim.TransactionsTogether 
     sim.JobOutlivesLeaders sim.WritersAreSlowedDown sim.TtlThroughRollingRestarts sim.ChangesAcrossHandOvers
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
-    sim.ControllersRebuilt sim.DestinationDiesAtHandOver)
+    sim.ControllersRebuilt sim.DestinationDiesAtHandOver sim.RequestsMigrateAndExpire)
 foreach(name ${long_sim_tests})
     skv_test(${name} long TIMEOUT 600 COMMAND sim_suite --test ${name})
 endforeach()

@@ -333,7 +333,9 @@ static int count_slice(struct kv_machine *machine, struct kv_mark *mark, uint64_
         }
         buf_clear(&mark->after);
         *whole = mark->space == KEY_SPACE_SESSION || mark->live;
-        mark->space = KEY_SPACE_SESSION;
+        mark->space = mark->space == KEY_SPACE_DATA      ? KEY_SPACE_REQUEST
+                      : mark->space == KEY_SPACE_REQUEST ? KEY_SPACE_REQUEST_ID
+                                                         : KEY_SPACE_SESSION;
     }
     return error != 0 || mark->live ? error : count_record(machine, mark);
 }

@@ -13,6 +13,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/request/kv_requests.h"
 
 #include <inttypes.h>
 
@@ -64,6 +65,9 @@ static bool row_judge(uint32_t shard, struct bytes key, struct bytes value, stru
     case KEY_SPACE_DATA:
         return key_of_row(shard, key, &store_key) && data_row_is_valid(value, sum->rows_end);
     case KEY_SPACE_SESSION:
+        if (request_row_number(key) != 0) {
+            return kv__request_row_is_valid(value);
+        }
         sum->sessions++;
         return key_of_row(shard, key, &store_key) && session_row_is_valid(value);
     case KEY_SPACE_TXN:
@@ -90,13 +94,16 @@ static int chunk_judge(const struct kv_command *command, bool keys_only, bool ro
         if (bytes_compare(key, sum->last_row) <= 0 || !row_judge(command->shard, key, value, sum)) {
             return ERR_PROTOCOL;
         }
+        sum->last_row = key;
+        if (request_row_number(key) != 0) {
+            continue; /* not in the totals: the source may expire it during the copy */
+        }
         sum->rows++;
         sum->bytes += key.size + value.size;
         sum->checksum += move_row_hash(key, value);
-        sum->last_row = key;
     }
     bool keys = sum->last_row.size == 0 || sum->last_row.data[0] == KEY_SPACE_DATA;
-    bool enough = sum->rows > 0 || (keys_only && command->end);
+    bool enough = command->rows.size > 0 || (keys_only && command->end);
     if (error != ERR_NOT_FOUND || !enough || (keys_only && !keys) ||
         !bytes_equal(sum->last_row, command->last_row)) {
         return ERR_PROTOCOL;
@@ -135,6 +142,11 @@ static void chunk_put(struct kv_machine *machine, const struct kv_command *comma
     struct bytes value;
     while (move_row_next(&reader, &key, &value) == 0) {
         struct store_key store_key;
+        if (request_row_number(key) != 0) {
+            kv__request_import(machine, command->shard,
+                               (struct store_row){.key = key, .value = value}, time_ms);
+            continue;
+        }
         if (!key_of_row(command->shard, key, &store_key)) {
             continue; /* the counter's row: in the record */
         }
@@ -279,6 +291,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         .number = record->number,
         .version = MUTANT(versions_restart_after_migration) ? 0 : record->version,
         .session_count = record->session_count,
+        .requests = record->requests,
         .clock_ahead_ms = record->clock_ahead_ms,
         .first_end_ms = record->first_end_ms,
         /* The source's sample, not one of the rows received: a loss at the source stays visible. */

@@ -392,6 +392,12 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
     if (error == 0 && !stays) {
         error = delete_rows(machine, KEY_SPACE_END, command->shard, &budget);
     }
+    if (error == 0 && !stays) {
+        error = delete_rows(machine, KEY_SPACE_REQUEST, command->shard, &budget);
+    }
+    if (error == 0 && !stays) {
+        error = delete_rows(machine, KEY_SPACE_REQUEST_ID, command->shard, &budget);
+    }
     if (error == 0 && !stays && !MUTANT(drop_leaves_sessions)) {
         error = delete_rows(machine, KEY_SPACE_SESSION, command->shard, &budget);
     }

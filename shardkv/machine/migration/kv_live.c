@@ -192,9 +192,11 @@ int kv__apply_hand_over(struct kv_machine *machine, const struct kv_command *com
         *answer = ERR_INVALID; /* copied ahead: no config has given it away */
         return 0;
     }
-    bool parts_read = command->kind == KV_COMMAND_HAND_OVER_PARTS;
+    bool requests_read = command->kind == KV_COMMAND_HAND_OVER_REQUESTS;
+    bool parts_read = requests_read || command->kind == KV_COMMAND_HAND_OVER_PARTS;
     bool ends_read = parts_read || command->kind == KV_COMMAND_HAND_OVER_ENDS;
     if ((record->first_end_ms != 0 && !ends_read) ||
+        (shard_record_has_requests(record) && !requests_read) ||
         (txn_table_has(&machine->txns, command->shard) && !parts_read)) {
         *answer = ERR_BUSY; /* nobody would serve it until the destination can read it */
         return 0;
@@ -355,6 +357,7 @@ struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, u
                                        .given_up_to = record->noted_to,
                                        .rows_end = record->first_end_ms != 0};
     }
+    state.requests = record != NULL && shard_record_has_requests(record);
     kv_table_unref(table);
     kv__apply_lock(machine);
     state.parts = txn_table_has(&machine->txns, shard);
@@ -477,6 +480,7 @@ int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number,
     error = error != 0 ? error : read_changes(machine, view, shard, after, bytes_max, out);
     out->to = out->end && record.version > out->to ? record.version : out->to;
     out->frozen = record.state == SHARD_FROZEN;
+    out->last_request = shard_record_has_requests(&record) ? record.requests.last : 0;
     shard_record_clear(&record);
     if (view != NULL) {
         machine->store.ops->view_close(machine->store.store, view);

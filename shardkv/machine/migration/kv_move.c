@@ -9,8 +9,7 @@
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/move_rows.h"
-
-#include <string.h>
+#include "shardkv/machine/request/kv_requests.h"
 
 #define SCAN_STEP_BYTES_MAX (8ull * 1024 * 1024) /* however few rows that are */
 
@@ -57,8 +56,9 @@ struct row_cursor {
     /* over the space it stands in; NULL: at the counter's row or past it */
     struct store_iterator *iterator;
     uint32_t shard;
-    enum key_space space; /* DATA, SESSION, TXN, then ROW_SPACE_VERSION */
+    enum key_space space; /* DATA, REQUEST, SESSION, TXN, then ROW_SPACE_VERSION */
     bool past_end;
+    bool skips_requests; /* they are not part of the totals */
     struct shard_record record;
     struct store_key key; /* the present row */
     struct bytes value;   /* until the next step */
@@ -106,6 +106,21 @@ static void cursor_enter(struct row_cursor *cursor, enum key_space space,
                                             store_key_view(&from), store_key_view(&to));
 }
 
+/* Continues with the request records after number `after`, or else with the sessions. */
+static void cursor_leave_data(struct row_cursor *cursor, uint64_t after)
+{
+    const struct request_queue *queue = &cursor->record.requests;
+    after = after > queue->expired ? after : queue->expired;
+    if (after < queue->last && !cursor->skips_requests) {
+        struct store_key key;
+        key_of_request(cursor->shard, after, &key);
+        cursor_enter(cursor, KEY_SPACE_REQUEST, &key);
+    } else {
+        cursor_enter(cursor, MUTANT(sessions_not_migrated) ? KEY_SPACE_TXN : KEY_SPACE_SESSION,
+                     NULL);
+    }
+}
+
 static int cursor_seek(struct row_cursor *cursor, struct bytes after_row)
 {
     struct store_key after;
@@ -114,7 +129,9 @@ static int cursor_seek(struct row_cursor *cursor, struct bytes after_row)
     } else if (after_row.size == 1 && after_row.data[0] == ROW_SPACE_VERSION) {
         cursor->space = ROW_SPACE_VERSION;
         cursor->past_end = true;
-    } else if (after_row.data[0] != KEY_SPACE_CHANGE && after_row.data[0] != KEY_SPACE_END &&
+    } else if (request_rows_follow(after_row)) {
+        cursor_leave_data(cursor, request_row_number(after_row));
+    } else if ((after_row.data[0] == KEY_SPACE_DATA || after_row.data[0] >= KEY_SPACE_SESSION) &&
                key_of_row(cursor->shard, after_row, &after)) {
         cursor_enter(cursor, (enum key_space)after_row.data[0], &after);
     } else {
@@ -126,7 +143,6 @@ static int cursor_seek(struct row_cursor *cursor, struct bytes after_row)
 static int cursor_open(struct row_cursor *cursor, struct kv_machine *machine, uint32_t shard,
                        uint64_t number, uint64_t to_group, struct bytes after_row)
 {
-    memset(cursor, 0, sizeof(*cursor));
     cursor->machine = machine;
     cursor->shard = shard;
     int error = kv_move_check(machine, shard, number, to_group);
@@ -158,6 +174,13 @@ static int cursor_take(struct row_cursor *cursor)
     const struct store_ops *ops = cursor->machine->store.ops;
     row_key_of(ops->iterator_key(cursor->iterator), &cursor->key);
     cursor->value = ops->iterator_value(cursor->iterator);
+    if (cursor->space == KEY_SPACE_REQUEST) {
+        struct store_row row = {.key = ops->iterator_key(cursor->iterator), .value = cursor->value};
+        int error =
+            kv__request_export(row, cursor->record.frozen_ms, &cursor->key, &cursor->packed);
+        cursor->value = buf_view(&cursor->packed);
+        return error;
+    }
     if (cursor->space == KEY_SPACE_SESSION) {
         buf_clear(&cursor->packed);
         int error = move_session_pack(cursor->value, cursor->record.frozen_ms, &cursor->packed);
@@ -186,9 +209,12 @@ static int cursor_row(struct row_cursor *cursor)
         if (error != 0) {
             return error;
         }
+        if (cursor->space == KEY_SPACE_DATA) {
+            cursor_leave_data(cursor, 0);
+            continue;
+        }
         cursor_enter(cursor,
-                     cursor->space == KEY_SPACE_DATA
-                         ? (MUTANT(sessions_not_migrated) ? KEY_SPACE_TXN : KEY_SPACE_SESSION)
+                     cursor->space == KEY_SPACE_REQUEST ? KEY_SPACE_SESSION
                      : cursor->space == KEY_SPACE_SESSION && !MUTANT(prepared_txn_not_migrated)
                          ? KEY_SPACE_TXN
                          : ROW_SPACE_VERSION,
@@ -229,7 +255,7 @@ int kv_move_read(struct kv_machine *machine, uint32_t shard, uint64_t number, ui
     if (error != 0) {
         return error;
     }
-    struct row_cursor cursor;
+    struct row_cursor cursor = {0};
     error = cursor_open(&cursor, machine, shard, number, to_group, after_row);
     while (error == 0 && (error = cursor_row(&cursor)) == 0) {
         struct bytes key = store_key_view(&cursor.key);
@@ -269,7 +295,7 @@ int kv_move_scan_step(struct kv_machine *machine, struct kv_move_scan *scan, uin
     if (error != 0) {
         return error;
     }
-    struct row_cursor cursor;
+    struct row_cursor cursor = {.skips_requests = true};
     error = cursor_open(&cursor, machine, scan->shard, scan->number, scan->to_group,
                         buf_view(&scan->after_row));
     if (error == 0 && scan->after_row.size == 0 &&

@@ -10,6 +10,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/request/kv_requests.h"
 
 #include <stdlib.h>
 
@@ -215,6 +216,12 @@ int kv_live_read(struct kv_machine *machine, uint32_t shard, uint64_t number, ui
     }
     struct piece_reader *reader = NULL;
     error = kv_live_check(machine, shard, number, to_group);
+    if (error == 0 && request_rows_follow(after_row)) {
+        error = kv__requests_read(machine, shard, after_row, bytes_max, out);
+        kv__heard_step(machine, shard);
+        kv__gate_leave(machine);
+        return error;
+    }
     error = error != 0 ? error : reader_find(machine, shard, number, to_group, after_row, &reader);
     kv__heard(machine, shard, 0,
               error == 0 && reader->bytes > 0); /* it has what it was given last */

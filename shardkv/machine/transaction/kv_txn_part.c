@@ -209,6 +209,9 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     case TXN_ASK:
         run_ask(machine, op, &part, result);
         return 0;
+    case TXN_RESOLVE:
+        result->error = ERR_INVALID; /* it has no request tag */
+        return 0;
     case TXN_FORGET:
         entry = txn_table_find(&machine->txns, op->shard, TXN_ROLE_DECIDED, part.id);
         if (entry != NULL) {

@@ -251,6 +251,7 @@ static uint32_t run_chosen(const struct choice *choice)
                                        suite_rare(),
                                        suite_expiry(),
                                        suite_across(),
+                                       suite_requests(),
                                        suite_clock(),
                                        suite_watch_history(),
                                        suite_jobs(),

@@ -34,6 +34,7 @@ struct suite_list suite_expiry(void);
 struct suite_list suite_clock(void);
 struct suite_list suite_watch_history(void);
 struct suite_list suite_across(void);
+struct suite_list suite_requests(void);
 struct suite_list suite_fill(void);
 struct suite_list suite_scrub(void);
 struct suite_list suite_watch(void);

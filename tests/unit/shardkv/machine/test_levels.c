@@ -60,6 +60,8 @@ static const struct {
     {KV_COMMAND_HISTORY, 0xdd},
     {KV_COMMAND_PRUNE_ENDS, 0xde},
     {KV_COMMAND_DROP_STALE_ENDS, 0xdf},
+    {KV_COMMAND_EXPIRE_REQUESTS, 0xe8},
+    {KV_COMMAND_HAND_OVER_REQUESTS, 0xe9},
 };
 
 static void test_levels_keep_their_numbers(void **state)

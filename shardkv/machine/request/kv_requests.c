@@ -1,0 +1,180 @@
+/* Decides whether an operation with a request ID runs, and what is recorded. Apply thread. */
+#include "shardkv/machine/request/kv_requests.h"
+
+#include "base/codec.h"
+#include "base/mutant.h"
+
+struct attempt {
+    struct kv_machine *machine;
+    const struct op *op;
+    kv_run_fn run;
+    struct request_record record; /* to be stored */
+};
+
+/* A coordinator sees only its own steps, so the client supplies the fingerprint of a cross-shard
+ * transaction. The lowest bit keeps these apart from the ones computed here. */
+static uint64_t fingerprint_of(const struct op *op)
+{
+    if (op->kind == OP_TXN_PART) {
+        return load_u64(op->request + REQUEST_ID_BYTES) | 1U;
+    }
+    uint8_t numbers[2 * sizeof(uint64_t)];
+    store_u64(numbers, op->expected_version);
+    store_u64(numbers + sizeof(uint64_t), op->options);
+    uint64_t hash = request_fingerprint(op->kind, bytes_of(numbers, sizeof(numbers)));
+    return request_fingerprint(request_fingerprint(hash, op->key), op->value) << 1U;
+}
+
+/* ERR_NOT_FOUND if this is the first attempt. */
+static int replay(const struct attempt *attempt, struct op_result *result)
+{
+    struct request_record first;
+    int error = kv__request_find(attempt->machine, attempt->op->shard, attempt->record.id, &first);
+    if (error == 0) {
+        bool same = first.fingerprint == attempt->record.fingerprint;
+        result->error = same ? first.error : ERR_INVALID;
+        result->version = same ? first.version : RESULT_ID_REUSED;
+    }
+    return error;
+}
+
+static void record_result(struct attempt *attempt, const struct op_result *result)
+{
+    attempt->record.error = result->error;
+    attempt->record.version = result->version;
+    kv__request_add(attempt->machine, attempt->op->shard, &attempt->record, false);
+}
+
+static int run_write(struct attempt *attempt, struct op_result *result)
+{
+    int error = replay(attempt, result);
+    if (error != ERR_NOT_FOUND) {
+        return error;
+    }
+    error = attempt->run(attempt->machine, attempt->op, result);
+    if (error == 0 && result->error != ERR_BUSY) {
+        record_result(attempt, result);
+    }
+    return error;
+}
+
+/* ---- cross-shard transactions ---- */
+
+/* Records only a commit. The client reports a failure with RESOLVE, because only it can translate
+ * the index of the step. */
+static int run_decide(struct attempt *attempt, struct op_result *result)
+{
+    int error = replay(attempt, result);
+    if (error != ERR_NOT_FOUND) {
+        *result = (struct op_result){.error = ERR_INVALID, .version = RESULT_ID_RECORDED};
+        return error;
+    }
+    error = attempt->run(attempt->machine, attempt->op, result);
+    if (error == 0 && result->error == 0) {
+        record_result(attempt, result);
+    }
+    return error;
+}
+
+static int run_resolve(struct attempt *attempt, const struct txn_part *part,
+                       struct op_result *result)
+{
+    int error = replay(attempt, result);
+    if (error != ERR_NOT_FOUND) {
+        return error;
+    }
+    const struct op *op = attempt->op;
+    if (part->failure != 0) {
+        *result = (struct op_result){.error = part->failure, .version = part->failed_step};
+        if (!MUTANT(failed_request_not_fenced)) {
+            record_result(attempt, result);
+        }
+    } else if (txn_table_lock(&attempt->machine->txns, op->shard, op->key) != TXN_FREE) {
+        *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
+    } else {
+        result->error = ERR_NOT_FOUND;
+    }
+    return 0;
+}
+
+/* A group leader that finishes an abandoned transaction knows only the transaction's ID. PREPARE
+ * therefore stores a link: a record under that ID, whose two numbers hold the request ID. */
+static struct request_id link_id(const struct txn_part *part)
+{
+    return (struct request_id){{part->id.part[0], part->id.part[1]}};
+}
+
+static int put_record(const struct attempt *attempt, struct request_record record)
+{
+    struct request_record older;
+    int error = kv__request_find(attempt->machine, attempt->op->shard, record.id, &older);
+    if (error != 0 && error != ERR_NOT_FOUND) {
+        return error;
+    }
+    record.expiry_ms = attempt->record.expiry_ms;
+    kv__request_add(attempt->machine, attempt->op->shard, &record, error == 0);
+    return 0;
+}
+
+static int run_prepare(const struct attempt *attempt, const struct txn_part *part,
+                       struct op_result *result)
+{
+    int error = attempt->run(attempt->machine, attempt->op, result);
+    if (error != 0 || result->error != 0) {
+        return error;
+    }
+    return put_record(attempt, (struct request_record){.id = link_id(part),
+                                                       .fingerprint = attempt->record.id.part[0],
+                                                       .version = attempt->record.id.part[1]});
+}
+
+static int run_finish(const struct attempt *attempt, const struct txn_part *part,
+                      struct op_result *result)
+{
+    int error = attempt->run(attempt->machine, attempt->op, result);
+    if (error != 0 || result->error != 0 || result->version == 0) {
+        return error;
+    }
+    struct request_record link;
+    error = kv__request_find(attempt->machine, attempt->op->shard, link_id(part), &link);
+    if (error != 0) {
+        return error == ERR_NOT_FOUND ? 0 : error;
+    }
+    return put_record(attempt, (struct request_record){.id = {{link.fingerprint, link.version}},
+                                                       .fingerprint = REQUEST_VERSION_FINGERPRINT,
+                                                       .version = result->version});
+}
+
+int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_ms, kv_run_fn run,
+                 struct op_result *result)
+{
+    struct attempt attempt = {
+        .machine = machine, .op = op, .run = run, .record.expiry_ms = time_ms + REQUEST_WINDOW_MS};
+    if (op->request != NULL) {
+        attempt.record.id.part[0] = load_u64(op->request);
+        attempt.record.id.part[1] = load_u64(op->request + sizeof(uint64_t));
+        attempt.record.fingerprint = fingerprint_of(op);
+    }
+    if (op->kind != OP_TXN_PART) {
+        return run_write(&attempt, result);
+    }
+    struct txn_part part;
+    if (txn_part_read(op->value, &part) != 0 || (op->request == NULL && part.verb != TXN_FINISH)) {
+        return run(machine, op, result);
+    }
+    switch (part.verb) {
+    case TXN_PREPARE:
+        return run_prepare(&attempt, &part, result);
+    case TXN_DECIDE:
+        return run_decide(&attempt, result);
+    case TXN_FINISH:
+        return run_finish(&attempt, &part, result);
+    case TXN_RESOLVE:
+        return run_resolve(&attempt, &part, result);
+    case TXN_CANCEL:
+    case TXN_ASK:
+    case TXN_FORGET:
+        break;
+    }
+    return run(machine, op, result);
+}
