@@ -8,7 +8,7 @@
 
 #include "base/bytes.h"
 #include "client/shardkv.h"
-#include "proto/request_id.h"
+#include "proto/request/request_id.h"
 
 /* A longer timeout is reduced to this, so that an attempt cannot outlast another one's record. */
 enum { REQUEST_ATTEMPT_MS_MAX = REQUEST_WINDOW_MS / 2 };

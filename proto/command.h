@@ -11,7 +11,7 @@
  *     count x operation
  * Operation:
  *     u8 kind, with the bit OP_KIND_HAS_OPTIONS: varint options (not 0),
- *     OP_OPTION_REQUEST: a request tag (proto/request_id.h),
+ *     OP_OPTION_REQUEST: a request tag (proto/request/request_id.h),
  *     varint sequence (0 with client_id 0 and with reads), varint shard, sized key,
  *     OP_TAKES_VERSION: varint expected_version, OP_TAKES_TTL: varint ttl_ms,
  *     OP_TAKES_DELTA: varint delta (two's complement), OP_TAKES_VALUE: sized value
@@ -31,7 +31,7 @@
 #include "base/error.h"
 #include "proto/limits.h"
 #include "proto/operations.h"
-#include "proto/request_id.h"
+#include "proto/request/request_id.h"
 
 /* Options need NODE_LEVEL_V0_3. An older leader takes the kind for an unknown one and refuses the
  * block, so options never reach the log of a group whose replicas would disagree about them. */

@@ -13,7 +13,7 @@
 #define SHARDKV_MACHINE_KV_REQUESTS_H
 
 #include "proto/command.h"
-#include "proto/request_id.h"
+#include "proto/request/request_id.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
 struct request_record {

@@ -7,6 +7,7 @@
 
 enum {
     STEP_RECORDS_MAX = 4096,     /* per expiry command or migration chunk */
+    STEP_LOOKUPS_MAX = 512,      /* the same if each removal must read the index */
     EXPIRY_DELAY_MS = 60 * 1000, /* lets one command remove many records */
 };
 
@@ -137,7 +138,8 @@ static struct store_iterator *open_step(const struct store *store, uint32_t shar
 {
     struct store_key from;
     struct store_key to;
-    *until = queue->last - after > STEP_RECORDS_MAX ? after + STEP_RECORDS_MAX : queue->last;
+    uint64_t count = after < queue->replaced ? STEP_LOOKUPS_MAX : STEP_RECORDS_MAX;
+    *until = queue->last - after > count ? after + count : queue->last;
     key_of_request(shard, after + 1, &from);
     key_of_request(shard, *until + 1, &to);
     return store->ops->iterator_create(store->store, NULL, store_key_view(&from),

@@ -235,7 +235,9 @@ static void records_migrate_and_expire(void)
     increment_all(&test->clerk, keys[0], BACKLOG);
     (void)cluster_move(test->cluster, 0, 101);
     job_wait(destination, STEP_WHOLE);
-    crash_leader(destination);
+    struct server *leader = group_wait_leader(destination);
+    server_crash(leader);
+    server_start(leader);
     job_wait(shard_test_group(test, 100), STEP_HELD);
     SIM_CHECK_CMP(record_count(destination), >=, BACKLOG - 1024); /* copied before the freeze */
     cluster_wait_settled(test->cluster, SETTLE_NS);

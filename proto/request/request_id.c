@@ -1,5 +1,5 @@
 /* Hashes of request IDs and requests. They are stored, so they must never change. Thread: any. */
-#include "proto/request_id.h"
+#include "proto/request/request_id.h"
 
 #include "base/codec.h"
 
