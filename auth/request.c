@@ -17,7 +17,7 @@ static const struct request_method methods[] = {
 #define ROW(NAME, word, path, by, needs, whom) {path, whom, (enum op_kind)0},
 #define OPERATION_ROW(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     {METHOD_KV_##NAME, METHOD_FOR_KEYS, OP_##NAME},
-    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW)
+    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)
 #undef OPERATION_ROW
 #undef ROW
 };

@@ -25,6 +25,7 @@ if(SHARDKV_PROGRAMS)
     find_package(RocksDB CONFIG REQUIRED)                         # librocksdb-dev
     skv_check_version(RocksDB "${RocksDB_VERSION}" ${RocksDB_DIR})
     pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)   # libjansson-dev
+    pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)         # zlib1g-dev
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
     skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")
     pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev

@@ -13,7 +13,7 @@ static const struct {
 #define ROW(NAME, word, path, by, needs, whom) {path, by, needs},
 #define OPERATION_ROW(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     {METHOD_KV_##NAME, METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER},
-    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW)
+    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)
 #undef ROW
 #undef OPERATION_ROW
 };

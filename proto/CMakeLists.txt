@@ -20,12 +20,13 @@ function(proto_table name)
     set(proto_tables ${proto_tables} ${out}.pb.c ${out}.pb.h PARENT_SCOPE)
 endfunction()
 proto_table(shardkv)
+proto_table(shardkv_api)
 proto_table(peer)
 proto_table(grpc/health/v1/health)
 proto_table(grpc/reflection/v1/reflection)
 
 # What reflection tells of them: the files as protoc sees them, and which symbol is in which.
-set(described shardkv.proto peer.proto grpc/health/v1/health.proto grpc/reflection/v1/reflection.proto
+set(described shardkv.proto shardkv_api.proto peer.proto grpc/health/v1/health.proto grpc/reflection/v1/reflection.proto
     grpc/reflection/v1alpha/reflection.proto)
 set(descriptors ${proto_generated}/proto/descriptors_table.c)
 add_custom_command(

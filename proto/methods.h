@@ -129,6 +129,39 @@ enum method_for {
     METHOD(REFLECTION_ALPHA, reflection,                                                           \
            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",                       \
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
+/* api: the service of shardkv_api.proto, which is not part of METHODS either. The leader that a call
+ * is forwarded to checks the caller's permissions for the keys. */
+#define METHODS_API_SINGLE_KEY(METHOD)                                                             \
+    METHOD(API_GET, get, "/shardkv.api.v1.KeyValue/Get",                                           \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_PUT, put, "/shardkv.api.v1.KeyValue/Put",                                           \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_APPEND, append, "/shardkv.api.v1.KeyValue/Append",                                  \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_DELETE, delete, "/shardkv.api.v1.KeyValue/Delete",                                  \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_COMPARE_AND_SET, compare_and_set, "/shardkv.api.v1.KeyValue/CompareAndSet",         \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_INCREMENT, increment, "/shardkv.api.v1.KeyValue/Increment",                         \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_TOUCH, touch, "/shardkv.api.v1.KeyValue/Touch",                                     \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_PERSIST, persist, "/shardkv.api.v1.KeyValue/Persist",                               \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)
+#define METHODS_API_MULTI_KEY(METHOD)                                                              \
+    METHOD(API_BATCH, batch, "/shardkv.api.v1.KeyValue/Batch",                                     \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_TRANSACTION, transaction, "/shardkv.api.v1.KeyValue/Transaction",                   \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_SNAPSHOT_READ, snapshot_read, "/shardkv.api.v1.KeyValue/SnapshotRead",              \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_SCAN, scan, "/shardkv.api.v1.KeyValue/Scan",                                        \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_WATCH, watch, "/shardkv.api.v1.KeyValue/Watch",                                     \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_DELETE_RANGE, delete_range, "/shardkv.api.v1.KeyValue/DeleteRange",                 \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)
+#define METHODS_API(METHOD) METHODS_API_SINGLE_KEY(METHOD) METHODS_API_MULTI_KEY(METHOD)
 /* All but those and the operations'. */
 #define METHODS(METHOD)                                                                            \
     METHODS_REPLICA(METHOD) METHODS_STATUS(METHOD) METHODS_MOVE(METHOD) METHODS_CONTROLLER(METHOD) \
@@ -138,6 +171,7 @@ enum method_for {
 #define METHOD_NAME(NAME, word, path, server, needs, whom) static const char METHOD_##NAME[] = path;
 METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
+METHODS_API(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \

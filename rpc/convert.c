@@ -144,12 +144,33 @@ grpc_slice rpc__status_details(const grpc_metadata_array *trailing, grpc_slice d
                : details;
 }
 
-void rpc__failure_init(struct rpc__failure *failure, int error, const char *text)
+void rpc__failure_init_status(struct rpc__failure *failure, const struct rpc_status *status)
 {
+    ASSERT(status->code != RPC_STATUS_OK);
+    memset(failure, 0, sizeof(*failure));
+    failure->status = (grpc_status_code)status->code;
+    failure->details = grpc_slice_from_copied_string(status->text);
+    failure->owned_count = status->trailer_count;
+    for (uint32_t i = 0; i < status->trailer_count; i++) {
+        failure->metadata[i].key = grpc_slice_from_static_string(status->trailers[i].key);
+        failure->metadata[i].value = grpc_slice_from_copied_string(status->trailers[i].value);
+    }
+}
+
+void rpc__failure_init(struct rpc__failure *failure, const struct rpc_service *service, int error,
+                       const char *text)
+{
+    if (service != NULL) {
+        struct rpc_status status;
+        service->status_of_error(error, text, &status);
+        rpc__failure_init_status(failure, &status);
+        return;
+    }
     char code[16];
     int size = snprintf(code, sizeof(code), "%u", err_to_wire(error));
     ASSERT_CMP(size, <, sizeof(code));
     memset(failure, 0, sizeof(*failure));
+    failure->owned_count = 1;
     failure->metadata[0].key = grpc_slice_from_static_string(error_key);
     failure->metadata[0].value = grpc_slice_from_copied_buffer(code, (size_t)size);
     const char *details = text != NULL && text[0] != '\0' ? text : err_text(error);
@@ -161,16 +182,22 @@ void rpc__failure_init(struct rpc__failure *failure, int error, const char *text
 
 void rpc__failure_deinit(struct rpc__failure *failure)
 {
-    grpc_slice_unref(failure->metadata[0].value);
+    for (uint32_t i = 0; i < failure->owned_count; i++) {
+        grpc_slice_unref(failure->metadata[i].value);
+    }
     grpc_slice_unref(failure->details);
 }
 
 void rpc__status_op(grpc_op *op, grpc_status_code status, struct rpc__failure *failure)
 {
+    if (failure != NULL && failure->status != GRPC_STATUS_OK) {
+        status = failure->status;
+    }
     op->op = GRPC_OP_SEND_STATUS_FROM_SERVER;
     op->data.send_status_from_server.status = status;
     if (failure != NULL) {
-        op->data.send_status_from_server.trailing_metadata_count = status == GRPC_STATUS_OK ? 2 : 1;
+        op->data.send_status_from_server.trailing_metadata_count =
+            status == GRPC_STATUS_OK ? 2 : failure->owned_count;
         op->data.send_status_from_server.trailing_metadata = failure->metadata;
         op->data.send_status_from_server.status_details = &failure->details;
     }

@@ -44,6 +44,22 @@ bool rpc_turn_follows(const struct rpc *rpc)
     return turn_of == rpc;
 }
 
+enum { DEFERRED_MAX = 4 };
+static _Thread_local struct deferred {
+    rpc_turn_fn run;
+    void *context;
+} deferred[DEFERRED_MAX];
+static _Thread_local uint32_t deferred_count;
+
+bool rpc_defer(rpc_turn_fn run, void *context)
+{
+    if (turn_of == NULL || deferred_count == DEFERRED_MAX) {
+        return false;
+    }
+    deferred[deferred_count++] = (struct deferred){run, context};
+    return true;
+}
+
 static void tag_run(const grpc_event *event)
 {
     struct rpc__tag *tag = event->tag;
@@ -68,6 +84,10 @@ static bool take_the_rest(struct rpc__queue *queue)
 
 static void end_turn(struct rpc__queue *queue)
 {
+    for (uint32_t i = 0; i < deferred_count; i++) {
+        deferred[i].run(deferred[i].context);
+    }
+    deferred_count = 0;
     turn_of = NULL;
     pthread_mutex_lock(&queue->turn_lock);
     if (queue->turn_end != NULL) {

@@ -18,6 +18,7 @@
 #include "base/outcomes.h"
 #include "rpc/plaintext.h"
 #include "rpc/rpc.h"
+#include "rpc/service.h"
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
 #include <grpc/support/alloc.h>
@@ -40,7 +41,7 @@
 enum {
     RPC_QUEUES_MAX = 16,
     RPC__TAGS_A_TURN = 64, /* so that a turn ends however much arrives */
-    RPC_METHODS_MAX = 64,  /* per server */
+    RPC_METHODS_MAX = 80,  /* per server */
     RPC_UNKNOWN_SLOTS = 4, /* posted per queue for methods that are not there */
     /* shorter messages are copied: a view would pin the whole read buffer under it */
     RPC_COPY_BYTES_MAX = 8192,
@@ -197,7 +198,10 @@ static inline void rpc__list_remove(struct rpc__link *link)
 /* What a failed call carries besides its gRPC status: the exact error, as trailing metadata, and
  * the text. */
 struct rpc__failure {
-    grpc_metadata metadata[2]; /* the error, and a view of `details` */
+    /* The error and a view of `details`, or the trailers of an rpc_status. */
+    grpc_metadata metadata[RPC_TRAILERS_MAX];
+    uint32_t owned_count;    /* leading elements of `metadata` whose values are owned */
+    grpc_status_code status; /* of an rpc_status; otherwise OK */
     grpc_slice details;
 };
 
@@ -208,12 +212,16 @@ int rpc__error_of_status(grpc_status_code status, const grpc_metadata_array *tra
                          grpc_slice details, bool cancelled_here);
 /* The text of a stream's status: a view of `details`, or of a value in `trailing`. */
 grpc_slice rpc__status_details(const grpc_metadata_array *trailing, grpc_slice details);
-void rpc__failure_init(struct rpc__failure *failure, int error, const char *text);
+/* `service` may be NULL. */
+void rpc__failure_init(struct rpc__failure *failure, const struct rpc_service *service, int error,
+                       const char *text);
+void rpc__failure_init_status(struct rpc__failure *failure, const struct rpc_status *status);
 void rpc__failure_deinit(struct rpc__failure *failure);
-/* Fills one SEND_STATUS operation; `failure` (or NULL) must live until the batch's event. */
+/* Fills one SEND_STATUS operation; `failure` (or NULL) must live until the batch's event. A failure
+ * that was made from an rpc_status overrides `status`. */
 void rpc__status_op(grpc_op *op, grpc_status_code status, struct rpc__failure *failure);
 
-/* False for a compressed message, which is not taken. */
+/* False for a compressed message, which only an rpc_service accepts. */
 bool rpc__buffer_is_plain(const grpc_byte_buffer *buffer);
 /* takes `buffer`; gives */
 struct blob *rpc__blob_of_buffer(grpc_byte_buffer *buffer);
@@ -273,6 +281,7 @@ void rpc__request_cancel_locked(struct rpc__link *link);
 struct rpc__method {
     char *name;
     bool is_stream;
+    const struct rpc_service *service; /* or NULL */
     rpc_unary_fn handler;
     struct rpc_stream_events events;
     void *context;

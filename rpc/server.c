@@ -71,9 +71,11 @@ static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_
         {RPC__ARG_PENDING_SOFT_LIMIT, (int)(options->calls_max + options->streams_max)},
         {RPC__ARG_PENDING_HARD_LIMIT, (int)(options->calls_max + options->streams_max)},
         {GRPC_ARG_ENABLE_CHANNELZ, 0},
-        {GRPC_ARG_ENABLE_PER_MESSAGE_COMPRESSION, 0}, /* as for channels */
+        /* gRPC would decompress without a size limit, so an rpc_service does that itself. */
+        {GRPC_ARG_ENABLE_PER_MESSAGE_COMPRESSION, 0},
         {GRPC_ARG_ENABLE_PER_MESSAGE_DECOMPRESSION, 0},
-        {GRPC_COMPRESSION_CHANNEL_ENABLED_ALGORITHMS_BITSET, 1},
+        {GRPC_COMPRESSION_CHANNEL_ENABLED_ALGORITHMS_BITSET,
+         1 << GRPC_COMPRESS_NONE | 1 << GRPC_COMPRESS_DEFLATE | 1 << GRPC_COMPRESS_GZIP},
         {GRPC_ARG_ALLOW_REUSEPORT,
          0}, /* else a second process would share the port without a word */
         {GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS,
@@ -189,6 +191,17 @@ int rpc_server_add_stream(struct rpc_server *server, const char *name,
         method->context = context;
     }
     return error;
+}
+
+void rpc_server_set_service(struct rpc_server *server, const char *prefix,
+                            const struct rpc_service *service)
+{
+    ASSERT(!server->started);
+    for (uint32_t i = 0; i < server->method_count; i++) {
+        if (strncmp(server->methods[i].name, prefix, strlen(prefix)) == 0) {
+            server->methods[i].service = service;
+        }
+    }
 }
 
 /* The core says only that it could not listen. Trying the same by hand tells why, and gives 0

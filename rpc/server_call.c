@@ -33,7 +33,9 @@ struct rpc_call {
     gpr_timespec deadline;
     grpc_metadata_array initial;
     grpc_byte_buffer *request;
+    grpc_compression_algorithm request_encoding;
     grpc_byte_buffer *reply;
+    grpc_metadata *reply_encoding; /* NULL: the reply is not compressed */
     struct rpc_call *next;        /* in queue->answers */
     struct rpc__reply reply_link; /* while `reply` is large and on its way */
     struct rpc__failure failure;
@@ -67,6 +69,7 @@ static void call_free(struct rpc_call *call)
     }
     rpc__caller_destroy(call->caller);
     free(call->explanation);
+    free(call->reply_encoding);
     free(call);
     rpc__server_release(server);
 }
@@ -97,6 +100,11 @@ static void answer_start(struct rpc_call *call)
 {
     grpc_op ops[4] = {0};
     size_t count = 0;
+    if (call->reply != NULL && call->reply_encoding != NULL) {
+        call->reply->data.raw.compression = GRPC_COMPRESS_GZIP;
+        ops[count].data.send_initial_metadata.count = 1;
+        ops[count].data.send_initial_metadata.metadata = call->reply_encoding;
+    }
     ops[count++].op = GRPC_OP_SEND_INITIAL_METADATA;
     if (call->failure_set) {
         rpc__status_op(&ops[count++], rpc__status_of_error(call->error), &call->failure);
@@ -211,6 +219,34 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
     answer_give(call);
 }
 
+void rpc_call_reply_gzip(struct rpc_call *call, struct buf *reply)
+{
+    call->reply_encoding = mem_calloc(1, sizeof(*call->reply_encoding));
+    call->reply_encoding->key = grpc_slice_from_static_string("grpc-encoding");
+    call->reply_encoding->value = grpc_slice_from_static_string("gzip");
+    rpc_call_reply(call, reply);
+}
+
+enum rpc_encoding rpc_call_encoding(const struct rpc_call *call)
+{
+    if (call->request_encoding == GRPC_COMPRESS_NONE) {
+        return RPC_ENCODING_IDENTITY;
+    }
+    return call->request_encoding == GRPC_COMPRESS_GZIP ? RPC_ENCODING_GZIP : RPC_ENCODING_DEFLATE;
+}
+
+bool rpc_call_has_metadata(const struct rpc_call *call, const char *key, const char *value)
+{
+    for (size_t i = 0; i < call->initial.count; i++) {
+        const grpc_metadata *element = &call->initial.metadata[i];
+        if (grpc_slice_str_cmp(element->key, key) == 0 &&
+            grpc_slice_str_cmp(element->value, value) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void rpc_call_outcome(struct rpc_call *call, int error)
 {
     call->outcome = error;
@@ -234,9 +270,20 @@ void rpc_call_fail(struct rpc_call *call, int error, const char *text)
     ASSERT(error != 0);
     answer_uncount(call);
     tell_answered(call, error);
-    rpc__failure_init(&call->failure, error, text);
+    rpc__failure_init(&call->failure, call->method->service, error, text);
     call->failure_set = true;
     call->error = error;
+    answer_give(call);
+}
+
+void rpc_call_fail_status(struct rpc_call *call, const struct rpc_status *status)
+{
+    ASSERT(status->error != 0);
+    answer_uncount(call);
+    tell_answered(call, status->error);
+    rpc__failure_init_status(&call->failure, status);
+    call->failure_set = true;
+    call->error = status->error;
     answer_give(call);
 }
 
@@ -291,7 +338,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         rpc_call_fail(call, ERR_PROTOCOL, "the call carries no request, or one that is too large");
         return;
     }
-    if (!rpc__buffer_is_plain(call->request)) {
+    if (!rpc__buffer_is_plain(call->request) && call->method->service == NULL) {
         rpc_call_fail(call, ERR_UNSUPPORTED, "compressed messages are not supported");
         return;
     }
@@ -300,13 +347,14 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         rpc_call_fail(call, ERR_BUSY, "too many calls at once: not executed, try again");
         return;
     }
+    call->request_encoding = call->request->data.raw.compression;
     struct blob *owner = rpc__blob_of_buffer(call->request);
     call->request = NULL;
-    int error =
-        server->filter != NULL ? server->filter(server->filter_context, blob_view(owner)) : 0;
+    struct bytes checked = call->method->service == NULL ? blob_view(owner) : BYTES_EMPTY;
+    int error = server->filter != NULL ? server->filter(server->filter_context, checked) : 0;
     if (error != 0) {
         rpc_call_fail(call, error, NULL);
-    } else if (rpc__guard_rules(server->guard) == 0 || let_in(call, blob_view(owner))) {
+    } else if (rpc__guard_rules(server->guard) == 0 || let_in(call, checked)) {
         call->method->handler(call->method->context, call, blob_view(owner), owner);
     }
     blob_unref(owner);
@@ -393,7 +441,7 @@ static void unknown_begin_run(struct rpc__tag *tag, bool ok)
         rpc__unknown_post(unknown->server, unknown->queue);
     }
     metric_add(&rpc_server_unknown_method_count, 1);
-    rpc__failure_init(&unknown->failure, ERR_UNSUPPORTED, "no such method");
+    rpc__failure_init(&unknown->failure, NULL, ERR_UNSUPPORTED, "no such method");
     grpc_op ops[3] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
     rpc__status_op(&ops[1], GRPC_STATUS_UNIMPLEMENTED, &unknown->failure);

@@ -357,7 +357,20 @@ void rpc__stream_end_by_server(struct rpc_stream *stream, int error, const char 
     if (stream->call != NULL && !stream->finishing) {
         stream->finishing = true;
         stream->finish_error = error;
-        rpc__failure_init(&stream->failure, error, text);
+        rpc__failure_init(&stream->failure, stream->method->service, error, text);
+        stream->failure_set = true;
+        rpc__stream_send_next_locked(stream);
+    }
+    pthread_mutex_unlock(&stream->lock);
+}
+
+void rpc_stream_fail_status(struct rpc_stream *stream, const struct rpc_status *status)
+{
+    pthread_mutex_lock(&stream->lock);
+    if (stream->call != NULL && !stream->finishing) {
+        stream->finishing = true;
+        stream->finish_error = status->error;
+        rpc__failure_init_status(&stream->failure, status);
         stream->failure_set = true;
         rpc__stream_send_next_locked(stream);
     }
@@ -416,6 +429,20 @@ static inline bool may_go_on(struct rpc_stream *stream)
            (rpc__guard_rules(stream->server->guard) == stream->rules || judge_again(stream));
 }
 
+/* takes `compressed`; gives. NULL: the stream was ended with an error. */
+static struct blob *decompress(struct rpc_stream *stream, struct blob *compressed)
+{
+    struct buf plain = {0};
+    int error = stream->method->service->decompress(blob_view(compressed), &plain);
+    blob_unref(compressed);
+    if (error != 0) {
+        buf_deinit(&plain);
+        rpc__stream_end_by_server(stream, error, "the compressed request is corrupt or too large");
+        return NULL;
+    }
+    return blob_take_buf(&plain);
+}
+
 static void receive_run(struct rpc__tag *tag, bool ok)
 {
     struct rpc_stream *stream = RPC_CONTAINER_OF(tag, struct rpc_stream, receive);
@@ -426,7 +453,8 @@ static void receive_run(struct rpc__tag *tag, bool ok)
         receive_end(stream, ok && grpc_call_failed_before_recv_message(stream->call) == 0);
         return;
     }
-    if (!rpc__buffer_is_plain(received)) {
+    bool is_plain = rpc__buffer_is_plain(received);
+    if (!is_plain && (stream->server == NULL || stream->method->service == NULL)) {
         grpc_byte_buffer_destroy(received);
         rpc_stream_cancel(stream);
         receive_end(stream, false);
@@ -439,7 +467,8 @@ static void receive_run(struct rpc__tag *tag, bool ok)
     metric_add(&rpc_stream_received_count, 1);
 
     struct blob *owner = rpc__blob_of_buffer(received);
-    bool more = !may_go_on(stream) ||
+    owner = is_plain ? owner : decompress(stream, owner);
+    bool more = owner == NULL || !may_go_on(stream) ||
                 stream->events.message(stream->context, stream, blob_view(owner), owner);
     blob_unref(owner);
 

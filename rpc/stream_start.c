@@ -61,7 +61,7 @@ static void accept_refuse(struct rpc_stream *stream, int error, const char *text
     if (stream->failure_set) { /* the server's shutdown came in between */
         rpc__failure_deinit(&stream->failure);
     }
-    rpc__failure_init(&stream->failure, error, text);
+    rpc__failure_init(&stream->failure, stream->method->service, error, text);
     stream->failure_set = true;
     rpc__status_op(&ops[1], rpc__status_of_error(error), &stream->failure);
     rpc__batch(stream->call, ops, 3, &stream->end, rpc__stream_end_run);

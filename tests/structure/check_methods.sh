@@ -14,7 +14,7 @@ def text(name):
 
 described = {}
 STANDARD = ("grpc/health/v1/health.proto", "grpc/reflection/v1/reflection.proto", "grpc/reflection/v1alpha/reflection.proto")
-for name in ("shardkv.proto", "peer.proto", *STANDARD):
+for name in ("shardkv.proto", "shardkv_api.proto", "peer.proto", *STANDARD):
     proto = re.sub(r"//.*", "", text(name))
     package = re.search(r"^package ([\w.]+);", proto, re.M).group(1)
     for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", proto, re.M | re.S):

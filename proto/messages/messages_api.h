@@ -1,0 +1,74 @@
+/* Codecs for the unary calls of proto/shardkv_api.proto. Decoded bytes are views into the input.
+ * Decoders check only the encoding: ERR_PROTOCOL, or ERR_TOO_LARGE for too many elements. */
+#ifndef PROTO_MESSAGES_API_H
+#define PROTO_MESSAGES_API_H
+
+#include "base/bytes.h"
+#include "base/error.h"
+
+enum { MSG_API_BATCH_MAX = 4096 };
+
+enum msg_api_kind {
+    MSG_API_NONE = 0, /* the oneof is not set, or is set to a field of a later version */
+    /* The field numbers of the message Operation. */
+    MSG_API_GET = 1,
+    MSG_API_PUT = 2,
+    MSG_API_APPEND = 3,
+    MSG_API_DELETE = 4,
+    MSG_API_COMPARE_AND_SET = 5,
+    MSG_API_INCREMENT = 6,
+    MSG_API_TOUCH = 7,
+    MSG_API_PERSIST = 8,
+    /* The tests of a Condition. `exists: false` is version 0. */
+    MSG_API_IF_VERSION,
+    MSG_API_IF_VALUE,
+    MSG_API_IF_EXISTS,
+};
+
+/* A request on one key, a mutation or a condition. */
+struct msg_api_operation {
+    enum msg_api_kind kind;
+    bool keep_ttl;
+    struct bytes key;
+    struct bytes value;
+    struct bytes request_id;
+    uint64_t ttl_ms;
+    uint64_t version;
+    int64_t delta;
+};
+int msg_api_operation_decode(struct bytes input, enum msg_api_kind kind,
+                             struct msg_api_operation *out) MUST_USE;
+
+/* A BatchRequest, or a TransactionRequest with its conditions first. The caller frees `items`, also
+ * after an error. */
+struct msg_api_operations {
+    struct msg_api_operation *items;
+    uint32_t count;
+    uint32_t capacity;
+    struct bytes request_id;
+};
+int msg_api_batch_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
+int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
+
+enum msg_api_outcome { MSG_API_EXECUTED = 1, MSG_API_NOT_EXECUTED = 2, MSG_API_UNKNOWN = 3 };
+
+/* An OperationResult. Its first four fields are also those of GetResponse, WriteResponse,
+ * IncrementResponse and TransactionResponse. Fields that are zero are not encoded. */
+struct msg_api_result {
+    struct bytes value;
+    uint64_t version;
+    uint64_t ttl_ms;
+    int64_t counter;
+    uint32_t status;
+    struct bytes message;
+    enum msg_api_outcome outcome;
+    uint32_t code;
+};
+void msg_api_result_encode(const struct msg_api_result *result, struct buf *out);
+/* Appends an encoded result to a BatchResponse. */
+void msg_api_batch_add_result(struct bytes result, struct buf *out);
+
+/* Makes a text valid for a `string` field: unless it is UTF-8, replaces non-ASCII bytes with '?'. */
+void msg_api_clean_text(char *text);
+
+#endif
