@@ -25,6 +25,10 @@ static enum rpc_status_code code_if_not_executed(int code)
     case SKV_VERSION_MISMATCH:
     case SKV_SNAPSHOT_LOST:
         return RPC_STATUS_ABORTED;
+    case SKV_NOT_INTEGER:
+        return RPC_STATUS_FAILED_PRECONDITION;
+    case SKV_OVERFLOW:
+        return RPC_STATUS_OUT_OF_RANGE;
     case SKV_DENIED:
         return RPC_STATUS_PERMISSION_DENIED;
     case SKV_BUSY:

@@ -15,6 +15,7 @@ HEAD = """\
 #   kubectl -n {namespace} exec shardctrler-1 -- shardctl put greeting hello
 #
 # Clients in this Kubernetes cluster take SHARDKV_CLUSTER and SHARDKV_CONTROLLERS from the ConfigMap.
+# Plain gRPC clients connect to shardkv.{namespace}.svc:7100.
 apiVersion: v1
 kind: Namespace
 metadata: {{name: {namespace}}}
@@ -25,6 +26,13 @@ metadata: {{name: shardkv, namespace: {namespace}}}
 data:
   SHARDKV_CLUSTER: {namespace}
   SHARDKV_CONTROLLERS: {controllers}
+---
+apiVersion: v1
+kind: Service  # one address for shardkv.api.v1.KeyValue, backed by every ready data server
+metadata: {{name: shardkv, namespace: {namespace}}}
+spec:
+  selector: {{part-of: shardkv, component: data}}
+  ports: [{{name: grpc, port: 7100, appProtocol: grpc}}]
 """
 
 # What differs between the controllers and a group is its name, its command and its peers.
@@ -57,7 +65,7 @@ spec:
   selector: {{matchLabels: {{app: {name}}}}}
   template:
     metadata:
-      labels: {{app: {name}, part-of: shardkv}}
+      labels: {{app: {name}, part-of: shardkv, component: {component}}}
       annotations: {{prometheus.io/scrape: "true", prometheus.io/port: "7150"}}
     spec:
       terminationGracePeriodSeconds: 30
@@ -171,6 +179,7 @@ class Cluster:
         return SET.format(
             **self.values(),
             name=name,
+            component="data" if group else "controller",
             command=f"[shardkv, --group={group}]" if group else "[shardctrler, --shards=64]",
             peers=",".join(f"{id}={address}" for id, address in enumerate(self.addresses(group), 1)),
             placing=(MAY_SHARE if self.options.may_share else APART).format(name=name),

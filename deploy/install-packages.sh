@@ -17,7 +17,7 @@ set -euo pipefail
 
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev
-    libcurl4-openssl-dev libssl-dev)
+    libcurl4-openssl-dev libssl-dev zlib1g-dev)
 unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git
     python3-pip python3-setuptools python3-wheel mypy)

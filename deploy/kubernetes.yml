@@ -7,6 +7,7 @@
 #   kubectl -n shardkv exec shardctrler-1 -- shardctl put greeting hello
 #
 # Clients in this Kubernetes cluster take SHARDKV_CLUSTER and SHARDKV_CONTROLLERS from the ConfigMap.
+# Plain gRPC clients connect to shardkv.shardkv.svc:7100.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shardkv}
@@ -17,6 +18,13 @@ metadata: {name: shardkv, namespace: shardkv}
 data:
   SHARDKV_CLUSTER: shardkv
   SHARDKV_CONTROLLERS: shardctrler-1.shardctrler.shardkv.svc:7100,shardctrler-2.shardctrler.shardkv.svc:7100,shardctrler-3.shardctrler.shardkv.svc:7100
+---
+apiVersion: v1
+kind: Service  # one address for shardkv.api.v1.KeyValue, backed by every ready data server
+metadata: {name: shardkv, namespace: shardkv}
+spec:
+  selector: {part-of: shardkv, component: data}
+  ports: [{name: grpc, port: 7100, appProtocol: grpc}]
 ---
 apiVersion: v1
 kind: Service  # gives each replica its name
@@ -45,7 +53,7 @@ spec:
   selector: {matchLabels: {app: shardctrler}}
   template:
     metadata:
-      labels: {app: shardctrler, part-of: shardkv}
+      labels: {app: shardctrler, part-of: shardkv, component: controller}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7150"}
     spec:
       terminationGracePeriodSeconds: 30
@@ -128,7 +136,7 @@ spec:
   selector: {matchLabels: {app: shardkv-1}}
   template:
     metadata:
-      labels: {app: shardkv-1, part-of: shardkv}
+      labels: {app: shardkv-1, part-of: shardkv, component: data}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7150"}
     spec:
       terminationGracePeriodSeconds: 30
@@ -211,7 +219,7 @@ spec:
   selector: {matchLabels: {app: shardkv-2}}
   template:
     metadata:
-      labels: {app: shardkv-2, part-of: shardkv}
+      labels: {app: shardkv-2, part-of: shardkv, component: data}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7150"}
     spec:
       terminationGracePeriodSeconds: 30
@@ -294,7 +302,7 @@ spec:
   selector: {matchLabels: {app: shardkv-3}}
   template:
     metadata:
-      labels: {app: shardkv-3, part-of: shardkv}
+      labels: {app: shardkv-3, part-of: shardkv, component: data}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7150"}
     spec:
       terminationGracePeriodSeconds: 30

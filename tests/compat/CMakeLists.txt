@@ -15,6 +15,8 @@ skv_test(cluster.UpgradeFinish integration ${with_0_1} COMMAND ${here}/upgrade_t
 skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_library_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(api.Upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
+    COMMAND ${PYTHON3} ${here}/../integration/api/test_unary.py ${bin} Upgrade)
 skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 

@@ -44,6 +44,7 @@ skv_test_library(test-core-host SOURCES core_host.c USES raft-core)
 # How many mutations: a few seconds under gcc's address sanitizer.
 skv_fuzz(messages 100000 test-messages)
 skv_fuzz(blocks 200000 proto)
+skv_fuzz(api 200000 proto)
 skv_fuzz(core 4000 test-core-host)
 skv_fuzz(wal 4000 raft-wal test-fake-vfs)
 skv_fuzz(peer 200000 raft-replica)

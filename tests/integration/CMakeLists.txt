@@ -62,6 +62,11 @@ skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin}
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
 
+# ---- The KeyValue service
+skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Calls)
+skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
+skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} EmptyCluster)
+
 # ---- Blocked logs, stuck apply loops and slow links
 function(liveness_tests tier file class)
     foreach(name ${ARGN})

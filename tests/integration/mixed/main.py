@@ -22,6 +22,7 @@ import faults  # noqa: E402
 import network  # noqa: E402
 import quick  # noqa: E402
 import scenarios  # noqa: E402
+from api_calls import ApiCalls  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
@@ -45,7 +46,7 @@ from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
-    Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
+    ApiCalls, Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
     InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention,
     Compactions, Queue, Credentials)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models

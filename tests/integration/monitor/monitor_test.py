@@ -247,8 +247,9 @@ STANDARD = ["grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection", "grp
 
 def reflection_describes_the_services(cluster):
     wanted = {
-        "c1": sorted(["shardkv.peer.v1.Peer", "shardkv.v1.Admin", "shardkv.v1.Controller", *STANDARD]),
-        "g1-1": sorted(["shardkv.peer.v1.Peer", "shardkv.peer.v1.ShardMove", "shardkv.v1.Admin", "shardkv.v1.Kv", *STANDARD]),
+        "c1": sorted(["shardkv.api.v1.KeyValue", "shardkv.peer.v1.Peer", "shardkv.v1.Admin", "shardkv.v1.Controller", *STANDARD]),
+        "g1-1": sorted(["shardkv.api.v1.KeyValue", "shardkv.peer.v1.Peer", "shardkv.peer.v1.ShardMove",
+                        "shardkv.v1.Admin", "shardkv.v1.Kv", *STANDARD]),
     }
     for server, services in wanted.items():
         for version in ("v1", "v1alpha"):

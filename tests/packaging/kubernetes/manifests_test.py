@@ -161,6 +161,10 @@ def run(bin_dir, work, programs, processes):
     print(kubernetes.ctl("apply", "--server-side", "--validate=strict", "-f", manifests).stdout)
     specs = until(60, "all pods are made", lambda: len(kubernetes.pods()) == PODS + 1 and kubernetes.pods())
 
+    selector = json.loads(kubernetes.ctl("get", "service", "shardkv", "-n", NAMESPACE, "-o", "json").stdout)["spec"]["selector"]
+    selected = {spec["metadata"]["name"] for spec in specs if selector.items() <= spec["metadata"]["labels"].items()}
+    assert selected == {f"shardkv-{group}-{replica}" for group in (1, 2, 3) for replica in (1, 2, 3)}, selected
+
     servers, joiner = {}, None
     for number, spec in enumerate(specs, 1):
         pod = Pod(kubernetes, spec, f"127.0.1.{number}", bin_dir, work)

@@ -1,0 +1,55 @@
+/* The request decoders of proto/messages/messages_api.h: every view lies inside the input. */
+#include "fuzz/fuzz.h"
+
+#include "proto/messages/messages_api.h"
+
+#include <stdlib.h>
+
+const size_t fuzz_input_bytes_max = 16384;
+
+static void check_view(struct bytes view, struct bytes input)
+{
+    if (view.size > 0) {
+        ASSERT(view.data >= input.data);
+        ASSERT(view.data + view.size <= input.data + input.size);
+    }
+}
+
+static void check_operation(const struct msg_api_operation *operation, struct bytes input)
+{
+    check_view(operation->key, input);
+    check_view(operation->value, input);
+    check_view(operation->request_id, input);
+}
+
+void fuzz_one(struct bytes input)
+{
+    struct msg_api_operation operation;
+    if (msg_api_operation_decode(input, MSG_API_PUT, &operation) == 0) {
+        check_operation(&operation, input);
+    }
+    for (int is_batch = 0; is_batch <= 1; is_batch++) {
+        struct msg_api_operations list;
+        int error = is_batch ? msg_api_batch_decode(input, &list)
+                             : msg_api_transaction_decode(input, &list);
+        for (uint32_t i = 0; error == 0 && i < list.count; i++) {
+            ASSERT(!is_batch || list.items[i].kind <= MSG_API_PERSIST);
+            check_operation(&list.items[i], input);
+        }
+        free(list.items);
+    }
+}
+
+bool fuzz_seed(uint32_t index, struct buf *out)
+{
+    static const char *const seeds[] = {
+        "\x0a\x01k\x12\x01v\x18\x05\x20\x01\x7a\x01r",                    /* a put */
+        "\x0a\x05\x0a\x03\x0a\x01k\x0a\x07\x32\x05\x0a\x01k\x30\x02",     /* a batch */
+        "\x0a\x05\x0a\x01k\x10\x07\x12\x05\x22\x03\x0a\x01k\x7a\x01r", /* a transaction */
+    };
+    if (index >= sizeof(seeds) / sizeof(seeds[0])) {
+        return false;
+    }
+    buf_append_bytes(out, bytes_of_string(seeds[index]));
+    return true;
+}
