@@ -1,4 +1,5 @@
 /* shardctrler: one replica of the shard controller. */
+#include "api/api.h"
 #include "base/log.h"
 #include "monitor/monitor.h"
 #include "proto/limits.h"
@@ -31,9 +32,44 @@ static int may_found(void *context)
     return now_ns - *(const uint64_t *)context < LISTENS_NS ? ERR_BUSY : 0;
 }
 
-static enum server_exit run(struct server *server, struct config_machine *machine,
+struct controller {
+    struct server *server;
+    struct api *api;
+};
+
+static struct api *create_api(const struct server *server)
+{
+    struct buf addresses = {0};
+    for (size_t i = 0; i < server->peers.count; i++) {
+        buf_printf(&addresses, "%s%s", i > 0 ? "," : "", server->peers.members[i].address);
+    }
+    buf_append(&addresses, "", 1);
+    struct api *api = api_create(&(struct api_clients_options){
+        .rpc = server->rpc,
+        .auth = server->auth,
+        .controllers = server->peers.count > 0 ? (const char *)addresses.data : server->listen,
+        .cluster_id = server->cluster_id});
+    buf_deinit(&addresses);
+    return api;
+}
+
+static void config_applied(void *context, const struct config *config)
+{
+    const struct controller *controller = context;
+    tls_transition_set_config(controller->server->tls_transition, config);
+    api_set_config(controller->api, config);
+}
+
+static void stopping(void *context)
+{
+    const struct controller *controller = context;
+    api_stop(controller->api, controller->server->settings.stop_grace_ns);
+}
+
+static enum server_exit run(struct controller *controller, struct config_machine *machine,
                             struct service *service)
 {
+    struct server *server = controller->server;
     char why[512] = "";
     struct state_machine sm = config_machine_interface(machine);
     struct node_observer observer = service_observer(service);
@@ -51,6 +87,7 @@ static enum server_exit run(struct server *server, struct config_machine *machin
     if (error == 0) {
         error = service_attach(service, node, server->rpc_server);
     }
+    error = error != 0 ? error : api_add_methods(controller->api, server->rpc_server);
     struct balancer *balancer = NULL;
     if (error == 0) {
         struct balancer_options options = balancer_options_default();
@@ -74,7 +111,9 @@ static enum server_exit run(struct server *server, struct config_machine *machin
         exit_code = monitor_open(&(struct monitor_options){.server = server,
                                                            .node = node,
                                                            .kind = METHOD_BY_CONTROLLERS,
-                                                           .version = SHARDKV_VERSION},
+                                                           .version = SHARDKV_VERSION,
+                                                           .stopping = stopping,
+                                                           .context = controller},
                                  &monitor);
         exit_code = exit_code != SERVER_EXIT_OK
                         ? exit_code
@@ -131,16 +170,18 @@ int main(int argc, char **argv)
     if (error != 0) {
         exit_code = server_main_cannot_open(&server, error, why);
     } else {
+        struct controller controller = {.server = &server, .api = create_api(&server)};
         struct service *service = service_create(
             &(struct service_options){.cluster_id = server.cluster_id,
                                       .shard_count = (uint32_t)shards,
                                       .auth = server.auth,
-                                      .config_applied = tls_transition_set_config,
-                                      .context = server.tls_transition,
+                                      .config_applied = config_applied,
+                                      .context = &controller,
                                       .certificate_file = server.settings.tls_certificate},
             machine);
-        exit_code = run(&server, machine, service);
+        exit_code = run(&controller, machine, service);
         service_destroy(service);
+        api_destroy(controller.api);
         config_machine_close(machine);
     }
     server_main_close(&server);

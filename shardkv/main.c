@@ -1,4 +1,5 @@
 /* shardkv: one replica of one shard group. See server_main.h for what every server does. */
+#include "api/api.h"
 #include "auth/rules_exchange.h"
 #include "base/assert.h"
 #include "base/log.h"
@@ -59,6 +60,8 @@ struct program {
     struct node *node;
     struct kv_service *service;
     struct move_service *moves;
+    struct api *api;
+    atomic_bool has_heard_config;
     struct monitor *monitor;
 };
 
@@ -72,12 +75,26 @@ static void note_damage(void *context, const char *reason)
     }
 }
 
+/* Until the controllers answer, calls are forwarded by the group's own stored config. */
+static void forward_by_stored_config(struct program *program)
+{
+    if (program->api == NULL || atomic_load(&program->has_heard_config)) {
+        return;
+    }
+    struct kv_table *table = kv_machine_table(program->machine);
+    if (table->config != NULL) {
+        api_set_config(program->api, config_share_get(table->config));
+    }
+    kv_table_unref(table);
+}
+
 /* ---- what the machine and the node tell to both drivers; `context` is the program ---- */
 
 static void table_changed(void *context)
 {
     struct program *program = context;
     mover_runtime_table_changed(program->mover);
+    forward_by_stored_config(program);
     scrubber_wake(atomic_load(&program->scrubber));
 }
 
@@ -120,6 +137,8 @@ static void config_heard(void *context, const struct config *config)
     struct program *program = context;
     auth_know_config(program->server.auth, config);
     tls_transition_set_config(program->server.tls_transition, config);
+    atomic_store(&program->has_heard_config, true);
+    api_set_config(program->api, config);
 }
 
 static void roles_heard(void *context, struct bytes roles)
@@ -289,6 +308,22 @@ static enum server_exit open_mover(struct program *program)
     return SERVER_EXIT_OK;
 }
 
+static enum server_exit open_api(struct program *program)
+{
+    const struct server *server = &program->server;
+    program->api = api_create(&(struct api_clients_options){.rpc = server->rpc,
+                                                            .auth = server->auth,
+                                                            .controllers = program->controllers,
+                                                            .cluster_id = server->cluster_id});
+    forward_by_stored_config(program);
+    int error = api_add_methods(program->api, server->rpc_server);
+    if (error != 0) {
+        server_main_complain("cannot start: %s", err_text(error));
+        return SERVER_EXIT_FAILURE;
+    }
+    return SERVER_EXIT_OK;
+}
+
 static enum server_exit open_node(struct program *program)
 {
     char why[WHY_BYTES] = "";
@@ -400,6 +435,7 @@ static void tell_metrics(void *context, struct buf *out)
 static void stopping(void *context)
 {
     const struct program *program = context;
+    api_stop(program->api, program->server.settings.stop_grace_ns);
     comparer_stop(program->comparer);
     reclaimer_stop(program->reclaimer);
 }
@@ -442,6 +478,7 @@ static void close_all(struct program *program)
     }
     kv_machine_destroy(program->machine);
     scrubber_destroy(scrubber);
+    api_destroy(program->api);
     write_buffer_close(&program->store);
     store_rocksdb_close(&program->tables);
     server_main_close(&program->server);
@@ -536,6 +573,7 @@ int main(int argc, char **argv)
     know_controllers(&program);
     code = open_mover(&program);
     code = code != SERVER_EXIT_OK ? code : open_machine(&program);
+    code = code != SERVER_EXIT_OK ? code : open_api(&program);
     code = code != SERVER_EXIT_OK ? code : open_node(&program);
     code = code != SERVER_EXIT_OK ? code : open_services(&program);
     code = code != SERVER_EXIT_OK ? code : open_monitor(&program);
