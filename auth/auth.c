@@ -2,6 +2,7 @@
 #include "auth/auth_internal.h"
 
 #include "auth/audit.h"
+#include "auth/forwarded.h"
 #include "auth/job_access.h"
 #include "auth/request.h"
 #include "auth/servers.h"
@@ -22,6 +23,8 @@ struct who {
     /* For people: of the user, or that of the certificate or the token. */
     char name[ROLES_NAME_BYTES_MAX];
     bool is_server;
+    bool is_forwarded;
+    bool bad_forwarder;
     bool bad_token;
     bool expired_token;
     bool is_plaintext;
@@ -29,7 +32,8 @@ struct who {
     const char *certificate_fault; /* NULL: none */
 };
 
-static void identify(const struct rules *rules, const struct rpc_caller *caller, struct who *out)
+static void identify_sender(const struct rules *rules, const struct rpc_caller *caller,
+                            struct who *out)
 {
     *out = (struct who){.certificate_fault = auth__certificate_fault(rules, caller)};
     if (out->certificate_fault != NULL) {
@@ -64,15 +68,96 @@ static void identify(const struct rules *rules, const struct rpc_caller *caller,
 static uint32_t rights_of(const struct rules *rules, const struct who *who)
 {
     uint32_t rights = roles_rights(&rules->roles, who->user);
+    if (who->is_forwarded) {
+        return rights & (RIGHT_READ | RIGHT_WRITE); /* only calls on keys are forwarded */
+    }
     return who->is_server  ? rights | RIGHT_NODE
            : who->has_left ? rights & ~(uint32_t)RIGHT_NODE
                            : rights;
 }
 
+/* The user named by a forwarded certificate. Only a server can vouch for one. */
+static void identify_forwarded(const struct rules *rules, const struct rpc_caller *caller,
+                               struct who *out)
+{
+    struct rpc_caller sender = *caller;
+    sender.token = "";
+    identify_sender(rules, &sender, out);
+    if ((rights_of(rules, out) & RIGHT_NODE) == 0) {
+        out->user = NULL;
+        out->bad_forwarder = true;
+        return;
+    }
+    *out = (struct who){0};
+    struct certificate certificate;
+    struct bytes names;
+    if (!forwarded_decode(caller->forwarded, &certificate, &names)) {
+        return;
+    }
+    for (size_t at = 0; at < names.size && out->user == NULL;) {
+        const char *name = (const char *)names.data + at;
+        out->user = roles_find_user(&rules->roles, name);
+        if (at == 0 || out->user != NULL) {
+            snprintf(out->name, sizeof(out->name), "%s", name);
+        }
+        at += strlen(name) + 1;
+    }
+}
+
+static void identify(const struct rules *rules, const struct rpc_caller *caller, struct who *out)
+{
+    if (caller == NULL || caller->forwarded.size == 0) {
+        identify_sender(rules, caller, out);
+        return;
+    }
+    if (caller->token[0] == '\0' || strcmp(caller->token, FORWARDED_NO_TOKEN) == 0) {
+        identify_forwarded(rules, caller, out);
+    } else {
+        identify_sender(rules, caller, out);
+    }
+    out->is_forwarded = true;
+    if (out->certificate_fault == NULL) {
+        out->certificate_fault = auth__forwarded_fault(rules, caller);
+        out->user = out->certificate_fault == NULL ? out->user : NULL;
+    }
+}
+
+void auth_identity_init(struct auth_identity *identity, struct auth *auth,
+                        const struct rpc_caller *caller)
+{
+    *identity = (struct auth_identity){.token = FORWARDED_NO_TOKEN};
+    struct certificate certificate;
+    bool named = false;
+    if (auth != NULL && caller != NULL && caller->is_certified && caller->forwarded.size == 0) {
+        struct rules *rules = rules_ref(auth);
+        struct who who;
+        identify(rules, caller, &who);
+        /* Quotas and the audit log need the name even while authorization is off. */
+        named = !who.bad_token && who.certificate_fault == NULL &&
+                (who.user != NULL || rules->roles.enabled || auth->audit_always) &&
+                certificate_cache_parse(auth->certificates, caller->certificate, &certificate);
+        if (named && who.user != NULL) {
+            memcpy(identity->user, who.name, sizeof(identity->user));
+        }
+        if (named && caller->token[0] != '\0') {
+            snprintf(identity->token, sizeof(identity->token), "%s", caller->token);
+        }
+        rules_unref(rules);
+    }
+    forwarded_encode(caller, named ? &certificate : NULL, &identity->forwarded);
+}
+
+void auth_identity_deinit(struct auth_identity *identity)
+{
+    explicit_bzero(identity->token, sizeof(identity->token));
+    buf_deinit(&identity->forwarded);
+}
+
 /* An invalid certificate has no permissions, even while authorization is off. */
 static bool is_restricted(const struct rules *rules, const struct rpc_caller *caller)
 {
-    return rules->roles.enabled || auth__certificate_fault(rules, caller) != NULL;
+    return rules->roles.enabled || auth__certificate_fault(rules, caller) != NULL ||
+           auth__forwarded_fault(rules, caller) != NULL;
 }
 
 void auth_user_of(struct auth *auth, const struct rpc_caller *caller,
@@ -121,6 +206,9 @@ static void who_text(const struct who *who, char out[120])
 {
     if (who->certificate_fault != NULL) {
         snprintf(out, 120, "the certificate of '%.80s' %s", who->name, who->certificate_fault);
+    } else if (who->bad_forwarder) {
+        snprintf(out, 120, "'%.50s' forwarded the call, but is not a server of this cluster",
+                 who->name);
     } else if (who->expired_token) {
         snprintf(out, 120, "the token of user '%.80s' has expired", who->name);
     } else if (who->has_left) {
@@ -133,6 +221,18 @@ static void who_text(const struct who *who, char out[120])
     } else {
         snprintf(out, 120, "user '%.80s'", who->name);
     }
+}
+
+bool auth_denial_is_unauthenticated(const char *text)
+{
+    static const char *const OPENINGS[] = {"the certificate of '", "the token ",
+                                           "there is no user '"}; /* of who_text */
+    for (size_t i = 0; text != NULL && i < sizeof(OPENINGS) / sizeof(OPENINGS[0]); i++) {
+        if (strncmp(text, OPENINGS[i], strlen(OPENINGS[i])) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Clients that read from a key on ask for what is behind the last key before it: the longest one that ends with 0xff. */

@@ -7,7 +7,7 @@
  *   else       the user named as the certificate's common name, or as the first of its alternative
  *              names that has one
  * and besides, who comes without a token and with a server's certificate is a server
- * (auth/servers.h).
+ * (auth/servers.h). A call that a server forwards counts as its client's (auth/forwarded.h).
  *
  * The last rules that were heard lie in the data directory, so that a server which starts
  * without the controllers goes on by them. A server with TLS that finds no valid rules there refuses
@@ -17,6 +17,7 @@
 #ifndef AUTH_AUTH_H
 #define AUTH_AUTH_H
 
+#include "auth/token.h"
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
 #include "policy/roles.h"
@@ -91,6 +92,18 @@ void auth_know_config(struct auth *auth, const struct config *config);
 /* The user who calls, "" if it is none, though rights may be switched off. `auth` may be NULL. */
 void auth_user_of(struct auth *auth, const struct rpc_caller *caller,
                   char out[ROLES_NAME_BYTES_MAX]);
+/* The credentials with which a server forwards a caller's calls (auth/forwarded.h). */
+struct auth_identity {
+    char user[ROLES_NAME_BYTES_MAX]; /* "": none */
+    char token[TOKEN_TEXT_BYTES_MAX];
+    struct buf forwarded;
+};
+/* The identity is anonymous without valid credentials, and if `auth` or `caller` is NULL. */
+void auth_identity_init(struct auth_identity *identity, struct auth *auth,
+                        const struct rpc_caller *caller);
+void auth_identity_deinit(struct auth_identity *identity);
+/* Whether the text of an ERR_DENIED reports bad credentials rather than a missing permission. */
+bool auth_denial_is_unauthenticated(const char *text);
 /* The audit log is to name each key that is written. False for NULL. */
 bool auth_audits_writes(const struct auth *auth);
 /* Whether one who was let in to a method may still go on with it: for streams on which only the

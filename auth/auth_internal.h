@@ -110,6 +110,8 @@ bool auth__sender_lacks_rules(const struct rules *rules, struct bytes request);
 bool auth__has_expired(struct auth *auth, uint64_t expires_ms);
 /* NULL, or why the certificate is no longer valid: "is revoked", "has expired". */
 const char *auth__certificate_fault(const struct rules *rules, const struct rpc_caller *caller);
+/* The same for the certificate of the client whose call is forwarded. */
+const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_caller *caller);
 /* The certificate names a host that left after the user received the role `node`. */
 bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
                     const struct roles_user *user);

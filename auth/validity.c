@@ -1,6 +1,8 @@
 /* When credentials stop being valid: expiry, revocation, and hosts that have left. */
 #include "auth/auth_internal.h"
 
+#include "auth/forwarded.h"
+
 /* A client that has renewed its certificate may still have streams under the old one. They are
  * cancelled this long before it expires, so that the client reconnects instead of being denied. */
 enum { RECONNECT_AHEAD_MS = 60 * 1000 };
@@ -39,6 +41,23 @@ static bool has_certificate(const struct rpc_caller *caller)
     return caller != NULL && caller->certificate != NULL && caller->certificate[0] != '\0';
 }
 
+static const char *fault_of(const struct rules *rules, const struct certificate *certificate)
+{
+    if (revocations_contain(&rules->roles.revoked, &certificate->id)) {
+        return "is revoked";
+    }
+    return auth__has_expired(rules->auth, certificate->expires_ms) ? "has expired" : NULL;
+}
+
+const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_caller *caller)
+{
+    struct certificate certificate;
+    struct bytes names;
+    return caller != NULL && forwarded_decode(caller->forwarded, &certificate, &names)
+               ? fault_of(rules, &certificate)
+               : NULL;
+}
+
 const char *auth__certificate_fault(const struct rules *rules, const struct rpc_caller *caller)
 {
     struct certificate certificate;
@@ -48,14 +67,11 @@ const char *auth__certificate_fault(const struct rules *rules, const struct rpc_
     if (!certificate_cache_parse(rules->auth->certificates, caller->certificate, &certificate)) {
         return "is unreadable";
     }
-    if (revocations_contain(&rules->roles.revoked, &certificate.id)) {
-        return "is revoked";
+    const char *fault = fault_of(rules, &certificate);
+    if (fault == NULL) {
+        (void)auth__has_expired(rules->auth, certificate.expires_ms - RECONNECT_AHEAD_MS);
     }
-    if (auth__has_expired(rules->auth, certificate.expires_ms)) {
-        return "has expired";
-    }
-    (void)auth__has_expired(rules->auth, certificate.expires_ms - RECONNECT_AHEAD_MS);
-    return NULL;
+    return fault;
 }
 
 bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,

@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
+#include "client/embedded.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -361,7 +362,7 @@ int client__start_together(struct skv_client *client, const struct skv_command *
             free(routed.context);
         }
     }
-    bool corked = delivering == client;
+    bool corked = delivering == client || (manner & CLIENT_DEFERS) != 0;
     client->undelivered += taken;
     client->users_inside += taken > 0 && !corked;
     atomic_store(started, taken);
@@ -388,7 +389,7 @@ int client__start(struct skv_client *client, const struct skv_command *command, 
     struct router_command routed = make_routed(client, command, manner, done, context);
     pthread_mutex_lock(&client->mutex);
     int error = submit_waiting(client, &routed, (manner & CLIENT_WAITS) != 0);
-    bool corked = delivering == client;
+    bool corked = delivering == client || (manner & CLIENT_DEFERS) != 0;
     if (error == 0) {
         client->undelivered++;
         client->users_inside += !corked;
@@ -717,4 +718,58 @@ void skv_close(struct skv_client *client)
         destroy(client);
         atomic_fetch_sub(&open_clients, 1);
     }
+}
+
+/* ---- embedded.h ---- */
+
+int client_embedded_open(const struct client_embedding *embedding, struct skv_client **out)
+{
+    const struct skv_options options = {.outstanding_max = SESSION_OUTSTANDING_MAX};
+    char why[SKV_ERROR_TEXT_BYTES];
+    struct skv_client *client = make_client(&options);
+    client->cluster_id = embedding->cluster_id;
+    client->rpc = embedding->groups_rpc;
+    client->timer = rpc_timer_create(client->rpc, timer_fired, client);
+    int error = make_router(&options, client, why, sizeof(why));
+    if (error == 0) {
+        error = router_config(client->router, embedding->config, clock_now_ns(client->clock));
+    }
+    if (error == 0) {
+        error = controller_client_create(
+            embedding->controllers_rpc, client->clock, embedding->controllers, client->cluster_id,
+            rng_seed_from_system(), &client->controllers, why, sizeof(why));
+    }
+    if (error != 0) {
+        destroy(client);
+        return error;
+    }
+    controller_client_expect(client->controllers, embedding->config->foundation);
+    *out = client;
+    return 0;
+}
+
+void client_embedded_set_config(struct skv_client *client, const struct config *config)
+{
+    pthread_mutex_lock(&client->mutex);
+    if (router_config(client->router, config, clock_now_ns(client->clock)) == 0) {
+        client->timer_ns = 0;
+        rpc_timer_set(client->timer, 0);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void client_embedded_stop(struct skv_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->closing = true;
+    router_expire_all(client->router);
+    pthread_cond_broadcast(&client->changed);
+    arm_timer(client, false);
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void client_embedded_close(struct skv_client *client)
+{
+    client_embedded_stop(client);
+    destroy(client);
 }

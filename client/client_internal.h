@@ -105,6 +105,7 @@ int client__code(int error);
 void client__translate(const struct skv_command *command, struct router_command *routed);
 enum {                      /* how to start a command; any of these, or 0 */
        CLIENT_WAITS = 1,    /* for room, until the deadline; else there may be none: ERR_BUSY */
+       CLIENT_DEFERS = 64,  /* only queue it: the caller will call client__pump */
        CLIENT_GIVES_WAY = 2 /* router_command.gives_way */
 };
 /* skv_start, but told how. */

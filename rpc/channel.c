@@ -37,7 +37,7 @@ void rpc__channel_unref(struct rpc_channel *channel)
     if (atomic_fetch_sub_explicit(&channel->refs, 1, memory_order_acq_rel) != 1) {
         return;
     }
-    struct rpc *rpc = channel->rpc;
+    struct rpc *rpc = channel->owner;
     pthread_mutex_destroy(&channel->lock);
     free(channel->target);
     free(channel);
@@ -216,6 +216,15 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     return call;
 }
 
+void rpc__channel_credentials(const struct rpc_channel *channel,
+                              const struct rpc__connection *connection, grpc_op *op)
+{
+    if (channel->rpc->tls != NULL && !connection->plan.plaintext) {
+        op->data.send_initial_metadata.count = channel->owner->credential_count;
+        op->data.send_initial_metadata.metadata = channel->owner->credentials;
+    }
+}
+
 void rpc__channel_end_streams(struct rpc_channel *channel, bool plaintext_only, const char *reason)
 {
     pthread_mutex_lock(&channel->lock);
@@ -252,6 +261,8 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
         return ERR_INVALID;
     }
     struct rpc_channel *channel = mem_calloc(1, sizeof(*channel));
+    channel->owner = rpc;
+    rpc = rpc->base != NULL ? rpc->base : rpc;
     channel->rpc = rpc;
     channel->queue = rpc__queue_pick(rpc);
     channel->target = mem_strdup(target);
@@ -265,10 +276,10 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
         rpc__routes_add(rpc__tls_routes(rpc), channel);
     }
     channel->connection = connection_create(rpc, target, plan_of(channel));
-    pthread_mutex_lock(&rpc->lock);
-    rpc->channels_open++;
-    rpc->channels_live++;
-    pthread_mutex_unlock(&rpc->lock);
+    pthread_mutex_lock(&channel->owner->lock);
+    channel->owner->channels_open++;
+    channel->owner->channels_live++;
+    pthread_mutex_unlock(&channel->owner->lock);
     *out = channel;
     return 0;
 }
@@ -300,8 +311,8 @@ void rpc_channel_destroy(struct rpc_channel *channel)
     pthread_mutex_unlock(&channel->lock);
     rpc__connection_unref(channel->connection);
     channel->connection = NULL;
-    pthread_mutex_lock(&channel->rpc->lock);
-    channel->rpc->channels_open--;
-    pthread_mutex_unlock(&channel->rpc->lock);
+    pthread_mutex_lock(&channel->owner->lock);
+    channel->owner->channels_open--;
+    pthread_mutex_unlock(&channel->owner->lock);
     rpc__channel_unref(channel);
 }

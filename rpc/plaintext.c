@@ -14,7 +14,7 @@
 
 void rpc_plaintext_allow(struct rpc *rpc)
 {
-    ASSERT_CMP(rpc->token_count, ==, 0);
+    ASSERT_CMP(rpc->credential_count, ==, 0);
     rpc__routes_set_plaintext(rpc__tls_routes(rpc), true);
 }
 
@@ -106,7 +106,7 @@ void rpc_plaintext_probe(struct rpc *rpc, const char *const *addresses, size_t c
                          uint64_t timeout_ns, enum rpc_protocol *protocols)
 {
     static const enum rpc_protocol order[] = {RPC_PROTOCOL_TLS, RPC_PROTOCOL_PLAINTEXT};
-    ASSERT_CMP(rpc->token_count, ==, 0);
+    ASSERT_CMP(rpc->credential_count, ==, 0);
     ASSERT(!rpc__on_own_thread(rpc));
     for (size_t i = 0; i < count; i++) {
         protocols[i] = RPC_PROTOCOL_UNKNOWN;

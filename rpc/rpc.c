@@ -202,14 +202,7 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     }
     rpc->keepalive_ns = options->keepalive_ns;
     if (options->token != NULL) {
-        struct buf value = {0};
-        buf_append_bytes(&value, bytes_of_string("Bearer "));
-        buf_append_bytes(&value, bytes_of_string(options->token));
-        rpc->token.key = grpc_slice_from_static_string("authorization");
-        rpc->token.value = grpc_slice_from_copied_buffer((const char *)value.data, value.size);
-        rpc->token_count = 1;
-        explicit_bzero(value.data, value.size);
-        buf_deinit(&value);
+        rpc__add_token(rpc, options->token);
     }
     pthread_mutex_init(&rpc->lock, NULL);
     pthread_cond_init(&rpc->idle, NULL);
@@ -249,13 +242,15 @@ void rpc_destroy(struct rpc *rpc)
         pthread_mutex_destroy(&rpc->queues[i].turn_lock);
         pthread_mutex_destroy(&rpc->queues[i].answers_lock);
     }
-    rpc__timers_destroy(rpc->timers);
-    rpc__tls_destroy(rpc->tls);
-    if (rpc->token_count > 0) {
-        grpc_slice_unref(rpc->token.value);
+    for (size_t i = 0; i < rpc->credential_count; i++) {
+        grpc_slice_unref(rpc->credentials[i].value);
+    }
+    if (rpc->base == NULL) {
+        rpc__timers_destroy(rpc->timers);
+        rpc__tls_destroy(rpc->tls);
+        rpc__grpc_release();
     }
     pthread_cond_destroy(&rpc->idle);
     pthread_mutex_destroy(&rpc->lock);
     free(rpc);
-    rpc__grpc_release();
 }

@@ -179,6 +179,8 @@ struct rpc_caller {
     size_t name_count;
     const char *token; /* of the metadata `authorization: Bearer TOKEN` */
     const char *certificate; /* PEM */
+    /* Unverified: the client for which the caller claims to act (delegate.h). Usually empty. */
+    struct bytes forwarded;
 };
 /* Asked from a handler, `opened` or `message`. What it gave may be used on any thread, until the
  * call is answered, or as long as there is a reference to the stream. */
@@ -325,6 +327,8 @@ void rpc_stream_unref(struct rpc_stream *stream);
 void rpc_stream_set_user(struct rpc_stream *stream, void *user);
 void *rpc_stream_user(const struct rpc_stream *stream);
 const char *rpc_stream_peer(const struct rpc_stream *stream);
+/* Server side; as rpc_call_deadline_ns. */
+uint64_t rpc_stream_deadline_ns(const struct rpc_stream *stream);
 
 /* --- timers --- */
 

@@ -113,8 +113,9 @@ struct rpc {
     _Atomic uint32_t queue_next;
     uint64_t keepalive_ns;
     struct rpc__tls *tls; /* NULL: plaintext */
-    grpc_metadata token;  /* of every call */
-    size_t token_count;   /* 1, or 0: there is none */
+    struct rpc *base;     /* of a delegate (delegate.h), which has no queues or TLS of its own */
+    grpc_metadata credentials[2]; /* sent with every call over TLS */
+    size_t credential_count;
     struct rpc__timers *timers;
     _Atomic(struct rpc_guard *) server_check; /* or NULL */
 
@@ -124,6 +125,9 @@ struct rpc {
     uint32_t channels_live; /* not yet freed: open, or with a call under way */
     uint32_t servers;
 };
+
+#define RPC__FORWARDED_KEY "shardkv-caller-bin"
+void rpc__add_token(struct rpc *rpc, const char *token);
 
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc);
 /* A peer that leaves a ping unanswered for half the interval between pings is gone. */
@@ -238,6 +242,7 @@ bool rpc__address_split(const char *address, char host[256], char port[6]);
 
 struct rpc_channel {
     struct rpc *rpc;
+    struct rpc *owner; /* `rpc` or a delegate of it: counts the channel, and has its credentials */
     struct rpc__queue *queue;
     char *target; /* what the core was given; its peers' names never look like it */
     struct rpc__route *route;    /* NULL without TLS */
@@ -258,6 +263,9 @@ struct rpc_channel {
 struct rpc__connection;
 grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gpr_timespec deadline,
                              struct rpc__connection **out);
+/* Adds the credentials to the SEND_INITIAL_METADATA operation of a call on `connection`. */
+void rpc__channel_credentials(const struct rpc_channel *channel,
+                              const struct rpc__connection *connection, grpc_op *op);
 void rpc__connection_unref(struct rpc__connection *connection);
 
 int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,

@@ -28,8 +28,7 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
 
     grpc_op ops[3] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
-    ops[0].data.send_initial_metadata.count = channel->rpc->token_count;
-    ops[0].data.send_initial_metadata.metadata = &channel->rpc->token;
+    rpc__channel_credentials(channel, stream->connection, &ops[0]);
     ops[1].op = GRPC_OP_RECV_INITIAL_METADATA;
     ops[1].data.recv_initial_metadata.recv_initial_metadata = &stream->initial;
     ops[2].op = GRPC_OP_RECV_STATUS_ON_CLIENT;
@@ -108,6 +107,11 @@ const struct rpc_caller *rpc_stream_caller(struct rpc_stream *stream)
         stream->caller = rpc__caller_create(stream->call, &stream->initial, stream->peer);
     }
     return rpc__caller_known(stream->caller);
+}
+
+uint64_t rpc_stream_deadline_ns(const struct rpc_stream *stream)
+{
+    return rpc__deadline_of_core(stream->deadline);
 }
 
 int rpc__stream_admit(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTES_MAX])

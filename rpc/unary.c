@@ -151,8 +151,7 @@ static void request_start(struct rpc_request *request)
 {
     grpc_op ops[6] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
-    ops[0].data.send_initial_metadata.count = request->channel->rpc->token_count;
-    ops[0].data.send_initial_metadata.metadata = &request->channel->rpc->token;
+    rpc__channel_credentials(request->channel, request->connection, &ops[0]);
     ops[1].op = GRPC_OP_SEND_MESSAGE;
     ops[1].data.send_message.send_message = request->request;
     ops[2].op = GRPC_OP_SEND_CLOSE_FROM_CLIENT;

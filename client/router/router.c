@@ -390,6 +390,19 @@ void router_tick(struct router *router, uint64_t now_ns)
     }
 }
 
+void router_expire_all(struct router *router)
+{
+    struct timer_node *node;
+    while ((node = timers_first(&router->timers)) != NULL) {
+        if (node->kind == TIMER_COMMAND) {
+            uint8_t *command = (uint8_t *)node - offsetof(struct command, timer);
+            expire(router, (struct command *)(void *)command);
+        } else {
+            timers_clear(&router->timers, node);
+        }
+    }
+}
+
 uint64_t router_wake_ns(const struct router *router)
 {
     struct timer_node *node = timers_first(&router->timers);

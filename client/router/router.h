@@ -111,6 +111,8 @@ void router_batch_not_sent(struct router *router, uint64_t batch_id, uint64_t no
 void router_slept(struct router *router, uint64_t ns);
 /* Whenever now_ns >= router_wake_ns(). Early or late is harmless. */
 void router_tick(struct router *router, uint64_t now_ns);
+/* Ends every command as its deadline would, and clears all timers. Submit nothing afterwards. */
+void router_expire_all(struct router *router);
 
 struct router_batch {
     uint64_t id;
