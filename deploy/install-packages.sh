@@ -17,10 +17,10 @@ set -euo pipefail
 
 build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev
-    libcurl4-openssl-dev libssl-dev)
+    libcurl4-openssl-dev libssl-dev patchelf)
 unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git
-    python3-pip python3-setuptools python3-wheel mypy)
+    python3-pip python3-gunicorn mypy)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client)
 coverage=(gcovr)

@@ -4,6 +4,7 @@
 #include "base/rng.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "client/fork.h"
 #include "client/sized_options.h"
 
 #include <stdio.h>

@@ -178,7 +178,7 @@ class Scan(Iterator[Row]):
         if closing is not None:
             self._connection.wait(partial(futures.wait, [closing], cleanup_timeout()), self._timeout_s)
 
-    def _free(self) -> futures.Future[None] | None:
+    def _free(self) -> futures.Future[object] | None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()
         close = self._connection.library.skv_scan_close
         try:

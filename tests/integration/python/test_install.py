@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -14,6 +15,7 @@ import zipfile
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "support", "python"))
 from checks import run_tests
+from cluster import Cluster
 
 BUILD, SOURCE = os.path.abspath(sys.argv[1]), os.path.abspath(sys.argv[2])
 # Debian's packages are for Debian's Python, which need not be the first one in PATH.
@@ -28,6 +30,18 @@ try:
     shardkv.connect("127.0.0.1:1", open_timeout=0.2)
 except shardkv.NotDone as error:
     print(error)
+"""
+# Uses a cluster before and after a fork, then prints the files that doing so has mapped.
+USER = """
+import os, ssl, shardkv
+def mapped(): return {line.split()[-1] for line in open("/proc/self/maps") if ".so" in line}
+before = mapped()
+with shardkv.connect() as db:
+    assert db.incr("n") == 1
+    if os.fork() == 0:
+        os._exit(db.incr("n"))
+    assert (os.waitstatus_to_exitcode(os.wait()[1]), db.incr("n")) == (2, 3)
+print(*mapped() - before)
 """
 
 
@@ -57,11 +71,8 @@ class Install(unittest.TestCase):
         self.assertIn("not connected: ", refused)
 
     def test_as_a_wheel_without_a_network(self) -> None:
-        for name in ("pip", "setuptools", "wheel"):
-            if run(PYTHON, "-c", f"import importlib.util; print(importlib.util.find_spec('{name}'))") == "None\n":
-                self.skipTest(f"{PYTHON} has no {name}: install python3-{name}")
         before = sorted(os.listdir(SOURCE))
-        run(PYTHON, "-m", "pip", "wheel", "--no-index", "--no-deps", "--wheel-dir", self.work, SOURCE)
+        run(PYTHON, "-m", "pip", "wheel", "--no-index", "--no-deps", "--config-settings=bundle=no", "-w", self.work, SOURCE)
         self.assertEqual(sorted(os.listdir(SOURCE)), before)
         (wheel,) = glob.glob(f"{self.work}/*.whl")
         with zipfile.ZipFile(wheel) as archive:
@@ -77,6 +88,33 @@ class Install(unittest.TestCase):
         self.assertEqual(used, library)
         self.assertIn("not connected: ", refused)
         self.assertEqual(os.path.basename(wheel), f"shardkv-{version}-py3-none-any.whl")
+
+    def install(self, *arguments: str, **environment: str) -> str:
+        """Installs into a new virtual environment, and returns its Python."""
+        python = f"{self.work}/venv/bin/python"
+        run(PYTHON, "-m", "venv", "--without-pip", f"{self.work}/venv")
+        run(PYTHON, "-m", "pip", "--python", python, "install", "--no-index", *arguments, **environment)
+        return python
+
+    def test_wheel_needs_only_the_c_and_cpp_runtimes(self) -> None:
+        library = f"{BUILD}/lib/libshardkv.so.0"
+        if not re.search(r"libgrpc\S* => (/usr)?/lib/", run("ldd", library)):
+            self.skipTest("only Debian's gRPC can be bundled")
+        run(PYTHON, "-m", "pip", "wheel", "--no-index", "-w", self.work, SOURCE, SHARDKV_LIBRARY=library)
+        (wheel,) = glob.glob(f"{self.work}/*-py3-none-manylinux_2_*_{os.uname().machine}.whl")
+        with zipfile.ZipFile(wheel) as archive:
+            for name in ("libgrpc", "libssl", "libabsl", "libnanopb", "Apache-2.0"):
+                self.assertIn(f"/licenses/{name}", " ".join(archive.namelist()))
+        with Cluster(f"{BUILD}/bin") as cluster:
+            mapped = run(self.install(wheel), "-c", USER, SHARDKV_CONTROLLERS=cluster.controllers).split()
+        self.assertIn("shardkv-libssl", " ".join(mapped))
+        outside = {os.path.basename(path).split(".")[0] for path in mapped if "/shardkv.libs/" not in path}
+        self.assertLessEqual(outside, {"libstdc++", "libgcc_s", "libm"})
+
+    def test_editable(self) -> None:
+        library = os.path.realpath(f"{BUILD}/lib/libshardkv.so.0")
+        file, used, _, _ = run(self.install("-e", SOURCE, SHARDKV_LIBRARY=library), "-B", "-c", PROGRAM).splitlines()
+        self.assertEqual((file, used), (os.path.realpath(f"{SOURCE}/shardkv/__init__.py"), library))
 
 
 if __name__ == "__main__":

@@ -261,7 +261,7 @@ class Commands(WithClient):
             (TypeError, keywords("key", "type int", "str or bytes"), lambda: db.get(5)),
             (TypeError, keywords("key", "NoneType"), lambda: db.put(None, "x")),
             (TypeError, keywords("value", "dict", "str or bytes"), lambda: db.put("k", {})),
-            (TypeError, keywords("value", "bytearray"), lambda: db.append("k", bytearray(3))),
+            (TypeError, keywords("value", "list"), lambda: db.append("k", [3])),
             (TypeError, keywords("version", "type str", "int"), lambda: db.cas("k", "v", version="1")),
             (TypeError, keywords("timeout", "type str", "seconds"), lambda: db.get("k", timeout="1s")),
             (ValueError, keywords("key", " 0 bytes", "1 to 4096"), lambda: db.delete("")),
@@ -767,12 +767,12 @@ while not db._connection._under_way: time.sleep(0.001)
         with shardkv.connect() as db:
             db.put("fork", "parent")
             scan = db.scan()
-            self.assertIn("connected before fork()", in_child(lambda: db.get("x")))
-            self.assertIn("connected before fork()", in_child(lambda: next(scan)))
-            self.assertRegex(in_child(connect), keywords("forked", "parent"))
+            self.assertEqual(in_child(lambda: str(db.get("fork"))), "'parent'")
+            self.assertIn("opened before fork()", in_child(lambda: next(scan)))
+            self.assertEqual(in_child(connect), "'parent'")
             self.assertEqual(in_child(db.close), "None")
             self.assertEqual(str(db.get("fork")), "parent")
-        self.assertRegex(in_child(connect), keywords("forked", "parent"))
+        self.assertEqual(in_child(connect), "'parent'")
         ended = python("-c", """
 import os, shardkv
 for _ in range(4):
