@@ -11,6 +11,7 @@
 #include "base/rng.h"
 #include "client/client_rpc.h"
 #include "client/request_id.h"
+#include "client/embedded.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -176,6 +177,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         return;
     }
     delivering = client;
+    bool may_call = client__callbacks_begin();
     for (uint32_t i = 0; i < round->completion_count; i++) {
         struct router_completion *completion = &round->completions[i];
         struct started *started = completion->context;
@@ -186,10 +188,13 @@ static void deliver_completions(struct skv_client *client, struct round *round)
             .value = completion->value.data,
             .value_size = completion->value.size,
         };
-        started->done(started->context, &result);
+        if (may_call) {
+            started->done(started->context, &result);
+        }
         blob_unref(completion->owner);
         free(started);
     }
+    client__callbacks_end();
     delivering = NULL;
     pthread_mutex_lock(&client->mutex);
     client->undelivered -= round->completion_count;
@@ -363,7 +368,7 @@ int client__start_together(struct skv_client *client, const struct skv_command *
             free(routed.context);
         }
     }
-    bool corked = delivering == client;
+    bool corked = delivering == client || (manner & CLIENT_DEFERS) != 0;
     client->undelivered += taken;
     client->users_inside += taken > 0 && !corked;
     atomic_store(started, taken);
@@ -383,6 +388,9 @@ int client__start(struct skv_client *client, const struct skv_command *command, 
 int client__start_once(struct skv_client *client, const struct skv_command *command,
                        struct request_id id, uint32_t manner, skv_done_fn done, void *context)
 {
+    if (client__is_inherited(client)) {
+        return ERR_SHUTDOWN;
+    }
     if (command->key == NULL || (command->value == NULL && command->value_size > 0)) {
         return ERR_INVALID;
     }
@@ -407,7 +415,7 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     }
     pthread_mutex_lock(&client->mutex);
     int error = submit_waiting(client, &routed, (manner & CLIENT_WAITS) != 0);
-    bool corked = delivering == client;
+    bool corked = delivering == client || (manner & CLIENT_DEFERS) != 0;
     if (error == 0) {
         client->undelivered++;
         client->users_inside += !corked;
@@ -431,6 +439,10 @@ int skv_start(struct skv_client *client, const struct skv_command *command, skv_
 
 void skv_stats(struct skv_client *client, struct skv_stats *out)
 {
+    if (client__is_inherited(client)) {
+        *out = (struct skv_stats){0};
+        return;
+    }
     struct router_stats stats;
     pthread_mutex_lock(&client->mutex);
     router_stats(client->router, &stats);
@@ -465,7 +477,7 @@ const char *skv_code_text(int code)
     case SKV_UNAVAILABLE:
         return "no leader could be reached";
     case SKV_SHUTDOWN:
-        return "the client is closing";
+        return "the client is closing, or was opened before fork(); open a new one";
     case SKV_UNSUPPORTED:
         return "not supported by the servers' version; upgrade them and run `shardctl upgrade "
                "finish`";
@@ -610,6 +622,7 @@ static struct skv_client *make_client(const struct skv_options *options)
     struct skv_client *client = mem_calloc(1, sizeof(*client));
     pthread_condattr_t attributes;
     client->clock = clock_system();
+    client->fork_depth = client__fork_depth();
     client->asleep_ns = clock_asleep_ns();
     client->timer_ns = UINT64_MAX;
     client->idle_check_ns = clock_now_ns(client->clock) + CLIENT_IDLE_CHECK_NS;
@@ -620,35 +633,6 @@ static struct skv_client *make_client(const struct skv_options *options)
     ASSERT(pthread_cond_init(&client->changed, &attributes) == 0);
     pthread_condattr_destroy(&attributes);
     return client;
-}
-
-/* gRPC's threads and the set of its connections are the process's. A child that was forked while a client was open
- * has a copy of that set and none of the threads; with a client of its own it would take the parent's events, and
- * both would crash. */
-static atomic_uint open_clients;
-static atomic_bool forked_amid;
-
-static void note_fork(void)
-{
-    atomic_store(&forked_amid, atomic_load(&forked_amid) || atomic_load(&open_clients) > 0);
-}
-
-static void watch_forks(void)
-{
-    (void)pthread_atfork(NULL, NULL, note_fork);
-}
-
-static bool may_open(char *why, size_t why_size)
-{
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    (void)pthread_once(&once, watch_forks);
-    if (atomic_load(&forked_amid)) {
-        (void)snprintf(why, why_size,
-                       "this process was forked while its parent had a client open; fork first "
-                       "and then open clients, or call exec in the child");
-        return false;
-    }
-    return true;
 }
 
 /* What a program's own, perhaps older, struct has of it. */
@@ -666,10 +650,9 @@ int skv_open(const struct skv_options *options, struct skv_client **out, char *w
     return skv_open_login(options, NULL, out, why, why_size);
 }
 
-int skv_open_login(const struct skv_options *options, const struct skv_login *given,
-                   struct skv_client **out, char *why, size_t why_size)
+static int open_client(const struct skv_options *options, const struct skv_login *login,
+                       struct skv_client **out, char *why, size_t why_size)
 {
-    const struct skv_login login = read_login(given);
     const struct skv_options none = {0};
     char unused[SKV_ERROR_TEXT_BYTES];
     options = options != NULL ? options : &none;
@@ -686,17 +669,13 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
                        "\"host:port,host:port\"");
         return SKV_INVALID;
     }
-    if (!may_open(why, why_size)) {
-        return SKV_INVALID;
-    }
-    atomic_fetch_add(&open_clients, 1);
     struct skv_client *client = make_client(options);
     uint64_t timeout_ms = options->open_timeout_ms != 0 ? options->open_timeout_ms : 5000;
     uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
     int error = make_router(options, client, why, why_size);
     if (error == 0) {
         struct client_tls_files files = {options->tls_ca_file, options->tls_certificate_file,
-                                         options->tls_key_file, login.token, login.token_file};
+                                         options->tls_key_file, login->token, login->token_file};
         error = client__rpc_create(&files, &client->rpc, why, why_size);
     }
     if (error == 0) {
@@ -716,15 +695,25 @@ int skv_open_login(const struct skv_options *options, const struct skv_login *gi
     }
     if (error != 0) {
         destroy(client);
-        atomic_fetch_sub(&open_clients, 1);
         return client__code(error);
     }
     *out = client;
     return 0;
 }
 
+int skv_open_login(const struct skv_options *options, const struct skv_login *given,
+                   struct skv_client **out, char *why, size_t why_size)
+{
+    const struct skv_login login = read_login(given);
+    return client__open_guarded(open_client, options, &login, out, why, why_size);
+}
+
 void skv_denied(struct skv_client *client, char *why, size_t why_size)
 {
+    if (client__is_inherited(client)) {
+        (void)snprintf(why, why_size, CLIENT_INHERITED_TEXT);
+        return;
+    }
     pthread_mutex_lock(&client->mutex);
     (void)snprintf(why, why_size, "%s", router_denied(client->router));
     pthread_mutex_unlock(&client->mutex);
@@ -732,8 +721,61 @@ void skv_denied(struct skv_client *client, char *why, size_t why_size)
 
 void skv_close(struct skv_client *client)
 {
-    if (client != NULL) {
+    if (client != NULL && !client__is_inherited(client)) {
         destroy(client);
-        atomic_fetch_sub(&open_clients, 1);
     }
+}
+
+/* ---- embedded.h ---- */
+
+int client_embedded_open(const struct client_embedding *embedding, struct skv_client **out)
+{
+    const struct skv_options options = {.outstanding_max = SESSION_OUTSTANDING_MAX};
+    char why[SKV_ERROR_TEXT_BYTES];
+    struct skv_client *client = make_client(&options);
+    client->cluster_id = embedding->cluster_id;
+    client->rpc = embedding->groups_rpc;
+    client->timer = rpc_timer_create(client->rpc, timer_fired, client);
+    int error = make_router(&options, client, why, sizeof(why));
+    if (error == 0) {
+        error = router_config(client->router, embedding->config, clock_now_ns(client->clock));
+    }
+    if (error == 0) {
+        error = controller_client_create(
+            embedding->controllers_rpc, client->clock, embedding->controllers, client->cluster_id,
+            rng_seed_from_system(), &client->controllers, why, sizeof(why));
+    }
+    if (error != 0) {
+        destroy(client);
+        return error;
+    }
+    controller_client_expect(client->controllers, embedding->config->foundation);
+    *out = client;
+    return 0;
+}
+
+void client_embedded_set_config(struct skv_client *client, const struct config *config)
+{
+    pthread_mutex_lock(&client->mutex);
+    if (router_config(client->router, config, clock_now_ns(client->clock)) == 0) {
+        client->timer_ns = 0;
+        rpc_timer_set(client->timer, 0);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void client_embedded_stop(struct skv_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->closing = true;
+    router_expire_all(client->router);
+    pthread_cond_broadcast(&client->changed);
+    arm_timer(client, false);
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void client_embedded_close(struct skv_client *client)
+{
+    client_embedded_stop(client);
+    destroy(client);
 }

@@ -96,6 +96,15 @@ skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
+# ---- Locks and range deletion
+skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION SurvivesMigrationAndFailover RenewalAndLoss UnknownOutcomes)
+target_link_options(lock_suite PRIVATE -Wl,--wrap=skv_txn)
+skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
+    INTEGRATION EachKeyCountsOnce ResumesAfterAnOutage FULL MillionKeys)
+skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin})
+skv_test(deletion.Command integration COMMAND ${PYTHON3} ${here}/locks/test_delete_command.py ${bin})
+set_tests_properties(lock.RenewalAndLoss lock.Command PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
+
 # ---- Backups
 skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
@@ -114,6 +123,16 @@ skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backu
 set(library ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
 skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_package.py ${bin} ${library})
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
+set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
+    PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
+add_executable(fork_user python/fork_user.c)
+target_link_libraries(fork_user PRIVATE shardkv::shardkv Threads::Threads)
+set_target_properties(fork_user PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
+foreach(case Fork CtrlC)
+    skv_test(python.${case} integration ENV ${python_environment}
+        COMMAND ${PYTHON3} ${here}/python/test_processes.py ${bin} ${case})
+endforeach()
 skv_test(python.Install integration
     COMMAND ${PYTHON3} ${here}/python/test_install.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR}/client/python)
 skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/python
