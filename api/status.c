@@ -1,6 +1,7 @@
 /* See status.h. */
 #include "api/status.h"
 
+#include "auth/auth.h"
 #include "base/assert.h"
 #include "base/clock.h"
 #include "proto/messages/messages_api.h"
@@ -53,7 +54,8 @@ static const char *default_text(int code, enum skv_outcome outcome)
         return "the server is shutting down; try another server";
     case SKV_TIMEOUT:
     case SKV_UNAVAILABLE:
-        return "not executed: no leader answered for the key's shard in time; see `shardctl status`";
+        return "not executed: no leader answered for the key's shard in time; see `shardctl "
+               "status`";
     default:
         return skv_code_text(code);
     }
@@ -68,7 +70,9 @@ void api_status_of(int code, enum skv_outcome outcome, const char *text, struct 
         out->code = code == SKV_TIMEOUT ? RPC_STATUS_DEADLINE_EXCEEDED : RPC_STATUS_UNKNOWN;
         out->trailers[0] = (struct rpc_trailer){"shardkv-outcome", "unknown"};
     } else {
-        out->code = code_if_not_executed(code);
+        bool is_anonymous =
+            code == SKV_DENIED && text != NULL && auth_denial_is_unauthenticated(text);
+        out->code = is_anonymous ? RPC_STATUS_UNAUTHENTICATED : code_if_not_executed(code);
         out->trailers[0] = (struct rpc_trailer){"shardkv-outcome", "not-executed"};
     }
     api_status_add_number(out, "shardkv-code", (uint64_t)code);

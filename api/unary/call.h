@@ -36,7 +36,8 @@ void api_call_start(struct api_call *call, struct skv_command command, struct by
 /* Sends the queued commands, together with those of the other calls of this turn. */
 void api_call_flush(struct api_call *call);
 /* The status for a command that failed. */
-void api_call_status(struct api_call *call, const struct skv_result *result, struct rpc_status *out);
+void api_call_status(struct api_call *call, const struct skv_result *result,
+                     struct rpc_status *out);
 
 /* ---- operation.c ---- */
 

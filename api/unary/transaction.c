@@ -116,7 +116,8 @@ static void fail(struct api_call *call, const struct skv_result *result)
     int code = result->code;
     bool is_oversized = code == SKV_TOO_LARGE && result->version == API_NOT_STARTED;
     if (is_oversized) {
-        api_status_of(code, result->outcome, "the transaction exceeds 8 MiB or 256 shards", &status);
+        api_status_of(code, result->outcome, "the transaction exceeds 8 MiB or 256 shards",
+                      &status);
     } else if (code == SKV_VERSION_MISMATCH) {
         api_status_of(code, result->outcome, "the condition does not hold", &status);
     } else {

@@ -20,7 +20,8 @@ struct api_single_method {
 };
 
 /* Each is an rpc_unary_fn. The context is an api_single_method for the first, else an api_unary. */
-void api_unary_single(void *context, struct rpc_call *rpc, struct bytes request, struct blob *owner);
+void api_unary_single(void *context, struct rpc_call *rpc, struct bytes request,
+                      struct blob *owner);
 void api_unary_batch(void *context, struct rpc_call *rpc, struct bytes request, struct blob *owner);
 void api_unary_transaction(void *context, struct rpc_call *rpc, struct bytes request,
                            struct blob *owner);

@@ -26,7 +26,8 @@ struct fields {
 
 static struct fields fields_of(struct bytes input)
 {
-    return (struct fields){.input = input, .stream = pb_istream_from_buffer(input.data, input.size)};
+    return (struct fields){.input = input,
+                           .stream = pb_istream_from_buffer(input.data, input.size)};
 }
 
 static bool read_content(struct fields *fields)

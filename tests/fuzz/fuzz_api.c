@@ -43,8 +43,8 @@ void fuzz_one(struct bytes input)
 bool fuzz_seed(uint32_t index, struct buf *out)
 {
     static const char *const seeds[] = {
-        "\x0a\x01k\x12\x01v\x18\x05\x20\x01\x7a\x01r",                    /* a put */
-        "\x0a\x05\x0a\x03\x0a\x01k\x0a\x07\x32\x05\x0a\x01k\x30\x02",     /* a batch */
+        "\x0a\x01k\x12\x01v\x18\x05\x20\x01\x7a\x01r",                 /* a put */
+        "\x0a\x05\x0a\x03\x0a\x01k\x0a\x07\x32\x05\x0a\x01k\x30\x02",  /* a batch */
         "\x0a\x05\x0a\x01k\x10\x07\x12\x05\x22\x03\x0a\x01k\x7a\x01r", /* a transaction */
     };
     if (index >= sizeof(seeds) / sizeof(seeds[0])) {
