@@ -227,11 +227,12 @@ static bool has_guard(const struct api_clients *clients)
 static const char *refusal_text(int error)
 {
     if (error == ERR_UNAVAILABLE) {
-        return "this server has no config from the controllers yet; try again or use another server";
+        return "this server has no config from the controllers yet; try again or use another "
+               "server";
     }
-    return error == ERR_BUSY
-               ? "this server is forwarding for too many credentials; try again or use another server"
-               : NULL;
+    return error == ERR_BUSY ? "this server is forwarding for too many credentials; try again or "
+                               "use another server"
+                             : NULL;
 }
 
 struct api_client *api_clients_for_call(struct api_clients *clients, struct rpc_call *call)

@@ -138,6 +138,17 @@ int client__scan_shard(struct skv_client *client, uint32_t shard,
 /* Why the last skv_scan_next gave no row: an error of the house, and words for people, "" if there are
  * none, in `text`. 0: no answer has come. */
 int client__scan_error(struct skv_scan *scan, char *text, size_t text_size);
+/* For a reader that never waits in skv_scan_next: it calls that again after `notify`, or at
+ * client__scan_wake_ns. `notify` runs under the scan's lock, so it must not use the library. */
+void client__scan_notify(struct skv_scan *scan, void (*notify)(void *context), void *context);
+uint64_t client__scan_wake_ns(struct skv_scan *scan);
+
+/* ---- client_many.c, snapshot.c ---- */
+/* skv_get_many and skv_snapshot with bounded memory: SKV_TOO_LARGE if the values exceed `bytes_max`. */
+int client__get_many(struct skv_client *client, const struct skv_key *keys, size_t count,
+                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max);
+int client__snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
+                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max);
 
 /* ---- client_blocking.c ---- */
 /* Any operation, as its own blocking function runs it. Also for shardctl, which is built of the

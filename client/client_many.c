@@ -11,6 +11,8 @@ struct many {
     pthread_mutex_t mutex;
     pthread_cond_t ended;
     size_t left;
+    size_t bytes_max; /* of all values */
+    atomic_size_t bytes;
 };
 struct one {
     struct many *many;
@@ -23,7 +25,9 @@ static void one_done(void *context, const struct skv_result *result)
     struct many *many = one->many;
     *one->result = *result;
     one->result->value = NULL;
-    if (result->value_size > 0) {
+    if (atomic_fetch_add(&many->bytes, result->value_size) + result->value_size > many->bytes_max) {
+        *one->result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = SKV_TOO_LARGE};
+    } else if (result->value_size > 0) {
         one->result->owner = mem_dup(result->value, result->value_size);
         one->result->value = one->result->owner;
     }
@@ -45,10 +49,10 @@ static int first_failure(const struct skv_result *results, size_t count)
     return SKV_OK;
 }
 
-int skv_run_many(struct skv_client *client, const struct skv_command *commands, size_t count,
-                 struct skv_result *results)
+static int run_many(struct skv_client *client, const struct skv_command *commands, size_t count,
+                    struct skv_result *results, size_t bytes_max)
 {
-    struct many many = {.left = count};
+    struct many many = {.left = count, .bytes_max = bytes_max};
     struct one *ones = mem_calloc(count + 1, sizeof(*ones));
     pthread_mutex_init(&many.mutex, NULL);
     pthread_cond_init(&many.ended, NULL);
@@ -72,15 +76,27 @@ int skv_run_many(struct skv_client *client, const struct skv_command *commands, 
     return first_failure(results, count);
 }
 
+int skv_run_many(struct skv_client *client, const struct skv_command *commands, size_t count,
+                 struct skv_result *results)
+{
+    return run_many(client, commands, count, results, SIZE_MAX);
+}
+
 int skv_get_many(struct skv_client *client, const struct skv_key *keys, size_t count,
                  uint32_t timeout_ms, struct skv_result *results)
+{
+    return client__get_many(client, keys, count, timeout_ms, results, SIZE_MAX);
+}
+
+int client__get_many(struct skv_client *client, const struct skv_key *keys, size_t count,
+                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max)
 {
     struct skv_command *commands = mem_calloc(count + 1, sizeof(*commands));
     for (size_t i = 0; i < count; i++) {
         commands[i] = (struct skv_command){
             .op = SKV_GET, .key = keys[i].key, .key_size = keys[i].size, .timeout_ms = timeout_ms};
     }
-    int code = skv_run_many(client, commands, count, results);
+    int code = run_many(client, commands, count, results, bytes_max);
     free(commands);
     return code;
 }

@@ -309,6 +309,8 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
  * ERR_TOO_LARGE: over RPC_MESSAGE_BYTES_MAX. Messages queued while one is being written leave with
  * buffer hints, as one burst. Any thread. */
 int rpc_stream_send(struct rpc_stream *stream, struct buf *message) MUST_USE;
+/* Replaces the bound of the send queue. Any thread. */
+void rpc_stream_limit_queue(struct rpc_stream *stream, uint64_t bytes_max);
 /* No more sends; what is queued still leaves. On the server side ends the stream with OK. */
 void rpc_stream_finish(struct rpc_stream *stream);
 void rpc_stream_cancel(struct rpc_stream *stream);

@@ -292,6 +292,13 @@ static bool answers_are_many(const struct rpc_server *server)
                                  server->options.answer_bytes_max;
 }
 
+void rpc_stream_limit_queue(struct rpc_stream *stream, uint64_t bytes_max)
+{
+    pthread_mutex_lock(&stream->lock);
+    stream->send_bytes_max = bytes_max;
+    pthread_mutex_unlock(&stream->lock);
+}
+
 int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
 {
     if (bytes->size > RPC_MESSAGE_BYTES_MAX) {

@@ -37,6 +37,8 @@ struct skv_scan {
     struct scan_merge *merge;
     uint32_t references;
     bool closed;
+    void (*notify)(void *context); /* or NULL */
+    void *notify_context;
     uint32_t timeouts; /* questions without an answer since there was one */
     int last_error;    /* of what was asked since a row was given; 0: nothing has failed */
     char last_text[RPC_ERROR_TEXT_BYTES_MAX];
@@ -103,6 +105,15 @@ static void note_error(struct skv_scan *scan, int error, const char *text)
     scan->refusal = is_final(error) ? error : scan->refusal;
 }
 
+/* Mutex held. */
+static void signal_change(struct skv_scan *scan)
+{
+    pthread_cond_signal(&scan->changed);
+    if (scan->notify != NULL) {
+        scan->notify(scan->notify_context);
+    }
+}
+
 static void answered(void *context, int error, const char *text, struct bytes reply)
 {
     struct question *question = context;
@@ -137,7 +148,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
         if (group_gone || (scan->consistent && error == ERR_NOT_FOUND)) {
             scan->failure = ERR_SNAPSHOT_LOST;
         }
-        pthread_cond_signal(&scan->changed);
+        signal_change(scan);
     }
     unlock_and_unref(scan);
     msg_scan_response_deinit(&response);
@@ -209,7 +220,7 @@ static bool snapshot_taken(void *context, const struct cluster_snapshot *snapsho
     scan->snapshot = snapshot;
     note_error(scan, error, why);
     scan->failure = is_final(error) ? error : 0;
-    pthread_cond_signal(&scan->changed);
+    signal_change(scan);
     pthread_mutex_unlock(&scan->mutex);
     return !is_final(error);
 }
@@ -231,10 +242,32 @@ static int code_of_failure(int error)
     }
 }
 
-static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
+/* Mutex held. */
+static uint64_t next_retry_ns(const struct skv_scan *scan)
 {
     bool asks = !scan->consistent || scan->snapshot != NULL;
-    uint64_t wake_ns = asks ? scan_merge_wake_ns(scan->merge) : until_ns;
+    return asks ? scan_merge_wake_ns(scan->merge) : UINT64_MAX;
+}
+
+uint64_t client__scan_wake_ns(struct skv_scan *scan)
+{
+    pthread_mutex_lock(&scan->mutex);
+    uint64_t wake_ns = next_retry_ns(scan);
+    pthread_mutex_unlock(&scan->mutex);
+    return wake_ns;
+}
+
+void client__scan_notify(struct skv_scan *scan, void (*notify)(void *context), void *context)
+{
+    pthread_mutex_lock(&scan->mutex);
+    scan->notify = notify;
+    scan->notify_context = context;
+    pthread_mutex_unlock(&scan->mutex);
+}
+
+static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
+{
+    uint64_t wake_ns = next_retry_ns(scan);
     wake_ns = wake_ns < until_ns ? wake_ns : until_ns;
     const struct timespec until = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
                                    .tv_nsec = (long)(wake_ns % NS_PER_S)};

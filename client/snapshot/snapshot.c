@@ -20,8 +20,8 @@ static int get_all(struct skv_client *client, const struct snapshot_wanted *want
     for (uint32_t i = 0; i < wanted->key_count; i++) {
         skv_result_free(&wanted->rows[i]);
     }
-    return skv_get_many(client, wanted->keys, wanted->key_count, left_ms(client, wanted),
-                        wanted->rows);
+    return client__get_many(client, wanted->keys, wanted->key_count, left_ms(client, wanted),
+                            wanted->rows, wanted->bytes_max);
 }
 
 /* For servers before version 0.3: a transaction of conditions confirms the versions that were
@@ -66,6 +66,12 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
 int skv_snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
                  uint32_t timeout_ms, struct skv_result *results)
 {
+    return client__snapshot(client, keys, count, timeout_ms, results, SIZE_MAX);
+}
+
+int client__snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
+                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max)
+{
     for (size_t i = 0; i < count; i++) {
         results[i] = (struct skv_result){0};
     }
@@ -79,6 +85,7 @@ int skv_snapshot(struct skv_client *client, const struct skv_key *keys, size_t c
         struct snapshot_wanted wanted = {
             .keys = keys,
             .rows = results,
+            .bytes_max = bytes_max,
             .key_count = (uint32_t)count,
             .deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS,
         };

@@ -42,6 +42,7 @@ struct snapshot_wanted {
     struct skv_result *rows;
     uint32_t key_count;
     void *context;
+    size_t bytes_max; /* of the values that the plain gets return */
     uint64_t deadline_ns;
 };
 

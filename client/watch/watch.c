@@ -2,6 +2,7 @@
 #include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
+#include "client/watch/watch_polling.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>
@@ -210,8 +211,8 @@ static int wait_for_places(struct skv_watch *watch, uint64_t deadline_ns, char *
     return ERR_TIMEOUT;
 }
 
-int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
-                   uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
+int watch_start(struct skv_client *client, const struct skv_watch_options *given,
+                struct skv_watch **out, char *why, size_t why_size)
 {
     if (client__is_inherited(client)) {
         (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
@@ -254,12 +255,10 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
         }
     }
     if (error == 0) {
-        uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
         pthread_mutex_lock(&room->mutex);
         for (uint32_t i = 0; i < watch->part_count; i++) {
             watch__part_open(room, &watch->parts[i]);
         }
-        error = wait_for_places(watch, deadline_ns, why, why_size);
         pthread_mutex_unlock(&room->mutex);
     }
     if (error != 0) {
@@ -268,6 +267,46 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
     }
     *out = watch;
     return 0;
+}
+
+int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
+                   uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
+{
+    struct skv_watch *watch = NULL;
+    int code = watch_start(client, given, &watch, why, why_size);
+    if (code != SKV_OK) {
+        return code;
+    }
+    uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
+    pthread_mutex_lock(&watch->room->mutex);
+    int error = wait_for_places(watch, deadline_ns, why, why != NULL ? why_size : 0);
+    pthread_mutex_unlock(&watch->room->mutex);
+    if (error != 0) {
+        skv_watch_close(watch);
+        return client__code(error);
+    }
+    *out = watch;
+    return 0;
+}
+
+int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size)
+{
+    pthread_mutex_lock(&watch->room->mutex);
+    int error = is_final(watch->refusal) ? watch->refusal : 0;
+    (void)snprintf(why, why_size, "%s", error != 0 ? watch->refusal_text : "");
+    for (uint32_t i = 0; i < watch->part_count && error == 0; i++) {
+        error = watch->parts[i].begun || watch->parts[i].held ? 0 : ERR_UNAVAILABLE;
+    }
+    pthread_mutex_unlock(&watch->room->mutex);
+    return client__code(error);
+}
+
+size_t watch_next_bytes(struct skv_watch *watch)
+{
+    pthread_mutex_lock(&watch->room->mutex);
+    size_t bytes = watch->first != NULL ? watch->first->key_size + watch->first->value_size : 0;
+    pthread_mutex_unlock(&watch->room->mutex);
+    return bytes;
 }
 
 /* ---- taking changes -------------------------------------------------------------------------- */
