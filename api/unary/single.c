@@ -1,10 +1,14 @@
 /* The calls on one key: Get, Put, Append, Delete, CompareAndSet, Increment, Touch and Persist. */
 #include "api/unary/call.h"
 
+#include "interpose/server_writes.h"
+
 struct single {
     struct api_call call;
     struct api_operation operation;
 };
+
+static _Thread_local bool is_flush_scheduled;
 
 /* takes a reference to the call. */
 static void run(void *context)
@@ -30,10 +34,20 @@ static bool has_reply_space(struct api_operation *operation, size_t bytes)
     return space == RPC_ROOM_NOW;
 }
 
+static void flush_replies(void *context)
+{
+    (void)context;
+    is_flush_scheduled = false;
+    server_writes_flush();
+}
+
+/* One message from a leader completes many calls, so the replies of a turn share TCP segments. */
 static void answer(struct api_operation *operation, struct msg_api_result *result,
                    struct rpc_status *failure)
 {
     struct api_call *call = operation->call;
+    is_flush_scheduled = is_flush_scheduled || rpc_defer(flush_replies, NULL);
+    server_writes_coalesce(is_flush_scheduled);
     if (failure != NULL) {
         rpc_call_fail_status(call->rpc, failure);
     } else if (operation->request.kind != MSG_API_GET ||
@@ -42,6 +56,7 @@ static void answer(struct api_operation *operation, struct msg_api_result *resul
         msg_api_result_encode(result, &reply);
         api_compression_reply(call->unary->compression, call->rpc, &reply);
     }
+    server_writes_coalesce(false);
 }
 
 void api_unary_single(void *context, struct rpc_call *rpc, struct bytes request, struct blob *owner)

@@ -30,7 +30,7 @@ ROOMS = {
     "raft/replica": REPLICA,
     "raft/node": NODE,
     "server": [*NODE, "interpose", "raft/node"],
-    "api": ["base", "proto", "policy", "rpc", "auth", "client"],
+    "api": ["base", "interpose", "proto", "policy", "rpc", "auth", "client"],
     "monitor": [*NODE, "interpose", "raft/node", "server"],
     "client": CLIENT,
     "formats": ["base", "proto"],

@@ -6,6 +6,7 @@ The class Upgrade needs the servers of release 0.2.0 in $SHARDKV_OLD_BIN_DIR.
 """
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import sys
@@ -30,6 +31,12 @@ MIB = 1 << 20
 EXECUTED, NOT_EXECUTED, UNKNOWN = 1, 2, 3
 
 
+def await_server(cluster: Cluster, address: str) -> None:
+    wait_until(lambda: cluster.ctl("health", address).returncode == 0, f"{address} is healthy")
+    with contextlib.closing(KeyValue(address)) as kv:
+        wait_until(lambda: kv.start("Batch").exception() is None, f"{address} has a config")
+
+
 class Spare:
     """A data server whose group has not joined. It keeps running while the cluster's group is stopped."""
 
@@ -38,7 +45,7 @@ class Spare:
         cluster.start("spare", "shardkv", "--group=2", "--id=1", f"--peers=1={self.address}", f"--metrics={self.metrics}",
                       "--stop-grace=1s")
         self.process = cluster.processes.pop("spare")
-        wait_until(lambda: cluster.ctl("health", self.address).returncode == 0, "the spare server is healthy")
+        await_server(cluster, self.address)
 
     def __enter__(self) -> Spare:
         return self
@@ -77,6 +84,7 @@ class Calls(Case):
 
     def test_every_server_forwards(self) -> None:
         for address in (self.cluster.controllers, *self.cluster.replicas, self.spare.address):
+            await_server(self.cluster, address)
             kv = self.connect(address)
             version = kv("Put", key=b"any", value=address.encode(), timeout=None).version
             self.assertEqual(self.cluster.ctl("get", "any").stdout.strip(), address)
@@ -260,7 +268,7 @@ class Faults(Case):
         self.cluster.processes["c"].kill()
         self.cluster.kill(follower)
         self.cluster.start_replica(follower)
-        wait_until(lambda: self.cluster.ctl("health", address).returncode == 0, "the follower is back")
+        await_server(self.cluster, address)
         kv = self.connect(address)
         kv("Increment", key=b"k")
         calls = [kv.start("Increment", key=b"k") for _ in range(300)]
@@ -308,7 +316,7 @@ class Upgrade(Case):
         cluster.kill(follower)
         cluster.bin_dir = BIN_DIR
         cluster.start_replica(follower)
-        wait_until(lambda: cluster.ctl("health", address).returncode == 0, "the follower is back")
+        await_server(cluster, address)
         kv = self.connect(address)
         self.fails(kv.start("Get", key=b"k"), "NOT_FOUND")
         for ttl_ms in (0, HOUR_MS):
@@ -316,9 +324,11 @@ class Upgrade(Case):
             row = kv("Get", key=b"k")
             self.assertEqual((row.value, row.version), (b"1", version))
             self.assertAlmostEqual(row.ttl_ms, ttl_ms, delta=ttl_ms / 10)
+        calls = [kv.start(method, key=b"k") for _ in range(200) for method in ("Get", "Append")]
+        version = max(call.result().version for call in calls)
         kv("CompareAndSet", key=b"k", value=b"2", expected_version=version)
         kv("Transaction", mutations=[{"put": {"key": b"%d" % i, "ttl_ms": i * HOUR_MS}} for i in range(6)])
-        for method, fields in (("Increment", {}), ("Put", {"keep_ttl": True})):
+        for method, fields in (("Increment", {}), ("Put", {"keep_ttl": True}), ("Put", {"request_id": "x"})):
             self.fails(kv.start(method, key=b"k", **fields), "UNIMPLEMENTED", "upgrade")
         self.assertEqual(kv("Get", key=b"k").value, b"2")
 
