@@ -56,7 +56,8 @@ static int error_of_trailing(const grpc_metadata_array *trailing)
 {
     for (size_t i = 0; i < trailing->count; i++) {
         const grpc_metadata *element = &trailing->metadata[i];
-        if (grpc_slice_str_cmp(element->key, error_key) != 0) {
+        if (grpc_slice_str_cmp(element->key, error_key) != 0 &&
+            grpc_slice_str_cmp(element->key, "shardkv-code") != 0) { /* of the KeyValue service */
             continue;
         }
         size_t size = GRPC_SLICE_LENGTH(element->value);

@@ -17,6 +17,8 @@ skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_t
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(api.Upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${PYTHON3} ${here}/../integration/api/test_unary.py ${bin} Upgrade)
+skv_test(forwarding.OldLeader integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
+    COMMAND ${PYTHON3} ${here}/../integration/access/test_forwarding.py ${SHARDKV_RELEASE_DIR} OldLeader)
 skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 

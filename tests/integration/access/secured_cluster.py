@@ -53,6 +53,8 @@ class Server:
         self.address = f"{self.host}:{free_ports(1)[0]}"
         self.data = cluster.dir / self.name
         self.peers: list[Server] = []
+        self.flags: list[str] = []
+        self.bin_dir = cluster.bin_dir
         self.process: subprocess.Popen | None = None
         cluster.issue(self.name, self.host)
 
@@ -61,6 +63,7 @@ class Server:
 
     def start(self, tls: bool = True) -> None:
         program = ["shardkv", f"--group={self.group}"] if self.group else ["shardctrler", "--shards=8"]
+        program = [str(self.bin_dir / program[0]), *program[1:], *self.flags]
         peers = ["--peers=" + ",".join(f"{peer.id}={peer.address}" for peer in self.peers)] if self.peers else []
         with self.data.with_suffix(".log").open("w") as log:
             self.process = self.cluster.spawn(self.name if tls else "", *program, *peers, f"--id={self.id}", f"--listen={self.address}",

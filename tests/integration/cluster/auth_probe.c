@@ -36,13 +36,14 @@ static const struct row {
 #define ROW(NAME, word, path, by, needs, whom) {path, by, whom, (enum op_kind)0},
 #define OPERATION_ROW(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     {METHOD_KV_##NAME, METHOD_BY_REPLICAS, METHOD_FOR_KEYS, OP_##NAME},
-    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW)};
+    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)};
 
 static bool is_stream(const char *name)
 {
     static const char *const streams[] = {
         METHOD_KV_BATCH,         METHOD_KV_WATCH,   METHOD_PEER_MESSAGES,   METHOD_HEALTH_WATCH,
-        METHOD_CONTROLLER_WATCH, METHOD_REFLECTION, METHOD_REFLECTION_ALPHA};
+        METHOD_CONTROLLER_WATCH, METHOD_REFLECTION, METHOD_REFLECTION_ALPHA, METHOD_API_SCAN,
+        METHOD_API_WATCH,        METHOD_API_DELETE_RANGE};
     for (size_t i = 0; i < sizeof(streams) / sizeof(streams[0]); i++) {
         if (strcmp(streams[i], name) == 0) {
             return true;
@@ -278,6 +279,9 @@ int main(int argc, char **argv)
             continue;
         }
         int error = probe(channel, &rows[i], text, sizeof(text));
+        if (error == ERR_UNAVAILABLE && strstr(text, "has no config") != NULL) {
+            error = 0; /* the KeyValue service admitted the call, but cannot forward it yet */
+        }
         bool denied = error == ERR_DENIED;
         tried++;
         refused += denied;
