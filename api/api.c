@@ -40,7 +40,7 @@ struct api *api_create(const struct api_clients_options *options)
     struct api *api = mem_calloc(1, sizeof(*api));
     api->unary.clients = api_clients_create(options);
     api->unary.compression = api_compression_create(&api->unary.budget);
-    api->streams = api_streams_create(api->unary.clients);
+    api->streams = api_streams_create(api->unary.clients, api->unary.compression);
     return api;
 }
 

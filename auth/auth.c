@@ -227,6 +227,10 @@ bool auth_denial_is_unauthenticated(const char *text)
 {
     static const char *const OPENINGS[] = {"the certificate of '", "the token ",
                                            "there is no user '"}; /* of who_text */
+    const char *space = text != NULL ? strchr(text, ' ') : NULL;
+    if (space != NULL && space > text && space[-1] == ':') {
+        text = space + 1; /* the library has prepended the server's address */
+    }
     for (size_t i = 0; text != NULL && i < sizeof(OPENINGS) / sizeof(OPENINGS[0]); i++) {
         if (strncmp(text, OPENINGS[i], strlen(OPENINGS[i])) == 0) {
             return true;

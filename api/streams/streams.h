@@ -4,10 +4,12 @@
 #define API_STREAMS_STREAMS_H
 
 #include "api/clients.h"
+#include "api/compression.h"
 
 struct api_streams;
 
-struct api_streams *api_streams_create(struct api_clients *clients); /* gives */
+struct api_streams *api_streams_create(struct api_clients *clients,
+                                       struct api_compression *compression); /* gives */
 /* Adds the three streaming methods. Before the server starts. */
 int api_streams_add_methods(struct api_streams *streams, struct rpc_server *server) MUST_USE;
 /* An rpc_unary_fn whose context is the api_streams. */

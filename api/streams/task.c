@@ -36,6 +36,7 @@ struct pool {
 
 struct api_streams {
     struct api_clients *clients;
+    struct api_compression *compression;
     atomic_bool stopping;
     atomic_uint slots_taken[SLOT_KINDS];
 
@@ -123,7 +124,7 @@ static bool flush(struct task *task)
     if (task->complete && task->stream != NULL) {
         rpc_stream_finish(task->stream);
     } else if (task->complete) {
-        rpc_call_reply(task->call, &task->response);
+        api_compression_reply(task->streams->compression, task->call, &task->response);
     }
     task->ended = task->complete;
     return true;
@@ -329,10 +330,12 @@ void task_start(const struct task *model)
 
 /* ---- lifecycle ---- */
 
-struct api_streams *api_streams_create(struct api_clients *clients)
+struct api_streams *api_streams_create(struct api_clients *clients,
+                                       struct api_compression *compression)
 {
     struct api_streams *streams = mem_calloc(1, sizeof(*streams));
     streams->clients = clients;
+    streams->compression = compression;
     pthread_mutex_init(&streams->mutex, NULL);
     TAILQ_INIT(&streams->all);
     for (size_t i = 0; i < 2; i++) {

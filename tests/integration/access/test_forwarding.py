@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import sys
 import tempfile
 import time
@@ -93,6 +94,10 @@ class Case(unittest.TestCase):
         self.prepare()
         self.controller.start()
         self.cluster.join(self.group)
+
+    def tearDown(self) -> None:
+        for server in (self.controller, *self.group):
+            self.assertIn(server.process.poll(), (None, 0, -signal.SIGKILL), server.log()[-1500:])
 
     def prepare(self) -> None:
         """Adjusts the servers before they start."""

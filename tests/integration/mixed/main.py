@@ -23,6 +23,7 @@ import network  # noqa: E402
 import quick  # noqa: E402
 import scenarios  # noqa: E402
 from api_calls import ApiCalls  # noqa: E402
+from api_streams import ApiStreams  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
@@ -48,7 +49,7 @@ from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
-    ApiCalls, Locks, RangeDeletes,
+    ApiCalls, ApiStreams, Locks, RangeDeletes,
     Registers, Appends, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
     InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention,
     Compactions, Queue, Credentials)}
