@@ -14,7 +14,7 @@ import unittest
 import urllib.request
 import uuid
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import grpc
 
@@ -47,7 +47,7 @@ class Spare:
         self.process = cluster.processes.pop("spare")
         await_server(cluster, self.address)
 
-    def __enter__(self) -> Spare:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
