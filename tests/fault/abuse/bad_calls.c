@@ -20,7 +20,7 @@ static const char *const methods[] = {
 #define ROW(NAME, word, path, by, needs, whom) METHOD_##NAME,
 #define OPERATION_ROW(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     METHOD_KV_##NAME,
-    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW)};
+    OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)};
 enum { METHOD_COUNT = sizeof(methods) / sizeof(methods[0]) };
 
 /* ---- one thing wrong ---- */

@@ -39,8 +39,9 @@ class ApiCalls(Workload):
         """One attempt, which has finished. Short deadlines produce unknown outcomes without any fault."""
         server = rng.choice([server for server in self.cluster.servers() if server.bin_dir == self.cluster.bin_dir])
         ca, certificate, key = (Path(path).read_bytes() for path in self.cluster._tls_files("root"))
-        timeout = rng.uniform(0.005, 0.03) if rng.random() < 0.2 else self.cluster.timeout_s
+        timeout = rng.uniform(0.001, 0.008) if rng.random() < 0.3 else self.cluster.timeout_s
         with contextlib.closing(KeyValue(server.address, grpc.ssl_channel_credentials(ca, key, certificate))) as kv:
+            kv.start("Batch", timeout=1).exception()  # connects, so that a short deadline expires during the call
             call = kv.start(method, timeout=timeout, **fields)
             if call.exception() is not None:
                 outcome = trailers(call).get("shardkv-outcome")
