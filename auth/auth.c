@@ -225,14 +225,12 @@ static void who_text(const struct who *who, char out[120])
 
 bool auth_denial_is_unauthenticated(const char *text)
 {
-    static const char *const OPENINGS[] = {"the certificate of '", "the token ",
-                                           "there is no user '"}; /* of who_text */
-    const char *space = text != NULL ? strchr(text, ' ') : NULL;
-    if (space != NULL && space > text && space[-1] == ':') {
-        text = space + 1; /* the library has prepended the server's address */
-    }
+    static const char *const OPENINGS[] = {"the certificate of ", "the token ",
+                                           "there is no user "}; /* of who_text */
+    /* The library may prepend a group and an address. Names and keys follow the first quote. */
+    size_t size = text != NULL ? strcspn(text, "'") : 0;
     for (size_t i = 0; text != NULL && i < sizeof(OPENINGS) / sizeof(OPENINGS[0]); i++) {
-        if (strncmp(text, OPENINGS[i], strlen(OPENINGS[i])) == 0) {
+        if (memmem(text, size, OPENINGS[i], strlen(OPENINGS[i])) != NULL) {
             return true;
         }
     }

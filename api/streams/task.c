@@ -16,7 +16,7 @@ enum {
 };
 
 static const uint32_t SLOTS_MAX[SLOT_KINDS] = {
-    [SLOT_SCAN] = 32,
+    [SLOT_SCAN] = 16,
     [SLOT_CONSISTENT_SCAN] = 64, /* each has a thread that renews its snapshot */
     [SLOT_DELETION] = 16,        /* half of the blocking threads */
     [SLOT_SNAPSHOT_READ] = 768,  /* with api/budget.h, below the RPC server's limit on calls */

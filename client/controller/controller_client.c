@@ -477,9 +477,9 @@ int controller_client_call(struct controller_client *client, const char *method,
     call->context = context;
     call->timer = rpc_timer_create(client->rpc, call_timer_fired, call);
     pthread_mutex_lock(&client->mutex);
-    int error = client->closing                              ? ERR_SHUTDOWN
-                : client->call_count >= CONTROLLER_CALLS_MAX ? ERR_BUSY
-                                                             : 0;
+    /* The concurrent scans of one client each have up to eight calls to a group. */
+    uint32_t calls_max = client->is_group ? 16 * CONTROLLER_CALLS_MAX : CONTROLLER_CALLS_MAX;
+    int error = client->closing ? ERR_SHUTDOWN : client->call_count >= calls_max ? ERR_BUSY : 0;
     if (error == 0) {
         call->request = *request;
         *request = (struct buf){0};

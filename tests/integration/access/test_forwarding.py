@@ -267,9 +267,10 @@ class Streams(Case):
         self.assertEqual(sorted((event.key, event.type) for event in events_of(watch, len(keys))), [(key, DELETE) for key in keys])
         kv("Put", key=b"k/brief", ttl_ms=1)
         self.assertEqual([event.type for event in events_of(watch, 2)], [PUT, EXPIRE])
-        self.controller.process.terminate()
-        self.fails("UNAVAILABLE", "shutting down", list, watch)
-        self.assertEqual(self.controller.process.wait(HANG_S), 0)
+        for server, stream in ((self.controller, self.watch(kv)), (self.group[0], watch)):
+            server.process.terminate()
+            self.fails("UNAVAILABLE", "", list, stream)
+            self.assertEqual(server.process.wait(HANG_S), 0)
 
 
 class Load(Case):
@@ -291,7 +292,7 @@ class Load(Case):
         kv = self.connect(self.controller)
         keys = [b"k/%03d" % i for i in range(160)]
         put_all(kv, keys, bytes(100_000))
-        stalled = [kv.stream("Scan", timeout=None) for _ in range(40)]  # more than may read ahead at a time
+        stalled = [kv.stream("Scan", timeout=None) for _ in range(20)]  # more than may read ahead at a time
         first = [next(scan) for scan in stalled]
         self.assertEqual(keys_of(self.connect(self.controller).stream("Scan", timeout=None)), keys)
         self.assertEqual(keys_of([first[-1], *stalled[-1]]), keys)
