@@ -92,12 +92,18 @@ static void sweep(void *context)
     }
 }
 
+/* Re-created controllers start with an empty config, while the groups keep serving. */
+static bool supersedes(const struct config *config, const struct config *known)
+{
+    return config->foundation == known->foundation
+               ? config->number > known->number
+               : config->group_count > 0 || known->group_count == 0;
+}
+
 void api_clients_set_config(struct api_clients *clients, const struct config *config)
 {
     pthread_mutex_lock(&clients->mutex);
-    const struct config *known = clients->config;
-    if (!clients->stopped && (known == NULL || known->foundation != config->foundation ||
-                              known->number < config->number)) {
+    if (!clients->stopped && (clients->config == NULL || supersedes(config, clients->config))) {
         config_free(clients->config);
         clients->config = config_clone(config);
         for (struct api_client *at = TAILQ_FIRST(&clients->open); at != NULL;

@@ -146,7 +146,7 @@ class Identity(Case):
 
     def audited(self, event: str) -> set[str]:
         lines = (self.cluster.dir / "audit").read_text().split("\n")[:-1]
-        return {record["user"] for record in map(json.loads, lines) if record["event"] == event and record.get("key", "")[:2] == "k/"}
+        return {record["user"] for record in map(json.loads, lines) if record["event"] == event and record.get("key") == "k/row"}
 
     def test_permissions_audit_quota_and_revocation(self) -> None:
         eventually(lambda: self.ctl("transfer 1 --to=1"))
