@@ -3,6 +3,7 @@
 
 #include "client/client_internal.h"
 #include "client/request_id.h"
+#include "proto/access.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -123,5 +124,6 @@ void api_call_status(struct api_call *call, const struct skv_result *result, str
     } else if (result->code == SKV_TOO_LARGE) {
         text = "the append would exceed 8 MiB for one value, or 16 MiB for a transaction's shard";
     }
-    api_status_of(result->code, result->outcome, text, out);
+    bool is_full = result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL;
+    api_status_of(is_full ? SKV_NO_SPACE : result->code, result->outcome, text, out);
 }

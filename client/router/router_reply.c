@@ -311,6 +311,7 @@ static void settle_one(struct router *router, struct settlement *settlement,
         break;
     case ERR_NO_SPACE:
         if (result->version == RESULT_QUOTA_FULL) {
+            command->version = RESULT_QUOTA_FULL; /* distinguishes it from a missing permission */
             router__end(router, command,
                         command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_DENIED);
             break;

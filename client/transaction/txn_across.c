@@ -390,6 +390,8 @@ static void refuse(struct txn_across *across, const struct part *part,
     bool of_step = txn_is_step_failure(-result->code);
     if (of_step && result->version < part->count) {
         across->result.version = part->places[result->version];
+    } else if (result->code == SKV_DENIED) {
+        across->result.version = result->version; /* may be RESULT_QUOTA_FULL */
     }
     if (of_step && across->has_request && !MUTANT(retry_reports_own_failure)) {
         send_resolve(home_of(across), -result->code, across->result.version, resolved);
