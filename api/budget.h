@@ -13,7 +13,7 @@ enum {
     /* Below the RPC server's own limit, so that calls that wait for an unavailable shard cannot
      * lock out health checks, migrations and administrators. */
     API_CALLS_MAX = 3072,
-    API_BYTES_MAX = 256 * 1024 * 1024,
+    API_BYTES_MAX = 128 * 1024 * 1024,
 };
 
 struct api_budget {

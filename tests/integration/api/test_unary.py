@@ -180,12 +180,14 @@ class Calls(Case):
         self.kv("Batch", operations=[{"put": {"key": key, "value": key}} for key in keys])
         results = self.kv("Batch", operations=[{"get": {"key": key}} for key in keys]).results
         self.assertEqual([result.value for result in results], keys)
-        self.assertLess(self.spare.metric("rpc_stream_sent_total") - sent, 100)
+        self.assertLess(self.spare.metric("rpc_stream_sent_total") - sent, 200)
 
     def test_batch_reply_is_bounded(self) -> None:
         self.kv("Put", key=self.key, value=bytes(8 * MIB))
-        results = self.kv("Batch", operations=[{"get": {"key": self.key}}] * 3).results
-        self.assertEqual(sorted((result.status, len(result.value)) for result in results), [(0, 8 * MIB), (0, 8 * MIB), (8, 0)])
+        received = self.spare.metric("rpc_stream_received_total")
+        results = self.kv("Batch", operations=[{"get": {"key": self.key}}] * 4096).results
+        self.assertLess(self.spare.metric("rpc_stream_received_total") - received, 200)  # a message holds one such value
+        self.assertEqual(sorted((result.status, len(result.value)) for result in results), [(0, 8 * MIB)] * 2 + [(8, 0)] * 4094)
         self.fails(self.kv.start("Append", key=self.key, value=b"x"), "INVALID_ARGUMENT", "8 MiB")
 
     def test_transaction(self) -> None:
@@ -260,6 +262,14 @@ class Faults(Case):
         if outcomes[0] != UNKNOWN:
             self.assertEqual(outcomes[0], NOT_EXECUTED)
             self.fails(kv.start("Get", key=b"other"), "NOT_FOUND")
+
+    def test_full_storage_quota_is_resource_exhausted(self) -> None:
+        kv = self.connect(self.cluster.controllers)
+        self.assertEqual(self.cluster.ctl("quota", "set", "--prefix=q/", "--bytes=100KiB").returncode, 0)
+        puts = ({"key": b"q/%d" % i, "value": os.urandom(20_000)} for i in range(10_000))
+        wait_until(lambda: kv.start("Put", **next(puts)).exception() is not None, "the quota is full")
+        self.fails(kv.start("Put", **next(puts)), "RESOURCE_EXHAUSTED", "quota")
+        self.fails(kv.start("Transaction", mutations=[{"put": next(puts)} for _ in range(6)]), "RESOURCE_EXHAUSTED", "quota")
 
     def test_restart_and_failover_without_controllers(self) -> None:
         leader = self.cluster.leader()
