@@ -29,6 +29,7 @@ if(SHARDKV_PROGRAMS)
     pkg_check_modules(COMPRESSION REQUIRED IMPORTED_TARGET zlib liblzma libzstd liblz4)
     find_package(BZip2 REQUIRED)                                  # libbz2-dev
     find_library(UNISTRING_LIBRARY unistring REQUIRED)            # libunistring-dev
+    pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)         # zlib1g-dev
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
     skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")
     pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev

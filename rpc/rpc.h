@@ -179,6 +179,8 @@ struct rpc_caller {
     size_t name_count;
     const char *token; /* of the metadata `authorization: Bearer TOKEN` */
     const char *certificate; /* PEM */
+    /* Unverified: the client for which the caller claims to act (delegate.h). Usually empty. */
+    struct bytes forwarded;
 };
 /* Asked from a handler, `opened` or `message`. What it gave may be used on any thread, until the
  * call is answered, or as long as there is a reference to the stream. */
@@ -307,6 +309,8 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
  * ERR_TOO_LARGE: over RPC_MESSAGE_BYTES_MAX. Messages queued while one is being written leave with
  * buffer hints, as one burst. Any thread. */
 int rpc_stream_send(struct rpc_stream *stream, struct buf *message) MUST_USE;
+/* Replaces the bound of the send queue. Any thread. */
+void rpc_stream_limit_queue(struct rpc_stream *stream, uint64_t bytes_max);
 /* No more sends; what is queued still leaves. On the server side ends the stream with OK. */
 void rpc_stream_finish(struct rpc_stream *stream);
 void rpc_stream_cancel(struct rpc_stream *stream);
@@ -325,6 +329,8 @@ void rpc_stream_unref(struct rpc_stream *stream);
 void rpc_stream_set_user(struct rpc_stream *stream, void *user);
 void *rpc_stream_user(const struct rpc_stream *stream);
 const char *rpc_stream_peer(const struct rpc_stream *stream);
+/* Server side; as rpc_call_deadline_ns. */
+uint64_t rpc_stream_deadline_ns(const struct rpc_stream *stream);
 
 /* --- timers --- */
 

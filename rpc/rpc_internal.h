@@ -18,6 +18,7 @@
 #include "base/outcomes.h"
 #include "rpc/plaintext.h"
 #include "rpc/rpc.h"
+#include "rpc/service.h"
 #include <grpc/grpc.h>
 #include <grpc/grpc_security.h>
 #include <grpc/support/alloc.h>
@@ -40,7 +41,7 @@
 enum {
     RPC_QUEUES_MAX = 16,
     RPC__TAGS_A_TURN = 64, /* so that a turn ends however much arrives */
-    RPC_METHODS_MAX = 64,  /* per server */
+    RPC_METHODS_MAX = 80,  /* per server */
     RPC_UNKNOWN_SLOTS = 4, /* posted per queue for methods that are not there */
     /* shorter messages are copied: a view would pin the whole read buffer under it */
     RPC_COPY_BYTES_MAX = 8192,
@@ -112,8 +113,9 @@ struct rpc {
     _Atomic uint32_t queue_next;
     uint64_t keepalive_ns;
     struct rpc__tls *tls; /* NULL: plaintext */
-    grpc_metadata token;  /* of every call */
-    size_t token_count;   /* 1, or 0: there is none */
+    struct rpc *base;     /* of a delegate (delegate.h), which has no queues or TLS of its own */
+    grpc_metadata credentials[2]; /* sent with every call over TLS */
+    size_t credential_count;
     struct rpc__timers *timers;
     _Atomic(struct rpc_guard *) server_check; /* or NULL */
 
@@ -123,6 +125,9 @@ struct rpc {
     uint32_t channels_live; /* not yet freed: open, or with a call under way */
     uint32_t servers;
 };
+
+#define RPC__FORWARDED_KEY "shardkv-caller-bin"
+void rpc__add_token(struct rpc *rpc, const char *token);
 
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc);
 /* A peer that leaves a ping unanswered for half the interval between pings is gone. */
@@ -197,7 +202,10 @@ static inline void rpc__list_remove(struct rpc__link *link)
 /* What a failed call carries besides its gRPC status: the exact error, as trailing metadata, and
  * the text. */
 struct rpc__failure {
-    grpc_metadata metadata[2]; /* the error, and a view of `details` */
+    /* The error and a view of `details`, or the trailers of an rpc_status. */
+    grpc_metadata metadata[RPC_TRAILERS_MAX];
+    uint32_t owned_count;    /* leading elements of `metadata` whose values are owned */
+    grpc_status_code status; /* of an rpc_status; otherwise OK */
     grpc_slice details;
 };
 
@@ -208,12 +216,16 @@ int rpc__error_of_status(grpc_status_code status, const grpc_metadata_array *tra
                          grpc_slice details, bool cancelled_here);
 /* The text of a stream's status: a view of `details`, or of a value in `trailing`. */
 grpc_slice rpc__status_details(const grpc_metadata_array *trailing, grpc_slice details);
-void rpc__failure_init(struct rpc__failure *failure, int error, const char *text);
+/* `service` may be NULL. */
+void rpc__failure_init(struct rpc__failure *failure, const struct rpc_service *service, int error,
+                       const char *text);
+void rpc__failure_init_status(struct rpc__failure *failure, const struct rpc_status *status);
 void rpc__failure_deinit(struct rpc__failure *failure);
-/* Fills one SEND_STATUS operation; `failure` (or NULL) must live until the batch's event. */
+/* Fills one SEND_STATUS operation; `failure` (or NULL) must live until the batch's event. A failure
+ * that was made from an rpc_status overrides `status`. */
 void rpc__status_op(grpc_op *op, grpc_status_code status, struct rpc__failure *failure);
 
-/* False for a compressed message, which is not taken. */
+/* False for a compressed message, which only an rpc_service accepts. */
 bool rpc__buffer_is_plain(const grpc_byte_buffer *buffer);
 /* takes `buffer`; gives */
 struct blob *rpc__blob_of_buffer(grpc_byte_buffer *buffer);
@@ -230,6 +242,7 @@ bool rpc__address_split(const char *address, char host[256], char port[6]);
 
 struct rpc_channel {
     struct rpc *rpc;
+    struct rpc *owner; /* `rpc` or a delegate of it: counts the channel, and has its credentials */
     struct rpc__queue *queue;
     char *target; /* what the core was given; its peers' names never look like it */
     struct rpc__route *route;    /* NULL without TLS */
@@ -250,6 +263,9 @@ struct rpc_channel {
 struct rpc__connection;
 grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gpr_timespec deadline,
                              struct rpc__connection **out);
+/* Adds the credentials to the SEND_INITIAL_METADATA operation of a call on `connection`. */
+void rpc__channel_credentials(const struct rpc_channel *channel,
+                              const struct rpc__connection *connection, grpc_op *op);
 void rpc__connection_unref(struct rpc__connection *connection);
 
 int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol protocol,
@@ -273,6 +289,7 @@ void rpc__request_cancel_locked(struct rpc__link *link);
 struct rpc__method {
     char *name;
     bool is_stream;
+    const struct rpc_service *service; /* or NULL */
     rpc_unary_fn handler;
     struct rpc_stream_events events;
     void *context;

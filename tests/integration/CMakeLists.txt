@@ -47,6 +47,13 @@ endfunction()
 access_tests(integration outdated_credentials hosts_that_left increment)
 access_tests(full rules_follow_rows damaged_rules_file without_authorization lost_controllers recover revoked_server
     watch_without_group renewal restart_without_tls)
+function(forwarding_tests tier)
+    foreach(name ${ARGN})
+        skv_test(forwarding.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_forwarding.py ${SHARDKV_RELEASE_DIR} ${name})
+    endforeach()
+endfunction()
+forwarding_tests(integration Identity Streams)
+forwarding_tests(full StaleRules Load Faults)
 skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
@@ -62,6 +69,11 @@ skv_test(cluster.EncryptedDisk full COMMAND ${here}/cluster/encrypted_test.sh ${
 skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin})
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
+
+# ---- The KeyValue service
+skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Calls)
+skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
+skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} EmptyCluster)
 
 # ---- Blocked logs, stuck apply loops and slow links
 function(liveness_tests tier file class)
@@ -121,6 +133,16 @@ skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backu
 set(library ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
 skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_package.py ${bin} ${library})
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
+set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
+    PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
+add_executable(fork_user python/fork_user.c)
+target_link_libraries(fork_user PRIVATE shardkv::shardkv Threads::Threads)
+set_target_properties(fork_user PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
+foreach(case Fork CtrlC)
+    skv_test(python.${case} integration ENV ${python_environment}
+        COMMAND ${PYTHON3} ${here}/python/test_processes.py ${bin} ${case})
+endforeach()
 skv_test(python.Install integration
     COMMAND ${PYTHON3} ${here}/python/test_install.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR}/client/python)
 skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/python

@@ -22,6 +22,8 @@ import faults  # noqa: E402
 import network  # noqa: E402
 import quick  # noqa: E402
 import scenarios  # noqa: E402
+from api_calls import ApiCalls  # noqa: E402
+from api_streams import ApiStreams  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
@@ -48,10 +50,9 @@ from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
-    Locks, RangeDeletes,
-    Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches, Backups, SlowBackups,
-    InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention,
-    Compactions, Queue, Credentials)}
+    Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches,
+    Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs,
+    Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
 PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")
