@@ -14,7 +14,7 @@ add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-
 
 # These tests also get the label `dependencies`: they run against current gRPC, RocksDB and libcurl as well.
 set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|store|write_buffer|backup_s3|install)"
-    "^(rpc_torture|store.Stress|mixed.Quick|mixed.Short|cluster.RocksDbVersions)$" "^cluster.Backup(Bucket|Storage)" "^tls[.]"
+    "^(rpc_torture|store.Stress|mixed.Quick|mixed.Short|cluster.RocksDbVersions|python.Fork)$" "^cluster.Backup(Bucket|Storage)" "^tls[.]"
     "^abuse.(WrongCalls|Resets|MoreConnectionsThanFiles)$")
 list(JOIN dependency_pattern "|" dependency_pattern)
 add_custom_target(dependency_tests)

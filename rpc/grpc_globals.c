@@ -8,10 +8,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* gRPC's two libraries, then the parts of Abseil with global locks that gRPC's threads take. */
+/* gRPC's two libraries, then dependencies with global state or locks that gRPC's threads use. */
 static const char *const libraries[] = {
     "libgrpc",
     "libgpr",
+    "libaddress_sorting",           /* aborts if it is initialized twice */
+    "libabsl_vlog_config_internal", /* has a linked list through gRPC's variables */
     "libabsl_synchronization",
     "libabsl_graphcycles_internal",
     "libabsl_malloc_internal",

@@ -119,9 +119,8 @@ skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_packa
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
 set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
-add_executable(fork_user python/fork_user.c)
-target_link_libraries(fork_user PRIVATE shardkv::shardkv Threads::Threads)
-set_target_properties(fork_user PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
+add_dependencies(dependency_tests fork_user)
 skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
 foreach(case Fork CtrlC)
     skv_test(python.${case} integration ENV ${python_environment}

@@ -54,6 +54,9 @@ SCAN_THREADS_MAX = 8  # those that wait for rows; commands need none
 PUTS_IN_FLIGHT = 512  # of one put_many
 ROWS_IN_A_ROW = 256  # then others get their turn
 
+# Collecting one would remove the parent's descriptors from the epoll set that both processes share.
+_inherited_loops: list[asyncio.AbstractEventLoop] = []
+
 
 class Waiting:
     """A command that waits for room."""
@@ -249,6 +252,7 @@ class AsyncClient:
         if not self._process:
             raise RuntimeError("this client is not open yet: use it in 'async with shardkv.connect_async(...) as db'")
         if self._process != os.getpid():
+            _inherited_loops.append(self._loop)
             self._adopt_loop()
         if asyncio.get_running_loop() is not self._loop:
             raise RuntimeError("this client belongs to another event loop: connect in this one")

@@ -92,10 +92,10 @@ thread.join()
 
     def test_asyncio_client_and_lock_in_a_child_that_exits_normally(self):
         program = """
-import asyncio, os, shardkv
+import asyncio, os, selectors, shardkv
 async def connect(): return await shardkv.connect_async(timeout=60)
 async def work(): print(max(await asyncio.gather(*(db.incr("tasks") for _ in range(50)))), flush=True)
-loop = asyncio.new_event_loop()
+loop = asyncio.SelectorEventLoop(selectors.PollSelector())  # an exiting child would empty a shared epoll set
 db = loop.run_until_complete(connect())
 with shardkv.connect() as other, other.lock("exit", ttl=60) as lock:
     if os.fork() == 0:
