@@ -92,7 +92,9 @@ int client__open_guarded(client_open_fn open, const struct skv_options *options,
                          const struct skv_login *login, struct skv_client **out, char *why,
                          size_t why_size)
 {
-    if (fork_depth == 0 || options == NULL || options->tls_ca_file == NULL) {
+    /* A parent uses the thread too. Otherwise a short-lived caller would lock OpenSSL as it
+     * exits, which is just when a pre-fork server forks. */
+    if (options == NULL || options->tls_ca_file == NULL) {
         return open(options, login, out, why, why_size);
     }
     why_size = why != NULL ? why_size : 0;
@@ -111,7 +113,7 @@ int client__open_guarded(client_open_fn open, const struct skv_options *options,
     deadline.tv_sec += options->open_timeout_ms / 1000 + OPEN_GRACE_S;
     while (sem_clockwait(&attempt->finished, CLOCK_MONOTONIC, &deadline) != 0 && errno == EINTR) {
     }
-    if (!atomic_exchange(&attempt->is_settled, true)) {
+    if (fork_depth > 0 && !atomic_exchange(&attempt->is_settled, true)) {
         (void)pthread_detach(thread);
         (void)snprintf(why, why_size,
                        "TLS setup is blocked, probably because this process was forked while "

@@ -8,10 +8,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* gRPC's two libraries, then dependencies with global state or locks that gRPC's threads use. */
+/* gRPC's two libraries, OpenSSL's two, then other dependencies with global state or locks. */
 static const char *const libraries[] = {
     "libgrpc",
     "libgpr",
+    "libssl",
+    "libcrypto",
     "libaddress_sorting",           /* aborts if it is initialized twice */
     "libabsl_vlog_config_internal", /* has a linked list through gRPC's variables */
     "libabsl_synchronization",
@@ -23,21 +25,51 @@ static const char *const libraries[] = {
     "libabsl_cordz_info",
     "libabsl_time",
 };
-enum { GRPC_LIBRARY_COUNT = 2 };
+enum {
+    GRPC_LIBRARY_COUNT = 2,
+    OPENSSL_END = 4,
+    LIBRARY_COUNT = sizeof(libraries) / sizeof(libraries[0])
+};
 
 struct segment {
     struct segment *next;
     void *address;
     size_t size;
+    size_t library; /* index in `libraries` */
     uint8_t saved[];
 };
 
 static struct segment *segments;
 static bool is_saved;
+/* Of the file names. The Python wheel has private copies (client/python/bundle_libraries.py). */
+static const char *prefix = "shardkv-";
 
-static void save_segment(uintptr_t begin, uintptr_t end)
+/* Returns the index in `libraries`, or LIBRARY_COUNT. */
+static size_t find_library(const char *path)
+{
+    const char *name = basename(path);
+    if (strncmp(name, prefix, strlen(prefix)) != 0) {
+        return LIBRARY_COUNT;
+    }
+    name += strlen(prefix);
+    for (size_t i = 0; i < LIBRARY_COUNT; i++) {
+        size_t length = strlen(libraries[i]);
+        if (strncmp(name, libraries[i], length) == 0 && name[length] == '.') {
+            return i;
+        }
+    }
+    return LIBRARY_COUNT;
+}
+
+static bool is_openssl(size_t library)
+{
+    return library >= GRPC_LIBRARY_COUNT && library < OPENSSL_END;
+}
+
+static void save_segment(size_t library, uintptr_t begin, uintptr_t end)
 {
     struct segment *segment = mem_alloc(sizeof(*segment) + (end - begin));
+    segment->library = library;
     segment->next = segments;
     segment->address = (void *)begin; /* NOLINT(performance-no-int-to-ptr): from the ELF header */
     segment->size = end - begin;
@@ -46,7 +78,7 @@ static void save_segment(uintptr_t begin, uintptr_t end)
 }
 
 /* Saves the writable segments, except the part that the loader has made read-only (RELRO). */
-static void save_library(const struct dl_phdr_info *library)
+static void save_library(const struct dl_phdr_info *library, size_t index)
 {
     uintptr_t relro_begin = 0;
     uintptr_t relro_end = 0;
@@ -64,51 +96,69 @@ static void save_library(const struct dl_phdr_info *library)
             begin = relro_end;
         }
         if (header->p_type == PT_LOAD && (header->p_flags & PF_W) != 0 && begin < end) {
-            save_segment(library->dlpi_addr + begin, library->dlpi_addr + end);
+            save_segment(index, library->dlpi_addr + begin, library->dlpi_addr + end);
         }
     }
 }
 
-struct search {
-    const char *prefix; /* of the file names */
-    unsigned grpc_count;
-};
-
 static int visit_library(struct dl_phdr_info *library, size_t size, void *context)
 {
     (void)size;
-    struct search *search = context;
-    const char *name = basename(library->dlpi_name);
-    if (strncmp(name, search->prefix, strlen(search->prefix)) != 0) {
-        return 0;
-    }
-    name += strlen(search->prefix);
-    for (size_t i = 0; i < sizeof(libraries) / sizeof(libraries[0]); i++) {
-        size_t length = strlen(libraries[i]);
-        if (strncmp(name, libraries[i], length) == 0 && name[length] == '.') {
-            save_library(library);
-            search->grpc_count += i < GRPC_LIBRARY_COUNT;
-        }
+    unsigned *grpc_count = context;
+    size_t index = find_library(library->dlpi_name);
+    if (index < LIBRARY_COUNT) {
+        save_library(library, index);
+        *grpc_count += index < GRPC_LIBRARY_COUNT;
     }
     return 0;
 }
 
 void rpc__grpc_globals_save(void)
 {
-    /* The Python wheel has private copies of the libraries (client/python/bundle_libraries.py). */
-    struct search search = {.prefix = "shardkv-"};
-    (void)dl_iterate_phdr(visit_library, &search);
-    if (search.grpc_count == 0) {
-        search.prefix = "";
-        (void)dl_iterate_phdr(visit_library, &search);
+    unsigned grpc_count = 0;
+    (void)dl_iterate_phdr(visit_library, &grpc_count);
+    if (grpc_count == 0) {
+        prefix = "";
+        (void)dl_iterate_phdr(visit_library, &grpc_count);
     }
-    is_saved = search.grpc_count == GRPC_LIBRARY_COUNT;
+    is_saved = grpc_count == GRPC_LIBRARY_COUNT;
+}
+
+static bool links_openssl(const struct link_map *object)
+{
+    uintptr_t strings = 0;
+    for (const ElfW(Dyn) *entry = object->l_ld; entry->d_tag != DT_NULL; entry++) {
+        strings = entry->d_tag == DT_STRTAB ? entry->d_un.d_ptr : strings;
+    }
+    strings += strings < object->l_addr ? object->l_addr : 0; /* not relocated on every platform */
+    for (const ElfW(Dyn) *entry = object->l_ld; entry->d_tag != DT_NULL; entry++) {
+        /* NOLINTNEXTLINE(performance-no-int-to-ptr): from the dynamic section */
+        const char *name = (const char *)(strings + entry->d_un.d_val);
+        if (entry->d_tag == DT_NEEDED && is_openssl(find_library(name))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Avoids dl_iterate_phdr, whose lock a child may inherit. */
+static bool application_uses_openssl(void)
+{
+    for (const struct link_map *at = _r_debug.r_map; at != NULL; at = at->l_next) {
+        if (at->l_ld != NULL && find_library(at->l_name) == LIBRARY_COUNT && links_openssl(at)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 bool rpc__grpc_globals_restore(void)
 {
+    bool keep_openssl = application_uses_openssl();
     for (const struct segment *at = segments; is_saved && at != NULL; at = at->next) {
-        memcpy(at->address, at->saved, at->size);
+        if (!keep_openssl || !is_openssl(at->library)) {
+            memcpy(at->address, at->saved, at->size);
+        }
     }
     return is_saved;
 }

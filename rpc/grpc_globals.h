@@ -6,7 +6,8 @@
  *
  * So the global variables of gRPC's shared libraries are saved at load time, and the child copies
  * them back. gRPC then initializes itself as in a new process. The parent's objects and descriptors
- * remain in the child, but nothing refers to them. The parent does no work at the fork. */
+ * remain in the child, but nothing refers to them. OpenSSL is reset too, unless anything
+ * other than gRPC links it; see handshakes.h for that case. */
 #ifndef RPC_GRPC_GLOBALS_H
 #define RPC_GRPC_GLOBALS_H
 

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <string.h>
 #include <time.h>
@@ -22,6 +23,7 @@ static struct {
     uint64_t created_ns;
 } recent[RECENT_COUNT];
 static unsigned recent_next;
+static atomic_uint teardown_count;
 
 static bool should_wait(uint64_t deadline_ns)
 {
@@ -33,7 +35,7 @@ static bool should_wait(uint64_t deadline_ns)
             return true;
         }
     }
-    return false;
+    return now_ns < deadline_ns && atomic_load(&teardown_count) > 0;
 }
 
 static void before_fork(void)
@@ -54,6 +56,7 @@ static void in_parent(void)
 
 static void in_child(void)
 {
+    atomic_store(&teardown_count, 0);
     memset(recent, 0, sizeof(recent));
     gate = (pthread_rwlock_t)PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 }
@@ -90,4 +93,16 @@ void rpc__handshake_destroy_channel(grpc_channel *channel)
     pthread_mutex_unlock(&mutex);
     grpc_channel_destroy(channel);
     pthread_rwlock_unlock(&gate);
+}
+
+void rpc__handshake_teardown_begin(void)
+{
+    pthread_rwlock_rdlock(&gate);
+    atomic_fetch_add(&teardown_count, 1);
+    pthread_rwlock_unlock(&gate);
+}
+
+void rpc__handshake_teardown_end(void)
+{
+    atomic_fetch_sub(&teardown_count, 1);
 }

@@ -9,6 +9,7 @@
  * down, and nothing can be: whoever starts something holds a server or a channel. */
 #include "base/threads/thread.h"
 #include "rpc/grpc_lifetime.h"
+#include "rpc/handshakes.h"
 #include "rpc/rpc_internal.h"
 #include <string.h>
 
@@ -216,6 +217,10 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
 void rpc_destroy(struct rpc *rpc)
 {
     ASSERT(!rpc__on_own_thread(rpc));
+    bool has_tls = rpc->tls != NULL;
+    if (has_tls) {
+        rpc__handshake_teardown_begin();
+    }
     pthread_mutex_lock(&rpc->lock);
     ASSERT_CMP(rpc->servers, ==, 0);
     ASSERT_CMP(rpc->channels_open, ==, 0);
@@ -241,4 +246,7 @@ void rpc_destroy(struct rpc *rpc)
     pthread_mutex_destroy(&rpc->lock);
     free(rpc);
     rpc__grpc_release();
+    if (has_tls) {
+        rpc__handshake_teardown_end();
+    }
 }
