@@ -92,9 +92,11 @@ int client__open_guarded(client_open_fn open, const struct skv_options *options,
                          const struct skv_login *login, struct skv_client **out, char *why,
                          size_t why_size)
 {
-    /* A parent uses the thread too. Otherwise a short-lived caller would lock OpenSSL as it
-     * exits, which is just when a pre-fork server forks. */
-    if (options == NULL || options->tls_ca_file == NULL) {
+    const struct skv_options defaults = {0};
+    options = options != NULL ? options : &defaults;
+    /* A parent with TLS uses the thread too. Otherwise a short-lived caller would lock OpenSSL as
+     * it exits, which is just when a pre-fork server forks. */
+    if (fork_depth == 0 && options->tls_ca_file == NULL) {
         return open(options, login, out, why, why_size);
     }
     why_size = why != NULL ? why_size : 0;
@@ -116,8 +118,8 @@ int client__open_guarded(client_open_fn open, const struct skv_options *options,
     if (fork_depth > 0 && !atomic_exchange(&attempt->is_settled, true)) {
         (void)pthread_detach(thread);
         (void)snprintf(why, why_size,
-                       "TLS setup is blocked, probably because this process was forked while "
-                       "another thread held an OpenSSL lock; start a new process");
+                       "connecting is blocked, probably because this process was forked while "
+                       "another thread held a lock of OpenSSL or libc; start a new process");
         return SKV_UNAVAILABLE;
     }
     (void)pthread_join(thread, NULL);

@@ -8,22 +8,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* gRPC's two libraries, OpenSSL's two, then other dependencies with global state or locks. */
+/* How the file names begin: gRPC's two libraries, OpenSSL's two, then gRPC's other stateful
+ * dependencies. Any part of Abseil may be in the middle of a one-time initialization. */
 static const char *const libraries[] = {
-    "libgrpc",
-    "libgpr",
-    "libssl",
-    "libcrypto",
-    "libaddress_sorting",           /* aborts if it is initialized twice */
-    "libabsl_vlog_config_internal", /* has a linked list through gRPC's variables */
-    "libabsl_synchronization",
-    "libabsl_graphcycles_internal",
-    "libabsl_malloc_internal",
-    "libabsl_random_internal_pool_urbg",
-    "libabsl_random_internal_entropy_pool",
-    "libabsl_cordz_handle",
-    "libabsl_cordz_info",
-    "libabsl_time",
+    "libgrpc.", "libgpr.", "libssl.", "libcrypto.", "libaddress_sorting.", "libabsl_",
 };
 enum {
     GRPC_LIBRARY_COUNT = 2,
@@ -44,17 +32,24 @@ static bool is_saved;
 /* Of the file names. The Python wheel has private copies (client/python/bundle_libraries.py). */
 static const char *prefix = "shardkv-";
 
+static bool starts_with(const char *text, const char *start)
+{
+    return strncmp(text, start, strlen(start)) == 0;
+}
+
 /* Returns the index in `libraries`, or LIBRARY_COUNT. */
 static size_t find_library(const char *path)
 {
     const char *name = basename(path);
-    if (strncmp(name, prefix, strlen(prefix)) != 0) {
+    if (!starts_with(name, prefix)) {
         return LIBRARY_COUNT;
     }
     name += strlen(prefix);
+    if (starts_with(name, "libabsl_flags") || starts_with(name, "libabsl_log")) {
+        return LIBRARY_COUNT; /* they hold the application's settings */
+    }
     for (size_t i = 0; i < LIBRARY_COUNT; i++) {
-        size_t length = strlen(libraries[i]);
-        if (strncmp(name, libraries[i], length) == 0 && name[length] == '.') {
+        if (starts_with(name, libraries[i])) {
             return i;
         }
     }
