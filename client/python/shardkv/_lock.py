@@ -4,7 +4,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any
+from typing import Any, Self
 
 from . import _library
 from ._connection import Connection
@@ -157,7 +157,7 @@ class Lock(_LockState):
         """Returns True as soon as the lock is not held, or False after `timeout`."""
         return bool(poll(self._lost_step, to_wait("timeout", timeout)))
 
-    def __enter__(self) -> Lock:
+    def __enter__(self) -> Self:
         if not self.acquire():
             raise self._busy()
         return self
@@ -190,7 +190,7 @@ class AsyncLock(_LockState):
         """See Lock.wait_lost."""
         return bool(await poll_async(self._lost_step, to_wait("timeout", timeout)))
 
-    async def __aenter__(self) -> AsyncLock:
+    async def __aenter__(self) -> Self:
         if not await self.acquire():
             raise self._busy()
         return self

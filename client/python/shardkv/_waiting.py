@@ -58,7 +58,7 @@ class DaemonExecutor(Executor):
             future, call = self._queue.popleft()
         try:
             result = call()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (the future delivers it)
             future.set_exception(error)
         else:
             del call  # the caller may expect the arguments to be freed

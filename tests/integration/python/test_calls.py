@@ -17,9 +17,10 @@ import unittest
 import warnings
 from datetime import timedelta
 
-import shardkv
 from checks import run_tests
 from cluster import Cluster
+
+import shardkv
 from shardkv import Code, NotDone
 
 HOUR = timedelta(hours=1)
@@ -170,7 +171,7 @@ class Async(Blocking):
         db = self.enterContext(shardkv.connect(cluster.controllers, timeout=GUARD_S))
         strict, default = await self.db.watch("k", outage_timeout=3.2), db.watch("k")
         command = [f"{sys.argv[1]}/shardctl", "watch", "k", "--tokens"]
-        cli = self.enterContext(subprocess.Popen(command, env=cluster.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+        cli = self.enterContext(subprocess.Popen(command, env=cluster.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE))  # noqa: ASYNC220
         self.addCleanup(cli.kill)
         cli.stdout.readline()
         with warnings.catch_warnings(record=True, action="always", category=shardkv.OutageWarning) as caught:

@@ -16,9 +16,10 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import shardkv
 from checks import run_tests
 from cluster import Cluster, free_ports, wait_until
+
+import shardkv
 
 BIN_DIR = sys.argv[1]
 GUARD_S = 60
