@@ -97,6 +97,7 @@ skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
         ShardIsServedWhileItsNewGroupIsDead DryRunShowsWhatTheChangeDoes)
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
 skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
+skv_test(shardctl.Input integration COMMAND ${PYTHON3} ${here}/shardctl/test_input.py ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
 skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
 skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
@@ -104,13 +105,14 @@ skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bi
 skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
 # ---- Locks and range deletion
-skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION SurvivesMigrationAndFailover RenewalAndLoss UnknownOutcomes)
+skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION RenewalAndLoss UnknownOutcomes FULL SurvivesMigrationAndFailover)
 target_link_options(lock_suite PRIVATE -Wl,--wrap=skv_txn)
 skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
-    INTEGRATION EachKeyCountsOnce ResumesAfterAnOutage FULL MillionKeys)
-skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin})
+    INTEGRATION EachKeyCountsOnce FULL ResumesAfterAnOutage MillionKeys)
+skv_test(lock.Command integration COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} Command)
+skv_test(lock.SlowCommand full COMMAND ${PYTHON3} ${here}/locks/test_lock_command.py ${bin} SlowCommand)
 skv_test(deletion.Command integration COMMAND ${PYTHON3} ${here}/locks/test_delete_command.py ${bin})
-set_tests_properties(lock.RenewalAndLoss lock.Command PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
+set_tests_properties(lock.RenewalAndLoss lock.Command lock.SlowCommand PROPERTIES RUN_SERIAL ON)  # their TTLs are two seconds
 
 # ---- Backups
 skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
@@ -132,9 +134,8 @@ skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_packa
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
 set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
-add_executable(fork_user python/fork_user.c)
-target_link_libraries(fork_user PRIVATE shardkv::shardkv Threads::Threads)
-set_target_properties(fork_user PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
+add_dependencies(dependency_tests fork_user)
 skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
 foreach(case Fork CtrlC)
     skv_test(python.${case} integration ENV ${python_environment}
@@ -150,6 +151,7 @@ foreach(compiler g++ clang++)
 endforeach()
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
+skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${SHARDKV_RELEASE_DIR})
 
 # ---- MapReduce, with applications that are built as users build theirs
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)
@@ -166,6 +168,8 @@ mapreduce_tests(integration test_jobs.py More Programs RowsOfAnyBytes WorkerWher
     TwoJobsOnePlace Refusals)
 mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners RowsWhileShardsMove
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
+mapreduce_tests(integration test_inputs.py Inputs EncodedFiles ProgramsThatCannotStart InternalKeys)
+mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
