@@ -166,8 +166,8 @@ static int send_batch(struct skv_deletion *deletion)
                                            .value_size = entry->steps.size,
                                            .timeout_ms = deletion->timeout_ms};
     }
-    int error = client__start_together(deletion->client, commands, deletion->count, CLIENT_WAITS,
-                                       on_reply, contexts, &deletion->sent);
+    int error = client__start_together(deletion->client, commands, NULL, deletion->count,
+                                       CLIENT_WAITS, on_reply, contexts, &deletion->sent);
     for (uint32_t i = 0; i < deletion->sent; i++) {
         deletion->entries[i].was_uncertain = deletion->entries[i].uncertain;
         set_uncertain(&deletion->entries[i], true);
