@@ -359,7 +359,7 @@ int client__start_together(struct skv_client *client, const struct skv_command *
     while (taken < count && error == 0) {
         struct router_command routed =
             make_routed(client, &commands[taken], manner, done, contexts[taken]);
-        routed.request = tags[taken];
+        routed.request = tags != NULL ? tags[taken] : NULL;
         error = submit_waiting(client, &routed, taken == 0 && (manner & CLIENT_WAITS) != 0);
         if (error == 0) {
             taken++;
