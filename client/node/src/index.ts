@@ -1,0 +1,9 @@
+/// <reference types="node" preserve="true" />
+export type { BatchResult } from './batch';
+export { Client } from './client';
+export {
+  ConditionFailedError, LockLostError, NotExecutedError, ShardkvError, type Status, UnknownOutcomeError, VersionMismatchError,
+} from './errors';
+export type { Lock } from './lock';
+export type * from './types';
+export type { Watch } from './watch';

@@ -1,0 +1,119 @@
+// Sends a request until it succeeds, fails permanently, times out or is aborted.
+import type * as grpc from '@grpc/grpc-js';
+import * as check from './check';
+import { type Connection, identity, type Server, TIMEOUT_MS_MAX } from './connection';
+import { abortedBy, type Failure, failureOf, isTransient, Outcome } from './outcome';
+import { type Method, serialize } from './service';
+import { firstAborted, onAbort, type Signals, wait } from './signals';
+import type { CallOptions } from './types';
+
+/** A shorter retry would probably time out, and so turn "not executed" into "unknown". */
+const RETRY_MS_MIN = 150;
+const FIRST_ATTEMPT_MS_MAX = 3000;
+const BACKOFF_MS_MAX = 500;
+
+export const CALL_OPTIONS = ['timeoutMs', 'signal'];
+
+/** The schedule of one call's attempts. */
+export class Retry {
+  readonly signals: Signals;
+  readonly timeoutMs: number;
+  /** The latest failure. Its status decides whether there is another attempt. */
+  failure: Failure = { status: 'UNAVAILABLE', message: 'no server responded', notExecuted: true };
+  private failures = 0;
+  private deadline = 0;
+  private attemptStart = 0;
+  private attemptLimitMs = 0;
+
+  constructor(readonly connection: Connection, options: CallOptions, ...signals: Signals) {
+    this.timeoutMs = check.optional(check.integer, 'timeoutMs', options.timeoutMs, 1, TIMEOUT_MS_MAX) ?? connection.timeoutMs;
+    this.signals = [check.optional(check.signal, 'signal', options.signal), ...signals];
+    this.restart();
+  }
+
+  /** Starts the timeout again, after a stream has made progress. */
+  restart(): void {
+    this.failures = 0;
+    this.attemptStart = performance.now();
+    this.deadline = this.attemptStart + this.timeoutMs;
+    // A server that hangs must leave time for the others.
+    const shareMs = Math.min(Math.max(this.timeoutMs / 3, 2 * RETRY_MS_MIN), FIRST_ATTEMPT_MS_MAX);
+    this.attemptLimitMs = this.connection.servers.length > 1 ? shareMs : Infinity;
+  }
+
+  get attemptMs(): number {
+    return Math.max(Math.min(this.attemptLimitMs, this.deadline - performance.now()), 1);
+  }
+
+  /** If the call has been aborted, makes that its failure. */
+  aborted(): boolean {
+    const signal = firstAborted(this.signals);
+    if (signal) this.failure = abortedBy(signal);
+    return signal !== undefined;
+  }
+
+  /**
+   * Returns the server for the next attempt, or undefined if the call has failed. Requests go to connected servers only,
+   * so a server that is down does not make the outcome unknown.
+   */
+  async next(): Promise<Server | undefined> {
+    while (!this.aborted()) {
+      if (this.failures > 0 && !(await this.backOff())) break;
+      const server = this.connection.current;
+      this.attemptStart = performance.now();
+      if (!server.connected) await wait(this.attemptMs, this.signals, server.probe());
+      if (this.aborted()) break;
+      if (server.connected) return server;
+      this.fail(server, { status: 'UNAVAILABLE', message: `cannot connect to ${server.address}: ${server.problem}`, notExecuted: true });
+    }
+    return undefined;
+  }
+
+  fail(server: Server, failure: Failure): void {
+    this.failure = failure;
+    this.failures++;
+    if (isTransient(failure) && !firstAborted(this.signals)) this.connection.failOver(server);
+    // The request may just be slow, like a large value on a slow link.
+    if (performance.now() - this.attemptStart > this.attemptLimitMs / 2) this.attemptLimitMs *= 2;
+  }
+
+  /** Makes one attempt of a unary call. After a failure, it calls fail() and returns undefined. */
+  async send<Response>(server: Server, method: Method<never, Response>, message: Buffer): Promise<Response | undefined> {
+    let unsubscribe: (() => void) | undefined;
+    const [error, response] = await new Promise<[grpc.ServiceError | null, Response?]>((resolve) => {
+      const call = server.stub.makeUnaryRequest(method.path, identity, method.responseDeserialize, message,
+        this.connection.metadata, { deadline: Date.now() + this.attemptMs }, (...result) => resolve(result));
+      unsubscribe = onAbort(this.signals, () => call.cancel());
+    });
+    unsubscribe?.();
+    if (error) this.fail(server, failureOf(error, server.address));
+    return response;
+  }
+
+  private async backOff(): Promise<boolean> {
+    const spareMs = () => this.deadline - performance.now() - Math.min(RETRY_MS_MIN, this.timeoutMs / 2);
+    if (!isTransient(this.failure)) return false;
+    const rounds = this.failures / this.connection.servers.length;
+    if (Number.isInteger(rounds)) {
+      const delayMs = Math.min(10 * 2 ** rounds, BACKOFF_MS_MAX) * (1 - Math.random() / 2);
+      await wait(Math.min(delayMs, spareMs()), this.signals);
+    }
+    return !this.aborted() && spareMs() > 0;
+  }
+}
+
+/** A request with a request ID is a write. `stop` aborts the call as options.signal does. */
+export async function unary<Request extends object, Response>(
+  connection: Connection, method: Method<Request, Response>, request: Request, options: CallOptions, stop?: AbortSignal,
+): Promise<Response> {
+  const { requestId } = request as { requestId?: string };
+  const outcome = new Outcome(requestId === undefined ? 'read' : 'write', requestId);
+  const message = serialize(method, request);
+  const retry = new Retry(connection, options, stop);
+  for (let server = await retry.next(); server; server = await retry.next()) {
+    const response = await retry.send(server, method, message);
+    if (response !== undefined) return response;
+    outcome.record(retry.failure);
+  }
+  throw outcome.error(retry.failure);
+}

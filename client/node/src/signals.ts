@@ -1,0 +1,38 @@
+// Waiting that AbortSignals can interrupt.
+
+export type Signals = readonly (AbortSignal | undefined)[];
+
+// One listener serves all calls that share a signal. Node.js warns about more than ten, and searches them linearly.
+const callbacks = new WeakMap<AbortSignal, Set<() => void>>();
+
+function callbacksOf(signal: AbortSignal): Set<() => void> {
+  const known = callbacks.get(signal);
+  if (known) return known;
+  const created = new Set<() => void>();
+  callbacks.set(signal, created);
+  signal.addEventListener('abort', () => created.forEach((callback) => callback()), { once: true });
+  return created;
+}
+
+export const firstAborted = (signals: Signals): AbortSignal | undefined => signals.find((signal) => signal?.aborted);
+
+/** Calls back when a signal aborts, or at once if one has. Returns a function that unsubscribes. */
+export function onAbort(signals: Signals, callback: () => void): () => void {
+  const sets = signals.filter((signal) => signal !== undefined).map(callbacksOf);
+  sets.forEach((set) => set.add(callback));
+  if (firstAborted(signals)) callback();
+  return () => sets.forEach((set) => set.delete(callback));
+}
+
+/** Resolves after `ms`, or earlier when a signal aborts or `event` settles. */
+export async function wait(ms: number, signals: Signals, event?: Promise<unknown>): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  let unsubscribe: (() => void) | undefined;
+  await new Promise<unknown>((resolve) => {
+    timer = setTimeout(resolve, Math.max(ms, 0));
+    unsubscribe = onAbort(signals, () => resolve(undefined));
+    event?.then(resolve, resolve);
+  });
+  clearTimeout(timer);
+  unsubscribe?.();
+}
