@@ -56,6 +56,9 @@ func main() {
 	if flag.NArg() > 0 {
 		log.Fatalf("unexpected argument %q; see -help", flag.Arg(0))
 	}
+	if *timeout > timeoutMax {
+		log.Fatalf("-timeout must be at most %v", timeoutMax)
+	}
 
 	conn, err := dial(strings.Split(*servers, ","))
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 const (
 	attemptTimeout = 3 * time.Second
 	retryDelay     = 50 * time.Millisecond
+	timeoutMax     = 5 * time.Minute // Servers remember a request ID for 10 minutes.
 )
 
 var (

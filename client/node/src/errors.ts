@@ -20,7 +20,7 @@ export class NotExecutedError extends ShardkvError {
 /** An attempt of this write may have taken effect, or may still. */
 export class UnknownOutcomeError extends ShardkvError {
   override name = 'UnknownOutcomeError';
-  /** Repeat the call with this ID to learn the result. deleteRange has none, and can simply be repeated. */
+  /** To learn the result, repeat the call with this ID within 10 minutes of its start. deleteRange needs no ID. */
   requestId?: string;
 }
 
