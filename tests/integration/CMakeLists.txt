@@ -119,6 +119,13 @@ endforeach()
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 
+# ---- The Node.js package and the Go example
+set(languages ${PYTHON3} ${here}/languages/test_languages.py ${SHARDKV_RELEASE_DIR})
+foreach(name Package Retries Calls Locks Failover Credentials)
+    skv_test(node.${name} integration COMMAND ${languages} Node.test_${name})
+endforeach()
+skv_test(go.Example integration COMMAND ${languages} Go)
+
 # ---- MapReduce, with applications that are built as users build theirs
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)
     skv_application(${name} mapreduce/apps/${name}.c ${CMAKE_BINARY_DIR}/tests/applications)

@@ -1,0 +1,119 @@
+// Every call against a real cluster.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { test } from 'node:test';
+import { collect, connect, next, numbered, proxy, putAll, servers } from './support.mjs';
+
+const HOUR_MS = 3_600_000;
+
+test('single keys', async (t) => {
+  const db = connect(t);
+  const key = Buffer.from([0, 255, 1]);
+  const version = await db.put(key, '');
+  assert.deepEqual(await db.get(key), { key, value: Buffer.alloc(0), version });
+  await assert.rejects(db.compareAndSet(key, 'x', 0), { name: 'VersionMismatchError', currentVersion: version });
+  await db.compareAndSet(key, 'é😀', version);
+  await db.append(key, new Uint8Array([32, 33, 34]).subarray(1, 2));
+  assert.equal(String((await db.get(key)).value), 'é😀!');
+  await db.delete(key);
+  assert.deepEqual([await db.get(key), await db.touch(key, 1), await db.persist(key)], [undefined, false, false]);
+});
+
+test('counters are exact', async (t) => {
+  const db = connect(t);
+  assert.equal(await db.increment('n', 0), 0n);
+  assert.equal(await db.increment('n', 2n ** 63n - 2n), 2n ** 63n - 2n);
+  assert.equal(await db.increment('n'), 2n ** 63n - 1n);
+  await assert.rejects(db.increment('n'), { name: 'NotExecutedError', status: 'OUT_OF_RANGE' });
+  assert.equal(await db.increment('n', -(2n ** 63n)), -1n);
+  await db.put('n', 'text');
+  await assert.rejects(db.increment('n'), { name: 'NotExecutedError', status: 'FAILED_PRECONDITION' });
+});
+
+test('writes set, keep and remove a TTL', async (t) => {
+  const db = connect(t);
+  let entry;
+  for (const [hours, write] of [
+    [1, () => db.put('ttl', '1', { ttlMs: HOUR_MS })],
+    [1, () => db.put('ttl', '1', { keepTtl: true })],
+    [1, () => db.compareAndSet('ttl', '1', entry.version, { keepTtl: true })],
+    [2, () => db.compareAndSet('ttl', '1', entry.version, { ttlMs: 2 * HOUR_MS })],
+    [2, () => db.increment('ttl')],
+    [2, () => db.increment('ttl', 1, { ttlMs: HOUR_MS, keepTtl: true })],
+    [3, () => db.transaction({ mutations: [{ type: 'increment', key: 'ttl', ttlMs: 3 * HOUR_MS }] })],
+    [undefined, () => db.compareAndSet('ttl', '1', entry.version)],
+    [9000, () => db.touch('ttl', 9000 * HOUR_MS)],
+    [undefined, () => db.persist('ttl')],
+  ]) {
+    await write();
+    entry = await db.get('ttl');
+    assert.equal(entry.ttlMs && Math.round(entry.ttlMs / HOUR_MS), hours, String(write));
+  }
+});
+
+test('transactions and snapshots', async (t) => {
+  const db = connect(t);
+  const version = await db.put('a', '');
+  await db.transaction({
+    conditions: [{ key: 'a', version }, { key: 'a', value: '' }, { key: 'b', exists: false }, { key: 'c', version: 0 }],
+    mutations: [{ type: 'delete', key: 'a' }, { type: 'append', key: 'b', value: 'x' }, { type: 'increment', key: 'c', delta: -5 }],
+  });
+  await assert.rejects(db.transaction({
+    conditions: [{ key: 'b', exists: true }, { key: 'a', exists: true }],
+    mutations: [{ type: 'delete', key: 'b' }],
+  }), { name: 'ConditionFailedError', index: 1 });
+  assert.deepEqual((await db.snapshot(['a', 'b', 'c'])).map((entry) => entry?.value.toString()), [undefined, 'x', '-5']);
+  const [missing, mismatch] = await db.batch([{ type: 'get', key: 'a' }, { type: 'compareAndSet', key: 'b', value: '', expectedVersion: 0 }]);
+  assert.deepEqual(missing, { ok: true, version: 0n });
+  assert.equal(mismatch.error.currentVersion, (await db.get('b')).version);
+});
+
+test('a write whose reply is lost runs once, although another server gets the retry', async (t) => {
+  let dropped = 0;
+  const lossy = await proxy(t, servers[0], () => ++dropped);
+  const client = () => connect(t, [lossy, servers[1]]);
+  const increments = numbered('once', 8).map((key) => ({ type: 'increment', key }));
+  await client().transaction({ conditions: [{ key: increments[0].key, exists: false }], mutations: increments });
+  assert.deepEqual((await client().batch(increments)).map((result) => result.counter), Array(8).fill(2n));
+  await client().compareAndSet('once', '1', 0);
+  await client().append('once', '0');
+  assert.equal(await client().increment('once'), 11n);
+  assert.ok(dropped > 0);
+});
+
+test('values of 8 MiB', async (t) => {
+  const db = connect(t);
+  const value = randomBytes(8 << 20);
+  const watch = await db.watch({ key: 'large' });
+  await db.put('large', value);
+  const results = await db.batch(Array(3).fill({ type: 'get', key: 'large' })); // More than one reply holds.
+  results.forEach((result) => assert.ifError(result.error));
+  const entries = [await db.get('large'), await next(watch), await next(db.scan({ prefix: 'large' })), ...await db.snapshot(['large'])];
+  [...entries, ...results.map((result) => result.entry)].forEach((entry) => assert.ok(entry.value.equals(value)));
+});
+
+test('scans and range deletions', async (t) => {
+  const db = connect(t);
+  const keys = numbered('row/', 2000);
+  await putAll(db, [...keys, 'row0{tag}'], 'v');
+  assert.deepEqual(await collect(db.scan({ prefix: 'row/', consistent: true })), keys);
+  assert.deepEqual(await collect(db.scan({ start: keys[1], end: keys[9], reverse: true, limit: 2 })), [keys[8], keys[7]]);
+  assert.deepEqual(await collect(db.scan({ tag: 'tag', keysOnly: true }), (entry) => entry.value.length), [0]);
+  assert.equal(await db.deleteRange({ start: keys[0], end: keys[10] }), 10);
+  const progress = [];
+  assert.equal(await db.deleteRange({ prefix: 'row/', onProgress: (deleted) => progress.push(deleted) }), 1990);
+  assert.equal(progress.at(-1), 1990);
+  assert.deepEqual(await collect(db.scan({ prefix: 'row' })), ['row0{tag}']);
+});
+
+test('a watch resumes in another client', async (t) => {
+  const db = connect(t);
+  const first = await db.watch({ prefix: 'w/' });
+  const version = await db.put('w/1', 'v');
+  assert.equal((await next(first)).version, version);
+  first.close();
+  await db.delete('w/1');
+  await db.put('w/1', 'v', { ttlMs: 1 });
+  const second = await connect(t, servers[2]).watch({ prefix: 'w/', resumeToken: first.resumeToken });
+  for (const type of ['delete', 'put', 'expired']) assert.equal((await next(second)).type, type);
+});
