@@ -113,6 +113,18 @@ class Findings(Repository):
         self.assertEqual(found, expected | {("clang-tidy", "new/unused.h"), ("ruff", "tests/imports.py")}, result.stdout)
         self.assertEqual(list(self.root.glob(".*_cache")), [])
 
+    def test_errors_in_go_and_javascript(self):
+        for directory in ("client/go", "client/node", "proto"):
+            shutil.copytree(PROJECT / directory, self.root / directory, ignore=shutil.ignore_patterns("node_modules", "src"))
+        self.baseline({"LICENSE": ""})
+        self.write("client/node/src/untyped.ts", "export function untyped(value) {\n  console.log(value);\n}\n")
+        self.write("tests/unused.mjs", "const unused = 1;\n")
+        self.write("example/main.go", "package main\n\nfunc main() {\n  x := 1\n  x = x\n}\n")
+        self.configure()
+        result = self.lint()
+        for finding in ("FAILED eslint, go-vet, gofmt, tsc", "no-unused-vars", "self-assignment", "TS7006"):
+            self.assertIn(finding, result.stdout, result.stderr)
+
     def test_one_clang_tidy_warning_fails(self):
         self.baseline({})
         self.write(*ERRORS["clang-tidy"])
@@ -234,7 +246,7 @@ class NewFiles(Repository):
 
 
 if __name__ == "__main__":
-    missing = [tool for tool in ("git", "clang-tidy", "clang-format", "shellcheck", "mypy") if not shutil.which(tool)]
+    missing = [tool for tool in ("git", "clang-tidy", "clang-format", "shellcheck", "mypy", "go", "npm") if not shutil.which(tool)]
     if not shutil.which("ruff") and not shutil.which("micromamba") and not any(PROJECT.glob("build/tools/ruff-*/bin/ruff")):
         missing.append("ruff")
     if missing:
