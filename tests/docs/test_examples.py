@@ -8,12 +8,14 @@ The language of a fenced block decides its treatment:
                     "..." matches any text.
     c, cpp, python  A program that starts with a file name in a comment is saved, and a later command must use it.
                     Any other program is compiled and run.
+    go, js          The same.
     text            Ignored.
 """
 import contextlib
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -25,6 +27,7 @@ from typing import NamedTuple
 from pages import ROOT, blocks
 
 sys.path.append(str(ROOT / "tests/support/python"))
+import node_package
 from checks import run_tests
 from cluster import Cluster
 
@@ -35,16 +38,20 @@ EXEMPT = {
     "cmake --install build/install && ldconfig",
     "deploy/quickstart.sh",
     "deploy/quickstart.sh stop",
+    "(cd client/node && npm ci && npm pack)",  # node_package.install runs these two.
+    "npm install ./client/node/shardkv-*.tgz",
 }
 QUICKSTART_CONTROLLERS = re.compile(r"127\.0\.0\.1:7001(,127\.0\.0\.1:700[23])*")
-FILE_NAME = re.compile(r"(?:#!.*\n)?(?:#|//) (\w+\.(?:c|cpp|py))\n")
+FILE_NAME = re.compile(r"(?:#!.*\n)?(?:#|//) (\w+\.(?:c|cpp|py|go|mjs))\n")
 LINK_AND_RUN = "-o example $(pkg-config --cflags --libs shardkv) && ./example"
 PROGRAMS = {
     "c": ("example.c", f"cc example.c {LINK_AND_RUN}"),
     "cpp": ("example.cpp", f"c++ -std=c++17 example.cpp {LINK_AND_RUN}"),
     "python": ("example.py", "python3 example.py"),
+    "go": ("example.go", "client/go/go.sh run example.go"),
+    "js": ("example.mjs", "node example.mjs"),
 }
-PAGE_TIMEOUT_S = 60
+PAGE_TIMEOUT_S = 200  # The first Go program compiles gRPC.
 BUILD = Path(sys.argv[1]).resolve()
 
 
@@ -92,7 +99,9 @@ def prepare(work):
     (tools / "shardkv.pc").write_text(
         f"Name: shardkv\nDescription: the build tree\nVersion: 0\nCflags: -I{BUILD}/include -Wall -Wextra -Werror\n"
         f"Libs: -L{BUILD}/lib -Wl,-rpath,{BUILD}/lib -lshardkv\n")
-    (work / "proto").symlink_to(ROOT / "proto")
+    (work / "client").mkdir()
+    for directory in ("proto", "client/go"):
+        (work / directory).symlink_to(ROOT / directory)
     return {
         "PATH": f"{tools}:{BUILD}/bin:{os.environ['PATH']}",
         "PKG_CONFIG_PATH": str(tools),
@@ -121,6 +130,8 @@ def run_page(page, environment):
         work, logs = Path(directory), shlex.quote(directory)
         script = "".join(f"eval {shlex.quote(step.command)} >{logs}/{i}.out 2>{logs}/{i}.err || exit\n"
                          f": >{logs}/{i}.ok\n" for i, step in enumerate(steps))
+        if any(block.language == "js" for block in blocks(page)):
+            (work / "node_modules").symlink_to(node_package.install(BUILD))
         run_shell(script, work, environment | prepare(work))
         for i, step in enumerate(steps):
             output, errors = ((work / f"{i}.{stream}").read_text() for stream in ("out", "err"))
@@ -144,6 +155,8 @@ class Examples(unittest.TestCase):
     def add(cls, path):
         def test(self):
             page = QUICKSTART_CONTROLLERS.sub(self.cluster.controllers, path.read_text(encoding="utf-8"))
+            if "$ grpcurl " in page and not shutil.which("grpcurl"):
+                self.skipTest("grpcurl is missing; tests/run.sh installs it with micromamba")
             self.assertGreater(run_page(page, self.cluster.environment), 0)
 
         setattr(cls, "test_" + re.sub(r"\W", "_", str(path.relative_to(ROOT))), test)
