@@ -2,13 +2,14 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|unit|test|lint|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|unit|test|lint|go|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
 #   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
-#           nftables
+#           nftables, Go and Node.js
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
+#   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, for the benchmark
 #   coverage  also what tests/coverage.sh reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and lintian
@@ -26,6 +27,12 @@ bench=(etcd-server etcd-client)
 coverage=(gcovr)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)
+go=(golang-go golang-google-grpc-dev golang-google-protobuf-dev protobuf-compiler protoc-gen-go protoc-gen-go-grpc)
+# Node.js from other sources includes npm, and can conflict with Debian's packages.
+node=()
+command -v npm >/dev/null || node=(nodejs npm)
+test+=("${go[@]}" "${node[@]}")
+lint+=("${go[@]}" "${node[@]}")
 
 sets=("$@")
 [ ${#sets[@]} -gt 0 ] || sets=(build)
@@ -36,12 +43,13 @@ for set in "${sets[@]}"; do
     unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
     lint) wanted+=("${lint[@]}") ;;
+    go) wanted+=("${go[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;
     coverage) wanted+=("${coverage[@]}") ;;
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, unit, test, lint, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, unit, test, lint, go, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac

@@ -87,6 +87,7 @@ run_tests release $((cores + 1)) -L default
 # fake servers must meet the client's deadlines, never run beside them.
 if [ $tier != default ]; then
     fetch_promtool
+    fetch_grpcurl
     build release all
     run_tests release $((cores + 1)) -L long
     build tsan threaded_tests

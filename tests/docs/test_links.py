@@ -10,7 +10,7 @@ from urllib.parse import unquote
 from pages import ROOT, prose
 
 WORDS_MAX = 2000
-GENERATED = re.compile(r"build|build-.*|var|certs|\.git|(.*/)?(__pycache__|\.\w+_cache)")
+GENERATED = re.compile(r"build|build-.*|var|certs|client/node/(dist|src/generated)|\.git|(.*/)?(__pycache__|node_modules|\.\w+_cache)")
 RELEASED = ROOT / "tests/compat/released"
 LINK = re.compile(r"""(?:\]\(\s*<?|^ *\[[^\]^]+\]: +<?|\b(?:href|src)=")([^\s)>"]+)""", re.MULTILINE)
 MENTION = re.compile(r"(?<![\w.-])docs/[\w./-]*\w")

@@ -41,6 +41,15 @@ fetch_promtool() {
     ) || echo "promtool could not be downloaded; monitor.Rules will be skipped"
 }
 
+# For the guide's examples. Debian 12 has no package of grpcurl.
+fetch_grpcurl() {
+    PATH=$PATH:$PWD/build/grpcurl/bin
+    command -v grpcurl >/dev/null ||
+        timeout 300 micromamba create --yes --quiet --prefix "$PWD/build/grpcurl" --override-channels --channel conda-forge \
+            grpcurl=1.9.3 >/dev/null ||
+        echo "grpcurl could not be installed; the examples that use it will be skipped"
+}
+
 # A real S3 server for cluster.BackupBucketMinio.
 fetch_minio() {
     if [ -n "${SHARDKV_MINIO:-}" ] || command -v minio >/dev/null; then
