@@ -81,6 +81,14 @@ test('a write whose reply is lost runs once, although another server gets the re
   assert.ok(dropped > 0);
 });
 
+test('a request ID keeps its result in a shorter batch, and outside a batch', async (t) => {
+  const db = connect(t);
+  const operations = ['id1', 'id2'].map((key) => ({ type: 'increment', key, requestId: key }));
+  await db.batch(operations);
+  assert.deepEqual(await db.batch(operations.slice(1)), [{ ok: true, counter: 1n }]);
+  assert.equal(await db.increment('id2', 1, { requestId: 'id2' }), 1n);
+});
+
 test('values of 8 MiB', async (t) => {
   const db = connect(t);
   const value = randomBytes(8 << 20);
