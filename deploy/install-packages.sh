@@ -27,7 +27,9 @@ bench=(etcd-server etcd-client)
 coverage=(gcovr)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)
-go=(golang-go golang-google-grpc-dev golang-google-protobuf-dev protobuf-compiler protoc-gen-go protoc-gen-go-grpc)
+# By default, gRPC's package would install protobuf 1.3, which panics on the messages that protoc-gen-go generates.
+go=(golang-go golang-github-golang-protobuf-1-5-dev golang-google-grpc-dev golang-google-protobuf-dev protobuf-compiler
+    protoc-gen-go protoc-gen-go-grpc)
 # Node.js from other sources includes npm, and can conflict with Debian's packages.
 node=()
 command -v npm >/dev/null || node=(nodejs npm)
