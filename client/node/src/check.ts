@@ -3,7 +3,7 @@ import { types } from 'node:util';
 
 export const KEY_BYTES_MAX = 4096;
 export const VALUE_BYTES_MAX = 8 << 20;
-export const TTL_MS_MAX = 100 * 366 * 86_400_000;
+export const TTL_MS_MAX = 100 * 365 * 86_400_000;
 
 export function wrongType(name: string, expected: string, value: unknown): TypeError {
   const actual = value === null ? 'null' : Array.isArray(value) ? 'array' : typeof value;

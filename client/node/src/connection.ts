@@ -9,6 +9,8 @@ import type { ClientOptions, TlsOptions } from './types';
 /** Retries must stop while the servers still remember the request ID. */
 export const TIMEOUT_MS_MAX = 300_000;
 const PROBE_TIMEOUT_MS = 10_000;
+/** Servers allow 512 calls on a connection, and proxies often 100. Long-lived streams must not take all of them. */
+const STREAMS_PER_CHANNEL = 64;
 const CHANNEL_OPTIONS: grpc.ChannelOptions = {
   'grpc.max_receive_message_length': MESSAGE_BYTES_MAX,
   'grpc.enable_retries': 0, // Retry must see every attempt to know the outcome.
@@ -24,13 +26,34 @@ const CHANNEL_OPTIONS: grpc.ChannelOptions = {
 
 export const identity = (message: Buffer): Buffer => message;
 
+interface Channel {
+  stub: grpc.Client;
+  streams: number;
+}
+
 export class Server {
+  /** For unary calls. */
+  readonly stub: grpc.Client;
   /** Why the last probe failed. */
   problem = 'no response';
   private probing?: Promise<void>;
   private probeCall?: grpc.ClientUnaryCall;
+  private readonly channels: Channel[];
 
-  constructor(readonly address: string, readonly stub: grpc.Client) {}
+  constructor(readonly address: string, private readonly createStub: () => grpc.Client) {
+    this.stub = createStub();
+    this.channels = [{ stub: this.stub, streams: 0 }];
+  }
+
+  /** Returns a channel that can take another stream. The caller updates its count. */
+  channelForStream(): Channel {
+    let channel = this.channels.find(({ streams }) => streams < STREAMS_PER_CHANNEL);
+    if (!channel) {
+      channel = { stub: this.createStub(), streams: 0 };
+      this.channels.push(channel);
+    }
+    return channel;
+  }
 
   get connected(): boolean {
     return this.stub.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
@@ -53,7 +76,7 @@ export class Server {
 
   close(): void {
     this.probeCall?.cancel();
-    this.stub.close();
+    this.channels.forEach(({ stub }) => stub.close());
   }
 }
 
@@ -111,7 +134,7 @@ export class Connection {
       if (!options.tls) throw new TypeError('a token is never sent in plaintext; set the tls option');
       this.metadata.set('authorization', `Bearer ${token}`);
     }
-    this.servers = parseAddresses(addresses).map((address) => new Server(address, createStub(address, options.tls)));
+    this.servers = parseAddresses(addresses).map((address) => new Server(address, () => createStub(address, options.tls)));
   }
 
   get current(): Server {

@@ -25,7 +25,9 @@ async function* attempt<Request, Response>(
   retry: Retry, server: Server, plan: StreamPlan<Request, Response>,
 ): AsyncGenerator<Response, boolean> {
   const { path, requestSerialize, responseDeserialize } = plan.method;
-  const call = server.stub.makeServerStreamRequest(path, requestSerialize, responseDeserialize, plan.request(), retry.connection.metadata);
+  const channel = server.channelForStream();
+  const call = channel.stub.makeServerStreamRequest(path, requestSerialize, responseDeserialize, plan.request(), retry.connection.metadata);
+  channel.streams++;
   call.on('error', () => undefined); // Canceling emits an error after the loop has stopped listening.
   const unsubscribe = onAbort(retry.signals, () => call.cancel());
   let started = false;
@@ -57,6 +59,7 @@ async function* attempt<Request, Response>(
   } finally {
     clearTimeout(timer);
     unsubscribe();
+    channel.streams--;
     call.cancel();
   }
   return false;

@@ -169,6 +169,12 @@ test('leaving or aborting a watch cancels its stream', async (t) => {
   await until(() => Watch.calls.every((call) => call.cancelled));
 });
 
+test('more watches than a connection allows do not block other calls', async (t) => {
+  const db = connect(t, await mock(t, { Watch: (call) => call.write({ type: 'ESTABLISHED' }), Put: replies({ version: 1 }) }));
+  await Promise.all(Array.from({ length: 120 }, () => db.watch()));
+  assert.equal(await db.put('k', 'v'), 1n);
+});
+
 test('a range deletion adds up its attempts, and a partial one is not "not executed"', async (t) => {
   const DeleteRange = streams([{ deleted: 2 }], [{ deleted: 3, done: true }], [{ deleted: 2 }]);
   const db = connect(t, await mock(t, { DeleteRange }));

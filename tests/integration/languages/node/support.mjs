@@ -17,7 +17,7 @@ export function connect(t, addresses = servers, options = {}) {
 
 /** Starts a scripted server, and returns its address. */
 export async function mock(t, handlers) {
-  const server = new grpc.Server();
+  const server = new grpc.Server({ 'grpc.max_concurrent_streams': 100 });
   server.addService(KeyValue.service, handlers);
   const port = await promisify(server.bindAsync).call(server, '127.0.0.1:0', grpc.ServerCredentials.createInsecure());
   t.after(() => server.forceShutdown());
