@@ -37,13 +37,7 @@ function settle(item: Item, reply: OperationResult__Output, hasValues: boolean):
   return undefined;
 }
 
-/** @internal */
-export async function batch(connection: Connection, operations: readonly Operation[], options: CallOptions): Promise<BatchResult[]> {
-  const items = check.array('operations', operations).map((operation, index): Item => {
-    const request = batchRequest(operation, index);
-    return { type: operation.type, request, outcome: new Outcome(operation.type === 'get' ? 'read' : 'write', request.requestId) };
-  });
-  const retry = new Retry(connection, options);
+async function sendAll(retry: Retry, items: Item[]): Promise<void> {
   for (let pending = items; pending.length > 0; pending = pending.filter((item) => !item.result)) {
     const message = serialize(service.Batch, { operations: pending.map((item) => ({ [item.type]: item.request })) });
     const server = await retry.next();
@@ -59,5 +53,15 @@ export async function batch(connection: Connection, operations: readonly Operati
     const transient = failures.find((failure) => failure && isTransient(failure));
     if (transient) retry.fail(server, transient);
   }
+}
+
+/** @internal */
+export async function batch(connection: Connection, operations: readonly Operation[], options: CallOptions): Promise<BatchResult[]> {
+  const items = check.array('operations', operations).map((operation, index): Item => {
+    const request = batchRequest(operation, index);
+    return { type: operation.type, request, outcome: new Outcome(operation.type === 'get' ? 'read' : 'write', request.requestId) };
+  });
+  const retry = new Retry(connection, options);
+  await retry.inSlot(() => sendAll(retry, items));
   return items.map((item) => item.result ?? { ok: false, error: item.outcome.error(retry.failure) });
 }

@@ -4,6 +4,7 @@ import { checkServerIdentity } from 'node:tls';
 import * as grpc from '@grpc/grpc-js';
 import * as check from './check';
 import { MESSAGE_BYTES_MAX } from './service';
+import { Slots } from './slots';
 import type { ClientOptions, TlsOptions } from './types';
 
 /** Retries must stop while the servers still remember the request ID. */
@@ -119,6 +120,7 @@ function createStub(address: string, tls: TlsOptions | undefined): grpc.Client {
 export class Connection {
   readonly servers: Server[];
   readonly timeoutMs: number;
+  readonly slots = new Slots();
   readonly metadata = new grpc.Metadata();
   /** Aborted when the client starts to close. It stops streams, but lets unary calls finish. */
   readonly closing = new AbortController();

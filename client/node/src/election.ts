@@ -146,16 +146,17 @@ export async function* observe(connection: Connection, name: Bytes, options: Cal
   check.object('options', options, CALL_OPTIONS);
   const key = lockKey(name);
   const closing = connection.closing.signal;
+  const read = () => get(connection, key, { ...options, stop: closing });
   const watch = await Watch.open(connection, { key, ...options });
   try {
-    let entry = await get(connection, key, options, closing);
+    let entry = await read();
     let leader = leaderOf(entry);
     yield leader;
     for await (const event of watch) {
       if (event.type === 'outage') {
         entry = undefined;
       } else if (!('version' in event) || !entry) {
-        entry = await get(connection, key, options, closing); // An absent key has no version to compare events with.
+        entry = await read(); // An absent key has no version to compare events with.
       } else if (event.version > entry.version) {
         entry = event.type === 'put' ? event : undefined;
       }

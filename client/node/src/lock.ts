@@ -115,7 +115,7 @@ export class Lock {
       const ageMs = stopwatch();
       try {
         await transact(this.connection, { conditions: [this.guard], mutations: [{ type: 'put', key, value: record, ttlMs }] },
-          { signal: this.signal, timeoutMs: Math.min(Math.ceil(ttlMs / 2), this.connection.timeoutMs) });
+          { urgent: true, signal: this.signal, timeoutMs: Math.min(Math.ceil(ttlMs / 2), this.connection.timeoutMs) });
         if (this.held) this.lease.ageMs = ageMs;
         this.renewalError = undefined;
       } catch (error) {

@@ -90,30 +90,56 @@ export class Retry {
     return response;
   }
 
+  /** Runs the attempts when the client has a free slot. Returns undefined if the call fails before that. */
+  async inSlot<T>(attempts: () => Promise<T>): Promise<T | undefined> {
+    const { slots } = this.connection;
+    if (await slots.acquire(this.spareMs, this.signals)) return attempts().finally(() => slots.release());
+    if (!this.aborted()) {
+      this.failure = { status: 'DEADLINE_EXCEEDED', message: "timed out waiting for this client's earlier calls", notExecuted: true };
+    }
+    return undefined;
+  }
+
+  /** How much longer an attempt may wait to start. */
+  private get spareMs(): number {
+    return this.deadline - performance.now() - Math.min(RETRY_MS_MIN, this.timeoutMs / 2);
+  }
+
   private async backOff(): Promise<boolean> {
-    const spareMs = () => this.deadline - performance.now() - Math.min(RETRY_MS_MIN, this.timeoutMs / 2);
     if (!isTransient(this.failure)) return false;
     const rounds = this.failures / this.connection.servers.length;
     if (Number.isInteger(rounds)) {
       const delayMs = Math.min(10 * 2 ** rounds, BACKOFF_MS_MAX) * (1 - Math.random() / 2);
-      await wait(Math.min(delayMs, spareMs()), this.signals);
+      await wait(Math.min(delayMs, this.spareMs), this.signals);
     }
-    return !this.aborted() && spareMs() > 0;
+    return !this.aborted() && this.spareMs > 0;
   }
 }
 
-/** A request with a request ID is a write. `stop` aborts the call as options.signal does. */
+export interface UnaryOptions extends CallOptions {
+  /** Aborts the call, as `signal` does. */
+  stop?: AbortSignal;
+  /** The call does not wait for a slot. */
+  urgent?: boolean;
+}
+
+/** A request with a request ID is a write. */
 export async function unary<Request extends object, Response>(
-  connection: Connection, method: Method<Request, Response>, request: Request, options: CallOptions, stop?: AbortSignal,
+  connection: Connection, method: Method<Request, Response>, request: Request, options: UnaryOptions,
 ): Promise<Response> {
   const { requestId } = request as { requestId?: string };
   const outcome = new Outcome(requestId === undefined ? 'read' : 'write', requestId);
   const message = serialize(method, request);
-  const retry = new Retry(connection, options, stop);
-  for (let server = await retry.next(); server; server = await retry.next()) {
-    const response = await retry.send(server, method, message);
-    if (response !== undefined) return response;
-    outcome.record(retry.failure);
-  }
-  throw outcome.error(retry.failure);
+  const retry = new Retry(connection, options, options.stop);
+  const attempts = async () => {
+    for (let server = await retry.next(); server; server = await retry.next()) {
+      const response = await retry.send(server, method, message);
+      if (response !== undefined) return response;
+      outcome.record(retry.failure);
+    }
+    return undefined;
+  };
+  const response = await (options.urgent ? attempts() : retry.inSlot(attempts));
+  if (response === undefined) throw outcome.error(retry.failure);
+  return response;
 }

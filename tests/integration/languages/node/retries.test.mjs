@@ -96,6 +96,18 @@ test('an aborted write is unknown only if it was sent', async (t) => {
   await assert.rejects(put(), { name: 'NotExecutedError', cause: 'why' });
 });
 
+test('calls beyond the limit wait, and are not executed if they time out there', async (t) => {
+  const db = connect(t, await mock(t, { Get: replies(), Put: replies({ version: 1 }) }));
+  await db.put('k', 'v');
+  const controller = new AbortController();
+  const gets = Promise.allSettled(Array.from({ length: 256 }, () => db.get('k', { signal: controller.signal })));
+  await assert.rejects(db.put('k', 'v', { timeoutMs: 50 }), { name: 'NotExecutedError', message: /earlier calls/ });
+  const waiting = db.put('k', 'v');
+  controller.abort();
+  await gets;
+  assert.equal(await waiting, 1n);
+});
+
 test('close finishes calls, ends watches and fails scans', async (t) => {
   const db = connect(t, await mock(t, { Put: replies(broken, { version: 1 }), Watch: streams([{ type: 'ESTABLISHED' }]), Scan: streams() }));
   const pending = Promise.all([collect(await db.watch()), db.put('k', 'v'), assert.rejects(collect(db.scan()), /closed/)]);
