@@ -1,4 +1,4 @@
-/* Ownership of MapReduce keys (proto/job_keys.h). These rules apply in addition to the permissions
+/* Ownership of MapReduce keys (proto/keys/job_keys.h). These rules apply in addition to the permissions
  * of a user's roles, and never grant anything.
  *
  *   - A worker is a user who may read and write all keys, or who has JOB_WORKER_ROLE. It may use
@@ -13,7 +13,7 @@
 #define AUTH_JOB_ACCESS_H
 
 #include "auth/request.h"
-#include "proto/job_keys.h"
+#include "proto/keys/job_keys.h"
 
 /* Writes the user's owner tag and a NUL. */
 void job_access_owner_tag(const char *user, char out[JOB_OWNER_TAG_BYTES + 1]);

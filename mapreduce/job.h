@@ -16,7 +16,7 @@
  *   {mapreduce}ended/ID              outcome and totals
  *   {mapreduce}clean/ID              rows and files are still to be deleted; the value: the folder they are in, if any
  *
- * With authorization, the ID names the submitter, and the servers keep other users out (proto/job_keys.h).
+ * With authorization, the ID names the submitter, and the servers keep other users out (proto/keys/job_keys.h).
  *
  * States of a job, with who changes them:
  *
@@ -36,7 +36,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "client/shardkv.h"
-#include "proto/job_keys.h"
+#include "proto/keys/job_keys.h"
 #include <jansson.h>
 
 enum {

@@ -1,4 +1,4 @@
-/* Checks a job against its submitter's current permissions, with the queries of proto/job_keys.h.
+/* Checks a job against its submitter's current permissions, with the queries of proto/keys/job_keys.h.
  * Without authorization, every query succeeds.
  *
  * A submitter can rewrite its job's description and open tasks at any time. So a worker checks the

@@ -1,7 +1,7 @@
 #include "client/lock/record.h"
 
 #include "client/shardkv.h"
-#include "proto/lock_key.h"
+#include "proto/keys/lock_key.h"
 
 #include <stdio.h>
 

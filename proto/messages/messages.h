@@ -23,7 +23,7 @@
 #include "base/error.h"
 #include "proto/access.h"
 #include "proto/config.h"
-#include "proto/key_sample.h"
+#include "proto/keys/key_sample.h"
 #include "proto/limits.h"
 
 /* ---- parts ---- */

@@ -1,7 +1,7 @@
 /* See internal_keys.h. */
 #include "shardctl/keys/internal_keys.h"
 
-#include "proto/job_keys.h"
+#include "proto/keys/job_keys.h"
 
 #include <assert.h>
 #include <ctype.h>

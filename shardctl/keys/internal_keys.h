@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 
-/* True only for the layouts in proto/job_keys.h, with a job ID. A user's key that merely starts with
+/* True only for the layouts in proto/keys/job_keys.h, with a job ID. A user's key that merely starts with
  * the reserved prefix is not internal. */
 bool internal_keys_contain(struct bytes key);
 /* Whether a key or prefix that the user gave asks for internal keys by name. */

@@ -12,7 +12,7 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "proto/key_sample.h"
+#include "proto/keys/key_sample.h"
 #include "shardkv/machine/checksum/kv_sums.h"
 
 /* A leader proposes a command only from the level (proto/node_level.h) of its section on. Every

@@ -18,7 +18,7 @@
 #define SHARDKV_MACHINE_KV_MACHINE_H
 
 #include "base/vfs/vfs.h"
-#include "proto/key_sample.h"
+#include "proto/keys/key_sample.h"
 #include "proto/transaction.h"
 #include "raft/replica/state_machine.h"
 #include "shardkv/machine/checksum/kv_sums.h"

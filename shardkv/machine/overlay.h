@@ -27,7 +27,7 @@ struct overlay {
     size_t copied_bytes; /* by appends since overlay_clear: at least what the rows own */
 };
 
-/* Also selects the keys of the sample (proto/key_sample.h), so it must never change. */
+/* Also selects the keys of the sample (proto/keys/key_sample.h), so it must never change. */
 uint64_t overlay_key_hash(uint32_t shard, struct bytes key);
 
 void overlay_init(struct overlay *overlay);

@@ -6,7 +6,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/config.h"
-#include "proto/key_sample.h"
+#include "proto/keys/key_sample.h"
 
 /* Where verbs of a move name a config, those of a copy that is made ahead of it name the job by this: no
  * config has such a number. */

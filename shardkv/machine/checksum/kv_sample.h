@@ -1,9 +1,9 @@
-/* Checks a replica's store against the key samples (proto/key_sample.h) in the replicated state.
+/* Checks a replica's store against the key samples (proto/keys/key_sample.h) in the replicated state.
  * Unlike a comparison of replicas, this also finds rows that every replica has lost. Any thread. */
 #ifndef SHARDKV_MACHINE_KV_SAMPLE_H
 #define SHARDKV_MACHINE_KV_SAMPLE_H
 
-#include "proto/key_sample.h"
+#include "proto/keys/key_sample.h"
 #include "shardkv/machine/kv_machine.h"
 
 /* The sample that `shard` had at the mark or hold in log entry `index`. Its state is the result of

@@ -1,7 +1,7 @@
 #include "shardkv/machine/transaction/kv_renewals.h"
 
 #include "base/crc32c.h"
-#include "proto/lock_key.h"
+#include "proto/keys/lock_key.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include <stdlib.h>

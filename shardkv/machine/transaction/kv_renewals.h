@@ -1,4 +1,4 @@
-/* Keeps guarded transactions from starving the renewal of a distributed lock (proto/lock_key.h).
+/* Keeps guarded transactions from starving the renewal of a distributed lock (proto/keys/lock_key.h).
  *
  * A cross-shard transaction read-locks the key of its guard. If such transactions keep overlapping,
  * the key is never writable, and the lock expires. So after a write to a lock's key is refused, the
