@@ -19,9 +19,11 @@
 #include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/service.h"
 #include "shardkv/service/space/reclaimer.h"
+#include "shardkv/store/memory/memory_governor.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/write_buffer.h"
 
+#include <inttypes.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -38,13 +40,13 @@ struct program {
     atomic_bool has_roles;
     bool new_group;
     struct store_rocksdb_options store_options;
-    uint64_t row_cache_bytes;
-    uint64_t watch_history_bytes;
+    struct memory_settings memory;
     uint64_t scrub_rate_bytes;
     uint64_t scrub_every_ns;
 
     struct store tables; /* on disk */
     struct store store;  /* what is newest in memory, over `tables` */
+    struct memory_governor *governor;
     struct kv_machine *machine;
     struct worker *worker;
     struct worker *watch_worker;
@@ -204,6 +206,16 @@ static void know_controllers(struct program *program)
     free(list);
 }
 
+static struct memory_plan plan_memory(const struct memory_settings *settings)
+{
+    struct system_memory system = system_memory_read("");
+    struct memory_plan plan = memory_plan_make(settings, &system);
+    bool differs = settings->budget_bytes != 0 && settings->budget_bytes != plan.sizes.budget_bytes;
+    log_event(differs ? LOG_WARN : LOG_INFO, "memory.budget", "bytes=%" PRIu64 " source=%s",
+              plan.sizes.budget_bytes, plan.source);
+    return plan;
+}
+
 /* The state machine's own folder within --data. */
 static enum server_exit open_machine(struct program *program)
 {
@@ -212,6 +224,10 @@ static enum server_exit open_machine(struct program *program)
     int error = vfs_path(path, program->server.settings.data, "state");
     store_failure_guard(note_damage, program);
     server_unlink_gently(program->server.settings.disk_reserve_bytes);
+    const struct memory_plan plan = plan_memory(&program->memory);
+    const struct cache_limits limits = memory_plan_divide(&plan, NULL);
+    program->store_options.memtable_bytes = plan.sizes.memtable_bytes;
+    program->store_options.block_cache_bytes = limits.block_bytes;
     program->store_options.table_bytes_min = program->store_options.memtable_bytes / 8;
     program->store_options.tracks_garbage = true;
     program->store_options.reserve_bytes = program->server.settings.disk_reserve_bytes;
@@ -224,9 +240,14 @@ static enum server_exit open_machine(struct program *program)
         struct write_buffer_options options = {
             .table_bytes_max = program->store_options.memtable_bytes,
             .seed = rng_seed_from_system(),
-            .row_cache_bytes = program->row_cache_bytes,
+            .row_cache_bytes = limits.row_bytes,
+            .warms_cache = true,
         };
         error = write_buffer_open(&program->tables, &options, &program->store);
+    }
+    if (error == 0) {
+        error =
+            memory_governor_create(&plan, &program->store, &program->tables, &program->governor);
     }
     if (error == 0) {
         struct kv_machine_options options = {
@@ -236,7 +257,7 @@ static enum server_exit open_machine(struct program *program)
             .replica_id = program->server.settings.id,
             .changed = table_changed,
             .keys_changed = keys_changed,
-            .changes_bytes_max = program->watch_history_bytes,
+            .changes_bytes_max = plan.sizes.watch_history_bytes,
             .copy_sent = copy_sent,
             .context = program,
             .reads_together = true,
@@ -429,6 +450,7 @@ static void tell_metrics(void *context, struct buf *out)
     const struct program *program = context;
     kv_service_tell_metrics(program->service, out);
     store_rocksdb_metrics(&program->tables, out);
+    memory_governor_metrics(program->governor, out);
 }
 
 /* A destination may be waiting for what the other replicas count, and the server for its answer. */
@@ -479,21 +501,23 @@ static void close_all(struct program *program)
     kv_machine_destroy(program->machine);
     scrubber_destroy(scrubber);
     api_destroy(program->api);
+    memory_governor_destroy(program->governor);
     write_buffer_close(&program->store);
     store_rocksdb_close(&program->tables);
     server_main_close(&program->server);
 }
 
 /* server_program.check */
-static int check_controllers(const void *context, char *why, size_t why_size)
+static int check_flags(const void *context, char *why, size_t why_size)
 {
     const struct program *program = context;
     char part[WHY_BYTES];
     int error = controller_addresses_check(program->controllers, part, sizeof(part));
     if (error != 0) {
         snprintf(why, why_size, "--controllers: %s", part);
+        return error;
     }
-    return error;
+    return memory_settings_check(&program->memory, why, why_size);
 }
 
 static_assert((int)STORE_FAILURE_EXIT == (int)SERVER_EXIT_DISK, "one table of exit codes");
@@ -513,12 +537,6 @@ int main(int argc, char **argv)
     }
     static struct program program; /* not on a stack that may be small */
     const uint64_t mib = 1024 * 1024;
-    program.store_options = (struct store_rocksdb_options){
-        .memtable_bytes = STORE_MEMTABLE_BYTES_DEFAULT,
-        .block_cache_bytes = STORE_BLOCK_CACHE_BYTES_DEFAULT,
-    };
-    program.row_cache_bytes = WRITE_BUFFER_ROW_CACHE_BYTES_DEFAULT;
-    program.watch_history_bytes = KV_CHANGES_BYTES_DEFAULT;
     program.scrub_rate_bytes = SCRUB_RATE_DEFAULT;
     program.scrub_every_ns = SCRUB_EVERY_DEFAULT;
     const struct flag flags[] = {
@@ -529,17 +547,25 @@ int main(int argc, char **argv)
         {"new-group", FLAG_BOOL, &program.new_group, 0, 0, false, NULL, NULL,
          "declare that this group has never had data. Needed only if the group joined before its "
          "first start and the controllers' upgrade from 0.1.0 is not finalized"},
-        {"memtable-size", FLAG_BYTES, &program.store_options.memtable_bytes, mib, 1024 * mib, false,
-         NULL, "SIZE",
+        {"memory", FLAG_BYTES, &program.memory.budget_bytes, 0, MEMORY_BUDGET_BYTES_MAX, false,
+         "SHARDKV_MEMORY", "SIZE",
+         "memory budget of this replica, at least 128MiB; 0: a quarter of the machine's memory, "
+         "and at most half of the cgroup's limit"},
+        {"memtable-size", FLAG_BYTES, &program.memory.memtable_bytes, 0, 1024 * mib, false, NULL,
+         "SIZE",
          "size of a memtable, which buffers writes until they are flushed to an SST file; up to "
-         "two exist at once"},
-        {"block-cache-size", FLAG_BYTES, &program.store_options.block_cache_bytes, mib, 65536 * mib,
-         false, NULL, "SIZE", "memory for caching SST blocks, indexes and filters"},
-        {"row-cache-size", FLAG_BYTES, &program.row_cache_bytes, mib, 65536 * mib, false, NULL,
-         "SIZE", "memory for caching rows; if all rows fit, reads do not search SST files"},
-        {"watch-history-size", FLAG_BYTES, &program.watch_history_bytes, mib, 65536 * mib, false,
+         "two exist at once; 0: sized from --memory"},
+        {"block-cache-size", FLAG_BYTES, &program.memory.block_cache_bytes, 0, 65536 * mib, false,
          NULL, "SIZE",
-         "memory for the log of recent key changes; used only while there are watchers"},
+         "memory for caching SST blocks, indexes and filters; 0: sized from --memory"},
+        {"row-cache-size", FLAG_BYTES, &program.memory.row_cache_bytes, 0, 65536 * mib, false, NULL,
+         "SIZE",
+         "memory for caching rows; if all rows fit, reads do not search SST files; 0: sized from "
+         "--memory"},
+        {"watch-history-size", FLAG_BYTES, &program.memory.watch_history_bytes, 0, 65536 * mib,
+         false, NULL, "SIZE",
+         "memory for the log of recent key changes; used only while there are watchers; 0: sized "
+         "from --memory"},
         {"scrub-rate", FLAG_BYTES, &program.scrub_rate_bytes, 0, 65536 * mib, false, NULL, "SIZE",
          "bytes per second that a scrub reads to compare this replica with the others; 0: scrub "
          "only on request"},
@@ -557,7 +583,7 @@ int main(int argc, char **argv)
                     "shardkv --config /etc/shardkv/1.conf --check",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
-        .check = check_controllers,
+        .check = check_flags,
         .check_context = &program,
     };
     enum server_exit code = SERVER_EXIT_OK;

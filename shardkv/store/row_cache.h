@@ -31,9 +31,27 @@ uint64_t row_cache_epoch(const struct row_cache *cache);
 /* Adds a row that was found in the store below after `epoch` was asked for; copies both. Does
  * nothing if rows were written there since, because this one may be out of date. */
 void row_cache_add(struct row_cache *cache, uint64_t epoch, struct bytes key, struct bytes value);
+enum row_cache_offer {
+    ROW_CACHE_ADDED,
+    ROW_CACHE_SKIPPED, /* cached already, or too large */
+    ROW_CACHE_STALE,   /* the epoch has changed */
+    ROW_CACHE_FULL,
+};
+/* Like row_cache_add, but uses only free space. */
+enum row_cache_offer row_cache_offer(struct row_cache *cache, uint64_t epoch, struct bytes key,
+                                     struct bytes value);
 /* These rows have just been written to the store below. */
 void row_cache_written(struct row_cache *cache, const struct store_row *const *rows, size_t count);
 /* The store below was replaced. */
 void row_cache_clear(struct row_cache *cache);
+
+/* Changes the bound, up to `bytes_max`. Drops rows if needed, and returns unused memory. */
+void row_cache_set_limit(struct row_cache *cache, uint64_t bytes);
+
+struct row_cache_stats {
+    uint64_t bytes, limit_bytes;
+    uint64_t row_count, hit_count, miss_count;
+};
+struct row_cache_stats row_cache_stats(struct row_cache *cache);
 
 #endif

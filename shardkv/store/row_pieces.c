@@ -31,14 +31,13 @@ struct row_piece {
 };
 
 struct row_pieces {
-    size_t bytes_max;
     size_t piece_bytes_max;
     atomic_uint spared;    /* so many readers need not try */
     pthread_mutex_t mutex; /* guards what follows */
     struct row_piece **list;
     size_t count;
     size_t capacity;
-    size_t bytes;
+    size_t bytes, bytes_max;
     size_t hand;    /* the next to make room, unless it was used */
     uint64_t epoch; /* of the store below: rows were written there */
     bool renewing;  /* the list is out of date */
@@ -548,6 +547,26 @@ struct row_pieces *row_pieces_create(uint64_t bytes_max)
     pieces->piece_bytes_max = share < PIECE_BYTES_MAX ? share : PIECE_BYTES_MAX;
     pthread_mutex_init(&pieces->mutex, NULL);
     return pieces;
+}
+
+void row_pieces_set_limit(struct row_pieces *pieces, uint64_t bytes_max)
+{
+    pthread_mutex_lock(&pieces->mutex);
+    /* Several pieces must fit, or a reader would evict those that it has just read. */
+    size_t bytes_min = pieces->piece_bytes_max * PIECE_SHARE;
+    pieces->bytes_max = bytes_max > bytes_min ? bytes_max : bytes_min;
+    if (!pieces->renewing) { /* else the writer is reading the list, and evicts afterwards */
+        make_room(pieces);
+    }
+    pthread_mutex_unlock(&pieces->mutex);
+}
+
+uint64_t row_pieces_bytes(struct row_pieces *pieces)
+{
+    pthread_mutex_lock(&pieces->mutex);
+    uint64_t bytes = pieces->bytes;
+    pthread_mutex_unlock(&pieces->mutex);
+    return bytes;
 }
 
 void row_pieces_clear(struct row_pieces *pieces)

@@ -20,6 +20,9 @@ struct row_piece;
 /* `bytes_max` bounds all of it; those that nobody reads make room for others. gives */
 struct row_pieces *row_pieces_create(uint64_t bytes_max);
 void row_pieces_destroy(struct row_pieces *pieces); /* NULL is fine */
+/* Changes `bytes_max`, and evicts what exceeds it. */
+void row_pieces_set_limit(struct row_pieces *pieces, uint64_t bytes_max);
+uint64_t row_pieces_bytes(struct row_pieces *pieces);
 
 /* `shorten` of store.h, for what is below and a reader who goes no further than `end`, which may lie in
  * *bound: reads from below the first `piece->rows` rows (`backward`: the last), unless they are here.

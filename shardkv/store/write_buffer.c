@@ -16,6 +16,7 @@
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/empty_span.h"
+#include "shardkv/store/memory/cache_warmer.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"
 #include "shardkv/store/row_pieces.h"
@@ -43,6 +44,7 @@ struct write_buffer {
     struct row_cache *cache;   /* of rows that are below; NULL: none */
     struct row_pieces *pieces; /* the same in order, for scans; NULL with `cache` */
     struct empty_span *span;   /* where no rows are below; NULL with `cache` */
+    struct cache_warmer *warmer;
     pthread_mutex_t mutex;
     pthread_cond_t changed; /* a table was closed or is below, or `closing` */
     struct recent_rows *open;
@@ -297,6 +299,9 @@ static int buffer_table_take(void *store, const struct store_table *table)
             row_pieces_clear(buffer->pieces);
         }
     }
+    if (error == 0) {
+        cache_warmer_request(buffer->warmer);
+    }
     return error;
 }
 
@@ -317,13 +322,13 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
         return buffer->below.ops->get(buffer->below.store, NULL, key, out);
     }
     uint64_t epoch = MUTANT(empty_span_survives_write) ? 0 : row_cache_epoch(buffer->cache);
-    if (empty_span_has(buffer->span, epoch, key)) {
-        return ERR_NOT_FOUND;
-    }
     struct bytes copy;
     if (row_cache_get(buffer->cache, key, &copy)) {
         *out = (struct store_value){.bytes = copy, .copy = (void *)copy.data};
         return 0;
+    }
+    if (empty_span_has(buffer->span, epoch, key)) {
+        return ERR_NOT_FOUND;
     }
     int error = buffer->below.ops->get(buffer->below.store, NULL, key, out);
     if (error == 0) {
@@ -543,6 +548,7 @@ static int buffer_replace(void *store, const char *dir)
 {
     struct write_buffer *buffer = store;
     ASSERT(!buffer->open_is_part);
+    cache_warmer_cancel(buffer->warmer);
     /* nobody writes meanwhile; and if it fails, nothing is lost */
     int error = MUTANT(buffer_survives_snapshot) ? 0 : settle(buffer);
     error = error != 0 ? error : buffer->below.ops->replace(buffer->below.store, dir);
@@ -551,6 +557,9 @@ static int buffer_replace(void *store, const char *dir)
             row_cache_clear(buffer->cache);
         }
         row_pieces_clear(buffer->pieces);
+    }
+    if (error == 0) {
+        cache_warmer_request(buffer->warmer);
     }
     return error;
 }
@@ -577,6 +586,12 @@ void write_buffer_sample(const struct store *store, uint64_t seed, struct store_
         store_sample_add(out, recent_rows_at(buffer->open, store_sample_pick(seed, i, count)));
     }
     pthread_mutex_unlock(&buffer->mutex);
+}
+
+struct write_buffer_caches write_buffer_caches(const struct store *store)
+{
+    const struct write_buffer *buffer = store->store;
+    return (struct write_buffer_caches){buffer->cache, buffer->pieces, buffer->warmer};
 }
 
 static const struct store_ops buffer_ops = {
@@ -622,6 +637,7 @@ static const struct store_ops buffer_ops = {
 
 static void destroy(struct write_buffer *buffer)
 {
+    cache_warmer_destroy(buffer->warmer);
     recent_rows_unref(buffer->open);
     for (size_t i = 0; i < buffer->closed_count; i++) {
         recent_rows_unref(buffer->closed[i]);
@@ -656,9 +672,12 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
     }
     pthread_mutex_init(&buffer->mutex, NULL);
     pthread_cond_init(&buffer->changed, NULL);
-    int error = buffer->options.without_thread
-                    ? 0
-                    : thread_start(&buffer->thread, "store-carry", carry_main, buffer);
+    int error = buffer->options.warms_cache && buffer->cache != NULL
+                    ? cache_warmer_create(below, buffer->cache, &buffer->warmer)
+                    : 0;
+    if (error == 0 && !buffer->options.without_thread) {
+        error = thread_start(&buffer->thread, "store-carry", carry_main, buffer);
+    }
     if (error != 0) {
         destroy(buffer);
         return error;

@@ -19,8 +19,6 @@
 
 #include "shardkv/store/store.h"
 
-#define WRITE_BUFFER_ROW_CACHE_BYTES_DEFAULT (256ull * 1024 * 1024) /* of the program's flag */
-
 struct write_buffer_options {
     uint64_t table_bytes_max; /* a table is closed at this size; default 64 MiB */
     /* Not 0: the size of each table is drawn between half of table_bytes_max and all of it.
@@ -28,6 +26,7 @@ struct write_buffer_options {
      * moment, and no majority would be quick then. */
     uint64_t seed;
     uint64_t row_cache_bytes; /* of rows from below (row_cache.h); 0: none are kept */
+    bool warms_cache;         /* a thread fills the row cache (memory/cache_warmer.h) */
     uint32_t tables_max;      /* closed ones that wait before writers do; default 1 */
     bool without_thread;      /* tables go below within the call that closes or needs them: for
                                  one-threaded owners */
@@ -42,6 +41,13 @@ void write_buffer_close(struct store *store);
 struct store_sample;
 /* Draws rows of the open table into an empty `out` (space/store_space.h). Any thread. */
 void write_buffer_sample(const struct store *store, uint64_t seed, struct store_sample *out);
+/* Valid while the store is open. Each is NULL if the options disable it. */
+struct write_buffer_caches {
+    struct row_cache *rows;
+    struct row_pieces *scans;
+    struct cache_warmer *warmer;
+};
+struct write_buffer_caches write_buffer_caches(const struct store *store);
 /* As a crash leaves it: what is in memory is gone. */
 void write_buffer_abandon(struct store *store);
 

@@ -41,7 +41,7 @@ set(test_rpc_accept_integration
 set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_write_buffer_tables test_backup_points
     test_router_random test_replica_random)
 # A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
-set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers"
+set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
     "/(world|fake_cluster|node_fixture|kv_service_fixture|service_host)[.]h")
 list(JOIN creates_threads "|" creates_threads)

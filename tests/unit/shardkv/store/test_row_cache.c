@@ -8,8 +8,8 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
+#include "shardkv/store/memory/system_memory.h"
 #include "shardkv/store/row_cache.h"
-#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -169,12 +169,65 @@ static void test_row_cache_what_is_only_written_pushes_nothing_out(void **state)
 static void test_row_cache_slots_are_bounded_too(void **state)
 {
     (void)state;
-    size_t before = mallinfo2().uordblks + mallinfo2().hblkhd;
     struct row_cache *cache = row_cache_create(4 * MIB);
     for (uint64_t i = 0; i < 500000; i++) {
         row_cache_add(cache, row_cache_epoch(cache), bytes_of(&i, sizeof(i)), BYTES_EMPTY);
     }
-    assert_in_range(mallinfo2().uordblks + mallinfo2().hblkhd - before, 0, 3 * MIB / 4);
+    struct row_cache_stats stats = row_cache_stats(cache);
+    assert_in_range(stats.bytes, stats.row_count * 3 * sizeof(uint64_t), 4 * MIB);
+    assert_true(stats.row_count > 90000);
+    row_cache_destroy(cache);
+}
+
+/* The cache is large enough to use huge pages. */
+static void test_row_cache_lower_limit_frees_memory_and_higher_limit_admits_rows(void **state)
+{
+    (void)state;
+    enum { ROWS = 400000 };
+    struct row_cache *cache = row_cache_create(256 * MIB);
+    for (uint64_t i = 0; i < ROWS; i++) {
+        add(cache, i);
+    }
+    assert_int_equal(row_cache_stats(cache).row_count, ROWS);
+    uint64_t resident = system_memory_resident_bytes();
+    row_cache_set_limit(cache, 16 * MIB);
+    assert_in_range(system_memory_resident_bytes(), 1, resident - 24 * MIB);
+    assert_in_range(row_cache_stats(cache).bytes, 4 * MIB, 16 * MIB);
+    uint64_t kept = row_cache_stats(cache).row_count;
+    row_cache_set_limit(cache, 256 * MIB);
+    for (uint64_t i = 0; i < ROWS; i++) {
+        if (!knows(cache, i)) {
+            add(cache, i);
+        }
+    }
+    struct row_cache_stats stats = row_cache_stats(cache);
+    assert_int_equal(stats.row_count, ROWS);
+    assert_int_equal(stats.hit_count, kept);
+    assert_int_equal(stats.miss_count, ROWS - kept);
+    row_cache_destroy(cache);
+}
+
+static void test_row_cache_rewrites_and_deletes_reuse_memory(void **state)
+{
+    (void)state;
+    enum { COLD = 5000, HOT = 1000 };
+    struct row_cache *cache = row_cache_create(128 * MIB);
+    struct rng rng;
+    rng_init(&rng, 1);
+    for (uint64_t i = 0; i < COLD; i++) {
+        add(cache, i);
+    }
+    const uint8_t value[VALUE_MAX] = {0};
+    for (int i = 0; i < 100000; i++) { /* 16 MB */
+        uint64_t key = COLD + rng_below(&rng, HOT);
+        const struct store_row row = {bytes_of(&key, sizeof(key)),
+                                      bytes_of(value, rng_below(&rng, VALUE_MAX)), i % 4 == 0};
+        row_cache_written(cache, &(const struct store_row *){&row}, 1);
+    }
+    assert_in_range(row_cache_stats(cache).bytes, 1, 2 * MIB);
+    for (uint64_t i = 0; i < COLD; i++) {
+        assert_true(knows(cache, i));
+    }
     row_cache_destroy(cache);
 }
 
@@ -185,6 +238,8 @@ int main(void)
         cmocka_unit_test(test_row_cache_keeps_what_is_asked_for),
         cmocka_unit_test(test_row_cache_what_is_only_written_pushes_nothing_out),
         cmocka_unit_test(test_row_cache_slots_are_bounded_too),
+        cmocka_unit_test(test_row_cache_lower_limit_frees_memory_and_higher_limit_admits_rows),
+        cmocka_unit_test(test_row_cache_rewrites_and_deletes_reuse_memory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

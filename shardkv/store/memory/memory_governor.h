@@ -1,0 +1,20 @@
+/* Keeps the process within its memory budget. A thread measures the resident set up to ten
+ * times per second, and resizes the caches to what is left (memory_plan.h). It also shrinks them when the
+ * machine or a cgroup runs short of memory. */
+#ifndef SHARDKV_STORE_MEMORY_MEMORY_GOVERNOR_H
+#define SHARDKV_STORE_MEMORY_MEMORY_GOVERNOR_H
+
+#include "shardkv/store/memory/memory_plan.h"
+#include "shardkv/store/store.h"
+
+struct memory_governor;
+
+/* `buffer` is a write buffer with a row cache, in front of `rocksdb`. Both must stay open until the
+ * governor is destroyed. Errors are those of thread_start. gives *out */
+int memory_governor_create(const struct memory_plan *plan, const struct store *buffer,
+                           const struct store *rocksdb, struct memory_governor **out) MUST_USE;
+void memory_governor_destroy(struct memory_governor *governor); /* NULL is fine */
+/* Appends the metrics of the budget and the caches. Any thread. */
+void memory_governor_metrics(const struct memory_governor *governor, struct buf *out);
+
+#endif

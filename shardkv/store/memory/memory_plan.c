@@ -1,0 +1,142 @@
+/* See memory_plan.h. */
+#include "shardkv/store/memory/memory_plan.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define MIB                   ((uint64_t)1 << 20)
+#define PROCESS_BYTES         (40 * MIB)   /* code, stacks, connections and the Raft log cache */
+#define MAPPINGS_BYTES        (1024 * MIB) /* address space of stacks, libraries and arenas */
+#define BUFFER_BYTES_MAX      (64 * MIB)
+#define CACHES_BYTES_MIN      (8 * MIB)
+#define UNKNOWN_MACHINE_BYTES (4096 * MIB)
+
+/* A share of N is one Nth. */
+enum {
+    MACHINE_SHARE = 4,
+    CGROUP_SHARE = 2,
+    ADDRESS_SPACE_SHARE = 2, /* the row cache keeps its addresses when the heap needs the memory */
+    BUFFER_SHARE = 16,       /* of the budget, for a memtable and for the watch history */
+    HEADROOM_SHARE = 10,     /* of the budget, for growth between two adjustments */
+    MEMTABLES = 3,           /* two, and the memory to sort and write one */
+    DATA_BLOCK_SHARE = 8,    /* of the caches */
+    SCAN_SHARE = 8,          /* of the row cache */
+    SPARE_SHARE = 2,         /* other replicas see the same spare memory, or the same shortage */
+};
+
+static uint64_t smaller(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t minus(uint64_t a, uint64_t b)
+{
+    return a - smaller(a, b);
+}
+
+static uint64_t or_else(uint64_t setting, uint64_t automatic)
+{
+    return setting != 0 ? setting : automatic;
+}
+
+int memory_settings_check(const struct memory_settings *settings, char *why, size_t why_size)
+{
+    const struct {
+        const char *name;
+        uint64_t bytes, bytes_min;
+    } flags[] = {
+        {"memory", settings->budget_bytes, MEMORY_BUDGET_BYTES_MIN},
+        {"memtable-size", settings->memtable_bytes, MIB},
+        {"watch-history-size", settings->watch_history_bytes, MIB},
+        {"block-cache-size", settings->block_cache_bytes, MIB},
+        {"row-cache-size", settings->row_cache_bytes, MIB},
+    };
+    for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]); i++) {
+        if (flags[i].bytes != 0 && flags[i].bytes < flags[i].bytes_min) {
+            snprintf(why, why_size,
+                     "--%s: %" PRIu64 " bytes is too small for a replica; use at least %" PRIu64
+                     "MiB, or 0 for an automatic size",
+                     flags[i].name, flags[i].bytes, flags[i].bytes_min / MIB);
+            return ERR_INVALID;
+        }
+    }
+    return 0;
+}
+
+static void lower_budget(struct memory_plan *plan, uint64_t bytes, const char *source)
+{
+    if (bytes < plan->sizes.budget_bytes) {
+        plan->sizes.budget_bytes = larger(bytes / MIB * MIB, MEMORY_BUDGET_BYTES_MIN);
+        plan->source = source;
+    }
+}
+
+static uint64_t planned_other_bytes(const struct memory_settings *sizes)
+{
+    return PROCESS_BYTES + MEMTABLES * sizes->memtable_bytes;
+}
+
+struct memory_plan memory_plan_make(const struct memory_settings *settings,
+                                    const struct system_memory *system)
+{
+    struct memory_plan plan = {.sizes = *settings, .source = "flag"};
+    struct memory_settings *sizes = &plan.sizes;
+    uint64_t machine = system->machine_bytes;
+    uint64_t cgroup = system->cgroup_bytes;
+    if (settings->budget_bytes == 0) {
+        sizes->budget_bytes = MEMORY_BUDGET_BYTES_MAX;
+        machine = (machine == MEMORY_UNLIMITED ? UNKNOWN_MACHINE_BYTES : machine) / MACHINE_SHARE;
+        cgroup /= CGROUP_SHARE;
+    }
+    lower_budget(&plan, machine, "machine");
+    lower_budget(&plan, cgroup, "cgroup");
+    lower_budget(&plan, minus(system->address_space_bytes, MAPPINGS_BYTES) / ADDRESS_SPACE_SHARE,
+                 "address_space");
+
+    uint64_t buffer = smaller(sizes->budget_bytes / BUFFER_SHARE, BUFFER_BYTES_MAX);
+    sizes->memtable_bytes = or_else(sizes->memtable_bytes, buffer);
+    sizes->watch_history_bytes = or_else(sizes->watch_history_bytes, buffer);
+    uint64_t needed = planned_other_bytes(sizes) + sizes->watch_history_bytes +
+                      or_else(sizes->block_cache_bytes, buffer) +
+                      or_else(sizes->row_cache_bytes, buffer);
+    needed += needed / (HEADROOM_SHARE - 1);
+    if (needed > sizes->budget_bytes) {
+        sizes->budget_bytes = needed;
+        plan.source = "size_flags";
+    }
+    return plan;
+}
+
+static uint64_t bytes_for_caches(const struct memory_settings *sizes,
+                                 const struct memory_usage *usage)
+{
+    uint64_t by_budget = minus(sizes->budget_bytes - sizes->budget_bytes / HEADROOM_SHARE,
+                               larger(usage->other_bytes, planned_other_bytes(sizes)));
+    int64_t by_system = (int64_t)usage->cache_bytes + usage->spare_bytes / SPARE_SHARE;
+    return larger(smaller(by_budget, by_system > 0 ? (uint64_t)by_system : 0), CACHES_BYTES_MIN);
+}
+
+struct cache_limits memory_plan_divide(const struct memory_plan *plan,
+                                       const struct memory_usage *usage)
+{
+    static const struct memory_usage empty = {.spare_bytes = (int64_t)MEMORY_UNLIMITED};
+    usage = usage != NULL ? usage : &empty;
+    const struct memory_settings *sizes = &plan->sizes;
+    uint64_t total = bytes_for_caches(sizes, usage);
+    uint64_t blocks = smaller(total / DATA_BLOCK_SHARE, BUFFER_BYTES_MAX) + usage->index_bytes;
+    blocks = sizes->row_cache_bytes != 0 ? minus(total, sizes->row_cache_bytes + usage->scan_bytes)
+                                         : smaller(blocks, total / 4 * 3);
+    blocks = or_else(sizes->block_cache_bytes, larger(blocks, MIB));
+    uint64_t rows = larger(minus(total, blocks), MIB);
+    uint64_t scans = or_else(sizes->row_cache_bytes, rows) / SCAN_SHARE;
+    return (struct cache_limits){
+        .block_bytes = blocks,
+        .row_bytes = or_else(sizes->row_cache_bytes, rows - smaller(usage->scan_bytes, scans)),
+        .scan_bytes = scans,
+    };
+}
