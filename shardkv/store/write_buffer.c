@@ -3,6 +3,8 @@
  * it by whoever holds a reference. Where it is held, the store below is asked for a view only
  * (which is quick): a view of both must be of one moment.
  *
+ * A get takes only `gets`. To change the list or the open table, take `mutex` and then `gets`.
+ *
  * Order of a table's end: it is below first, then it leaves the list. So whoever took the list
  * finds each row in it or below, sometimes in both, and then they are the same or the list's is the
  * newer. */
@@ -17,6 +19,7 @@
 #include "base/threads/thread.h"
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/memory/cache_warmer.h"
+#include "shardkv/store/memory/striped_lock.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"
 #include "shardkv/store/row_pieces.h"
@@ -45,6 +48,7 @@ struct write_buffer {
     struct row_pieces *pieces; /* the same in order, for scans; NULL with `cache` */
     struct empty_span *span;   /* where no rows are below; NULL with `cache` */
     struct cache_warmer *warmer;
+    struct striped_lock gets;
     pthread_mutex_t mutex;
     pthread_cond_t changed; /* a table was closed or is below, or `closing` */
     struct recent_rows *open;
@@ -95,9 +99,11 @@ static void carry_one(struct write_buffer *buffer)
     if (error != 0 && !MUTANT(buffer_ignores_write_error)) {
         buffer->error = error;
     } else {
+        striped_lock_write(&buffer->gets);
         buffer->closed_count--;
         memmove(&buffer->closed[0], &buffer->closed[1],
                 buffer->closed_count * sizeof(buffer->closed[0]));
+        striped_lock_end_write(&buffer->gets);
         buffer->below_total++;
     }
     pthread_cond_broadcast(&buffer->changed);
@@ -165,10 +171,12 @@ static void close_table(struct write_buffer *buffer)
         (MUTANT(view_stale_after_failure) && buffer->error != 0)) {
         return; /* the last: a flush waited here while others wrote, after a cut */
     }
+    striped_lock_write(&buffer->gets);
     buffer->closed[buffer->closed_count] = buffer->open;
     buffer->closed_count++;
     buffer->closed_total++;
     open_table(buffer, recent_rows_count(buffer->open));
+    striped_lock_end_write(&buffer->gets);
     pthread_cond_broadcast(&buffer->changed);
 }
 
@@ -218,7 +226,9 @@ static int write_batch(struct write_buffer *buffer, struct store_batch *batch, b
 {
     note_use(buffer);
     pthread_mutex_lock(&buffer->mutex);
+    striped_lock_write(&buffer->gets);
     write_buffer_batch_empty(batch, buffer->error == 0 ? buffer->open : NULL);
+    striped_lock_end_write(&buffer->gets);
     buffer->open_is_part = is_part;
     if (!is_part && is_full(buffer, 1)) {
         wait_for_room(buffer);
@@ -342,7 +352,7 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
 static int get_now(struct write_buffer *buffer, struct bytes key, struct store_value *out)
 {
     note_use(buffer);
-    pthread_mutex_lock(&buffer->mutex);
+    pthread_mutex_t *stripe = striped_lock_read(&buffer->gets);
     struct recent_rows *table = buffer->open;
     const struct store_row *row = recent_rows_find(table, key);
     for (size_t i = buffer->closed_count;
@@ -353,7 +363,7 @@ static int get_now(struct write_buffer *buffer, struct bytes key, struct store_v
         row = recent_rows_find(table, key);
     }
     int error = row != NULL ? found(row, table, out) : 0;
-    pthread_mutex_unlock(&buffer->mutex);
+    pthread_mutex_unlock(stripe);
     return row != NULL && !(MUTANT(get_ignores_tombstone) && error == ERR_NOT_FOUND)
                ? error
                : get_below(buffer, key, out);
@@ -374,9 +384,9 @@ static int get_in_view(struct write_buffer *buffer, const struct store_view *vie
 static void buffer_expect(void *store, const struct bytes *keys, size_t count)
 {
     struct write_buffer *buffer = store;
-    pthread_mutex_lock(&buffer->mutex);
+    pthread_mutex_t *stripe = striped_lock_read(&buffer->gets);
     recent_rows_expect(buffer->open, keys, count);
-    pthread_mutex_unlock(&buffer->mutex);
+    pthread_mutex_unlock(stripe);
     if (buffer->cache != NULL) {
         row_cache_expect(buffer->cache, keys, count);
     }
@@ -647,6 +657,7 @@ static void destroy(struct write_buffer *buffer)
     empty_span_destroy(buffer->span);
     pthread_cond_destroy(&buffer->changed);
     pthread_mutex_destroy(&buffer->mutex);
+    striped_lock_deinit(&buffer->gets);
     free(buffer);
 }
 
@@ -670,6 +681,7 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
         buffer->pieces = row_pieces_create(buffer->options.row_cache_bytes / PIECES_SHARE);
         buffer->span = empty_span_create(&buffer->below);
     }
+    striped_lock_init(&buffer->gets);
     pthread_mutex_init(&buffer->mutex, NULL);
     pthread_cond_init(&buffer->changed, NULL);
     int error = buffer->options.warms_cache && buffer->cache != NULL
