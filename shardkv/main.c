@@ -242,6 +242,7 @@ static enum server_exit open_machine(struct program *program)
             .seed = rng_seed_from_system(),
             .row_cache_bytes = limits.row_bytes,
             .warms_cache = true,
+            .tables_max = plan.queued_memtables_max,
         };
         error = write_buffer_open(&program->tables, &options, &program->store);
     }

@@ -8,6 +8,7 @@
 #define PROCESS_BYTES         (40 * MIB)   /* code, stacks, connections and the Raft log cache */
 #define MAPPINGS_BYTES        (1024 * MIB) /* address space of stacks, libraries and arenas */
 #define BUFFER_BYTES_MAX      (64 * MIB)
+#define LARGE_BUDGET_BYTES    (2048 * MIB)
 #define CACHES_BYTES_MIN      (8 * MIB)
 #define UNKNOWN_MACHINE_BYTES (4096 * MIB)
 
@@ -109,6 +110,12 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
         sizes->budget_bytes = needed;
         plan.source = "size_flags";
     }
+    /* A second one absorbs a slow flush, such as one that grows the row cache. */
+    plan.queued_memtables_max =
+        settings->memtable_bytes == 0 &&
+                sizes->budget_bytes >= larger(LARGE_BUDGET_BYTES, needed + buffer)
+            ? 2
+            : 1;
     return plan;
 }
 

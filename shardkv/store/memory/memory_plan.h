@@ -23,8 +23,9 @@ int memory_settings_check(const struct memory_settings *settings, char *why,
                           size_t why_size) MUST_USE;
 
 struct memory_plan {
-    struct memory_settings sizes; /* only the two caches can still be 0 */
-    const char *source;           /* what determined the budget; static */
+    struct memory_settings sizes;  /* only the two caches can still be 0 */
+    const char *source;            /* what determined the budget; static */
+    uint32_t queued_memtables_max; /* that wait for a flush before writes stall */
 };
 /* The budget is lowered to what the system allows, and raised if the explicit sizes need more. */
 struct memory_plan memory_plan_make(const struct memory_settings *settings,
