@@ -181,6 +181,9 @@ static void call_unlink(struct controller_call *call)
 static void call_end(struct controller_call *call, int error, struct bytes reply)
 {
     struct controller_client *client = call->client;
+    if (call->maybe_executed_out != NULL) {
+        *call->maybe_executed_out = call->maybe_executed;
+    }
     call->done(call->context, error, call->text, reply);
     if (call->timer != NULL) {
         rpc_timer_destroy(call->timer);
@@ -469,7 +472,16 @@ int controller_client_call(struct controller_client *client, const char *method,
                            struct buf *request, uint64_t deadline_ns, controller_done_fn done,
                            void *context)
 {
+    return controller_client_call_tracked(client, method, request, deadline_ns, done, context,
+                                          NULL);
+}
+
+int controller_client_call_tracked(struct controller_client *client, const char *method,
+                                   struct buf *request, uint64_t deadline_ns,
+                                   controller_done_fn done, void *context, bool *maybe_executed)
+{
     struct controller_call *call = mem_calloc(1, sizeof(*call));
+    call->maybe_executed_out = maybe_executed;
     call->client = client;
     call->method = mem_strdup(method);
     call->deadline_ns = deadline_ns;

@@ -67,6 +67,12 @@ typedef void (*controller_done_fn)(void *context, int error, const char *text, s
 int controller_client_call(struct controller_client *client, const char *method,
                            struct buf *request, uint64_t deadline_ns, controller_done_fn done,
                            void *context) MUST_USE;
+/* The same, for a write without a session, where a refusal says nothing about earlier attempts.
+ * Before `done` runs, *maybe_executed is set to whether any attempt had an unknown outcome. */
+int controller_client_call_tracked(struct controller_client *client, const char *method,
+                                   struct buf *request, uint64_t deadline_ns,
+                                   controller_done_fn done, void *context,
+                                   bool *maybe_executed) MUST_USE;
 /* Ends the calls in flight that have this `context`, as if their deadline had passed. Does not wait. */
 void controller_client_expire(struct controller_client *client, const void *context);
 /* Blocking form, for command lines. Appends the response to `reply`. */

@@ -88,6 +88,7 @@ struct controller_call {
     uint32_t timeouts; /* attempts that ended without an answer */
     bool probing;      /* this attempt asks for the endpoint's identity instead */
     bool skips_probe;  /* the endpoint will not report an identity, so it gets the request */
+    bool *maybe_executed_out; /* may be NULL */
     bool maybe_executed;
     const char *follower; /* the address of the last endpoint that answered NOT_LEADER, or NULL */
     int last_error;
