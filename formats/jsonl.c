@@ -5,6 +5,7 @@
 #include "formats/jsonl.h"
 
 #include "formats/encoding.h"
+#include "formats/jsonl_simple.h"
 #include "formats/ttl_field.h"
 #include "proto/limits.h"
 #include <ctype.h>
@@ -257,6 +258,9 @@ static json_t *load_exactly(struct bytes line, json_error_t *error)
 int jsonl_parse_as(enum jsonl_dialect dialect, struct bytes line, struct jsonl_row *out, char *why,
                    size_t why_size)
 {
+    if (dialect == JSONL_PLAIN && jsonl__parse_simple(line, out)) {
+        return 0;
+    }
     bool is_job = dialect == JSONL_JOB, is_coded = dialect != JSONL_PLAIN && !is_job;
     const struct part key = {"key", is_job ? SIZE_MAX : KEY_BYTES_MAX, dialect == JSONL_ETCD,
                              false};

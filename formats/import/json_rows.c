@@ -19,7 +19,7 @@ enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *
 {
     struct bytes text = buf_view(&rows->text);
     if (jsonl_parse_as(dialect_of(rows), text, row, why, why_size) != 0) {
-        if (!rows__is_utf8(text)) {
+        if (!encoding_is_utf8(text)) {
             (void)snprintf(why, why_size, "%s", ROWS__LEGACY_TEXT);
         }
         return ROWS_BAD;

@@ -158,7 +158,7 @@ enum rows_step rows__parse_pair(struct rows *rows, struct jsonl_row *row, char *
             take_value(rows, bytes_of(equals + 1, line.size - key_size - 1), &row->value, &broken);
         wrong = wrong != NULL ? wrong : check_key(rows, buf_view(&row->key));
     }
-    wrong = rows__is_utf8(buf_view(&rows->text)) ? wrong : ROWS__LEGACY_TEXT;
+    wrong = encoding_is_utf8(buf_view(&rows->text)) ? wrong : ROWS__LEGACY_TEXT;
     if (wrong != NULL) {
         (void)snprintf(why, why_size, "%s", wrong);
         return broken ? ROWS_BROKEN : ROWS_BAD;

@@ -124,7 +124,7 @@ static const char *parse_property(struct rows *rows, struct jsonl_row *row)
     if (memchr(text.data, '\\', text.size) != NULL) {
         rows__note(rows, "backslashes are decoded as Java escapes; write a literal one as \\\\");
     }
-    bool is_latin1 = !rows__is_utf8(text);
+    bool is_latin1 = !encoding_is_utf8(text);
     if (is_latin1 && rows->source.coding != SOURCE_UTF8) {
         return "the line is not valid Unicode; the file may be corrupt or truncated";
     }

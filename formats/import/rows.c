@@ -2,7 +2,6 @@
 #include "formats/import/rows_internal.h"
 
 #include <fnmatch.h>
-#include <jansson.h>
 
 static const char *const names[] = {
     [ROWS_AUTO] = "auto",
@@ -32,13 +31,6 @@ int rows_format_parse(const char *name, enum rows_format *out)
 const char *rows_format_name(enum rows_format format)
 {
     return names[format];
-}
-
-bool rows__is_utf8(struct bytes text)
-{
-    json_t *string = json_stringn(text.size > 0 ? (const char *)text.data : "", text.size);
-    json_decref(string);
-    return string != NULL;
 }
 
 enum rows_step rows__check_sizes(const struct jsonl_row *row, char *why, size_t why_size)

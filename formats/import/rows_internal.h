@@ -2,6 +2,7 @@
 #ifndef CLIENT_CTL_ROWS_ROWS_INTERNAL_H
 #define CLIENT_CTL_ROWS_ROWS_INTERNAL_H
 
+#include "formats/encoding.h"
 #include "formats/import/rows.h"
 
 #include <stdio.h>
@@ -62,7 +63,6 @@ bool rows__is_pair(struct bytes line);
 
 /* ROWS_ROW, or ROWS_BAD when key or value has more bytes than a server takes. */
 enum rows_step rows__check_sizes(const struct jsonl_row *row, char *why, size_t why_size);
-bool rows__is_utf8(struct bytes text);
 static inline struct bytes rows__trim(struct bytes text)
 {
     while (text.size > 0 && strchr(" \t\r\n", text.data[0]) != NULL && text.data[0] != '\0') {

@@ -22,11 +22,28 @@ static void skip_line(struct source *source)
     }
 }
 
+/* Copies the buffered bytes up to the next one that may have a special meaning. */
+static void take_ordinary(struct rows *rows, uint8_t delimiter)
+{
+    struct bytes ahead = source_ahead(&rows->source);
+    size_t limit = ROWS_TEXT_BYTES_MAX - rows->text.size;
+    limit = ahead.size < limit ? ahead.size : limit;
+    size_t size = 0;
+    while (size < limit && ahead.data[size] > '\r' && ahead.data[size] != delimiter &&
+           ahead.data[size] != '\\') {
+        size++;
+    }
+    buf_append(&rows->text, ahead.data, size);
+    rows->source.at += size;
+    rows->source.after_return = rows->source.after_return && size == 0;
+}
+
 static enum rows_step take_quoted(struct rows *rows, char *why, size_t why_size)
 {
     struct source *source = &rows->source;
     (void)source_take(source);
     for (;;) {
+        take_ordinary(rows, '"');
         int c = source_take(source);
         if (c == '"' && source_peek(source) != '"') {
             break;
@@ -83,6 +100,9 @@ static enum rows_step take_field(struct rows *rows, enum rows__field *kind, char
             return ROWS_BROKEN;
         }
         buf_append(&rows->text, &byte, 1);
+        if (*kind == FIELD_PLAIN) {
+            take_ordinary(rows, (uint8_t)rows->columns.separator);
+        }
     }
     return ROWS_ROW;
 }
@@ -316,9 +336,9 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     }
     struct bytes key = record->fields[columns->key];
     struct bytes value = record->fields[columns->value];
-    const char *wrong = !rows__is_utf8(buf_view(&rows->text)) ? ROWS__LEGACY_TEXT
-                        : key.size == 0                       ? "the key is empty"
-                                                              : NULL;
+    const char *wrong = !encoding_is_utf8(buf_view(&rows->text)) ? ROWS__LEGACY_TEXT
+                        : key.size == 0                          ? "the key is empty"
+                                                                 : NULL;
     wrong = wrong != NULL ? wrong : check_dialect(rows, key, record->kinds[columns->key]);
     wrong = wrong != NULL ? wrong : check_dialect(rows, value, record->kinds[columns->value]);
     wrong = wrong != NULL ? wrong : take_column(key, columns->key_is_base64, &row->key);

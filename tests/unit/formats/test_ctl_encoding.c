@@ -8,6 +8,7 @@
 #include "base/rng.h"
 #include "formats/encoding.h"
 #include "formats/jsonl.h"
+#include "formats/jsonl_simple.h"
 #include "proto/limits.h"
 #include <stdlib.h>
 #include <string.h>
@@ -185,6 +186,39 @@ static void test_printed_row_is_parsed_to_the_same(void **state)
     }
 }
 
+/* A leading tab makes jsonl_parse skip the fast path. */
+static void test_simple_row_matches_the_general_parser(void **state)
+{
+    (void)state;
+    static const char *const seeds[] = {
+        "\t{\"key\":\"k\",\"value\":\"\\\"\\\\\\/\\b\\f\\n\\r\\t\\u0000\\u00e9\\ud7ff\"}",
+        "\t { \"key_base64\" : \"AP+/\" , \"value\" : \"caf\xc3\xa9\\u0080 \xf0\x9f\x98\x80\" } ",
+        "\t{\"key\":\"0123456789\",\"value_base64\":\"\"}",
+    };
+    struct jsonl_row fast = {0}, general = {0};
+    char line[128], why[256];
+    for (size_t i = 0; i < sizeof(seeds) / sizeof(seeds[0]); i++) {
+        size_t size = strlen(seeds[i]);
+        assert_true(jsonl__parse_simple(bytes_of(seeds[i] + 1, size - 1), &fast));
+        assert_false(jsonl__parse_simple(bytes_of(seeds[i], size), &fast));
+        for (size_t edit = 256; edit < size * 256; edit++) { /* each byte at each position */
+            memcpy(line, seeds[i], size);
+            line[edit / 256] = (char)(edit % 256);
+            const size_t ends[] = {edit / 256 + 1, size};
+            for (size_t j = 0; j < 2; j++) {
+                if (jsonl__parse_simple(bytes_of(line + 1, ends[j] - 1), &fast)) {
+                    assert_int_equal(
+                        jsonl_parse(bytes_of(line, ends[j]), &general, why, sizeof(why)), 0);
+                    assert_true(bytes_equal(buf_view(&fast.key), buf_view(&general.key)));
+                    assert_true(bytes_equal(buf_view(&fast.value), buf_view(&general.value)));
+                }
+            }
+        }
+    }
+    jsonl_row_deinit(&fast);
+    jsonl_row_deinit(&general);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -193,6 +227,7 @@ int main(void)
         cmocka_unit_test(test_encode_then_decode_gives_the_same),
         cmocka_unit_test(test_row_is_parsed_in_both_forms),
         cmocka_unit_test(test_bad_row_is_refused_with_the_reason),
+        cmocka_unit_test(test_simple_row_matches_the_general_parser),
         cmocka_unit_test(test_row_keeps_its_time_to_live),
         cmocka_unit_test(test_printed_row_is_parsed_to_the_same),
     };
