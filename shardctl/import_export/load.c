@@ -1,4 +1,5 @@
-/* load: puts the rows of a file, many at a time; rows/ reads them.
+/* load: puts the rows of a file, many at a time; formats/import reads them. Large files
+ * are sorted and ingested instead (load_sorter.h).
  *
  * Threads: main reads, parses and starts commands; the library's thread counts what became of them,
  * under `mutex`. Main stops reading at the first failure (or signal), waits for what is under way,
@@ -7,6 +8,7 @@
  * waits for the line before. */
 #include "base/assert.h"
 #include "shardctl/ctl.h"
+#include "shardctl/import_export/load_sorter.h"
 #include "shardctl/progress.h"
 #include "formats/import/rows.h"
 
@@ -27,7 +29,8 @@ struct loader {
     bool dry_run; /* rows are printed instead, and there is no client */
     struct skv_client *client;
     struct rows rows_in;
-    uint64_t size_bytes; /* of a regular file; 0: unknown */
+    struct load_sorter sorter;
+    struct progress progress;
     bool keep_going;
     uint32_t timeout_ms;
 
@@ -35,6 +38,8 @@ struct loader {
     pthread_cond_t ended;
     void *rows; /* under way, by key: a tree of tsearch */
     uint64_t started, done, not_done, unknown;
+    uint64_t ingested;          /* of done */
+    bool cluster_failed;        /* a put failed for a reason that would affect other rows too */
     uint64_t unreachable;       /* of not_done: because no server took it */
     uint64_t first_failed_line; /* UINT64_MAX: none */
     char first_why[256];
@@ -44,7 +49,8 @@ struct loader {
 struct load_row {
     struct loader *loader;
     uint64_t line;
-    struct bytes key; /* behind this */
+    bool maybe_written; /* by an unanswered Fill */
+    struct bytes key;   /* behind this */
 };
 
 static int compare_rows(const void *a, const void *b)
@@ -85,7 +91,9 @@ static void row_done(void *context, const struct skv_result *result)
     if (result->outcome == SKV_DONE) {
         loader->done++;
     } else {
-        note_failure(loader, row->line, ctl_exit_of_result(result->outcome, result->code),
+        int exit_code = ctl_exit_of_result(result->outcome, result->code);
+        loader->cluster_failed |= result->code != SKV_DENIED;
+        note_failure(loader, row->line, row->maybe_written ? CTL_UNKNOWN : exit_code,
                      skv_code_text(result->code));
     }
     pthread_cond_signal(&loader->ended);
@@ -116,19 +124,19 @@ static void wait_a_moment(struct loader *loader)
     pthread_mutex_unlock(&loader->mutex);
 }
 
-static void show(struct loader *loader, struct progress *progress)
+static void show(struct loader *loader)
 {
     pthread_mutex_lock(&loader->mutex);
     uint64_t done = loader->done;
     pthread_mutex_unlock(&loader->mutex);
-    uint64_t at = loader->size_bytes > 0 ? loader->rows_in.source.read_bytes : 0;
-    progress_show(progress, done, at, loader->size_bytes, clock_now_ns(loader->ctl->clock));
+    load_sorter_show(&loader->sorter, done, loader->rows_in.source.read_bytes,
+                     clock_now_ns(loader->ctl->clock));
 }
 
 /* Starts one put, waiting for room as long as it takes: what is under way ends by its deadline. */
-static void start_row(struct loader *loader, const struct jsonl_row *row, uint64_t line,
-                      struct progress *progress)
+static void start_row(void *owner, const struct input_row *row, bool maybe_written)
 {
+    struct loader *loader = owner;
     struct skv_command command = {
         .op = row->ttl_ms == 0 ? SKV_PUT : SKV_PUT_TTL,
         .key = row->key.data,
@@ -139,7 +147,8 @@ static void start_row(struct loader *loader, const struct jsonl_row *row, uint64
         .timeout_ms = loader->timeout_ms,
     };
     struct load_row *context = mem_alloc(sizeof(*context) + row->key.size);
-    *context = (struct load_row){.loader = loader, .line = line};
+    *context =
+        (struct load_row){.loader = loader, .line = row->line, .maybe_written = maybe_written};
     memcpy(context + 1, row->key.data, row->key.size);
     context->key = bytes_of(context + 1, row->key.size);
     pthread_mutex_lock(&loader->mutex);
@@ -154,15 +163,51 @@ static void start_row(struct loader *loader, const struct jsonl_row *row, uint64
     int error;
     while ((error = skv_start(loader->client, &command, row_done, context)) == SKV_BUSY) {
         wait_a_moment(loader);
-        show(loader, progress);
+        show(loader);
     }
     if (error != SKV_OK) {
         pthread_mutex_lock(&loader->mutex);
         (void)tdelete(context, &loader->rows, compare_rows);
-        note_failure(loader, line, CTL_NOT_DONE, skv_code_text(error));
+        note_failure(loader, row->line, maybe_written ? CTL_UNKNOWN : CTL_NOT_DONE,
+                     skv_code_text(error));
         pthread_mutex_unlock(&loader->mutex);
         free(context);
     }
+}
+
+static void wait_for_all(void *context)
+{
+    struct loader *loader = context;
+    bool left = true;
+    while (left) { /* ends: every command has its deadline */
+        wait_a_moment(loader);
+        show(loader);
+        pthread_mutex_lock(&loader->mutex);
+        left = under_way(loader) > 0;
+        pthread_mutex_unlock(&loader->mutex);
+    }
+}
+
+/* ingest_options.ingested */
+static void count_ingested(void *context, uint64_t row_count)
+{
+    struct loader *loader = context;
+    pthread_mutex_lock(&loader->mutex);
+    loader->started += row_count;
+    loader->done += row_count;
+    loader->ingested += row_count;
+    pthread_mutex_unlock(&loader->mutex);
+    show(loader);
+}
+
+/* ingest_options.last_line. The rows before an invalid or forbidden row are still written. */
+static uint64_t last_wanted_line(void *context)
+{
+    struct loader *loader = context;
+    pthread_mutex_lock(&loader->mutex);
+    uint64_t line = loader->cluster_failed ? 0 : loader->first_failed_line;
+    pthread_mutex_unlock(&loader->mutex);
+    return interrupted ? 0 : loader->keep_going ? UINT64_MAX : line;
 }
 
 /* What goes on is told of each of the first bad rows; what stops tells of its one at the end. */
@@ -223,15 +268,18 @@ static uint64_t load_rows(struct loader *loader, struct progress *progress)
         } else if (loader->dry_run) {
             print_row(loader, &row, line);
         } else {
-            start_row(loader, &row, line, progress);
+            const struct input_row input = {buf_view(&row.key), buf_view(&row.value), row.ttl_ms,
+                                            line};
+            load_sorter_add(&loader->sorter, &input, loader->rows_in.source.read_bytes);
         }
         if (++count % 64 == 0) {
-            show(loader, progress);
+            show(loader);
         }
         pthread_mutex_lock(&loader->mutex);
         failed = loader->first_failed_line != UINT64_MAX;
         pthread_mutex_unlock(&loader->mutex);
-        if (step == ROWS_BROKEN || (failed && !loader->keep_going)) {
+        if (step == ROWS_BROKEN || (failed && !loader->keep_going) ||
+            loader->sorter.result.read_errno != 0) {
             break;
         }
     }
@@ -255,26 +303,44 @@ static void tell_nothing(const struct loader *loader, uint64_t next_line)
     }
 }
 
+/* Leaves `why` unchanged if nothing failed. */
+static void explain_failure(const struct loader *loader, char *why, size_t why_size)
+{
+    const struct ingest_result *sorted = &loader->sorter.result;
+    uint64_t line = loader->first_failed_line;
+    bool failed = line != UINT64_MAX;
+    if (sorted->read_errno != 0) {
+        (void)snprintf(why, why_size,
+                       "cannot read the temporary file in %s: %s; set TMPDIR to another directory",
+                       loader->sorter.directory,
+                       sorted->read_errno == EBADMSG ? "it is corrupt"
+                                                     : strerror(sorted->read_errno));
+    } else if (failed && loader->first_is_said && !loader->ctl->json) {
+        (void)snprintf(why, why_size, "%llu %s not loaded; the first is in line %llu",
+                       (unsigned long long)(loader->not_done + loader->unknown),
+                       loader->not_done + loader->unknown == 1 ? "row was" : "rows were",
+                       (unsigned long long)line);
+    } else if (failed) {
+        (void)snprintf(why, why_size, "line %llu: %s", (unsigned long long)line,
+                       loader->first_why);
+    } else if (loader->rows_in.source.error != 0) {
+        (void)snprintf(why, why_size, "cannot read the input: %s",
+                       loader->rows_in.source.error_text);
+    }
+}
+
 static int report(struct loader *loader, uint64_t next_line, int read_errno, double seconds)
 {
     struct ctl *ctl = loader->ctl;
     bool failed = loader->first_failed_line != UINT64_MAX;
     uint64_t resume = failed ? loader->first_failed_line : next_line;
-    bool complete = !failed && !interrupted && read_errno == 0;
+    const struct ingest_result *sorted = &loader->sorter.result;
+    bool complete = !failed && !interrupted && read_errno == 0 && sorted->read_errno == 0;
+    ASSERT(!complete || sorted->first_skipped_line == UINT64_MAX);
     double rate = seconds > 0 ? (double)loader->done / seconds : 0;
     char why[320] = "interrupted";
-    if (failed && loader->first_is_said && !ctl->json) {
-        (void)snprintf(why, sizeof(why), "%llu %s not loaded; the first is in line %llu",
-                       (unsigned long long)(loader->not_done + loader->unknown),
-                       loader->not_done + loader->unknown == 1 ? "row was" : "rows were",
-                       (unsigned long long)resume);
-    } else if (failed) {
-        (void)snprintf(why, sizeof(why), "line %llu: %s", (unsigned long long)resume,
-                       loader->first_why);
-    } else if (read_errno != 0) {
-        (void)snprintf(why, sizeof(why), "cannot read the input: %s",
-                       loader->rows_in.source.error_text);
-    }
+    explain_failure(loader, why, sizeof(why));
+    resume = sorted->first_skipped_line < resume ? sorted->first_skipped_line : resume;
     if (loader->dry_run) {
         (void)fflush(stdout);
         fprintf(stderr, "%llu row%s read, none put (--dry-run)\n", (unsigned long long)loader->done,
@@ -293,6 +359,7 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
         }
         (void)json_object_set_new(json, "format",
                                   json_string(rows_format_name(loader->rows_in.format)));
+        (void)json_object_set_new(json, "ingested", json_integer((json_int_t)loader->ingested));
         ctl_print_json(json);
     } else {
         printf("%llu row%s put in %.1f s (%.0f/s), %llu not done, %llu unknown\n",
@@ -313,21 +380,11 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     } else if (resume > 1 && !loader->dry_run) {
         fprintf(stderr, "every line before %llu is loaded; resume with --from-line=%llu\n",
                 (unsigned long long)resume, (unsigned long long)resume);
+    } else if (sorted->first_skipped_line != UINT64_MAX) {
+        fprintf(stderr, "to resume, load the input again from its start\n");
     }
     bool reached = !failed || loader->unreachable < loader->not_done;
     return loader->unknown > 0 ? CTL_UNKNOWN : reached ? CTL_NOT_DONE : CTL_UNREACHABLE;
-}
-
-static void wait_for_all(struct loader *loader, struct progress *progress)
-{
-    bool left = true;
-    while (left) { /* ends: every command has its deadline */
-        wait_a_moment(loader);
-        show(loader, progress);
-        pthread_mutex_lock(&loader->mutex);
-        left = under_way(loader) > 0;
-        pthread_mutex_unlock(&loader->mutex);
-    }
 }
 
 static int load_all(struct loader *loader)
@@ -339,13 +396,26 @@ static int load_all(struct loader *loader)
     (void)sigaction(SIGINT, &action, NULL);
     (void)sigaction(SIGTERM, &action, NULL);
     uint64_t start_ns = clock_now_ns(ctl->clock);
-    struct progress progress = progress_start("rows", start_ns);
-    uint64_t next_line = load_rows(loader, &progress);
+    loader->progress = progress_start("rows", start_ns);
+    loader->sorter.progress = &loader->progress;
+    loader->sorter.ingest = (struct ingest_options){
+        .client = loader->client,
+        .timeout_ns = loader->timeout_ms * NS_PER_MS,
+        .put = start_row,
+        .wait_for_puts = wait_for_all,
+        .ingested = count_ingested,
+        .last_line = last_wanted_line,
+        .context = loader,
+    };
+    load_sorter_start(&loader->sorter);
+    uint64_t next_line = load_rows(loader, &loader->progress);
     if (!loader->dry_run) {
-        wait_for_all(loader, &progress);
+        load_sorter_flush(&loader->sorter);
+        wait_for_all(loader);
         skv_close(loader->client);
+        loader->unknown += loader->sorter.result.unknown_count;
     }
-    progress_end(&progress);
+    progress_end(&loader->progress);
     double seconds = (double)(clock_now_ns(ctl->clock) - start_ns) / (double)NS_PER_S;
     int code = report(loader, next_line, loader->rows_in.source.error, seconds);
     (void)pthread_cond_destroy(&loader->ended);
@@ -359,7 +429,17 @@ struct load_flags {
     bool keep_going;
     bool dry_run;
     enum rows_format format;
+    enum ingest_mode ingest;
+    uint64_t sort_bytes;
 };
+
+static bool parse_ingest_mode(const char *name, enum ingest_mode *out)
+{
+    *out = strcasecmp(name, "always") == 0  ? INGEST_ALWAYS
+           : strcasecmp(name, "never") == 0 ? INGEST_NEVER
+                                            : INGEST_AUTO;
+    return *out != INGEST_AUTO || strcasecmp(name, "auto") == 0;
+}
 
 /* `path` NULL: no file was named, so that the rows must come through standard input. */
 static int load_file(struct ctl *ctl, const char *path, const struct load_flags *flags)
@@ -368,6 +448,8 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
         .ctl = ctl,
         .dry_run = flags->dry_run,
         .keep_going = flags->keep_going,
+        .sorter = {.mode = flags->dry_run ? INGEST_NEVER : flags->ingest,
+                   .run_bytes = (size_t)flags->sort_bytes},
         .first_failed_line = UINT64_MAX,
     };
     struct stat status;
@@ -377,7 +459,7 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
         return ctl_usage(ctl, "cannot open %s: %s", path, strerror(errno));
     }
     if (fstat(fd, &status) == 0 && S_ISREG(status.st_mode)) {
-        loader.size_bytes = (uint64_t)status.st_size;
+        loader.sorter.input_bytes = (uint64_t)status.st_size;
     }
     if (isatty(fd)) {
         fprintf(stderr, "reading rows from the terminal; press Ctrl-D to finish\n");
@@ -407,7 +489,8 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
 
 int ctl_load(struct ctl *ctl, int argc, char **argv)
 {
-    struct load_flags flags = {.from_line = 1, .outstanding = 4096};
+    struct load_flags flags = {.from_line = 1, .outstanding = 4096, .sort_bytes = 128 << 20};
+    const char *ingest = "auto";
     const char *format = rows_format_name(ROWS_AUTO);
     const struct flag rows[] = {
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "NAME",
@@ -421,6 +504,11 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
          "Continue after a row fails."},
         {"outstanding", FLAG_UINT, &flags.outstanding, 1, SESSION_OUTSTANDING_MAX, false, NULL, "N",
          "Maximum number of writes in flight."},
+        {"ingest", FLAG_STRING, &ingest, 0, 0, false, NULL, "WHEN",
+         "When to sort the rows and ingest them in bulk: auto (large files of new keys), always "
+         "or never."},
+        {"sort-buffer", FLAG_BYTES, &flags.sort_bytes, LOAD_SORT_BYTES_MIN, UINT64_C(2) << 30, false,
+         NULL, "SIZE", "Memory for sorting. Larger inputs use a file in TMPDIR or /var/tmp."},
     };
     const struct ctl_spec spec = {
         .name = "load",
@@ -458,6 +546,8 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         if (rows_format_parse(format, &flags.format) != 0) {
             code = ctl_usage(ctl, "--format=%s: must be " ROWS_FORMATS, format);
+        } else if (!parse_ingest_mode(ingest, &flags.ingest)) {
+            code = ctl_usage(ctl, "--ingest=%s: must be auto, always or never", ingest);
         } else {
             code = load_file(ctl, count > 0 ? words[0] : NULL, &flags);
         }

@@ -88,6 +88,11 @@ static int check_rows(struct fill *fill, const char **why)
     struct kv_table *table = kv_machine_table(fill->service->options.machine);
     int error = kv_table_serves(table, request->shard);
     uint32_t shard_count = table->shard_count;
+    /* Checked before the rows, so that a client can probe with an empty request. */
+    if (error == 0 && request->rows.size == 0 && table->keeps_changes) {
+        *why = "keys are watched: put the rows one by one";
+        error = ERR_UNSUPPORTED;
+    }
     kv_table_unref(table);
     if (error == 0 &&
         crc32c_extend(0, request->rows.data, request->rows.size) != request->rows_crc32c) {

@@ -206,6 +206,13 @@ probe 2 writer
 probe 7 root
 probe 8 server
 
+# ---- a sorted load writes the rows before a forbidden one, also without read permission
+
+{ seq -f 'k/sorted%g=v' 200 && echo forbidden=v; } >"$work/sorted.env"
+refuse 1 "line 201: & permission denied" writer load --ingest=always --outstanding=4 "$work/sorted.env"
+[ "$(as_root count --prefix k/sorted)" = 200 ] || fail "rows before the forbidden one are missing"
+refuse 4 "not found" root get forbidden
+
 # ---- a stream that is open when the right is taken away
 
 mkfifo "$work/rows"
