@@ -27,6 +27,8 @@ enum {
     RUNS_MAX = 2048,
     READ_BYTES = 16 * 1024, /* buffered for each run of each open merge */
     WRITE_BYTES = 256 * 1024,
+    PREFETCH_ROWS = 8,
+    PREFETCH_BYTES = 192,
 };
 static_assert(HEADER_BYTES + KEY_BYTES_MAX <= READ_BYTES, "a merge compares buffered keys");
 
@@ -102,21 +104,65 @@ void row_sort_destroy(struct row_sort *sort)
     free(sort);
 }
 
-static int compare_offsets(const void *a, const void *b, void *context)
+/* The record of a shard's row in memory. These are scattered, so it prefetches a later one. */
+static const uint8_t *record_at(const struct row_sort *sort, const struct shard_rows *rows,
+                                size_t index)
 {
-    const uint8_t *first = (const uint8_t *)context + *(const uint32_t *)a;
-    const uint8_t *second = (const uint8_t *)context + *(const uint32_t *)b;
-    int order = bytes_compare(record_key(first), record_key(second));
+    if (index + PREFETCH_ROWS < rows->offsets.count) {
+        size_t offset = rows->offsets.items[index + PREFETCH_ROWS];
+        for (size_t at = offset; at < offset + PREFETCH_BYTES && at < sort->records.size;
+             at += 64) {
+            __builtin_prefetch(sort->records.data + at);
+        }
+    }
+    return sort->records.data + rows->offsets.items[index];
+}
+
+struct sort_key {
+    uint32_t record_offset;
+    uint32_t size;
+    uint8_t data[];
+};
+
+static const struct sort_key *key_at(const void *keys, const uint32_t *offset)
+{
+    return (const void *)((const uint8_t *)keys + *offset);
+}
+
+static int compare_keys(const void *a, const void *b, void *keys)
+{
+    const struct sort_key *first = key_at(keys, a);
+    const struct sort_key *second = key_at(keys, b);
+    int order =
+        bytes_compare(bytes_of(first->data, first->size), bytes_of(second->data, second->size));
     return order != 0 ? order : (first > second) - (first < second);
 }
 
+/* Sorts a compact copy of the keys, because comparing the records would mostly miss the cache. */
 static const struct shard_rows *sort_shard(struct row_sort *sort, uint32_t shard)
 {
     struct shard_rows *rows = &sort->shards[shard];
-    if (rows->offsets.count > 1) {
-        qsort_r(rows->offsets.items, rows->offsets.count, sizeof(uint32_t), compare_offsets,
-                sort->records.data);
+    uint32_t *offsets = rows->offsets.items;
+    size_t count = rows->offsets.count;
+    if (count < 2) {
+        return rows;
     }
+    struct buf keys = {0};
+    for (size_t i = 0; i < count; i++) {
+        struct bytes key = record_key(record_at(sort, rows, i));
+        size_t size = sizeof(struct sort_key) + ((key.size + 3) & ~(size_t)3); /* aligned */
+        struct sort_key *copy = (void *)buf_reserve(&keys, size);
+        copy->record_offset = offsets[i];
+        copy->size = (uint32_t)key.size;
+        memcpy(copy->data, key.data, key.size);
+        offsets[i] = (uint32_t)keys.size;
+        keys.size += size;
+    }
+    qsort_r(offsets, count, sizeof(*offsets), compare_keys, keys.data);
+    for (size_t i = 0; i < count; i++) {
+        offsets[i] = key_at(keys.data, &offsets[i])->record_offset;
+    }
+    buf_deinit(&keys);
     return rows;
 }
 
@@ -166,7 +212,7 @@ static int write_run(struct row_sort *sort)
     for (uint32_t shard = 0; shard < sort->options.shard_count && error == 0; shard++) {
         const struct shard_rows *rows = sort_shard(sort, shard);
         for (size_t i = 0; i < rows->offsets.count && error == 0; i++) {
-            const uint8_t *record = sort->records.data + rows->offsets.items[i];
+            const uint8_t *record = record_at(sort, rows, i);
             struct input_row row;
             size_t size = row_record_decode(record, &row);
             buf_append(&pending, record, size);
@@ -267,9 +313,8 @@ static bool cursor_load(struct row_merge *merge, struct cursor *cursor)
         return false;
     }
     if (cursor->buffer == NULL) {
-        const struct buf *records = &merge->sort->records;
-        size_t offset = merge->in_memory->offsets.items[cursor->at];
-        cursor->window = bytes_of(records->data + offset, records->size - offset);
+        const uint8_t *record = record_at(merge->sort, merge->in_memory, (size_t)cursor->at);
+        cursor->window = bytes_of(record, row_record_decode(record, &cursor->row));
     } else if (!has_key(cursor->window)) {
         uint64_t left = cursor->end - cursor->at;
         cursor->window = bytes_of(cursor->buffer, left < READ_BYTES ? (size_t)left : READ_BYTES);
