@@ -210,7 +210,7 @@ probe 8 server
 
 { seq -f 'k/sorted%g=v' 200 && echo forbidden=v; } >"$work/sorted.env"
 refuse 1 "line 201: & permission denied" writer load --ingest=always --outstanding=4 "$work/sorted.env"
-[ "$(as_root count --prefix k/sorted)" = 200 ] || fail "rows before the forbidden one are missing"
+[ "$(as_root count k/sorted)" = 200 ] || fail "rows before the forbidden one are missing"
 refuse 4 "not found" root get forbidden
 
 # ---- a stream that is open when the right is taken away
