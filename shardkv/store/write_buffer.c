@@ -277,6 +277,13 @@ static int buffer_write_rows(void *store, const struct store_row *const *rows, s
     return error != 0 ? error : write_below(buffer, rows, count);
 }
 
+static uint64_t buffer_write_bytes_max(void *store)
+{
+    const struct store *below = &((struct write_buffer *)store)->below;
+    return below->ops->write_bytes_max != NULL ? below->ops->write_bytes_max(below->store)
+                                               : UINT64_MAX;
+}
+
 static int buffer_table_make(void *store, store_next_row_fn next, void *context, struct buf *out)
 {
     struct write_buffer *buffer = store;
@@ -587,6 +594,7 @@ static const struct store_ops buffer_ops = {
     .batch_delete = write_buffer_batch_delete,
     .write = buffer_write,
     .write_rows = buffer_write_rows,
+    .write_bytes_max = buffer_write_bytes_max,
     .table_make = buffer_table_make,
     .table_take = buffer_table_take,
     .write_part = buffer_write_part,
