@@ -19,6 +19,7 @@ enum {
                                                        * get whose value does not fit any more */
     SESSION_OUTSTANDING_MAX = 16384,                  /* commands of one client in flight */
     MOVE_CHUNK_BYTES = 1024 * 1024, /* rows of one chunk; one larger row travels alone */
+    MOVE_SST_CHUNK_BYTES = VALUE_BYTES_MAX,            /* rows of a chunk that is ingested */
     MOVE_ROW_KEY_BYTES_MAX = KEY_BYTES_MAX + 64,       /* a key with the store's prefix */
     MOVE_ROWS_BYTES_MAX = VALUE_BYTES_MAX + 64 * 1024, /* one largest row, packed */
 

@@ -23,6 +23,11 @@ static bool is_install(enum kv_command_kind kind)
     return kind == KV_COMMAND_INSTALL || kind == KV_COMMAND_INSTALL_CLOCK;
 }
 
+static bool is_chunk(enum kv_command_kind kind)
+{
+    return kind == KV_COMMAND_CHUNK || kind == KV_COMMAND_CHUNK_SST;
+}
+
 static bool is_of_pin(uint8_t kind)
 {
     return kind >= KV_COMMAND_PIN && kind <= KV_COMMAND_UNPIN;
@@ -30,7 +35,7 @@ static bool is_of_pin(uint8_t kind)
 
 static bool has_generation(enum kv_command_kind kind)
 {
-    return kind == KV_COMMAND_CHUNK || is_install(kind) || kind == KV_COMMAND_PULL_LIVE ||
+    return is_chunk(kind) || is_install(kind) || kind == KV_COMMAND_PULL_LIVE ||
            kind == KV_COMMAND_CHANGES || kind == KV_COMMAND_PULL_BEHIND ||
            kind == KV_COMMAND_PULL_ANEW || is_of_pin((uint8_t)kind) || kind == KV_COMMAND_HISTORY;
 }
@@ -138,6 +143,38 @@ int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
     return reader_done(&reader) ? 0 : ERR_PROTOCOL;
 }
 
+static void put_chunk(struct buf *out, const struct kv_command *command)
+{
+    put_sized(out, command->after_row);
+    put_sized(out, command->last_row);
+    put_u8(out, command->end ? 1 : 0);
+    if (command->kind == KV_COMMAND_CHUNK) {
+        put_sized(out, command->rows);
+        return;
+    }
+    put_varint(out, command->row_count);
+    put_varint(out, command->row_bytes);
+    put_u64(out, command->checksum);
+    put_sized(out, command->expiries);
+    buf_append_bytes(out, command->rows);
+}
+
+static void get_chunk(struct reader *reader, struct kv_command *out)
+{
+    out->after_row = get_sized(reader, MOVE_ROW_KEY_BYTES_MAX);
+    out->last_row = get_sized(reader, MOVE_ROW_KEY_BYTES_MAX);
+    out->end = get_u8(reader) != 0;
+    if (out->kind == KV_COMMAND_CHUNK) {
+        out->rows = get_sized(reader, MOVE_ROWS_BYTES_MAX);
+        return;
+    }
+    out->row_count = get_varint(reader);
+    out->row_bytes = get_varint(reader);
+    out->checksum = get_u64(reader);
+    out->expiries = get_sized(reader, MESSAGE_BYTES_MAX);
+    out->rows = get_bytes(reader, reader_left(reader));
+}
+
 void kv_command_encode(const struct kv_command *command, struct buf *out)
 {
     ASSERT(command->kind != KV_COMMAND_BLOCK);
@@ -158,11 +195,8 @@ void kv_command_encode(const struct kv_command *command, struct buf *out)
     if (has_generation(command->kind)) {
         put_varint(out, command->generation);
     }
-    if (command->kind == KV_COMMAND_CHUNK) {
-        put_sized(out, command->after_row);
-        put_sized(out, command->last_row);
-        put_u8(out, command->end ? 1 : 0);
-        put_sized(out, command->rows);
+    if (is_chunk(command->kind)) {
+        put_chunk(out, command);
     } else if (is_install(command->kind)) {
         put_varint(out, command->row_count);
         put_varint(out, command->row_bytes);
@@ -207,7 +241,7 @@ static bool is_known(uint8_t kind)
            kind == KV_COMMAND_EXPIRE_REQUESTS || kind == KV_COMMAND_HAND_OVER_REQUESTS ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_ON || kind == KV_COMMAND_SHORT_STEP ||
-           kind == KV_COMMAND_FILL ||
+           kind == KV_COMMAND_FILL || kind == KV_COMMAND_CHUNK_SST ||
            (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }
@@ -243,11 +277,8 @@ int kv_command_decode(struct bytes payload, struct kv_command *out)
     out->shard = shard < SHARD_COUNT_MAX ? (uint32_t)shard : SHARD_COUNT_MAX;
     out->number = has_fence(out->kind) ? get_varint(&reader) : 0;
     out->generation = has_generation(out->kind) ? get_varint(&reader) : 0;
-    if (kind == KV_COMMAND_CHUNK) {
-        out->after_row = get_sized(&reader, MOVE_ROW_KEY_BYTES_MAX);
-        out->last_row = get_sized(&reader, MOVE_ROW_KEY_BYTES_MAX);
-        out->end = get_u8(&reader) != 0;
-        out->rows = get_sized(&reader, MOVE_ROWS_BYTES_MAX);
+    if (is_chunk(out->kind)) {
+        get_chunk(&reader, out);
     } else if (is_install(out->kind)) {
         out->row_count = get_varint(&reader);
         out->row_bytes = get_varint(&reader);

@@ -85,6 +85,9 @@ enum kv_command_kind {
     /* At the destination of a migration: */
     /* as INSTALL, then has_clock, clock_offset_ms: also sets the shard's clock (kv_expiry.c) */
     KV_COMMAND_INSTALL_CLOCK = 0xdc,
+    /* kv_ingest.h. As CHUNK up to `end`, then row_count, row_bytes, checksum, expiries, and to its
+     * end rows: an SST file */
+    KV_COMMAND_CHUNK_SST = 0xf4,
     /* shard, number, generation, rows: changes that the source kept for watchers (kv_watch.c) */
     KV_COMMAND_HISTORY = 0xdd,
     /* shard: drops expiry times that no row has any more (kv_expiry.c) */
@@ -156,6 +159,7 @@ struct kv_command {
     struct bytes after_row; /* CHUNK: what the last row here must be; empty: none */
     struct bytes last_row;
     struct bytes rows;
+    struct bytes expiries; /* CHUNK_SST: (u64 expiry time, sized key) of its rows with a TTL */
     bool end;
     uint64_t row_count; /* INSTALL: what the source says it has. FILL: in the table */
     uint64_t row_bytes;

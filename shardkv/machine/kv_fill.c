@@ -35,7 +35,8 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
 size_t kv__attached_bytes(struct bytes payload)
 {
     struct kv_command command;
-    bool fills = payload.size > 0 && kv_command_is_fill(payload.data[0]) &&
+    bool fills = payload.size > 0 &&
+                 (kv_command_is_fill(payload.data[0]) || payload.data[0] == KV_COMMAND_CHUNK_SST) &&
                  kv_command_decode(payload, &command) == 0;
     return fills ? command.rows.size : 0;
 }

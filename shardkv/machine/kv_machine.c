@@ -384,6 +384,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_PIN:
         return !MUTANT(view_command_skips_barrier) &&
                (kv__has_unwritten_rows(machine) || keeps_back(machine));
+    case KV_COMMAND_CHUNK_SST:
     case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return !MUTANT(ingest_skips_barrier);
@@ -459,6 +460,8 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_give_up(machine, command, answer);
     case KV_COMMAND_CHUNK:
         return kv__apply_chunk(machine, command, time_ms, answer);
+    case KV_COMMAND_CHUNK_SST:
+        return kv__apply_chunk_sst(machine, command, of, answer);
     case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return kv__apply_install(machine, command, answer);

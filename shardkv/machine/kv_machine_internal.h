@@ -369,6 +369,8 @@ struct shard_record *kv__pull_of(struct kv_machine *machine, const struct kv_com
                                  int *answer);
 int kv__apply_chunk(struct kv_machine *machine, const struct kv_command *command, uint64_t time_ms,
                     int *answer);
+int kv__apply_chunk_sst(struct kv_machine *machine, const struct kv_command *command,
+                        const struct sm_command *of, int *answer);
 int kv__apply_install(struct kv_machine *machine, const struct kv_command *command, int *answer);
 int kv__apply_pull_anew(struct kv_machine *machine, const struct kv_command *command, int *answer);
 

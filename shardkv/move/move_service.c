@@ -344,7 +344,8 @@ void move__read_in_worker(struct move_service *service, struct rpc_call *rpc_cal
     buf_append_bytes(&call->after_row, message.after_row);
     call->after_change = message.after_change;
     call->brakes = message.brakes;
-    call->bytes_max = message.bytes_max < MOVE_CHUNK_BYTES ? message.bytes_max : MOVE_CHUNK_BYTES;
+    call->bytes_max =
+        message.bytes_max < MOVE_SST_CHUNK_BYTES ? message.bytes_max : MOVE_SST_CHUNK_BYTES;
     error = worker_add(service->options.worker, job, call);
     if (error != 0) {
         move__reply_read(service, rpc_call, &(struct msg_peer_read_response){.error = error});

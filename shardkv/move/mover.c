@@ -19,6 +19,7 @@ struct mover_options mover_options_default(uint64_t group_id, uint64_t seed)
         .seed = seed,
         .chunk_bytes = MOVE_CHUNK_BYTES,
         .live_chunk_bytes = MOVE_CHUNK_BYTES / 4,
+        .sst_chunk_bytes = MOVE_SST_CHUNK_BYTES,
         .call_timeout_ns = 5 * NS_PER_S,
         .backoff_min_ns = 50 * NS_PER_MS,
         .backoff_max_ns = 2 * NS_PER_S,
@@ -85,10 +86,13 @@ struct mover_action *mover__action_add(struct mover *mover, struct task *task,
     return action;
 }
 
-void mover__propose(struct mover *mover, struct task *task, const struct kv_command *command)
+struct mover_action *mover__propose(struct mover *mover, struct task *task,
+                                    const struct kv_command *command)
 {
     task->proposed_ns = mover->now_ns;
-    kv_command_encode(command, &mover__action_add(mover, task, MOVER_PROPOSE)->payload);
+    struct mover_action *action = mover__action_add(mover, task, MOVER_PROPOSE);
+    kv_command_encode(command, &action->payload);
+    return action;
 }
 
 uint64_t mover__backoff_ns(struct mover *mover, uint32_t failures)
@@ -262,6 +266,9 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
                            .kind = step_kind(mover), .shard = task->shard, .number = task->number});
         return;
     }
+    if (mover__restart_after_ingest(mover, task)) {
+        return;
+    }
     enum mover_verb verb = pull_verb(task, record);
     bool is_served = task->ready || verb == MOVER_READ_LIVE || verb == MOVER_HAND_OVER;
     if (waits_for_room(mover, task, is_served, now_ns)) {
@@ -330,6 +337,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
         buf_clear(&task->after_row);
         buf_append_bytes(&task->after_row, shard_record_last_row(record));
         buf_append_bytes(&action->after_row, shard_record_last_row(record));
+        mover__size_chunk(mover, task, action);
     }
 }
 

@@ -57,6 +57,7 @@ struct mover_options {
     /* While its source serves the shard nobody waits for the copy, but programs' commands wait behind each piece in
      * this group's log; default 256 KiB */
     uint32_t live_chunk_bytes;
+    uint32_t sst_chunk_bytes;    /* under `moves limit max`; default MOVE_SST_CHUNK_BYTES */
     uint64_t call_timeout_ns;    /* default 5 s */
     uint64_t backoff_min_ns;     /* default 50 ms */
     uint64_t backoff_max_ns;     /* default 2 s */
@@ -107,6 +108,7 @@ struct mover_action {
     enum mover_action_kind kind;
     uint64_t id;        /* goes back with the answer; every action wants exactly one */
     struct buf payload; /* PROPOSE: given */
+    bool ingest;        /* PROPOSE: a CHUNK that should become a CHUNK_SST (kv_ingest.h) */
     /* UPDATE_MEMBERS: given */
     struct config_group *members;
     uint64_t former;    /* foundation of the group that this one was made of; 0: none */
@@ -179,6 +181,10 @@ void mover_set_crowded(struct mover *mover, bool crowded, uint64_t now_ns);
 void mover_set_strained(struct mover *mover, bool strained);
 /* This group's disks are nearly full. What can wait is not copied here, however long that lasts. */
 void mover_set_full(struct mover *mover, bool full);
+/* The result of kv_ingest_bytes_max. */
+void mover_set_ingest_bytes_max(struct mover *mover, uint64_t bytes);
+/* A CHUNK_SST failed verification. The shard's copy restarts, and this mover ingests no more. */
+void mover_ingest_failed(struct mover *mover, uint32_t shard);
 /* What kv_live_forgettable says. */
 void mover_set_forgettable(struct mover *mover, struct kv_forgettable forgettable);
 /* The newest config that is known; takes a reference of its own. Older ones than it has are

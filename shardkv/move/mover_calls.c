@@ -137,6 +137,7 @@ void mover__ask_ahead(struct mover *mover, struct task *task, enum mover_verb ve
     struct mover_action *action = mover__action_begin(mover, MOVER_CALL);
     fill_call(mover, task, verb, &group, action);
     buf_append_bytes(&action->after_row, after_row);
+    mover__size_chunk(mover, task, action);
     task->ahead =
         (struct piece_ahead){.id = action->id, .verb = verb, .generation = task->generation};
     buf_append_bytes(&task->ahead.after_row, after_row);
@@ -173,20 +174,25 @@ void mover__take_piece(struct mover *mover, struct task *task, struct bytes rows
     if (mover->level < NODE_LEVEL_V0_3) {
         rows = kv_move_clock_add(mover->table, task->shard, &task->ttl_prepared_ms, rows, &scratch);
     }
-    mover__propose(mover, task,
-                   &(struct kv_command){
-                       .kind = KV_COMMAND_CHUNK,
-                       .shard = task->shard,
-                       .number = task->number,
-                       .generation = task->generation,
-                       .after_row = buf_view(&task->after_row),
-                       .last_row = last_row,
-                       .rows = rows,
-                       .end = end && !requests,
-                   });
+    const struct kv_command chunk = {
+        .kind = KV_COMMAND_CHUNK,
+        .shard = task->shard,
+        .number = task->number,
+        .generation = task->generation,
+        .after_row = buf_view(&task->after_row),
+        .last_row = last_row,
+        .rows = rows,
+        .end = end && !requests,
+    };
+    bool ingest =
+        task->verb == MOVER_READ_LIVE && !requests && mover__ingests(mover, task, rows.size);
+    if (!end && ingest) { /* first, so that the source reads while the SST file is built */
+        mover__ask_ahead(mover, task, task->verb, last_row, now_ns);
+    }
+    mover__propose(mover, task, &chunk)->ingest = ingest;
     buf_deinit(&scratch);
     task->piece_id = task->waiting_id;
-    if (!end) {
+    if (!end && !ingest) {
         mover__ask_ahead(mover, task, task->verb, last_row, now_ns);
     }
 }

@@ -142,6 +142,13 @@ struct copy_yield {
     struct copy_pace pace; /* keeps them to that */
 };
 
+/* mover_ingest.c */
+struct copy_ingest {
+    uint64_t bytes_max;
+    bool disabled;
+    bool must_restart[SHARD_COUNT_MAX];
+};
+
 /* What is known of a source group: where its leader is and whether it is worth asking. */
 struct peer {
     uint64_t id;
@@ -198,6 +205,7 @@ struct mover {
     struct kv_forgettable forgettable;
     struct copy_pace pace; /* of all that is copied to here */
     struct copy_yield yield;
+    struct copy_ingest ingest;
     bool strained; /* see mover_set_strained */
     bool unlisted; /* we have left, and are to be listed again, to take a shard back */
     struct waited waited[WAITED_KEPT];
@@ -220,7 +228,8 @@ struct mover_action *mover__action_add(struct mover *mover, struct task *task,
                                        enum mover_action_kind kind);
 /* For which no task waits. */
 struct mover_action *mover__action_begin(struct mover *mover, enum mover_action_kind kind);
-void mover__propose(struct mover *mover, struct task *task, const struct kv_command *command);
+struct mover_action *mover__propose(struct mover *mover, struct task *task,
+                                    const struct kv_command *command);
 uint64_t mover__log_time(const struct mover *mover, uint64_t now_ns);
 /* A random wait within [half, whole] of a span that doubles with every failure. */
 uint64_t mover__backoff_ns(struct mover *mover, uint32_t failures);
@@ -279,6 +288,16 @@ void mover__find_backs(struct mover *mover, uint64_t now_ns);
 void mover__run_back(struct mover *mover, struct task *task);
 /* What they said: config_number as of mover_updated. */
 void mover__asked_for_config(struct mover *mover, struct task *task, int error, uint64_t now_ns);
+
+/* mover_ingest.c */
+bool mover__is_at_full_speed(const struct mover *mover);
+/* Whether a live chunk with so many bytes of data rows becomes an SST file. */
+bool mover__ingests(const struct mover *mover, const struct task *task, uint64_t bytes);
+/* Raises call->bytes_max if the reply can be ingested. */
+void mover__size_chunk(const struct mover *mover, const struct task *task,
+                       struct mover_action *call);
+/* True if it proposed to restart the copy, after mover_ingest_failed. */
+bool mover__restart_after_ingest(struct mover *mover, struct task *task);
 
 /* mover_yield.c */
 void mover__yield_begin(struct mover *mover);

@@ -152,8 +152,8 @@ void mover_proposed(struct mover *mover, uint64_t id, int error, int answer, uin
     if (task->kind == TASK_PULL && task->times.totals_ns != 0) {
         tell_times(task, now_ns);
     }
-    if (task->kind ==
-        TASK_STEP) { /* nobody waits for what is deleted, and others want their turn */
+    if (task->kind == TASK_STEP && !mover__is_at_full_speed(mover)) {
+        /* nobody waits for what is deleted, and others want their turn */
         uint64_t rest_ns = (mover->strained ? 4u : 1u) * (now_ns - task->proposed_ns);
         task->not_before_ns = now_ns + (rest_ns < STEP_REST_MAX_NS ? rest_ns : STEP_REST_MAX_NS);
     }

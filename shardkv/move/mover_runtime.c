@@ -12,11 +12,13 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/machine/migration/kv_ingest.h"
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/move/clock_tick.h"
 #include "shardkv/move/mover.h"
 #include "shardkv/move/txn_settler.h"
 #include "shardkv/service/migration/strain.h"
+#include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
 #include <pthread.h>
@@ -38,6 +40,7 @@ struct event {
     uint64_t number;      /* UPDATED */
     enum mover_verb verb; /* REPLIED */
     struct buf bytes;     /* REPLIED: the response; FETCHED: the config */
+    struct blob *sst;     /* PROPOSED: the command, if it is a CHUNK_SST */
     struct event *next;
 };
 
@@ -108,6 +111,7 @@ static void event_post(struct event *event)
 static void event_free(struct event *event)
 {
     buf_deinit(&event->bytes);
+    blob_unref(event->sst);
     free(event);
 }
 
@@ -206,11 +210,39 @@ static void propose_done(void *context, int error, struct raft_position position
 static void propose(struct mover_runtime *runtime, struct event *event, struct buf *command)
 {
     struct blob *payload = blob_take_buf(command);
+    event->sst = blob_view(payload).data[0] == KV_COMMAND_CHUNK_SST ? blob_ref(payload) : NULL;
     int error = node_propose(runtime->node, blob_view(payload), payload, propose_done, event);
     blob_unref(payload);
     if (error != 0) {
         event->error = error;
         event_post(event);
+    }
+}
+
+/* Replaces a CHUNK with a CHUNK_SST if possible. */
+static void convert_chunk(struct mover_runtime *runtime, struct buf *payload)
+{
+    struct kv_command chunk;
+    struct buf converted = {0};
+    if (kv_command_decode(buf_view(payload), &chunk) == 0 &&
+        kv_ingest_make(runtime->machine, &chunk, &converted) == 0 &&
+        converted.size <= NODE_COMMAND_BYTES_MAX) {
+        buf_deinit(payload);
+        *payload = converted;
+    } else {
+        buf_deinit(&converted);
+    }
+}
+
+static void verify_chunk(struct mover_runtime *runtime, struct bytes payload)
+{
+    struct kv_command command;
+    bool intact = false;
+    int error = kv_command_decode(payload, &command);
+    ASSERT(error == 0);
+    error = kv_ingest_verify(runtime->machine, &command, &intact);
+    if (store_failure_stop(error, "move_ingest") != 0 || !intact) {
+        mover_ingest_failed(runtime->mover, command.shard);
     }
 }
 
@@ -439,6 +471,9 @@ static void carry_out(struct mover_runtime *runtime, uint64_t now_ns)
     while (mover_next(runtime->mover, &action)) {
         switch (action.kind) {
         case MOVER_PROPOSE:
+            if (action.ingest) {
+                convert_chunk(runtime, &action.payload);
+            }
             propose(runtime, event_begin(runtime, EVENT_PROPOSED, action.id), &action.payload);
             break;
         case MOVER_CALL:
@@ -512,6 +547,9 @@ static void feed(struct mover_runtime *runtime, struct event *event, uint64_t no
         struct event *next = event->next;
         switch (event->kind) {
         case EVENT_PROPOSED:
+            if (event->sst != NULL && event->error == 0 && event->answer == 0) {
+                verify_chunk(runtime, blob_view(event->sst));
+            }
             mover_proposed(runtime->mover, event->id, event->error, event->answer, now_ns);
             break;
         case EVENT_REPLIED:
@@ -636,6 +674,7 @@ static void *run(void *context)
         mover_set_strained(runtime->mover,
                            strain_look(&runtime->strain, node_waits(runtime->node), now_ns));
         mover_set_full(runtime->mover, leader && !node_stores_more(runtime->node));
+        mover_set_ingest_bytes_max(runtime->mover, kv_ingest_bytes_max(runtime->machine));
         mover_set_forgettable(runtime->mover, kv_live_forgettable(runtime->machine, leader));
         struct kv_table *table = kv_machine_table(runtime->machine);
         mover_set_table(runtime->mover, table);
@@ -696,6 +735,9 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
     controller_client_expect(runtime->controllers, options->controllers_instance_id);
     controller_client_confirm_first(runtime->controllers);
     struct mover_options mover_options = mover_options_default(options->group_id, options->seed);
+    if (options->sst_chunk_bytes != 0) {
+        mover_options.sst_chunk_bytes = options->sst_chunk_bytes;
+    }
     mover_options.steps = steps_of;
     mover_options.imported = MUTANT(watch_history_not_migrated) ? NULL : imported_of;
     mover_options.outrun = tell_outrun;

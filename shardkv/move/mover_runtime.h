@@ -18,6 +18,7 @@ struct mover_runtime_options {
     struct rpc *rpc;
     const char *controllers; /* "host:port,host:port" */
     uint64_t seed;
+    uint32_t sst_chunk_bytes; /* 0: the default of mover_options */
     /* Each newest config, which must not be waited with; and users and roles, on the runtime's
      * own thread. Both may be NULL. */
     void (*config_heard)(void *context, const struct config *config);

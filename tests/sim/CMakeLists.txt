@@ -44,6 +44,7 @@ set(sim_tests
     shardkv.Concurrent2 shardkv.Concurrent3 shardkv.Unreliable1 shardkv.Unreliable2 shardkv.Unreliable3
     shardkv.Challenge1Delete shardkv.Challenge2Unaffected shardkv.Challenge2Partial shardkv.ProgressShutdown
     shardkv.ProgressJoin shardkv.RecoverCtrler shardkv.ConcurrentReliable shardkv.PartitionController
+    sim.IngestOnlyWithoutLimits sim.IngestCrashCancelAndReturn sim.IngestWrongFile
     sim.LastGroupLeaves sim.RottenHeader sim.DamagedFrame sim.SlowClockRead sim.ReadAcrossAMove sim.SourceRestarts
     sim.DestinationCrashes sim.DelayedDrop sim.OldDriver sim.LateSnapshot sim.WipedGroupRejoins sim.MoveFromAReplacedLeader
     sim.SourceLies sim.PutsGoOnDuringAMove sim.MovingShardIsFound sim.ShardIsFoundBehind sim.LeaseSkew sim.TransferToTheDead

@@ -48,6 +48,7 @@ struct store_iterator {
 };
 
 struct fake_store {
+    bool spoils_tables;
     const struct vfs *vfs;
     struct map *live;
     struct map *durable;
@@ -510,11 +511,14 @@ static void reclaim(void *store, struct bytes from, struct bytes to)
 
 static int fake_table_make(void *store, store_next_row_fn next, void *context, struct buf *out)
 {
-    (void)store;
+    const struct fake_store *fake = store;
     struct store_row row;
     while (next(context, &row)) {
         put_sized(out, row.key);
         put_sized(out, row.value);
+    }
+    if (fake->spoils_tables) {
+        out->data[out->size - 1] ^= 1;
     }
     return 0;
 }
@@ -627,6 +631,11 @@ void fake_store_fail(struct fake_store *fake, uint32_t after, uint32_t count)
 {
     fake->fail_after = after;
     fake->fail_count = count;
+}
+
+void fake_store_spoil_tables(struct fake_store *fake)
+{
+    fake->spoils_tables = true;
 }
 
 void fake_store_lie(struct fake_store *fake, uint8_t space)

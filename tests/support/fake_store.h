@@ -25,6 +25,8 @@ void fake_store_fail(struct fake_store *fake, uint32_t after, uint32_t count);
 /* A disk that lies: from now on iterators leave out every fourth row or so whose key begins with `space`,
  * and say that all is well; gets do not. 0: it tells the truth again. */
 void fake_store_lie(struct fake_store *fake, uint8_t space);
+/* From now on table_make flips a bit in the last value of each table. */
+void fake_store_spoil_tables(struct fake_store *fake);
 /* Largest number of puts and deletes seen in one batch. */
 size_t fake_store_batch_rows_max(const struct fake_store *fake);
 size_t fake_store_rows(const struct fake_store *fake);

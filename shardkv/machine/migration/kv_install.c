@@ -19,6 +19,7 @@
 
 METRIC(move_rows_count, COUNTER, "rows received in shard migrations");
 METRIC(move_bytes, COUNTER, "bytes of rows received in shard migrations");
+METRIC(move_ingested_count, COUNTER, "SST files ingested in shard migrations");
 METRIC(move_installed_count, COUNTER, "shards installed");
 METRIC(move_restart_count, COUNTER, "shard copies restarted after a checksum mismatch");
 
@@ -223,6 +224,60 @@ int kv__apply_chunk(struct kv_machine *machine, const struct kv_command *command
     machine->table_dirty = true;
     metric_add(&move_rows_count, sum.rows);
     metric_add(&move_bytes, sum.bytes);
+    return 0;
+}
+
+static bool expiries_are_valid(const struct kv_machine *machine, struct bytes expiries)
+{
+    struct reader reader = reader_of(expiries);
+    while (machine->rows_end && !reader.failed && reader_left(&reader) > 0) {
+        (void)get_u64(&reader);
+        (void)get_sized(&reader, KEY_BYTES_MAX);
+    }
+    return reader_done(&reader);
+}
+
+/* The file and the record are two writes. After a crash between them, this command is the first to
+ * be replayed, and ingests the same rows again. */
+int kv__apply_chunk_sst(struct kv_machine *machine, const struct kv_command *command,
+                        const struct sm_command *of, int *answer)
+{
+    struct shard_record *record = kv__pull_of(machine, command, answer);
+    if (record == NULL) {
+        return 0;
+    }
+    if (!record->live || shard_record_has_all_keys(record) ||
+        !bytes_equal(command->after_row, shard_record_last_row(record))) {
+        *answer = ERR_EXISTS;
+        return 0;
+    }
+    if (!expiries_are_valid(machine, command->expiries)) {
+        *answer = ERR_PROTOCOL;
+        return 0;
+    }
+    const struct store_table table = {.bytes = command->rows, .file = of->attachment};
+    key_gaps_clear(machine->gaps);
+    int error = machine->store.ops->table_take(machine->store.store, &table);
+    if (error != 0) {
+        return error;
+    }
+    for (struct reader reader = reader_of(command->expiries); reader_left(&reader) > 0;) {
+        uint64_t end_ms = get_u64(&reader);
+        kv__file_end(machine, command->shard, get_sized(&reader, KEY_BYTES_MAX), 0, end_ms);
+    }
+    record->rows += command->row_count;
+    record->bytes += command->row_bytes;
+    record->checksum += command->checksum;
+    shard_record_set_last_row(record, command->end ? shard_record_keys_end() : command->last_row);
+    kv__shard_touch(machine, command->shard);
+    machine->table_dirty = true;
+    metric_add(&move_rows_count, command->row_count);
+    metric_add(&move_bytes, command->row_bytes);
+    metric_add(&move_ingested_count, 1);
+    if (command->after_row.size == 0) {
+        log_event(LOG_INFO, "move.ingesting", "shard=%u source=%" PRIu64, (unsigned)command->shard,
+                  record->peer_group);
+    }
     return 0;
 }
 

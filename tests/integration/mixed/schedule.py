@@ -12,7 +12,7 @@ from workload import Round, now
 # Ordered so that the cluster has enough groups for each step.
 TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
         ["kill", "migration"], ["wipe", "partition"], ["blocked-log", "stuck-apply"], ["rolling-restart", "leave"],
-        ["ca-rotation"]]
+        ["sst-migration"], ["ca-rotation"]]
 
 
 class Schedule:

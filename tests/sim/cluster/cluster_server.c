@@ -26,6 +26,7 @@
 enum {
     WHY_BYTES = 512,
     BUFFER_TABLE_BYTES = 64 * 1024, /* some hundred rows */
+    SST_CHUNK_BYTES = 256,          /* so that tiny shards are ingested, too */
 };
 
 struct controller_process {
@@ -215,6 +216,7 @@ static int kv_open(struct server *server, struct kv_process *process,
         .rpc = process->rpc,
         .controllers = server->cluster->controller_addresses,
         .seed = options->seed ^ 0x6d6f766572ull,
+        .sst_chunk_bytes = SST_CHUNK_BYTES,
     };
     int error = mover_runtime_create(&mover, &process->mover, why, why_size);
     if (error != 0) {

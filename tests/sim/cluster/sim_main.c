@@ -252,6 +252,7 @@ static uint32_t run_chosen(const struct choice *choice)
                                        suite_expiry(),
                                        suite_across(),
                                        suite_requests(),
+                                       suite_ingest(),
                                        suite_clock(),
                                        suite_watch_history(),
                                        suite_jobs(),

@@ -79,6 +79,7 @@
     X(MOVE_STARTED, true, "shards begun to be pulled")                                             \
     X(MOVE_SETTLED, true, "shards installed")                                                      \
     X(MOVE_MANY_CHUNKS, true, "chunks of a shard after its first")                                 \
+    X(MOVE_INGESTED, true, "chunks ingested as SST files")                                         \
     X(MOVE_RETRIED, true, "calls to a source that failed and were made again")                     \
     X(DROP_LATE, true, "Drops that came late or twice and changed nothing")                        \
     X(SHARD_DROPPED, true, "shards dropped with all their rows")                                   \

@@ -143,6 +143,7 @@ void sim_sometimes_read_metrics(void)
         uint64_t seen;
     } metrics[] = {
         {"shardkv_session_expired_total", S_SESSION_EXPIRED, 0},
+        {"shardkv_move_ingested_total", S_MOVE_INGESTED, 0},
         {"shardkv_key_expired_total", S_KEY_EXPIRED, 0},
         {"shardkv_wal_segments_recycled_total", S_SEGMENT_RECYCLED, 0},
     };

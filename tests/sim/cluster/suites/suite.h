@@ -35,6 +35,7 @@ struct suite_list suite_clock(void);
 struct suite_list suite_watch_history(void);
 struct suite_list suite_across(void);
 struct suite_list suite_requests(void);
+struct suite_list suite_ingest(void);
 struct suite_list suite_fill(void);
 struct suite_list suite_scrub(void);
 struct suite_list suite_watch(void);

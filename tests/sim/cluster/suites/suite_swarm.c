@@ -211,6 +211,9 @@ static void begin(struct storm *storm)
                                                    : 0;
     storm->cluster = cluster_create(&options);
     storm->joined[0] = true;
+    if (one_in(3)) { /* migrations ingest SST files */
+        (void)cluster_change_jobs(storm->cluster, MSG_JOB_LIMIT, CONFIG_COPY_FULL_SPEED);
+    }
     storm->history = linear_create();
     for (uint32_t i = 0; i < STORM_CLIENTS; i++) {
         clerk_open(&storm->clerks[i], storm->cluster, storm->history);
