@@ -67,7 +67,8 @@ static int make(struct fixture *fixture, const char *after, const char *first, c
     fixture->chunk.after_row = KEY(after);
     fixture->chunk.last_row = KEY(second);
     fixture->chunk.rows = buf_view(&fixture->rows);
-    int error = kv_ingest_make(fixture->by_file.replica.machine, &fixture->chunk, &fixture->encoded);
+    int error =
+        kv_ingest_make(fixture->by_file.replica.machine, &fixture->chunk, &fixture->encoded);
     return error != 0 ? error : kv_command_decode(buf_view(&fixture->encoded), &fixture->sst);
 }
 
