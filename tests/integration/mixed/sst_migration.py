@@ -44,5 +44,6 @@ def there_and_back(faults: Faults, rng: random.Random) -> None:
         migrate(faults, shard, cluster.groups[source], kill_leader=False)
         cluster.ctl.until_done("moves", "limit", "none")
         for key, value in ballast.items():
-            expect(db.get(key, timeout=PATIENCE_S) == value, f"{key} changed in the migration")
+            row = db.get(key, timeout=PATIENCE_S)
+            expect(row is not None and row.value == value, f"{key} changed in the migration")
             db.delete(key, timeout=PATIENCE_S)
