@@ -328,20 +328,14 @@ int kv__barrier(struct kv_machine *machine, uint64_t index, uint32_t count, uint
     return write_all(machine, get_applied(machine));
 }
 
-int kv__write_deferred(struct kv_machine *machine)
+int kv__settle(struct kv_machine *machine)
 {
     if (machine->failure != 0 || machine->store.ops->cut == NULL) {
         return machine->failure;
     }
     /* The apply thread may be reading at the same time: the overlay is left alone. */
-    return keeps_back(machine) ? write_rest(machine, get_applied(machine)) : 0;
-}
-
-int kv__settle(struct kv_machine *machine)
-{
-    const struct store *store = &machine->store;
-    int error = kv__write_deferred(machine);
-    return error != 0 || store->ops->cut == NULL ? error : store->ops->cut(store->store);
+    int error = keeps_back(machine) ? write_rest(machine, get_applied(machine)) : 0;
+    return error != 0 ? error : machine->store.ops->cut(machine->store.store);
 }
 
 int kv_machine_settle(struct kv_machine *machine)

@@ -185,8 +185,6 @@ void kv__apply_unlock(struct kv_machine *machine);
 /* With apply locked, and not within an apply: sessions and shard records that were kept back get to
  * the store, and what follows is apart from them. */
 int kv__settle(struct kv_machine *machine);
-/* The same without closing the write buffer, for a reader that opens no view. */
-int kv__write_deferred(struct kv_machine *machine);
 /* Data rows, config or pending drops that a look into the store would miss. */
 bool kv__has_unwritten_rows(const struct kv_machine *machine);
 int kv__load_applied(struct kv_machine *machine);

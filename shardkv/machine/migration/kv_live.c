@@ -22,7 +22,7 @@
  * both together are the sums of the frozen shard, and known the moment it freezes. The destination keeps its
  * sums in the same way.
  *
- * The commands run on the apply thread; reading is for any thread. */
+ * The commands run on the apply thread; reading is for any thread and looks at a view of the store. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
@@ -432,20 +432,29 @@ static int read_changes(struct kv_machine *machine, const struct store_view *vie
     return error;
 }
 
-/* Whether the notes after change `after` are complete. With apply locked. */
-static int check_notes(const struct shard_record *record, uint64_t number, uint64_t to_group,
-                       uint64_t after)
+static int load_record(struct kv_machine *machine, const struct store_view *view, uint32_t shard,
+                       struct shard_record *out)
 {
-    int error = kv__live_check(record, number, number, to_group);
-    if (error == 0 && record->noted_from == 0) {
-        return ERR_INVALID; /* nobody asked for notes */
+    struct store_key key;
+    struct store_value value;
+    key_of_shard(shard, &key);
+    int error = machine->store.ops->get(machine->store.store, view, store_key_view(&key), &value);
+    if (error == 0) {
+        error = shard_record_decode(value.bytes, out);
+        machine->store.ops->value_release(machine->store.store, &value);
     }
-    return error == 0 && record->noted_to > after ? ERR_SEQUENCE_STALE : error;
+    return error;
 }
 
-/* A view closes the write buffer, which slows down clients, so only a long backlog gets one. Without
- * it, a row that changes during the read has a newer note, and comes with a later call. The notes may
- * also be discarded meanwhile, so they are checked again at the end. */
+static int open_view(struct kv_machine *machine, struct store_view **out)
+{
+    kv__apply_lock(machine);
+    int error = kv__settle(machine);
+    *out = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
+    kv__apply_unlock(machine);
+    return error;
+}
+
 int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                     uint64_t after, size_t bytes_max, struct kv_live_changes *out)
 {
@@ -457,26 +466,24 @@ int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number,
         return error;
     }
     struct store_view *view = NULL;
-    kv__apply_lock(machine);
-    const struct shard_record *record = &machine->shards[shard];
-    uint64_t version = record->version;
-    out->frozen = record->state == SHARD_FROZEN;
-    out->last_request = shard_record_has_requests(record) ? record->requests.last : 0;
-    error = machine->failure != 0 ? machine->failure : check_notes(record, number, to_group, after);
-    if (error == 0 && version > after && version - after > CHANGES_LOOKED_AT_MAX) {
-        error = kv__settle(machine);
-        view = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
+    struct shard_record record = {0};
+    error = open_view(machine, &view);
+    error = error != 0 ? error : load_record(machine, view, shard, &record);
+    error = error != 0 ? error : kv__live_check(&record, number, number, to_group);
+    if (error == 0 && record.noted_from == 0) {
+        error = ERR_INVALID; /* nobody asked for notes */
     }
-    kv__apply_unlock(machine);
+    if (error == 0 && record.noted_to > after) {
+        error = ERR_SEQUENCE_STALE; /* some that it needs are given up */
+    }
     kv__heard(machine, shard, after, false);
     error = error != 0 ? error : read_changes(machine, view, shard, after, bytes_max, out);
-    out->to = out->end && version > out->to ? version : out->to;
+    out->to = out->end && record.version > out->to ? record.version : out->to;
+    out->frozen = record.state == SHARD_FROZEN;
+    out->last_request = shard_record_has_requests(&record) ? record.requests.last : 0;
+    shard_record_clear(&record);
     if (view != NULL) {
         machine->store.ops->view_close(machine->store.store, view);
-    } else if (error == 0) {
-        kv__apply_lock(machine);
-        error = check_notes(record, number, to_group, after);
-        kv__apply_unlock(machine);
     }
     kv__gate_leave(machine);
     return error;

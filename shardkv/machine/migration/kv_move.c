@@ -3,10 +3,7 @@
  * Everything is read in one view of the store, the shard's record too, so what is sent was frozen
  * under that very config; that apply goes on meanwhile, and may even drop the shard, changes
  * nothing in the view. A frozen shard's rows never change, so slices read in different views fit
- * together.
- *
- * A view closes the write buffer, which slows down clients. The few rows that remain after a live
- * copy are therefore read without one, and count only if the shard is still frozen afterward. */
+ * together. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
@@ -153,28 +150,12 @@ static int cursor_open(struct row_cursor *cursor, struct kv_machine *machine, ui
         return error;
     }
     kv__apply_lock(machine);
-    if (machine->shards[shard].noted_from != 0) {
-        error = kv__write_deferred(machine);
-    } else {
-        error = kv__settle(machine);
-        cursor->view = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
-    }
+    error = kv__settle(machine);
+    cursor->view = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
     kv__apply_unlock(machine);
     error = error != 0 ? error : cursor_load_record(cursor);
     error = error != 0 ? error : kv__source_check(&cursor->record, number, number, to_group);
     return error != 0 ? error : cursor_seek(cursor, after_row);
-}
-
-/* A shard freezes only once under a config, so it was frozen throughout if it still is. */
-static int cursor_confirm(const struct row_cursor *cursor, uint64_t number, uint64_t to_group)
-{
-    if (cursor->view != NULL) {
-        return 0;
-    }
-    kv__apply_lock(cursor->machine);
-    int error = kv__source_check(&cursor->machine->shards[cursor->shard], number, number, to_group);
-    kv__apply_unlock(cursor->machine);
-    return error;
 }
 
 static void cursor_close(struct row_cursor *cursor)
@@ -292,7 +273,6 @@ int kv_move_read(struct kv_machine *machine, uint32_t shard, uint64_t number, ui
         out->end = true;
         error = 0;
     }
-    error = error != 0 ? error : cursor_confirm(&cursor, number, to_group);
     cursor_close(&cursor);
     kv__gate_leave(machine);
     return error;
@@ -342,7 +322,6 @@ int kv_move_scan_step(struct kv_machine *machine, struct kv_move_scan *scan, uin
         scan->done = true;
         error = 0;
     }
-    error = error != 0 ? error : cursor_confirm(&cursor, scan->number, scan->to_group);
     cursor_close(&cursor);
     kv__gate_leave(machine);
     return error;

@@ -3,7 +3,6 @@
 
 #include "proto/config.h"
 #include "shardkv/machine/keys.h"
-#include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/shard_record.h"
 
 #include <stdio.h>
@@ -527,90 +526,6 @@ static void test_largest_value_travels_alone(void **state)
     buf_deinit(&large);
 }
 
-/* ---- commands that are applied in the middle of a read ---- */
-
-static struct {
-    struct store_ops ops;
-    const struct store_ops *real;
-    struct fixture *fixture;
-    void (*interfere)(struct fixture *fixture);
-} race;
-
-static struct store_iterator *create_and_interfere(void *store, const struct store_view *view,
-                                                   struct bytes from, struct bytes to)
-{
-    assert_null(view); /* it would close the write buffer */
-    struct store_iterator *iterator = race.real->iterator_create(store, view, from, to);
-    race.fixture->source.replica.machine->store.ops = race.real;
-    race.ops = *race.real;
-    race.interfere(race.fixture);
-    return iterator;
-}
-
-static void during_next_read(struct fixture *fixture, void (*interfere)(struct fixture *fixture))
-{
-    struct store *store = &fixture->source.replica.machine->store;
-    race.fixture = fixture;
-    race.interfere = interfere;
-    race.real = store->ops;
-    race.ops = *store->ops;
-    race.ops.iterator_create = create_and_interfere;
-    store->ops = &race.ops;
-}
-
-static void write_many(struct fixture *fixture)
-{
-    write_some(fixture, KEYS);
-}
-
-static void drop(struct fixture *fixture)
-{
-    assert_int_equal(run(&fixture->source, KV_COMMAND_DROP, 2), 0);
-    assert_int_equal(run(&fixture->source, KV_COMMAND_STEP, 2), 0);
-}
-
-static void copy_and_freeze_with_races(struct fixture *fixture)
-{
-    rng_init(&fixture->rng, 1);
-    leave(fixture);
-    copy_keys(fixture, MOVE_CHUNK_BYTES);
-    for (uint32_t i = 0; i < 10; i++) {
-        during_next_read(fixture, write_many);
-        assert_false(copy_changes(fixture, MOVE_CHUNK_BYTES));
-    }
-    assert_int_equal(run(&fixture->source, KV_COMMAND_HAND_OVER, 2), 0);
-}
-
-static void test_writes_during_a_read_of_changes_arrive_later(void **state)
-{
-    struct fixture *fixture = *state;
-    copy_and_freeze_with_races(fixture);
-    assert_true(copy_changes(fixture, MOVE_CHUNK_BYTES));
-    assert_int_equal(kv_copy_shard(&fixture->source, &fixture->destination, 0, 2, 100), 0);
-}
-
-static void test_drop_during_a_read_of_changes_fails_it(void **state)
-{
-    struct fixture *fixture = *state;
-    struct kv_live_changes changes = {0};
-    copy_and_freeze_with_races(fixture);
-    during_next_read(fixture, drop);
-    assert_int_equal(kv_live_changes(fixture->source.replica.machine, 0, 2, 2, 0, 100, &changes),
-                     ERR_NOT_FOUND);
-    buf_deinit(&changes.rows);
-}
-
-static void test_drop_during_a_count_fails_it(void **state)
-{
-    struct fixture *fixture = *state;
-    struct kv_move_scan scan;
-    copy_and_freeze_with_races(fixture);
-    during_next_read(fixture, drop);
-    kv_move_scan_init(&scan, 0, 2, 2);
-    assert_int_equal(kv_move_scan_step(fixture->source.replica.machine, &scan, 1000), ERR_NOT_FOUND);
-    kv_move_scan_deinit(&scan);
-}
-
 #define LIVE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -621,9 +536,6 @@ int main(void)
         LIVE_TEST(test_notes_are_given_up_when_a_copy_stands_still),
         LIVE_TEST(test_row_that_is_written_again_and_again_is_noted_once),
         LIVE_TEST(test_replica_that_has_not_heard_of_the_notes_gives_no_rows),
-        LIVE_TEST(test_writes_during_a_read_of_changes_arrive_later),
-        LIVE_TEST(test_drop_during_a_read_of_changes_fails_it),
-        LIVE_TEST(test_drop_during_a_count_fails_it),
         LIVE_TEST(test_largest_value_travels_alone),
         LIVE_TEST(test_shard_with_keys_that_expire_is_kept_from_who_cannot_read_them),
         LIVE_TEST(test_leaving_shard_that_is_given_back_never_stops),
