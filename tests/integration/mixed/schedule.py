@@ -12,7 +12,7 @@ from workload import Round, now
 # Ordered so that the cluster has enough groups for each step.
 TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
         ["kill", "migration"], ["wipe", "partition"], ["blocked-log", "stuck-apply"], ["rolling-restart", "leave"],
-        ["ca-rotation"]]
+        ["sst-migration"], ["ca-rotation"]]
 
 
 class Schedule:
@@ -35,6 +35,8 @@ class Schedule:
         for names in TOUR:
             if "txn-migration" in names and "txn-migration" in self.selected:
                 self.grow_to(3)
+            if "sst-migration" in names and "sst-migration" in self.selected:
+                self.grow_to(2)
             self.episode(names)
         while now() < deadline and not self.round.aborted.is_set():
             self.episode(self.choose())
