@@ -84,6 +84,7 @@ uint32_t router_shard_count(const struct router *router);
 /* Who serves a shard, as far as is known, for questions that do not go through the router: the group's id,
  * and its replicas' addresses, "host:port,host:port" and a NUL, appended. 0: nobody. */
 uint64_t router_server(const struct router *router, uint32_t shard, struct buf *addresses);
+uint64_t router_server_id(const struct router *router, uint32_t shard); /* only the id */
 bool router_group_has_departed(struct router *router, uint64_t group_id);
 /* The config lists it, and not as departed. */
 bool router_group_is_member(struct router *router, uint64_t group_id);

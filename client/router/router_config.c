@@ -368,6 +368,13 @@ uint64_t router_server(const struct router *router, uint32_t shard, struct buf *
     return put_addresses(group, addresses) ? group->id : 0;
 }
 
+uint64_t router_server_id(const struct router *router, uint32_t shard)
+{
+    ASSERT_CMP(shard, <, router->shard_count);
+    const struct group *group = router__shard_server(&router->shards[shard]);
+    return group != NULL ? group->id : 0;
+}
+
 bool router_group_has_departed(struct router *router, uint64_t group_id)
 {
     const struct group *group = router__group_find(router, group_id);
