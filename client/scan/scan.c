@@ -4,6 +4,7 @@
  * scan->mutex. A row that the user has is in memory that only the user's next call frees. Each question
  * under way has a reference, so that closing need not wait for it. */
 #include "client/client_internal.h"
+#include "client/scan/scan_groups.h"
 #include "client/scan/scan_merge.h"
 #include "client/scan/scan_pin.h"
 
@@ -22,12 +23,20 @@ _Static_assert(QUESTION_NS >= CLUSTER_SNAPSHOT_SILENCE_NS, "one failed read show
 enum { QUESTION_DOUBLINGS = 3 };
 #define BYTES_MAX_DEFAULT (64ull * 1024 * 1024)
 
+enum scan_phase { /* what the lanes of the merge are: see scan_groups.h */
+                  BY_SHARD,
+                  BY_GROUP,
+                  LEAVING_GROUPS, /* BY_SHARD follows when the pages already requested are used up */
+};
+
 struct skv_scan {
     struct skv_client *client;
     struct scan_range range;
     uint32_t shard_count; /* of the cluster, when it was opened */
+    uint64_t limit;
     struct buf cursor;
     struct skv_row row;
+    bool all_shards;
     bool consistent;
     bool *wanted;         /* [shard_count] of a consistent scan over one shard; else NULL */
     struct scan_pin *pin; /* of a consistent scan */
@@ -35,6 +44,8 @@ struct skv_scan {
     pthread_mutex_t mutex; /* guards all below */
     pthread_cond_t changed;
     struct scan_merge *merge;
+    enum scan_phase phase;
+    struct scan_groups *groups; /* NULL: the scan began BY_SHARD */
     uint32_t references;
     bool closed;
     void (*notify)(void *context); /* or NULL */
@@ -51,6 +62,7 @@ struct skv_scan {
 struct question {
     struct skv_scan *scan;
     struct asked_group *group;
+    uint32_t lane;
     uint32_t shard;
     uint64_t sent_ns;
 };
@@ -62,6 +74,7 @@ static void unlock_and_unref(struct skv_scan *scan)
     pthread_mutex_unlock(&scan->mutex);
     if (last) {
         scan_merge_destroy(scan->merge);
+        scan_groups_destroy(scan->groups);
         scan_range_deinit(&scan->range);
         buf_deinit(&scan->cursor);
         free(scan->wanted);
@@ -114,6 +127,27 @@ static void signal_change(struct skv_scan *scan)
     }
 }
 
+/* Mutex held. */
+static void fetch_failed(struct skv_scan *scan, uint32_t lane, uint64_t now_ns)
+{
+    scan_merge_failed(scan->merge, lane, now_ns);
+    scan->phase = scan->phase == BY_GROUP ? LEAVING_GROUPS : scan->phase;
+}
+
+/* Mutex held. */
+static int take_page(struct skv_scan *scan, uint32_t lane, struct msg_scan_response *response,
+                     struct buf *bytes, uint64_t now_ns)
+{
+    if (scan->phase != BY_SHARD && !scan_groups_note_page(scan->groups, lane, response)) {
+        fetch_failed(scan, lane, now_ns);
+        return 0;
+    }
+    if (scan->phase == BY_SHARD && scan->groups != NULL) {
+        scan_groups_note_shard(scan->groups, lane, response);
+    }
+    return scan_merge_take(scan->merge, lane, response, bytes, now_ns);
+}
+
 static void answered(void *context, int error, const char *text, struct bytes reply)
 {
     struct question *question = context;
@@ -140,9 +174,9 @@ static void answered(void *context, int error, const char *text, struct bytes re
     if (!scan->closed) {
         uint64_t now_ns = clock_now_ns(scan->client->clock);
         if (error == 0) {
-            error = scan_merge_take(scan->merge, question->shard, &response, &bytes, now_ns);
+            error = take_page(scan, question->lane, &response, &bytes, now_ns);
         } else {
-            scan_merge_failed(scan->merge, question->shard, now_ns);
+            fetch_failed(scan, question->lane, now_ns);
         }
         note_error(scan, error, text);
         if (group_gone || (scan->consistent && error == ERR_NOT_FOUND)) {
@@ -160,35 +194,41 @@ static void answered(void *context, int error, const char *text, struct bytes re
 static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t now_ns)
 {
     struct skv_client *client = scan->client;
+    struct msg_scan_request message = {.header = {.cluster_id = client->cluster_id},
+                                       .shard = fetch->shard,
+                                       .after_key = fetch->after,
+                                       .before_key = fetch->before,
+                                       .rows_max = fetch->rows_max,
+                                       .bytes_max = fetch->bytes_max,
+                                       .keys_only = fetch->keys_only,
+                                       .backward = scan->range.backward};
+    if (scan->phase == BY_GROUP && !scan_groups_plan(scan->groups, fetch->shard, &message)) {
+        fetch_failed(scan, fetch->shard, now_ns);
+        return 0;
+    }
     struct asked_group *group;
     const struct cluster_snapshot *snapshot = scan->snapshot;
     int error = snapshot != NULL
-                    ? cluster_snapshot_group_use(client, snapshot, fetch->shard, &group)
-                    : client__group_use(client, fetch->shard, scan->shard_count, &group);
+                    ? cluster_snapshot_group_use(client, snapshot, message.shard, &group)
+                    : client__group_use(client, message.shard, scan->shard_count, &group);
     if (error != 0) {
         return error;
     }
-    uint64_t moment = snapshot != NULL ? snapshot->shards[fetch->shard].index : 0;
-    const struct msg_scan_request message = {.header = {.cluster_id = client->cluster_id},
-                                             .shard = fetch->shard,
-                                             .after_key = fetch->after,
-                                             .before_key = fetch->before,
-                                             .rows_max = fetch->rows_max,
-                                             .bytes_max = fetch->bytes_max,
-                                             .keys_only = fetch->keys_only,
-                                             .backward = scan->range.backward,
-                                             .moment = moment};
+    message.moment = snapshot != NULL ? snapshot->shards[message.shard].index : 0;
     struct buf request = {0};
     msg_scan_request_encode(&message, &request);
     struct question *question = mem_alloc(sizeof(*question));
-    *question =
-        (struct question){.scan = scan, .group = group, .shard = fetch->shard, .sent_ns = now_ns};
+    *question = (struct question){.scan = scan,
+                                  .group = group,
+                                  .lane = fetch->shard,
+                                  .shard = message.shard,
+                                  .sent_ns = now_ns};
     scan->references++;
     error = controller_client_call(group->calls, METHOD_KV_SCAN, &request,
                                    now_ns + (QUESTION_NS << scan->timeouts), answered, question);
     if (error != 0) {
         scan->references--;
-        client__group_release(client, group, fetch->shard, 0, NULL);
+        client__group_release(client, group, message.shard, 0, NULL);
         free(question);
     }
     buf_deinit(&request);
@@ -202,13 +242,31 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
     if (scan->consistent && (scan->snapshot == NULL || scan->failure != 0)) {
         return;
     }
-    while (scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
+    while (scan->phase != LEAVING_GROUPS && scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
         int error = ask(scan, &fetch, now_ns);
         if (error != 0) {
-            scan_merge_failed(scan->merge, fetch.shard, now_ns);
+            fetch_failed(scan, fetch.shard, now_ns);
             note_error(scan, error, "");
         }
     }
+}
+
+/* Before the first fetch of a scan over all shards. Returns the number of lanes. */
+static uint32_t plan_groups(struct skv_scan *scan)
+{
+    struct skv_client *client = scan->client;
+    uint64_t *owners = mem_calloc((size_t)scan->shard_count + 1, sizeof(*owners));
+    pthread_mutex_lock(&client->mutex);
+    bool same_cluster = router_shard_count(client->router) == scan->shard_count;
+    for (uint32_t shard = 0; same_cluster && shard < scan->shard_count; shard++) {
+        owners[shard] = scan->snapshot != NULL ? scan->snapshot->shards[shard].group
+                                               : router_server_id(client->router, shard);
+    }
+    pthread_mutex_unlock(&client->mutex);
+    scan->groups = scan_groups_create(owners, scan->shard_count, scan->limit);
+    free(owners);
+    scan->phase = scan->groups != NULL ? BY_GROUP : BY_SHARD;
+    return scan->groups != NULL ? scan_groups_lane_count(scan->groups) : scan->shard_count;
 }
 
 /* scan_pin_options.taken */
@@ -218,6 +276,9 @@ static bool snapshot_taken(void *context, const struct cluster_snapshot *snapsho
     struct skv_scan *scan = context;
     pthread_mutex_lock(&scan->mutex);
     scan->snapshot = snapshot;
+    if (snapshot != NULL && scan->all_shards) {
+        scan->merge = scan_merge_restart(scan->merge, plan_groups(scan));
+    }
     note_error(scan, error, why);
     scan->failure = is_final(error) ? error : 0;
     signal_change(scan);
@@ -245,6 +306,9 @@ static int code_of_failure(int error)
 /* Mutex held. */
 static uint64_t next_retry_ns(const struct skv_scan *scan)
 {
+    if (scan->phase == LEAVING_GROUPS) {
+        return scan_merge_is_fetching(scan->merge) ? UINT64_MAX : 0;
+    }
     bool asks = !scan->consistent || scan->snapshot != NULL;
     return asks ? scan_merge_wake_ns(scan->merge) : UINT64_MAX;
 }
@@ -274,6 +338,21 @@ static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
     (void)pthread_cond_timedwait(&scan->changed, &scan->mutex, &until);
 }
 
+/* Mutex held. Takes the next row if it is known, and sends the fetches that are due. */
+static enum scan_step advance(struct skv_scan *scan, uint64_t now_ns,
+                              const struct msg_scan_row **row)
+{
+    enum scan_step step = scan_merge_next_row(scan->merge, row);
+    ask_all(scan, now_ns);
+    if (step == SCAN_WAIT && scan->phase == LEAVING_GROUPS &&
+        !scan_merge_is_fetching(scan->merge)) {
+        scan->merge = scan_merge_restart(scan->merge, scan->shard_count);
+        scan->phase = BY_SHARD;
+        ask_all(scan, now_ns);
+    }
+    return step;
+}
+
 const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
 {
     if (client__is_inherited(scan->client)) {
@@ -284,13 +363,11 @@ const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
     uint64_t now_ns = clock_now_ns(scan->client->clock);
     uint64_t deadline_ns = now_ns + timeout_ms * NS_PER_MS;
     pthread_mutex_lock(&scan->mutex);
-    enum scan_step step = scan_merge_next_row(scan->merge, &row);
-    ask_all(scan, now_ns);
+    enum scan_step step = advance(scan, now_ns, &row);
     while (step == SCAN_WAIT && scan->refusal == 0 && scan->failure == 0 && now_ns < deadline_ns) {
         wait_for_answer(scan, deadline_ns);
         now_ns = clock_now_ns(scan->client->clock);
-        step = scan_merge_next_row(scan->merge, &row);
-        ask_all(scan, now_ns);
+        step = advance(scan, now_ns, &row);
     }
     switch (step) {
     case SCAN_ROW:
@@ -336,7 +413,9 @@ uint32_t skv_scan_changed(struct skv_scan *scan)
         return 0;
     }
     pthread_mutex_lock(&scan->mutex);
-    uint32_t changed = scan->consistent ? 0 : scan_merge_changed(scan->merge);
+    uint32_t changed = scan->consistent       ? 0
+                       : scan->groups != NULL ? scan_groups_changed(scan->groups)
+                                              : scan_merge_changed(scan->merge);
     pthread_mutex_unlock(&scan->mutex);
     return changed;
 }
@@ -381,16 +460,18 @@ static void create_merge(struct skv_scan *scan, const struct skv_scan_options *o
     pthread_mutex_unlock(&client->mutex);
     uint32_t shard = only != ALL_SHARDS ? (uint32_t)only : 0;
     bool one = only != ALL_SHARDS || scan_range_one_shard(&scan->range, scan->shard_count, &shard);
+    scan->consistent = options->consistent != 0;
+    scan->all_shards = !one;
+    scan->limit = options->limit;
     const struct scan_merge_options merge = {
         .range = &scan->range,
         .last = last,
         .first_shard = shard,
-        .shard_count = one ? 1 : scan->shard_count,
+        .shard_count = one || scan->consistent ? 1 : plan_groups(scan), /* or in snapshot_taken */
         .limit = options->limit,
         .bytes_max = options->bytes_max != 0 ? options->bytes_max : BYTES_MAX_DEFAULT,
         .keys_only = options->keys_only != 0};
     scan->merge = scan_merge_create(&merge);
-    scan->consistent = options->consistent != 0;
     if (scan->consistent && one && shard < scan->shard_count) {
         scan->wanted = mem_calloc(scan->shard_count, sizeof(*scan->wanted));
         scan->wanted[shard] = true;

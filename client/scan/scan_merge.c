@@ -1,6 +1,7 @@
 /* Life of a merge, and the rows it gives: see scan_merge_internal.h. */
 #include "client/scan/scan_merge_internal.h"
 
+#include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/limits.h"
 
@@ -108,6 +109,23 @@ struct scan_merge *scan_merge_create(const struct scan_merge_options *options)
         scan__place(merge, &merge->lanes[i - 1]);
     }
     return merge;
+}
+
+struct scan_merge *scan_merge_restart(struct scan_merge *merge, uint32_t lane_count)
+{
+    ASSERT(merge->flying_count == 0);
+    struct scan_merge_options options = merge->options;
+    options.last = buf_view(&merge->last);
+    options.shard_count = lane_count;
+    struct scan_merge *next = scan_merge_create(&options);
+    next->given_count = merge->given_count;
+    scan_merge_destroy(merge);
+    return next;
+}
+
+bool scan_merge_is_fetching(const struct scan_merge *merge)
+{
+    return merge->flying_count > 0;
 }
 
 void scan_merge_destroy(struct scan_merge *merge)

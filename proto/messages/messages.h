@@ -169,7 +169,12 @@ struct msg_scan_request {
     uint64_t moment; /* 0: now */
     /* with a moment: rows up to it come without values, unless they expire */
     uint64_t known_version;
+    struct bytes shards; /* bitmap of the shards to merge; empty: only `shard` */
 };
+static inline bool msg_scan_has_shard(struct bytes shards, uint32_t shard)
+{
+    return shard / 8 < shards.size && (shards.data[shard / 8] >> shard % 8 & 1) != 0;
+}
 struct msg_scan_row {
     struct bytes key;
     uint64_t version;
@@ -191,6 +196,7 @@ struct msg_scan_response {
     struct msg_agreed_rows agreed;
     bool ranged;   /* before_key, prefix and backward were looked at */
     bool strained; /* of a moment: programs wait for the group longer than usual */
+    struct bytes shard_versions; /* empty: `shards` were not merged */
 };
 
 void msg_scan_request_encode(const struct msg_scan_request *message, struct buf *out);

@@ -23,6 +23,7 @@ void msg_scan_request_encode(const struct msg_scan_request *message, struct buf 
     pb.backward = message->backward;
     pb.moment = message->moment;
     pb.known_version = message->known_version;
+    wire_put_bytes(&pb.shards, &message->shards);
     wire_encode(shardkv_v1_ScanRequest_fields, &pb, out);
 }
 
@@ -33,6 +34,8 @@ int msg_scan_request_decode(struct bytes bytes, struct msg_scan_request *out)
     struct wire_bytes after_key;
     struct wire_bytes before_key;
     struct wire_bytes prefix;
+    struct wire_bytes shards;
+    wire_bind_bytes(&pb.shards, &shards, &decoder, SHARD_COUNT_MAX / 8);
     wire_bind_bytes(&pb.after_key, &after_key, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.before_key, &before_key, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.prefix, &prefix, &decoder, KEY_BYTES_MAX);
@@ -51,6 +54,7 @@ int msg_scan_request_decode(struct bytes bytes, struct msg_scan_request *out)
     out->backward = pb.backward;
     out->moment = pb.moment;
     out->known_version = pb.known_version;
+    out->shards = shards.view;
     return 0;
 }
 
@@ -174,6 +178,7 @@ void msg_scan_response_encode(const struct msg_scan_response *message, struct bu
     pb.shard_version = message->shard_version;
     pb.ranged = message->ranged;
     pb.strained = message->strained;
+    wire_put_bytes(&pb.shard_versions, &message->shard_versions);
     put_agreed(&pb.has_agreed, &pb.agreed, &message->agreed);
     wire_encode(shardkv_v1_ScanResponse_fields, &pb, out);
     buf_deinit(&rows);
@@ -281,6 +286,8 @@ int msg_scan_response_decode(struct bytes bytes, struct msg_scan_response *out)
     struct msg__response_in header;
     struct rows_in rows_in = {0};
     struct wire_list rows;
+    struct wire_bytes versions;
+    wire_bind_bytes(&pb.shard_versions, &versions, &decoder, (size_t)SHARD_COUNT_MAX * 10);
     out->rows = NULL;
     out->row_count = 0;
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
@@ -300,6 +307,7 @@ int msg_scan_response_decode(struct bytes bytes, struct msg_scan_response *out)
     out->shard_version = pb.shard_version;
     out->ranged = pb.ranged;
     out->strained = pb.strained;
+    out->shard_versions = versions.view;
     out->agreed = load_agreed(&pb.agreed);
     return 0;
 }

@@ -1,4 +1,4 @@
-/* Kv.Scan: rows of one shard in key order, up or down, a piece a call.
+/* Kv.Scan: rows of one shard, or of several (kv_group_scan.h), in key order, up or down, a piece a call.
  *
  * A call goes rpc thread -> ReadIndex -> apply thread (this replica holds everything acknowledged
  * before the call, and serves the shard) -> worker (reads the disk) -> answer. The piece is one
@@ -19,6 +19,8 @@
 #include <stdlib.h>
 
 enum { ANSWER_BYTES = 32 * 1024 }; /* enough for the usual piece */
+/* Each holds a page while it yields the worker, so further ones run to their end at once. */
+enum { YIELDING_GROUP_SCANS_MAX = 16 };
 
 struct scan {
     struct scan *next; /* which is read together with it */
@@ -29,7 +31,8 @@ struct scan {
     uint64_t number; /* of the shard's record when the read was served */
     /* the shard's version tells of all that changes: of deletes, too, and no row expires */
     bool versioned;
-    bool time_passed; /* for its sake: see service__is_over */
+    bool time_passed;            /* for its sake: see service__is_over */
+    struct kv_group_scan *group; /* while several shards are being read */
 };
 
 struct scan_rows {
@@ -158,20 +161,82 @@ static void rows_free(struct scan_rows *rows)
     free(rows);
 }
 
-static bool scan_job(void *context, bool stopping)
+static struct scan_rows *rows_create(const struct scan *scan)
 {
-    struct scan *scan = context;
-    if (stopping) {
-        finish(scan, ERR_SHUTDOWN, NULL);
-        return true;
-    }
     struct scan_rows *rows = mem_calloc(1, sizeof(*rows));
-    rows->rows_max = limit(scan->request.rows_max, SCAN_ROWS_MAX);
-    rows->bytes_max = limit(scan->request.bytes_max, SCAN_BYTES_MAX);
+    rows->rows_max = scan->request.rows_max;
+    rows->bytes_max = scan->request.bytes_max;
     rows->response.rows = mem_calloc(rows->rows_max, sizeof(struct msg_scan_row));
     (void)buf_reserve(&rows->bytes, ANSWER_BYTES); /* to grow there would copy it several times */
     rows->keys_only = scan->request.keys_only;
     rows->known_version = scan->request.moment != 0 ? scan->request.known_version : 0;
+    return rows;
+}
+
+/* takes `scan` */
+static void finish_group(struct scan *scan, struct kv_group_scan *group)
+{
+    struct kv_service *service = scan->service;
+    struct scan_rows *rows = rows_create(scan);
+    struct kv_group_page page;
+    bool current = scan->request.moment == 0;
+    int error = kv_group_scan_finish(group, take_row, rows, &page);
+    if (error == ERR_SHARD_MOVING || error == ERR_BUSY) {
+        finish(scan, 0, NULL); /* not merged: the client asks each shard, and learns which it is */
+    } else if (error != 0) {
+        error = store_failure_stop(error, "scan");
+        finish(scan, current ? error : service__view_error(service, error), NULL);
+    } else if (current && !scan->time_passed && service__is_over(service, page.until_ms)) {
+        scan->time_passed = true;
+        service__let_time_pass(service, scan_in_new_time, scan);
+    } else {
+        place_rows(rows, current ? node_log_time(service->options.node) : 0);
+        rows->response.end = page.end;
+        rows->response.shard_versions = page.versions;
+        finish(scan, 0, &rows->response);
+    }
+    rows_free(rows);
+}
+
+static bool group_scan_job(struct scan *scan, bool stopping)
+{
+    struct kv_service *service = scan->service;
+    if (service->scan_hints == NULL) {
+        service->scan_hints = kv_scan_hints_create();
+    }
+    if (scan->group == NULL) {
+        scan->group =
+            kv_group_scan_create(service->options.machine, service->scan_hints, &scan->request);
+        service->group_scan_count++;
+    }
+    while (!stopping && !kv_group_scan_step(scan->group)) {
+        if (service->group_scan_count <= YIELDING_GROUP_SCANS_MAX) {
+            return false;
+        }
+    }
+    struct kv_group_scan *group = scan->group;
+    scan->group = NULL;
+    service->group_scan_count--;
+    if (stopping) {
+        finish(scan, ERR_SHUTDOWN, NULL);
+    } else {
+        finish_group(scan, group);
+    }
+    kv_group_scan_destroy(group);
+    return true;
+}
+
+static bool scan_job(void *context, bool stopping)
+{
+    struct scan *scan = context;
+    if (stopping && scan->group == NULL) {
+        finish(scan, ERR_SHUTDOWN, NULL);
+        return true;
+    }
+    if (scan->request.shards.size > 0) {
+        return group_scan_job(scan, stopping);
+    }
+    struct scan_rows *rows = rows_create(scan);
     struct kv_machine *machine = scan->service->options.machine;
     uint64_t version = kv_machine_shard_version(machine, scan->request.shard);
     const struct kv_range range = {.after_key = scan->request.after_key,
@@ -315,6 +380,9 @@ static int check_request(const struct kv_service *service, const struct msg_scan
     if (table->shard_count > 0 && request->shard >= table->shard_count) {
         *text = "there is no such shard";
         error = ERR_SHARD_RANGE;
+    } else if (request->shards.size > 0 && !msg_scan_has_shard(request->shards, request->shard)) {
+        *text = "the bitmap 'shards' must include 'shard'";
+        error = ERR_INVALID;
     }
     kv_table_unref(table);
     return error;
@@ -336,6 +404,8 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
         free(response);
         return;
     }
+    message.rows_max = limit(message.rows_max, SCAN_ROWS_MAX);
+    message.bytes_max = limit(message.bytes_max, SCAN_BYTES_MAX);
     struct scan *scan = mem_alloc(sizeof(*scan));
     *scan = (struct scan){
         .service = service, .call = call, .request = message, .owner = blob_ref(owner)};

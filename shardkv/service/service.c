@@ -165,6 +165,7 @@ void kv_service_destroy(struct kv_service *service)
         return;
     }
     key_watch_destroy(service->watch);
+    kv_scan_hints_destroy(service->scan_hints);
     brakes_destroy(service->brakes);
     quota_gate_destroy(service->quotas);
     shard_metrics_destroy(service->shards);

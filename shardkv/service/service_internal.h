@@ -4,6 +4,7 @@
 
 #include "proto/command.h"
 #include "proto/messages/messages.h"
+#include "shardkv/machine/read/kv_group_scan.h"
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/migration/brakes.h"
@@ -41,6 +42,10 @@ struct kv_service {
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
     struct strain strain;
+
+    /* Worker thread only: */
+    struct kv_scan_hints *scan_hints; /* NULL before the first scan of several shards */
+    uint32_t group_scan_count;        /* in progress */
 };
 
 /* service.c */

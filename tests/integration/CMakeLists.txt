@@ -23,7 +23,8 @@ skv_suite(requests SOURCES cluster/requests_suite.c TIMEOUT 400 INTEGRATION Exac
 skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
     INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes CancelledHalfway FULL BusyShardArrives SourceGetsItsDiskBack)
-skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 FULL RowsWhileShardsMoveAndLeadersDie)
+skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 INTEGRATION OneCallPerGroup
+    FULL RowsWhileShardsMoveAndLeadersDie)
 skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 FULL EachChangeOnce)
 skv_suite(operations SOURCES cluster/operations_suite.c INTEGRATION EveryOperationThroughEveryDoor KeysExpireForEverybody)
 skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim

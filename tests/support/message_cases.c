@@ -184,6 +184,7 @@ static void fill_scan_request(void *message, struct rng *rng)
     request->backward = flag(rng);
     request->moment = number(rng);
     request->known_version = number(rng);
+    request->shards = some_bytes(rng, 0);
 }
 
 static void fill_watch_keys_request(void *message, struct rng *rng)
@@ -306,6 +307,7 @@ static void fill_scan_response(void *message, struct rng *rng)
     response->end = flag(rng);
     response->shard_version = number(rng);
     response->ranged = flag(rng);
+    response->shard_versions = some_bytes(rng, 0);
     response->strained = flag(rng);
     fill_agreed(&response->agreed, rng);
 }

@@ -4,6 +4,7 @@
 #include "formats/jsonl.h"
 #include "client/shardkv.h"
 #include "support/cluster/harness.h"
+#include "support/ports.h"
 #include "support/suite.h"
 
 #include <pthread.h>
@@ -290,9 +291,95 @@ static void scans_while_everything_moves(void)
     cluster_destroy(&cluster);
 }
 
+/* ---- the number of calls ---- */
+
+enum { GROUPS = 2 };
+static char metrics_addresses[GROUPS][PORT_ADDRESS_BYTES];
+
+static uint64_t count_scan_calls(void)
+{
+    static const char name[] = "shardkv_rpc_calls_total{method=\"scan\"";
+    uint64_t count = 0;
+    for (int i = 0; i < GROUPS; i++) {
+        char url[128];
+        struct buf text = {0};
+        snprintf(url, sizeof(url), "http://%s/metrics", metrics_addresses[i]);
+        char *const argv[] = {"/usr/bin/env", "curl", "-sf", "--noproxy", "*", url, NULL};
+        CHECK_EQ(program_run(argv, 60, &text), 0);
+        buf_append(&text, "", 1);
+        for (char *at = strstr((char *)text.data, name); at != NULL; at = strstr(at + 1, name)) {
+            count += strtoull(strchr(at, '}') + 1, NULL, 10);
+        }
+        buf_deinit(&text);
+    }
+    return count;
+}
+
+/* Reads the first ten rows of those that begin with "k". gives */
+static struct skv_scan *read_ten(struct skv_client *client, struct skv_scan_options options)
+{
+    struct skv_scan *scan;
+    options.size = sizeof(options);
+    options.prefix = "k";
+    options.prefix_size = 1;
+    CHECK_EQ(skv_scan_open(client, &options, &scan, NULL, 0), SKV_OK);
+    for (uint32_t i = 0; i < 10; i++) {
+        char key[32];
+        const struct skv_row *row = skv_scan_next(scan, TIMEOUT_MS);
+        CHECK_EQ(row->code, SKV_OK);
+        CHECK(bytes_equal(bytes_of(row->key, row->key_size),
+                          key_of(options.backward ? ROWS - 5 * (i + 1) : 5 * i, key)));
+    }
+    return scan;
+}
+
+/* The scan continues by shard, and still reports the one shard that changed since its start. */
+static void check_long_scan(struct skv_client *client)
+{
+    struct skv_result result;
+    struct skv_scan *scan = read_ten(client, (struct skv_scan_options){0});
+    CHECK_EQ(skv_put(client, "kz", 2, "", 0, TIMEOUT_MS, &result), SKV_OK);
+    for (uint32_t i = 10; i < ROWS / 5 + 1; i++) {
+        CHECK_EQ(skv_scan_next(scan, TIMEOUT_MS)->code, SKV_OK);
+    }
+    CHECK_EQ(skv_scan_next(scan, TIMEOUT_MS)->code, SKV_NOT_FOUND);
+    CHECK_EQ(skv_scan_changed(scan), 1);
+    skv_scan_close(scan);
+}
+
+static void first_rows_take_one_call_per_group(void)
+{
+    static const struct skv_scan_options cases[] = {
+        {.limit = 10}, {0}, {.backward = 1}, {.limit = 100, .keys_only = 1}, {.consistent = 1}};
+    char specs[GROUPS][512];
+    cluster_create(&cluster, "calls", 1024);
+    for (uint32_t i = 0; i < GROUPS; i++) {
+        cluster_add_group_of(&cluster, i + 1, 1);
+        struct process *process = cluster_find(&cluster, i + 1, 1);
+        process->arguments[0] = "--metrics";
+        process->arguments[1] = port_take_address(metrics_addresses[i]);
+        process_start(&cluster, process);
+        cluster_group_spec(&cluster, i + 1, specs[i], sizeof(specs[i]));
+    }
+    CHECK_EQ(cluster_ctl(&cluster, 90, NULL, "join", "--wait", "--timeout=60s", specs[0], specs[1],
+                         NULL),
+             0);
+    load_rows();
+    struct skv_client *client = open_client();
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        uint64_t before = count_scan_calls();
+        skv_scan_close(read_ten(client, cases[i]));
+        CHECK_EQ(count_scan_calls() - before, GROUPS);
+    }
+    check_long_scan(client);
+    skv_close(client);
+    cluster_destroy(&cluster);
+}
+
 int main(int argc, char **argv)
 {
     const struct suite_test tests[] = {
+        {"OneCallPerGroup", first_rows_take_one_call_per_group},
         {"RowsWhileShardsMoveAndLeadersDie", scans_while_everything_moves},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));

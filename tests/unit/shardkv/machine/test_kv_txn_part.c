@@ -1,5 +1,6 @@
 /* One shard's part in a transaction over several shards, as the log has it applied (shardkv/machine/transaction/kv_txn_part.c). */
 #include "support/kv_fixture.h"
+#include "shardkv/machine/read/kv_group_scan.h"
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
@@ -405,6 +406,34 @@ static void test_scan_stops_before_a_locked_key(void **state)
     assert_true(end);
 }
 
+/* The number of rows, or the error. */
+static int scan_both_shards(struct fixture *fixture, struct kv_scan_hints *hints)
+{
+    const struct msg_scan_request request = {.shards = KEY("\3"), .rows_max = 1, .bytes_max = 100};
+    struct scanned scanned = {0};
+    struct kv_group_page page;
+    struct kv_group_scan *scan =
+        kv_group_scan_create(fixture->single.replica.machine, hints, &request);
+    assert_true(kv_group_scan_step(scan));
+    int error = kv_group_scan_finish(scan, take_row, &scanned, &page);
+    kv_group_scan_destroy(scan);
+    return error != 0 ? error : (int)scanned.count;
+}
+
+static void test_group_scan_waits_only_for_a_lock_within_its_page(void **state)
+{
+    struct fixture *fixture = *state;
+    struct kv_scan_hints *hints = kv_scan_hints_create();
+    struct txn_step step = put_of(fixture->here[0], "new");
+    assert_int_equal(scan_both_shards(fixture, hints), 0); /* remembered as empty */
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &step).error, 0);
+    assert_int_equal(scan_both_shards(fixture, hints), ERR_BUSY);
+    (void)kv_single_put(&fixture->single, 1, "!1", "");
+    (void)kv_single_put(&fixture->single, 1, "!2", "");
+    assert_int_equal(scan_both_shards(fixture, hints), 1);
+    kv_scan_hints_destroy(hints);
+}
+
 /* ---- a shard that moves: locks, decisions and epoch go with it ------------------------------- */
 
 static void test_moves_with_its_shard(void **state)
@@ -592,6 +621,7 @@ int main(void)
         TEST(test_changes_identify_their_transaction),
         TEST(test_due_when_the_owners_time_is_over),
         TEST(test_scan_stops_before_a_locked_key),
+        TEST(test_group_scan_waits_only_for_a_lock_within_its_page),
         TEST(test_moves_with_its_shard),
         TEST(test_finished_change_has_the_time_since_the_prepare),
         TEST(test_time_since_the_prepare_survives_a_migration),
