@@ -1,8 +1,8 @@
 /* skv_scan_... over real processes: rows are read while shards move, leaders are killed and others write.
  * Rows that were there all the time come exactly once and in order, and none that never was. */
 #include "base/rng.h"
-#include "formats/jsonl.h"
 #include "client/shardkv.h"
+#include "formats/jsonl.h"
 #include "support/cluster/harness.h"
 #include "support/ports.h"
 #include "support/suite.h"
@@ -298,13 +298,15 @@ static char metrics_addresses[GROUPS][PORT_ADDRESS_BYTES];
 
 static uint64_t count_scan_calls(void)
 {
-    static const char name[] = "shardkv_rpc_calls_total{method=\"scan\"";
+    static const char name[] = "shardkv_rpc_calls_total{method=\"shardkv.v1.Kv/Scan\"";
+    static char fetch[] = "import http.client, sys\n"
+                          "server = http.client.HTTPConnection(sys.argv[1])\n"
+                          "server.request('GET', '/metrics')\n"
+                          "print(server.getresponse().read().decode())";
     uint64_t count = 0;
     for (int i = 0; i < GROUPS; i++) {
-        char url[128];
         struct buf text = {0};
-        snprintf(url, sizeof(url), "http://%s/metrics", metrics_addresses[i]);
-        char *const argv[] = {"/usr/bin/env", "curl", "-sf", "--noproxy", "*", url, NULL};
+        char *const argv[] = {"/usr/bin/env", "python3", "-c", fetch, metrics_addresses[i], NULL};
         CHECK_EQ(program_run(argv, 60, &text), 0);
         buf_append(&text, "", 1);
         for (char *at = strstr((char *)text.data, name); at != NULL; at = strstr(at + 1, name)) {
