@@ -133,6 +133,8 @@ struct msg_batch_request {
     bool reads;
     bool alone;              /* nothing follows before the answer */
     bool wants_notices;      /* see next_bytes */
+    bool follower_read;
+    uint32_t max_staleness_ms;
     struct bytes operations; /* a block: proto/command.h; its inside is not checked here */
 };
 struct msg_batch_response {

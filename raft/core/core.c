@@ -406,6 +406,8 @@ static void answer_old_term(struct raft_core *core, const struct raft_message *m
     case RAFT_MSG_APPEND_REPLY:
     case RAFT_MSG_HEARTBEAT_REPLY:
     case RAFT_MSG_SNAPSHOT_REPLY:
+    case RAFT_MSG_READ_INDEX:
+    case RAFT_MSG_READ_INDEX_REPLY:
     case RAFT_MSG_TIMEOUT_NOW:
         return;
     }
@@ -492,6 +494,9 @@ void raft_core_step(struct raft_core *core, const struct raft_message *message)
     case RAFT_MSG_TIMEOUT_NOW:
         core__on_timeout_now(core, message);
         break;
+    case RAFT_MSG_READ_INDEX:
+    case RAFT_MSG_READ_INDEX_REPLY:
+        UNREACHABLE(); /* dropped by message_fault */
     }
 }
 

@@ -168,6 +168,13 @@ void raft_core_avoid_leadership(struct raft_core *core, bool avoid);
  * asked for before the next ready share one round. ERR_NOT_LEADER; ERR_BUSY before the first commit
  * of the term (dissertation 6.4 step 1) or over the bound of reads in waiting. */
 int raft_core_read(struct raft_core *core, uint64_t context) MUST_USE;
+/* Returns the read index for a follower's READ_INDEX request if no round is needed, and otherwise 0.
+ * Like an echo, the request shows that its sender was in this term after its reads began. With three
+ * voters, the sender and the leader are a quorum. The index is valid only for that request. */
+uint64_t raft_core_read_for(const struct raft_core *core, const struct raft_message *request);
+/* A leader has given out `position` as a read index. A follower whose log contains that entry commits
+ * up to it. Otherwise nothing happens. */
+void raft_core_learn_commit(struct raft_core *core, struct raft_position position);
 
 /* Write `write_seq` and all before it are durable. When it carried an install, the core's log now
  * begins at that snapshot. */

@@ -120,6 +120,23 @@ int raft_core_read(struct raft_core *core, uint64_t context)
     return 0;
 }
 
+uint64_t raft_core_read_for(const struct raft_core *core, const struct raft_message *request)
+{
+    bool quorum = core__is_voter(core, core->options.id) && core__is_voter(core, request->from) &&
+                  (raft_membership_voter_count(core__members(core)) <= 3 ||
+                   MUTANT(follower_read_without_quorum));
+    return quorum && request->term == core->term && core__read_ready(core) ? core->commit : 0;
+}
+
+void raft_core_learn_commit(struct raft_core *core, struct raft_position position)
+{
+    if (core->state == RAFT_FOLLOWER && !core->incoming.installing &&
+        position.index > core->commit && position.term != 0 &&
+        core__log_term_at(&core->log, position.index) == position.term) {
+        core__commit_to(core, position.index);
+    }
+}
+
 void core__read_round_start(struct raft_core *core)
 {
     struct core_reads *reads = &core->reads;

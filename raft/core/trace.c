@@ -57,6 +57,10 @@ const char *core__kind_name(enum raft_message_kind kind)
         return "snapshot";
     case RAFT_MSG_SNAPSHOT_REPLY:
         return "snapshot_reply";
+    case RAFT_MSG_READ_INDEX:
+        return "read_index";
+    case RAFT_MSG_READ_INDEX_REPLY:
+        return "read_index_reply";
     case RAFT_MSG_TIMEOUT_NOW:
         return "timeout_now";
     }

@@ -62,6 +62,7 @@ bool core__membership_valid(const struct raft_membership *membership)
 bool raft_message_is_reply(enum raft_message_kind kind)
 {
     return kind == RAFT_MSG_PREVOTE_REPLY || kind == RAFT_MSG_VOTE_REPLY ||
+           kind == RAFT_MSG_READ_INDEX_REPLY ||
            kind == RAFT_MSG_APPEND_REPLY || kind == RAFT_MSG_HEARTBEAT_REPLY ||
            kind == RAFT_MSG_SNAPSHOT_REPLY;
 }

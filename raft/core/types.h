@@ -104,6 +104,10 @@ enum raft_message_kind {
     RAFT_MSG_SNAPSHOT, /* one chunk; the node fills `chunk` from the snapshot's stream */
     RAFT_MSG_SNAPSHOT_REPLY,
     RAFT_MSG_TIMEOUT_NOW, /* leadership transfer: campaign at once, without pre-vote */
+    /* Follower reads, handled by the core's owner. `read_round` identifies the request. The reply's
+     * `position` is the read index, or zero if the request is refused. */
+    RAFT_MSG_READ_INDEX,
+    RAFT_MSG_READ_INDEX_REPLY,
 };
 
 /* Whether messages of this kind only ever answer another message. */

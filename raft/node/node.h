@@ -55,6 +55,11 @@ int node_propose(struct node *node, struct bytes payload, struct blob *owner, no
  * machine holds everything acknowledged before this call; or with ERR_NOT_LEADER, ERR_BUSY,
  * ERR_NO_QUORUM, ERR_SHUTDOWN. It may read the state machine and should be short. Any thread. */
 int node_read(struct node *node, node_read_fn serve, void *context) MUST_USE;
+/* The same on a replica in any role. The state machine holds everything that was acknowledged
+ * `staleness_ms` before this call, so 0 is linearizable. ERR_NOT_LEADER: this replica lags, or no
+ * leader has confirmed the read. */
+int node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,
+                  void *context) MUST_USE;
 
 /* 0: another member leads now. ERR_NOT_LEADER; ERR_TRANSFER_FAILED: given up, this replica leads
  * on; ERR_TIMEOUT: leadership was given up but no leader is known yet. */

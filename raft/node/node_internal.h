@@ -60,6 +60,8 @@ struct node_event {
         struct {
             node_read_fn serve;
             void *context;
+            bool any_role;
+            uint32_t staleness_ms;
         } read;
         struct {
             uint64_t target;

@@ -324,7 +324,12 @@ static void take_request(struct node *node, struct node_event *event)
                         event->as.propose.done, event->as.propose.context);
         break;
     case EVENT_READ:
-        replica_read(node->replica, event->as.read.serve, event->as.read.context);
+        if (event->as.read.any_role) {
+            replica_read_any(node->replica, event->as.read.staleness_ms, event->as.read.serve,
+                             event->as.read.context);
+        } else {
+            replica_read(node->replica, event->as.read.serve, event->as.read.context);
+        }
         break;
     case EVENT_TRANSFER:
         replica_transfer(node->replica, event->as.admin.target, event->as.admin.done,

@@ -506,6 +506,7 @@ void replica_poll(struct replica *replica)
     if (!replica__commands_gather(replica)) {
         replica__commands_flush(replica);
     }
+    replica__read_index_poll(replica);
     replica__reads_flush(replica);
     replica__sender_refresh(replica); /* what is held for the disk is made in here */
     take_ready(replica);
@@ -563,7 +564,8 @@ void replica_status(struct replica *replica, struct node_status *out)
 
 bool replica_awaits(const struct replica *replica, uint64_t peer)
 {
-    return replica->dead || raft_core_awaits(replica->core, peer);
+    return replica->dead || raft_core_awaits(replica->core, peer) ||
+           (replica->follower_reads.requested != NULL && replica->follower_reads.leader == peer);
 }
 
 void replica_set_trace(struct replica *replica, raft_trace_fn trace, void *context)

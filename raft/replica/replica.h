@@ -165,6 +165,8 @@ void replica_peer_closed(struct replica *replica, uint64_t peer);
 void replica_propose(struct replica *replica, struct bytes payload, struct blob *owner,
                      node_done_fn done, void *context);
 void replica_read(struct replica *replica, node_read_fn serve, void *context);
+void replica_read_any(struct replica *replica, uint32_t staleness_ms, node_read_fn serve,
+                      void *context);
 void replica_transfer(struct replica *replica, uint64_t target, node_change_fn done, void *context);
 void replica_change_member(struct replica *replica, const struct raft_change *change,
                            node_change_fn done, void *context);

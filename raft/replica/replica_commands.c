@@ -345,6 +345,20 @@ void replica__waiters_fail_lost(struct replica *replica)
 
 void replica_read(struct replica *replica, node_read_fn serve, void *context)
 {
+    replica__read_add(replica, &replica->reads_new, serve, context);
+}
+
+struct read_group *replica__read_group(struct read_group **slot)
+{
+    if (*slot == NULL) {
+        *slot = mem_calloc(1, sizeof(**slot));
+    }
+    return *slot;
+}
+
+void replica__read_add(struct replica *replica, struct read_group **slot, node_read_fn serve,
+                       void *context)
+{
     if (replica->stopping || replica->dead) {
         serve(context, ERR_SHUTDOWN);
         return;
@@ -353,11 +367,7 @@ void replica_read(struct replica *replica, node_read_fn serve, void *context)
         serve(context, ERR_BUSY);
         return;
     }
-    struct read_group *group = replica->reads_new;
-    if (group == NULL) {
-        group = mem_calloc(1, sizeof(*group));
-        replica->reads_new = group;
-    }
+    struct read_group *group = replica__read_group(slot);
     if (group->count == group->capacity) {
         group->capacity = group->capacity == 0 ? 8 : group->capacity * 2;
         group->reads = mem_realloc(group->reads, group->capacity * sizeof(group->reads[0]));
@@ -375,8 +385,7 @@ void replica__read_group_serve(struct read_group *group, int error)
     free(group);
 }
 
-/* Takes the group, which is on no list any more. */
-static void read_group_fail(struct replica *replica, struct read_group *group, int error)
+void replica__read_group_fail(struct replica *replica, struct read_group *group, int error)
 {
     replica->reads_waiting -= group->count;
     replica__read_group_serve(group, error);
@@ -390,9 +399,11 @@ void replica__reads_flush(struct replica *replica)
     }
     replica->reads_new = NULL;
     group->context = ++replica->read_context;
+    group->requested_ns = clock_now_ns(replica->env.clock);
     int error = raft_core_read(replica->core, group->context);
     if (error != 0) {
-        read_group_fail(replica, group, error);
+        replica__read_index_decided(replica, group, 0);
+        replica__read_group_fail(replica, group, error);
         return;
     }
     if (replica->reads_asked == NULL) {
@@ -418,8 +429,13 @@ void replica__reads_confirmed(struct replica *replica, const struct raft_read_re
         replica->reads_asked_last = before;
     }
     group->next = NULL;
+    replica__read_index_decided(replica, group, ready->error == 0 ? ready->index : 0);
+    if (group->count == 0) {
+        free(group); /* it has no local reads */
+        return;
+    }
     if (ready->error != 0 && !MUTANT(rejected_read_served)) {
-        read_group_fail(replica, group, ready->error);
+        replica__read_group_fail(replica, group, ready->error);
         return;
     }
     group->index = MUTANT(read_before_apply) ? 0 : ready->index;
@@ -529,12 +545,13 @@ void replica__waiting_fail_all(struct replica *replica)
     replica->waiters_last = NULL;
     replica->waiting_bytes = 0;
     struct read_group **lists[] = {&replica->reads_new, &replica->reads_asked,
-                                   &replica->reads_confirmed};
+                                   &replica->reads_confirmed, &replica->follower_reads.queued,
+                                   &replica->follower_reads.requested};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         while (*lists[i] != NULL) {
             struct read_group *group = *lists[i];
             *lists[i] = group->next;
-            read_group_fail(replica, group, ERR_SHUTDOWN);
+            replica__read_group_fail(replica, group, ERR_SHUTDOWN);
         }
     }
     replica->reads_asked_last = NULL;

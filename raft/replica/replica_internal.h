@@ -62,14 +62,33 @@ struct read_waiter {
     void *context;
 };
 
+/* A follower's request for a read index. */
+struct remote_read {
+    uint64_t peer;
+    uint64_t request_id;
+};
+
 /* Reads that share one confirmation. */
 struct read_group {
     struct read_group *next;
-    uint64_t context; /* as given to the core */
+    uint64_t context; /* as given to the core, or sent to the leader */
     uint64_t index;   /* once confirmed */
     uint32_t count;
     uint32_t capacity;
     struct read_waiter *reads;
+    uint64_t requested_ns;
+    uint64_t deadline_ns; /* 0: none */
+    uint32_t remote_count;
+    struct remote_read remotes[RAFT_MEMBERS_MAX];
+};
+
+/* See replica_read_index.c. */
+struct follower_reads {
+    struct read_group *queued; /* one group or NULL, like the next */
+    struct read_group *requested;
+    uint64_t leader;             /* that `requested` was sent to */
+    struct raft_position newest; /* the last read index, in any role; zero: none yet */
+    uint64_t newest_requested_ns;
 };
 
 struct transfer_waiter {
@@ -237,6 +256,7 @@ struct replica {
     struct read_group *reads_asked; /* given to the core, oldest first */
     struct read_group *reads_asked_last;
     struct read_group *reads_confirmed; /* by the core; waiting for `handed` to reach their index */
+    struct follower_reads follower_reads;
     uint64_t read_context;
     uint32_t reads_waiting;
     uint64_t heartbeat_tick; /* when the newest of another leader came; 0: never */
@@ -369,6 +389,21 @@ void replica__waiting_fail_all(struct replica *replica);
 void replica__waiter_fail(struct entry_waiter *waiter, int error);   /* takes one */
 void replica__waiters_fail(struct entry_waiter *waiters, int error); /* takes the list */
 void replica__read_group_serve(struct read_group *group, int error); /* takes one */
+/* Takes a group that is on no list and still counts as waiting. */
+void replica__read_group_fail(struct replica *replica, struct read_group *group, int error);
+/* Returns *slot, which it creates if it is NULL. */
+struct read_group *replica__read_group(struct read_group **slot);
+/* Adds a read to that group, or refuses it and leaves *slot unchanged. */
+void replica__read_add(struct replica *replica, struct read_group **slot, node_read_fn serve,
+                       void *context);
+
+/* replica_read_index.c */
+/* False: the message is for the core. */
+bool replica__read_index_receive(struct replica *replica, const struct raft_message *message);
+/* The core has confirmed the group with `index`, or has refused it (0). */
+void replica__read_index_decided(struct replica *replica, const struct read_group *group,
+                                 uint64_t index);
+void replica__read_index_poll(struct replica *replica);
 
 /* replica_stall.c */
 void replica__stall_tick(struct replica *replica);

@@ -297,7 +297,11 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
                    "if_this_persists_check_the_network_and_versions");
             return; /* what follows was sent after it: dropping all of it is like losing it */
         }
-        if ((answers_too || !raft_message_is_reply(decoded.message.kind)) &&
+        /* A request for a read index counts toward a quorum, as a reply does. */
+        bool answers = raft_message_is_reply(decoded.message.kind) ||
+                       decoded.message.kind == RAFT_MSG_READ_INDEX;
+        if ((answers_too || !answers) &&
+            !replica__read_index_receive(replica, &decoded.message) &&
             replica__takes(replica, frame, &decoded.message)) {
             if (decoded.message.kind == RAFT_MSG_HEARTBEAT) {
                 note_heartbeat(replica);

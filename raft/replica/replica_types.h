@@ -14,6 +14,9 @@ struct msg_slow_parts; /* proto/messages/messages.h */
 
 enum { NODE_COMMAND_BYTES_MAX = 12 * 1024 * 1024 }; /* one command; larger ones are ERR_TOO_LARGE */
 
+/* A follower refuses a read if it has not received and reached the read index in this time. */
+enum { NODE_READ_INDEX_TIMEOUT_MS = 250 };
+
 struct node_member {
     uint64_t id;
     const char *address;

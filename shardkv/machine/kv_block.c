@@ -514,9 +514,15 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
         }
         *value_bytes += result.value.size;
     }
+    bool with_ttl = op->options == OP_OPTION_RETURN_TTL && result.error == 0;
+    uint64_t ttl_ms = with_ttl ? read_ttl_ms(machine, op, &row.row) : 0;
+    if (machine->read_until_ms < machine->read_horizon_ms) {
+        machine->read_until_ms = UINT64_MAX;
+        result = (struct op_result){.error = ERR_NOT_LEADER};
+    }
     machine->read_all_well &= result.error == 0;
-    if (op->options == OP_OPTION_RETURN_TTL && result.error == 0) {
-        results_put_with_ttl(out, &result, read_ttl_ms(machine, op, &row.row));
+    if (with_ttl && result.error == 0) {
+        results_put_with_ttl(out, &result, ttl_ms);
     } else {
         results_put(out, OP_GET, &result);
     }
@@ -589,6 +595,15 @@ int kv_machine_read(struct kv_machine *machine, struct bytes bytes, struct buf *
     }
     out->data[flags_at] = flags;
     return 0;
+}
+
+int kv_machine_read_before(struct kv_machine *machine, struct bytes block, uint64_t horizon_ms,
+                           struct buf *result)
+{
+    machine->read_horizon_ms = MUTANT(follower_returns_expired_key) ? 0 : horizon_ms;
+    int error = kv_machine_read(machine, block, result);
+    machine->read_horizon_ms = 0;
+    return error;
 }
 
 bool kv_machine_read_all_well(const struct kv_machine *machine)

@@ -86,6 +86,10 @@ uint64_t kv_machine_applied_time_ms(struct kv_machine *machine);
 /* Answers a block of reads (checked before by block_check) as of now: appends what a
  * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. */
 int kv_machine_read(struct kv_machine *machine, struct bytes block, struct buf *result) MUST_USE;
+/* The same on a follower, which cannot advance log time. A get whose result could change by log time
+ * `horizon_ms` is answered with ERR_NOT_LEADER. */
+int kv_machine_read_before(struct kv_machine *machine, struct bytes block, uint64_t horizon_ms,
+                           struct buf *result) MUST_USE;
 /* Until which log time what kv_machine_read has just answered holds, as far as time alone would
  * change it; UINT64_MAX: for ever. If that is over by the leader's clock, the answer is not to be
  * given: see kv_expiry.c. Apply thread. */

@@ -46,6 +46,7 @@ struct block_call {
     bool reads;
     bool wants_notices;
     bool time_passed; /* for its sake: see service__is_over */
+    struct replica_read replica;
     uint64_t begun_ns;
     struct bytes block;
     struct blob *owner;   /* of block */
@@ -223,7 +224,8 @@ static void call_count(const struct block_call *call, int error, struct bytes re
 {
     const struct kv_service *service = call->stream->service;
     uint64_t took_ns = 0;
-    if (call->begun_ns != 0) {
+    /* The leader counts the gets that fall back to it. */
+    if (call->begun_ns != 0 && (error == 0 || !call->replica.allowed)) {
         took_ns = service__took_ns(service, call->begun_ns);
         op_metrics_add_block(service->operations, call->block, error, results, took_ns);
     }
@@ -286,10 +288,17 @@ static int check_answers_read(struct batch_stream *stream)
 
 static void read_soon(void *context, int error);
 
+static int read_start(struct block_call *call)
+{
+    struct node *node = call->stream->service->options.node;
+    return call->replica.allowed ? node_read_any(node, call->replica.staleness_ms, read_soon, call)
+                                 : node_read(node, read_soon, call);
+}
+
 static void read_again(void *context)
 {
     struct block_call *call = context;
-    int error = node_read(call->stream->service->options.node, read_soon, call);
+    int error = read_start(call);
     if (error != 0) {
         call_finish(call, error, BYTES_EMPTY);
     }
@@ -335,11 +344,13 @@ static void read_serve(void *context, int error)
     if (error == 0) {
         error = check_answers_read(call->stream);
     }
-    if (error == 0) {
+    if (error == 0 && call->replica.allowed) {
+        error = service__replica_serve(service, &call->replica, call->block, &answer);
+    } else if (error == 0) {
         error = store_failure_stop(kv_machine_read(service->options.machine, call->block, &answer),
                                    "get");
     }
-    if (error == 0 && !call->time_passed &&
+    if (error == 0 && !call->time_passed && !call->replica.allowed &&
         service__is_over(service, kv_machine_read_until(service->options.machine))) {
         buf_deinit(&answer);
         call->time_passed = true;
@@ -394,7 +405,7 @@ static bool serves_any(const struct kv_table *table, struct bytes block, struct 
 }
 
 static int check_block(struct kv_service *service, const struct kv_table *table,
-                       const struct msg_batch_request *request)
+                       const struct msg_batch_request *request, bool any_role)
 {
     struct block_header header;
     int error = service__check_cluster(service, request->cluster_id);
@@ -402,7 +413,7 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
     if (error != 0) {
         return error;
     }
-    if (!node_is_leader(service->options.node)) {
+    if (!any_role && !node_is_leader(service->options.node)) {
         return ERR_NOT_LEADER;
     }
     if (table->shard_count == 0) {
@@ -441,7 +452,11 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
     struct kv_service *service = call->stream->service;
     struct kv_table *table = kv_machine_table(service->options.machine);
     struct buf refusal = {0};
-    int error = check_block(service, table, request);
+    int error = check_block(service, table, request, call->replica.allowed);
+    if (error == 0 && call->replica.allowed) {
+        error = service__replica_admit(service, &call->replica,
+                                       rpc_stream_caller(call->stream->stream), call->block);
+    }
     if (error == 0 &&
         (auth_is_on(service->guard) || quota_gate_is_on(service->quotas) ||
          !node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
@@ -454,7 +469,7 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
         call_finish(call, 0, buf_view(&refusal));
     } else {
         if (error == 0) {
-            error = call->reads ? node_read(service->options.node, read_soon, call)
+            error = call->reads ? read_start(call)
                                 : node_propose(service->options.node, call->block, call->owner,
                                                write_done, call);
         }
@@ -505,6 +520,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .batch_id = request.batch_id,
         .reads = request.reads,
         .wants_notices = request.wants_notices,
+        .replica = service__replica_read(stream->service, &request),
         .begun_ns = service__begun_ns(stream->service),
         .block = request.operations,
         .owner = blob_ref(owner),

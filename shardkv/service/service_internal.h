@@ -86,6 +86,21 @@ void service__fill_header(struct kv_service *service, uint32_t shard, int error,
  * state machine could not read). */
 bool service__split_result(struct bytes result, uint8_t *flags, struct bytes *results);
 
+/* replica_read.c: follower reads and stale reads. */
+struct replica_read {
+    bool allowed; /* by the request; false: only the leader answers it */
+    uint32_t staleness_ms;
+    uint32_t rules; /* the number of the access rules when the request arrived */
+};
+struct replica_read service__replica_read(const struct kv_service *service,
+                                          const struct msg_batch_request *request);
+/* Whether this replica may serve a checked block: 0, ERR_NOT_LEADER or ERR_WRONG_REPLICA. */
+int service__replica_admit(struct kv_service *service, const struct replica_read *read,
+                           const struct rpc_caller *caller, struct bytes block);
+/* Reads like kv_machine_read, in a callback of node_read_any. ERR_NOT_LEADER: ask the leader. */
+int service__replica_serve(struct kv_service *service, const struct replica_read *read,
+                           struct bytes block, struct buf *answer);
+
 /* access.c: operations of a block that the caller has no right to, that are over a quota, for which there is no
  * room, or that have to let a copy of their shard catch up. */
 extern const char service_no_room_text[];

@@ -195,7 +195,9 @@ void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int er
         run_add(&run, &answered);
     }
     while (error == 0 && !all_well && answered_next(&at, &result_at, &answered)) {
-        run_add(&run, &answered);
+        if (answered.error != ERR_NOT_LEADER) { /* else the leader serves and counts it */
+            run_add(&run, &answered);
+        }
     }
     struct op op;
     while (error != 0 && block_next(&operations, &op) == 0) { /* it may not have been checked */

@@ -429,6 +429,34 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
     return judged.count;
 }
 
+bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
+                            struct bytes block)
+{
+    char user[ROLES_NAME_BYTES_MAX] = "";
+    struct block_reader reader;
+    struct op op;
+    bool limited = false;
+    pthread_mutex_lock(&gate->mutex);
+    refresh(gate);
+    if (gate->has_users) {
+        auth_user_of(gate->auth, caller, user);
+    }
+    int error = block_open(block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    while (!limited && block_next(&reader, &op) == 0) {
+        struct touched touched;
+        uint64_t grows;
+        touch(&touched, &op);
+        for (uint32_t i = 0; i < gate->count && !limited; i++) {
+            const struct entry *entry = &gate->entries[i];
+            limited = entry->quota.operations > 0 && concerns(entry, user, &touched, &grows);
+        }
+        touched_deinit(&touched);
+    }
+    pthread_mutex_unlock(&gate->mutex);
+    return limited;
+}
+
 /* ---- the other groups ---- */
 
 /* The part of a quota's keys that this group serves, as shards tell it. */

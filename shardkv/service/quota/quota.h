@@ -46,6 +46,10 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
                           struct bytes block, uint64_t now_ns, struct quota_refusal *refusals,
                           char text[RPC_ERROR_TEXT_BYTES_MAX]);
 
+/* Whether a rate limit applies to any operation of a checked block. Counts nothing. */
+bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
+                            struct bytes block);
+
 /* To be called once a second at a leader: what this group sees of each quota since the last time. */
 void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, uint64_t now_ns,
                        struct quota_uses *out);

@@ -141,7 +141,11 @@ static void mail_take(struct node *node, struct mail *mail)
         replica_propose(replica, mail->payload, mail->blob, mail->done, mail->context);
         break;
     case MAIL_READ:
-        replica_read(replica, mail->serve, mail->context);
+        if (mail->any_role) {
+            replica_read_any(replica, mail->staleness_ms, mail->serve, mail->context);
+        } else {
+            replica_read(replica, mail->serve, mail->context);
+        }
         break;
     case MAIL_TRANSFER:
         replica_transfer(replica, mail->target, mail->changed, mail->context);

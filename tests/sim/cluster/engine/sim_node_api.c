@@ -160,6 +160,18 @@ int __wrap_node_read(struct node *node, node_read_fn serve, void *context)
     return post_request(node, mail);
 }
 
+int __wrap_node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,
+                         void *context);
+int __wrap_node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,
+                         void *context)
+{
+    struct mail *mail = sim_mail_create(MAIL_READ, context);
+    mail->serve = serve;
+    mail->any_role = true;
+    mail->staleness_ms = staleness_ms;
+    return post_request(node, mail);
+}
+
 int __wrap_node_transfer(struct node *node, uint64_t target, node_change_fn done, void *context);
 int __wrap_node_transfer(struct node *node, uint64_t target, node_change_fn done, void *context)
 {

@@ -26,6 +26,8 @@ struct mail {
     struct bytes payload;
     node_done_fn done;
     node_read_fn serve;
+    bool any_role; /* READ, like the next */
+    uint32_t staleness_ms;
     node_change_fn changed;
     node_hash_fn hashed;
     void *context;

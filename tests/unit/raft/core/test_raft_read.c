@@ -393,10 +393,31 @@ static void test_s36_lease_is_given_up_by_a_transfer_for_the_whole_term(void **s
     pump_destroy(pump);
 }
 
+static void test_follower_request_needs_no_round_if_it_completes_a_quorum(void **state)
+{
+    (void)state;
+    for (uint32_t voters = 3; voters <= 5; voters++) {
+        struct pump *pump = pump_create(voters, NULL);
+        pump_elect(pump, 1);
+        pump_commit(pump, 1, "a");
+        struct raft_status status = pump_status(pump, 1);
+        struct raft_message request = pump_message(RAFT_MSG_READ_INDEX, 2, 1, status.term);
+        assert_int_equal(raft_core_read_for(pump->nodes[1].core, &request),
+                         voters == 3 ? status.commit : 0);
+        assert_int_equal(raft_core_read_for(pump->nodes[3].core, &request), 0);
+        request.term++;
+        assert_int_equal(raft_core_read_for(pump->nodes[1].core, &request), 0);
+        request = pump_message(RAFT_MSG_READ_INDEX, 9, 1, status.term);
+        assert_int_equal(raft_core_read_for(pump->nodes[1].core, &request), 0);
+        pump_destroy(pump);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_read_is_served_after_a_quorum_echoed_its_round),
+        cmocka_unit_test(test_follower_request_needs_no_round_if_it_completes_a_quorum),
         cmocka_unit_test(test_reads_before_a_ready_share_one_round),
         cmocka_unit_test(test_rounds_under_way_are_bounded),
         cmocka_unit_test(test_read_whose_round_was_lost_rides_on_the_next_heartbeat),

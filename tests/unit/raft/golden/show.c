@@ -123,6 +123,8 @@ void show_message(struct buf *out, const struct raft_message *message)
         break;
     case RAFT_MSG_PREVOTE_REPLY:
     case RAFT_MSG_VOTE_REPLY:
+    case RAFT_MSG_READ_INDEX:
+    case RAFT_MSG_READ_INDEX_REPLY:
     case RAFT_MSG_TIMEOUT_NOW:
         break;
     }

@@ -29,6 +29,7 @@ struct alone {
     struct replica_job *jobs[JOBS_MAX]; /* in order of submission */
     size_t job_count;
     uint64_t frames_sent;
+    uint64_t read_request_id; /* of the last READ_INDEX that was sent */
     uint64_t syncs_then; /* of the disk, when the newest frame was sent */
 };
 
@@ -50,6 +51,16 @@ static void alone_send(void *context, uint64_t peer, struct buf *frame, enum fra
     (void)peer;
     (void)kind;
     alone->frames_sent++;
+    struct msg_frame sent;
+    assert_int_equal(msg_frame_decode(buf_view(frame), &sent), 0);
+    for (uint32_t i = 0; i < sent.message_count; i++) {
+        struct message_decoded decoded;
+        if (sent.messages[i].data[1] == RAFT_MSG_READ_INDEX) {
+            assert_int_equal(message_decode(sent.messages[i], NULL, SELF, peer, &decoded), 0);
+            alone->read_request_id = decoded.message.read_round;
+            message_decoded_deinit(&decoded);
+        }
+    }
     alone->syncs_then = fake_vfs_count(alone->disk, FAKE_SYNC);
     buf_deinit(frame); /* the test knows what a peer would say to it */
 }
@@ -567,6 +578,59 @@ static void test_alone_store_that_stands_still_bounds_what_is_taken(void **state
     alone_close(&alone);
 }
 
+static void note_read(void *context, int error)
+{
+    *(int *)context = error;
+}
+
+static void test_alone_follower_read_needs_its_own_reply_and_entry(void **state)
+{
+    (void)state;
+    enum { WAITING = 1 };
+    struct alone alone;
+    alone_open(&alone);
+    alone_meet_peers(&alone);
+    struct raft_position last = alone_status(&alone).raft.last;
+    const struct raft_entry entry = {.position = {last.index + 1, 5}, .kind = RAFT_ENTRY_NOOP};
+    const struct raft_message append = {
+        .kind = RAFT_MSG_APPEND, .term = 5, .position = last, .entries = &entry, .entry_count = 1};
+    int result = WAITING;
+    replica_read_any(alone.replica, 0, note_read, &result);
+    alone_settle(&alone);
+    assert_int_equal(result, ERR_NOT_LEADER);
+    assert_int_equal(alone.read_request_id, 0); /* it knows no leader */
+
+    /* The read index names another term's entry, so ours is not committed. */
+    alone_hear(&alone, 2, &append);
+    alone_settle(&alone);
+    result = WAITING;
+    replica_read_any(alone.replica, 0, note_read, &result);
+    alone_settle(&alone);
+    struct raft_message reply = {.kind = RAFT_MSG_READ_INDEX_REPLY,
+                                 .term = 5,
+                                 .position = {entry.position.index, 6},
+                                 .read_round = alone.read_request_id};
+    alone_hear(&alone, 2, &reply);
+    alone_settle(&alone);
+    assert_int_equal(result, WAITING);
+    alone.now_ns += NODE_READ_INDEX_TIMEOUT_MS * NS_PER_MS;
+    alone_settle(&alone);
+    assert_int_equal(result, ERR_NOT_LEADER);
+
+    result = WAITING;
+    replica_read_any(alone.replica, 0, note_read, &result);
+    alone_settle(&alone);
+    reply.position = entry.position;
+    alone_hear(&alone, 2, &reply);
+    alone_settle(&alone);
+    assert_int_equal(result, WAITING);
+    reply.read_round = alone.read_request_id;
+    alone_hear(&alone, 2, &reply);
+    alone_settle(&alone);
+    assert_int_equal(result, 0);
+    alone_close(&alone);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -578,6 +642,7 @@ int main(void)
         cmocka_unit_test(test_alone_entry_in_the_place_of_ours_is_no_answer),
         cmocka_unit_test(test_alone_acceptance_follows_the_sync_and_the_mark_it),
         cmocka_unit_test(test_alone_committed_is_applied_when_it_is_durable_here),
+        cmocka_unit_test(test_alone_follower_read_needs_its_own_reply_and_entry),
         cmocka_unit_test(test_alone_store_that_stands_still_bounds_what_is_taken),
     };
     log_set_level(getenv("TEST_LOG") == NULL ? (enum log_level)(LOG_ERROR + 1) : LOG_INFO);
