@@ -63,6 +63,13 @@ int skv_get(struct skv_client *client, const void *key, size_t key_size, uint32_
     return run_on_key(client, SKV_GET, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
 }
 
+int skv_get_stale(struct skv_client *client, const void *key, size_t key_size,
+                  uint64_t max_staleness_ms, uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_on_key(client, SKV_GET_STALE, bytes_of(key, key_size), BYTES_EMPTY, max_staleness_ms,
+                      timeout_ms, result);
+}
+
 int skv_put(struct skv_client *client, const void *key, size_t key_size, const void *value,
             size_t value_size, uint32_t timeout_ms, struct skv_result *result)
 {

@@ -41,6 +41,11 @@ void client__translate(const struct skv_command *command, struct router_command 
     if (command->op == SKV_GET_EX) {
         routed->kind = OP_GET;
         routed->options = OP_OPTION_RETURN_TTL;
+    } else if (command->op == SKV_GET_STALE) {
+        routed->kind = OP_GET;
+        routed->expected_version = 0;
+        routed->staleness_ms =
+            command->expected < UINT32_MAX ? (uint32_t)command->expected : UINT32_MAX;
     } else if (command->op == SKV_INCR || command->op == SKV_PUT_EX || command->op == SKV_CAS_EX) {
         if (translate_update(command, routed) != 0) {
             routed->key = BYTES_EMPTY;
@@ -48,6 +53,25 @@ void client__translate(const struct skv_command *command, struct router_command 
     } else {
         routed->options = txn_op_options(routed->kind, routed->value);
     }
+}
+
+int skv_set_read_policy(struct skv_client *client, enum skv_read_policy policy)
+{
+    static const enum router_read_policy policies[] = {
+        [SKV_READ_AUTO] = ROUTER_READ_AUTO,
+        [SKV_READ_LEADER] = ROUTER_READ_LEADER,
+        [SKV_READ_FOLLOWERS] = ROUTER_READ_FOLLOWERS,
+    };
+    if ((unsigned)policy > SKV_READ_FOLLOWERS) {
+        return SKV_INVALID;
+    }
+    if (client__is_inherited(client)) {
+        return SKV_SHUTDOWN;
+    }
+    pthread_mutex_lock(&client->mutex);
+    router_set_read_policy(client->router, policies[policy]);
+    pthread_mutex_unlock(&client->mutex);
+    return SKV_OK;
 }
 
 int64_t skv_result_counter(const struct skv_result *result)

@@ -451,10 +451,24 @@ class client
         return why;
     }
 
+    void set_read_policy(skv_read_policy policy)
+    {
+        if (int code = skv_set_read_policy(client_.get(), policy); code != SKV_OK) {
+            throw error(SKV_NOT_DONE, code, skv_code_text(code));
+        }
+    }
+
     /* The row, or nothing when there is no such key. Throws error when no answer came. */
     std::optional<row> get(std::string_view key, milliseconds timeout = default_timeout)
     {
-        result got = run_one(SKV_GET, key, {}, 0, timeout);
+        return get_stale(key, milliseconds(0), timeout);
+    }
+    /* The same from the nearest replica. It may miss the writes of the last `max_staleness`. */
+    std::optional<row> get_stale(std::string_view key, milliseconds max_staleness,
+                                 milliseconds timeout = default_timeout)
+    {
+        std::uint32_t ms = detail::to_ms(max_staleness);
+        result got = run_one(ms == 0 ? SKV_GET : SKV_GET_STALE, key, {}, ms, timeout);
         if (got.outcome != SKV_DONE) {
             throw error(got.outcome, got.code, skv_code_text(got.code));
         }

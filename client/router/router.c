@@ -70,6 +70,7 @@ void router_destroy(struct router *router)
     for (uint32_t i = 0; i < router->group_count; i++) {
         free_list(&router->groups[i]->queues[ROUTER_WRITES]);
         free_list(&router->groups[i]->queues[ROUTER_READS]);
+        free_list(&router->groups[i]->queues[ROUTER_STALE_READS]);
         free(router->groups[i]);
     }
     while (router->endpoints != NULL) {
@@ -167,6 +168,15 @@ static void shard_remove(struct shard *shard, struct command *command)
 
 /* ---- commands ---- */
 
+static struct command_list *queue_of(struct group *group, const struct command *command)
+{
+    if (command->sequence != 0) {
+        return &group->queues[ROUTER_WRITES];
+    }
+    bool stale = command->staleness_ms != 0 && !command->leader_only;
+    return &group->queues[stale ? ROUTER_STALE_READS : ROUTER_READS];
+}
+
 static int check_command(const struct router_command *command)
 {
     if (!op_is_known(command->kind) || command->key.size == 0 ||
@@ -216,6 +226,8 @@ int router_submit(struct router *router, const struct router_command *command, u
         .sequence = write ? router->next_sequence++ : 0,
         .expected_version = command->expected_version,
         .options = command->options,
+        .staleness_ms = command->staleness_ms,
+        .submitted_ns = now_ns,
         .deadline_ns = command->deadline_ns,
         .gives_way = command->gives_way,
         .context = command->context,
@@ -279,7 +291,7 @@ static void expire(struct router *router, struct command *command)
     bool unknown = write && command->maybe_executed;
     switch (command->state) {
     case COMMAND_QUEUED:
-        router__list_remove(&command->group->queues[write ? ROUTER_WRITES : ROUTER_READS], command);
+        router__list_remove(queue_of(command->group, command), command);
         break;
     case COMMAND_HELD:
         router__list_remove(&router->held, command);
@@ -343,8 +355,7 @@ void router__route(struct router *router, struct command *command, bool retry, u
         router__hold(router, command, router__jitter(router), now_ns);
         return;
     }
-    struct command_list *queue =
-        &group->queues[command->sequence != 0 ? ROUTER_WRITES : ROUTER_READS];
+    struct command_list *queue = queue_of(group, command);
     command->state = COMMAND_QUEUED;
     command->group = group;
     if (retry) {
@@ -383,6 +394,10 @@ void router_tick(struct router *router, uint64_t now_ns)
         case TIMER_BATCH:
             router__batch_timed_out(
                 router, (struct batch *)(void *)(at - offsetof(struct batch, timer)), now_ns);
+            break;
+        case TIMER_FALLBACK:
+            at -= offsetof(struct batch, fallback_timer);
+            router__replica_overdue(router, (struct batch *)(void *)at, now_ns);
             break;
         case TIMER_GROUP:
             timers_clear(&router->timers, node);

@@ -44,6 +44,10 @@ struct router *router_create(const struct router_options *options); /* gives */
 void router_destroy(
     struct router *router); /* commands that are outstanding are dropped without completion */
 
+/* Where linearizable reads go; see enum skv_read_policy. */
+enum router_read_policy { ROUTER_READ_AUTO = 0, ROUTER_READ_LEADER, ROUTER_READ_FOLLOWERS };
+void router_set_read_policy(struct router *router, enum router_read_policy policy);
+
 struct msg_route; /* proto/messages/messages.h */
 struct router_command {
     enum op_kind kind;
@@ -53,6 +57,7 @@ struct router_command {
     uint64_t options;          /* as in struct op */
     const struct request_tag *request; /* copied; NULL: the write has no request ID */
     uint64_t deadline_ns;
+    uint32_t staleness_ms; /* of a read; not 0: the nearest replica may answer with data this old */
     /* Ends when it is told BUSY, where others come again: NOT_DONE, or UNKNOWN when a former attempt may yet be
      * executed. */
     bool gives_way;

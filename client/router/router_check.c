@@ -103,6 +103,7 @@ void router_check(const struct router *router)
         ASSERT(i == 0 || router->groups[i - 1]->id < group->id);
         check_list(&group->queues[ROUTER_WRITES], COMMAND_QUEUED, group, &totals);
         check_list(&group->queues[ROUTER_READS], COMMAND_QUEUED, group, &totals);
+        check_list(&group->queues[ROUTER_STALE_READS], COMMAND_QUEUED, group, &totals);
         check_group(router, group);
     }
     for (const struct endpoint *at = router->endpoints; at != NULL; at = at->next) {

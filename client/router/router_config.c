@@ -187,6 +187,7 @@ void router__rehome(struct router *router, uint64_t now_ns)
             group->stale = false;
             rehome_queue(router, group, &group->queues[ROUTER_WRITES], now_ns);
             rehome_queue(router, group, &group->queues[ROUTER_READS], now_ns);
+            rehome_queue(router, group, &group->queues[ROUTER_STALE_READS], now_ns);
         }
     }
 }

@@ -260,6 +260,7 @@ void router__group_sweep(struct router *router)
     for (uint32_t i = 0; i < router->group_count; i++) {
         struct group *group = router->groups[i];
         if (group->listed || group->serves_on || group->ready || group->batch_count > 0 ||
+            group->queues[ROUTER_STALE_READS].count > 0 ||
             group->queues[ROUTER_WRITES].count > 0 || group->queues[ROUTER_READS].count > 0) {
             router->groups[kept++] = group;
             continue;
@@ -300,7 +301,11 @@ void router__batch_unlink(struct router *router, struct batch *batch)
     timers_clear(&router->timers, &batch->timer);
     struct group *group = batch->group;
     group->batch_count--;
-    if (batch->leader_epoch == group->leader_epoch) {
+    if (batch->replica != NULL) {
+        timers_clear(&router->timers, &batch->fallback_timer);
+        batch->replica->flying--;
+        batch->replica->overdue_count -= batch->overdue;
+    } else if (batch->leader_epoch == group->leader_epoch) {
         ASSERT_CMP(group->flying[batch->kind], >, 0);
         group->flying[batch->kind]--;
     }
@@ -329,16 +334,13 @@ struct op router__command_op(const struct command *command)
     };
 }
 
-static bool may_send(const struct router *router, const struct group *group, uint32_t kind)
+bool router__has_slot(const struct router *router, const struct command_list *queue,
+                      uint32_t flying)
 {
-    const struct command_list *queue = &group->queues[kind];
-    if (queue->count == 0 || group->resting || group->leader == NULL) {
-        return false;
-    }
-    if (group->flying[kind] < router->options.batches_eager) {
+    if (flying < router->options.batches_eager) {
         return true;
     }
-    return group->flying[kind] < router->options.batches_in_flight_max &&
+    return flying < router->options.batches_in_flight_max &&
            (queue->bytes >= router->options.batch_bytes_full ||
             queue->count >= BLOCK_OPERATIONS_MAX);
 }
@@ -368,10 +370,11 @@ static bool too_old(struct router *router, struct command *command, uint64_t now
 
 /* Takes commands from the queue into router->picked, as many as make one block. All are of one level
  * (proto/operations.h): a group with an older replica refuses the whole block for one that is above its own. */
-static uint32_t pick(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns)
+static uint32_t pick(struct router *router, struct group *group, uint32_t queue_index,
+                     bool for_replica, uint64_t now_ns)
 {
-    struct command_list *queue = &group->queues[kind];
-    uint32_t count_max = kind == ROUTER_READS ? group->reads_max : BLOCK_OPERATIONS_MAX;
+    struct command_list *queue = &group->queues[queue_index];
+    uint32_t count_max = queue_index != ROUTER_WRITES ? group->reads_max : BLOCK_OPERATIONS_MAX;
     size_t bytes = BLOCK_HEADER_BYTES_MAX;
     uint32_t count = 0;
     uint32_t level = 0;
@@ -380,6 +383,9 @@ static uint32_t pick(struct router *router, struct group *group, uint32_t kind, 
     while (next != NULL && count < count_max && left_out < BLOCK_OPERATIONS_MAX) {
         struct command *command = next;
         next = command->next;
+        if (for_replica && command->leader_only) {
+            break;
+        }
         if (count > 0 && op_level_with(command->kind, command->options) != level) {
             left_out++;
             continue;
@@ -490,15 +496,22 @@ void router__batch_transfers(struct router *router, struct batch *batch, size_t 
 }
 
 static struct batch *launch(struct router *router, struct group *group, uint32_t kind,
-                            uint32_t count, uint64_t now_ns)
+                            struct read_replica *replica, uint32_t count, uint64_t now_ns)
 {
+    struct endpoint *endpoint = group->leader;
+    if (replica != NULL) {
+        endpoint = endpoint_ref(router, group->addresses[replica - group->replicas]);
+    } else {
+        endpoint->references++;
+    }
     struct batch *batch = mem_alloc(sizeof(*batch) + count * sizeof(struct command *));
     *batch = (struct batch){
         .timer = {.kind = TIMER_BATCH},
         .id = router->next_batch_id++,
         .group = group,
-        .endpoint = group->leader,
-        .leader_epoch = group->leader_epoch,
+        .endpoint = endpoint,
+        .leader_epoch = replica != NULL ? 0 : group->leader_epoch,
+        .replica = replica,
         .sent_ns = now_ns,
         .kind = kind,
         .count = count,
@@ -521,23 +534,29 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
         batch->endpoint->in_step++;
     }
     batch->endpoint->batches = batch;
-    batch->endpoint->references += batch->endpoint->connected ? 1 : 2;
+    batch->endpoint->references += batch->endpoint->connected ? 0 : 1;
     batch->endpoint->connected = true;
     batch->bucket_next = router->buckets[batch->id % ROUTER_BATCH_BUCKETS];
     router->buckets[batch->id % ROUTER_BATCH_BUCKETS] = batch;
-    group->flying[kind]++;
+    if (replica != NULL) {
+        router__replica_sent(router, batch);
+    } else {
+        group->flying[kind]++;
+    }
     group->batch_count++;
     router->stats.batches++;
     return batch;
 }
 
-static bool send_block(struct router *router, struct group *group, uint32_t kind, uint64_t now_ns,
-                       struct router_batch *out)
+static bool send_block(struct router *router, struct group *group, uint32_t queue_index,
+                       uint64_t now_ns, struct router_batch *out)
 {
-    if (!may_send(router, group, kind)) {
+    struct read_replica *replica;
+    if (!router__choose(router, group, queue_index, now_ns, &replica)) {
         return false;
     }
-    uint32_t count = pick(router, group, kind, now_ns);
+    uint32_t kind = queue_index == ROUTER_WRITES ? ROUTER_WRITES : ROUTER_READS;
+    uint32_t count = pick(router, group, queue_index, replica != NULL, now_ns);
     if (count == 0) {
         return false;
     }
@@ -545,7 +564,7 @@ static bool send_block(struct router *router, struct group *group, uint32_t kind
         sort_picked(router, count);
     }
     pack(router, kind, count, now_ns);
-    struct batch *batch = launch(router, group, kind, count, now_ns);
+    struct batch *batch = launch(router, group, kind, replica, count, now_ns);
     if (router->block.size >= BATCH_LARGE_BYTES) {
         router__batch_transfers(router, batch, router->block.size, now_ns);
     }
@@ -556,6 +575,8 @@ static bool send_block(struct router *router, struct group *group, uint32_t kind
         .config_number = router->config_number,
         .reads = kind == ROUTER_READS,
         .wants_notices = kind == ROUTER_READS,
+        .follower_read = replica != NULL && batch->staleness_ms == 0,
+        .max_staleness_ms = batch->staleness_ms,
         .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,
         .operations = buf_view(&router->block),
     };
@@ -574,8 +595,8 @@ bool router_next_batch(struct router *router, uint64_t now_ns, struct router_bat
 {
     struct group *group;
     while ((group = take_ready(router)) != NULL) {
-        for (uint32_t kind = 0; kind < ROUTER_KINDS; kind++) {
-            if (send_block(router, group, kind, now_ns, out)) {
+        for (uint32_t queue_index = 0; queue_index < ROUTER_QUEUES; queue_index++) {
+            if (send_block(router, group, queue_index, now_ns, out)) {
                 router__group_ready(router, group); /* there may be more */
                 return true;
             }

@@ -4,6 +4,7 @@
  *   router_config.c configs and routes: which group owns a shard
  *   router_group.c  groups: which replica leads, when to rest · blocks: what leaves next
  *   router_reply.c  answers, lost connections: what becomes of each command
+ *   router_replicas.c  follower reads and stale reads
  *
  * A command's life:
  *
@@ -22,11 +23,14 @@
 #define CLIENT_ROUTER_INTERNAL_H
 
 #include "base/rng.h"
+#include "client/router/read_trials.h"
 #include "client/router/router.h"
 #include "client/timers.h"
 #include "proto/messages/messages.h"
 
 enum { ROUTER_WRITES = 0, ROUTER_READS = 1, ROUTER_KINDS = 2 };
+/* A group has a queue for each kind, and one for stale reads. */
+enum { ROUTER_STALE_READS = ROUTER_KINDS, ROUTER_QUEUES };
 
 enum {
     ROUTER_HOPS_MAX = 4, /* times a command is sent elsewhere at once before it has to wait */
@@ -52,7 +56,7 @@ enum {
 #define ROUTER_QUERY_MAX_NS    (1 * NS_PER_S)
 #define ROUTER_AGE_NS_MAX      ((COMMAND_AGE_MS_MAX - 60 * 1000) * NS_PER_MS)
 
-enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP };
+enum { TIMER_COMMAND = 1, TIMER_BATCH, TIMER_GROUP, TIMER_FALLBACK };
 
 enum command_state { COMMAND_QUEUED = 1, COMMAND_HELD, COMMAND_FLYING, COMMAND_ENDED };
 
@@ -65,10 +69,12 @@ struct command {
     uint32_t shard;
     uint32_t key_size;
     uint32_t value_size;
+    uint32_t staleness_ms;
     uint64_t sequence; /* 0: a get */
     uint64_t ordinal;  /* how many writes its shard had before it */
     uint64_t expected_version;
     uint64_t options;
+    uint64_t submitted_ns;
     uint64_t deadline_ns;
     uint64_t wake_ns;       /* while HELD */
     uint64_t first_sent_ns; /* by aging_ns; 0: never */
@@ -82,6 +88,7 @@ struct command {
                           about load */
     bool maybe_executed;
     bool gives_way;
+    bool leader_only; /* a replica batch has failed to answer it */
     int last_error;
     /* once ended */
     enum err_outcome outcome;
@@ -98,6 +105,16 @@ struct command_list {
     uint64_t bytes; /* packed */
 };
 
+/* One of a group's addresses, as a target of replica batches (router_replicas.c). */
+struct read_replica {
+    uint32_t flying;
+    uint32_t overdue_count; /* of those batches */
+    uint32_t failure_count; /* in a row */
+    uint32_t probe_count;   /* stale batches since its latency was due to be measured */
+    uint64_t latency_ns;    /* of stale batches; 0: not measured */
+    uint64_t avoid_until_ns;
+};
+
 struct batch {
     struct batch *next, *prev; /* of its endpoint */
     struct batch *bucket_next;
@@ -105,7 +122,11 @@ struct batch {
     uint64_t id;
     struct group *group;
     struct endpoint *endpoint;
-    uint64_t leader_epoch; /* of the group when it was sent */
+    uint64_t leader_epoch; /* of the group when it was sent; 0 for a replica batch */
+    struct read_replica *replica; /* NULL: not a replica batch, and the next three are zero */
+    struct timer_node fallback_timer;
+    uint32_t staleness_ms;
+    bool overdue;
     uint64_t sent_ns;
     size_t large_bytes; /* of the request or the announced answer; 0 below BATCH_LARGE_BYTES */
     uint32_t kind;
@@ -146,7 +167,12 @@ struct group {
     uint32_t flying[ROUTER_KINDS];
     uint32_t reads_max;   /* gets in a block: what fitted in an answer */
     uint32_t batch_count; /* flying, to any endpoint */
-    struct command_list queues[ROUTER_KINDS];
+    struct command_list queues[ROUTER_QUEUES];
+    struct read_replica replicas[GROUP_REPLICAS_MAX]; /* parallel to `addresses` */
+    struct read_trials trials;
+    uint64_t read_latency_ns; /* a moving average over batches */
+    uint32_t read_turn;
+    uint32_t stale_batch_count;
     struct group *ready_next;
     bool ready;
     bool stale; /* a shard left it: its queues may hold what belongs elsewhere */
@@ -171,6 +197,7 @@ struct reset {
 
 struct router {
     struct router_options options;
+    enum router_read_policy read_policy;
     struct rng rng;
     struct timers timers;
     uint64_t slept_ns;
@@ -265,6 +292,20 @@ struct batch *router__batch_find(struct router *router, uint64_t id);
 void router__batch_transfers(struct router *router, struct batch *batch, size_t bytes,
                              uint64_t now_ns);
 void router__batch_unlink(struct router *router, struct batch *batch);
+/* Whether the queue may send a batch to a server that has `flying` in flight. */
+bool router__has_slot(const struct router *router, const struct command_list *queue,
+                      uint32_t flying);
+
+/* ---- router_replicas.c ---- */
+/* Whether that queue may send a batch now. *out: to which replica; NULL: to the leader. */
+bool router__choose(struct router *router, struct group *group, uint32_t queue_index,
+                    uint64_t now_ns, struct read_replica **out);
+void router__replica_sent(struct router *router, struct batch *batch);
+/* Both move the batch's commands to the leader's queue. */
+void router__replica_failed(struct router *router, struct batch *batch, uint64_t now_ns);
+void router__replica_overdue(struct router *router, struct batch *batch, uint64_t now_ns);
+/* For every read batch with results, before its commands end. */
+void router__reads_answered(const struct batch *batch, uint64_t now_ns);
 
 /* ---- router_reply.c ---- */
 void router__batch_timed_out(struct router *router, struct batch *batch, uint64_t now_ns);

@@ -46,6 +46,11 @@ static void again(struct router *router, struct command *command, int error, uin
 static void all_again(struct router *router, struct batch *batch, int error, bool maybe_executed,
                       uint64_t now_ns)
 {
+    if (batch->replica != NULL) {
+        router__replica_failed(router, batch, now_ns);
+        free_batch(router, batch);
+        return;
+    }
     /* All its replicas were asked in vain: it may be gone, while another one serves. */
     bool silent = batch->group->resting && error != ERR_BUSY && error != ERR_NO_SPACE;
     for (uint32_t i = batch->count; i > 0; i--) {
@@ -275,6 +280,14 @@ static void settle_one(struct router *router, struct settlement *settlement,
                        struct command *command, const struct op_result *result)
 {
     command->batch = NULL;
+    if (settlement->batch->replica != NULL && result->error != 0 &&
+        result->error != ERR_NOT_FOUND) {
+        bool answer_was_full =
+            result->error == ERR_BUSY && result->version == 0 && settlement->progress;
+        command->leader_only = !answer_was_full;
+        router->picked[settlement->again_count++] = command;
+        return;
+    }
     switch (result->error) {
     case 0:
     case ERR_NOT_FOUND:
@@ -399,6 +412,9 @@ static void settle(struct router *router, struct batch *batch, struct bytes resu
                                     .progress = busy_count < batch->count};
     struct reader reader;
     uint32_t count = 0;
+    if (batch->kind == ROUTER_READS) {
+        router__reads_answered(batch, now_ns);
+    }
     ASSERT(results_open(results, &reader, &count) == 0);
     for (uint32_t i = 0; i < count; i++) {
         struct op_result result;
@@ -409,7 +425,7 @@ static void settle(struct router *router, struct batch *batch, struct bytes resu
     }
     if (settlement.declined) {
         router__group_declined(router, batch->group, batch->leader_epoch, hint, now_ns);
-    } else {
+    } else if (batch->replica == NULL) {
         router__group_answered(batch->group);
     }
     if (batch->kind == ROUTER_READS) {
@@ -433,6 +449,19 @@ static void learn_routes(struct router *router, const struct group *group,
         router__learn_route(router, &header->route,
                             header->error == ERR_WRONG_GROUP ? group : NULL);
     }
+}
+
+static void learn_from_leader(struct router *router, const struct batch *batch,
+                              const struct msg_batch_response *response, bool denied,
+                              uint64_t now_ns)
+{
+    learn_routes(router, batch->group, response);
+    if (response->header.message[0] != '\0' && denied) {
+        router_note_denied(router, response->header.message);
+    } else if (response->header.message[0] != '\0' && response->header.error == 0) {
+        (void)snprintf(router->slowed, sizeof(router->slowed), "%s", response->header.message);
+    }
+    router__group_heard(batch->group, now_ns - batch->sent_ns);
 }
 
 static void take_reply(struct router *router, struct endpoint *endpoint, struct bytes message,
@@ -465,15 +494,13 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
         return;
     }
     const char *hint = response.header.has_route ? response.header.route.leader_address : "";
-    learn_routes(router, batch->group, &response);
-    if (response.header.message[0] != '\0' && denied) {
-        router_note_denied(router, response.header.message);
-    } else if (response.header.message[0] != '\0' && error == 0) {
-        (void)snprintf(router->slowed, sizeof(router->slowed), "%s", response.header.message);
+    if (batch->replica == NULL) {
+        learn_from_leader(router, batch, &response, denied, now_ns);
     }
-    router__group_heard(batch->group, now_ns - batch->sent_ns);
     router__batch_unlink(router, batch);
-    if (error != 0) {
+    if (error != 0 && batch->replica != NULL) {
+        all_again(router, batch, error, false, now_ns);
+    } else if (error != 0) {
         batch_refused(router, batch, error, hint, now_ns);
     } else {
         settle(router, batch, response.results, kind, busy_count, hint, owner, now_ns);

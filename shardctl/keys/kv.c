@@ -23,6 +23,7 @@ struct kv_flags {
     bool from_stdin;
     uint64_t ttl_ns; /* 0: not given */
     bool keep_ttl;
+    uint64_t staleness_ns;
 };
 
 struct kv_words { /* how the value was given */
@@ -334,7 +335,10 @@ int ctl_kv_execute(struct ctl *ctl, enum encoding encoding, const struct kv_requ
     /* The delete's answer does not tell it. */
     bool was_there = kind != OP_DELETE || is_there(client, key, left_ms(ctl, deadline_ns) / 4 + 1);
     int64_t ttl_ms = SKV_FOR_GOOD;
-    if (kind == OP_GET && ctl->json) {
+    if (kind == OP_GET && request->number != 0) {
+        (void)skv_get_stale(client, key.data, key.size, request->number, left_ms(ctl, deadline_ns),
+                            &result);
+    } else if (kind == OP_GET && ctl->json) {
         ttl_ms = get_with_ttl(ctl, client, key, deadline_ns, &result);
     } else {
         run_request(client, request, left_ms(ctl, deadline_ns), &result);
@@ -456,7 +460,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     bool has_value = op_is(kind, OP_TAKES_VALUE);
     bool has_number = op_is(kind, OP_TAKES_NUMBER);
     struct list_flags list = {0};
-    struct flag rows[2 + LIST_FLAG_COUNT] = {
+    struct flag rows[3 + LIST_FLAG_COUNT] = {
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Key and value are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL, "Key and value are base64."},
         {"stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
@@ -468,6 +472,9 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     };
     if (kind == OP_GET) {
         list_flags_of_get(&list, rows + 2);
+        rows[2 + LIST_FLAG_COUNT] = (struct flag){
+            "max-staleness", FLAG_DURATION, &flags.staleness_ns, 0, TTL_NS_MAX, false, NULL, "TIME",
+            "Read one key, without its TTL, from any replica that lags by at most this time."};
     }
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     struct buf key = {0};
@@ -493,7 +500,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
                                   .flags = rows,
                                   .flag_count = 2 + (size_t)has_value +
                                                 (kind == OP_PUT || kind == OP_CAS ? 2 : 0) +
-                                                (kind == OP_GET ? LIST_FLAG_COUNT : 0),
+                                                (kind == OP_GET ? LIST_FLAG_COUNT + 1 : 0),
                                   .positional_min = has_value ? want - 1 : want,
                                   .positional_max = kind == OP_GET ? SKV_STEPS_MAX : want};
     if (!ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
@@ -514,6 +521,12 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
         code = CTL_USAGE;
     }
     bool many = code == CTL_DONE && list_is_wanted(ctl, &list, &code);
+    if (code == CTL_DONE && flags.staleness_ns != 0) {
+        number = flags.staleness_ns / NS_PER_MS;
+        if (keys || many) {
+            code = ctl_usage(ctl, "--max-staleness reads a single key; omit it to read several");
+        }
+    }
     if (code == CTL_DONE && keys) {
         code = get_keys(ctl, encoding, words, count);
         free(words);

@@ -12,7 +12,7 @@
 struct kv_request {
     enum op_kind kind;
     struct bytes key;
-    uint64_t number;          /* the version or TTL, if the operation takes one */
+    uint64_t number;          /* the version, the TTL or a get's maximum staleness in ms */
     struct skv_update update; /* also holds the value of an operation without TTL options */
 };
 

@@ -137,6 +137,7 @@ set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
 skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
 add_dependencies(dependency_tests fork_user)
+skv_test(python.FollowerReads integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_follower_reads.py ${bin})
 skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
 foreach(case Fork CtrlC)
     skv_test(python.${case} integration ENV ${python_environment}

@@ -37,6 +37,7 @@ from ._words import (
     not_done,
     to_command,
     to_counter,
+    to_get,
     to_key,
     to_keys,
     to_ms,
@@ -115,10 +116,13 @@ class AsyncClient:
 
     # ---- commands
 
-    async def get(self, key: Text, *, with_ttl: bool = False, timeout: Duration | None = None) -> Row | None:
+    async def get(
+        self, key: Text, *, with_ttl: bool = False, max_staleness: Duration | None = None, timeout: Duration | None = None
+    ) -> Row | None:
         """Returns the row, or None if the key does not exist: row = await db.get("name")"""
         key = to_key(key)
-        return to_row(key, await self._run(_library.GET_EX if with_ttl else _library.GET, key, b"", 0, timeout), with_ttl)
+        op, staleness_ms = to_get(with_ttl, max_staleness)
+        return to_row(key, await self._run(op, key, b"", staleness_ms, timeout), with_ttl)
 
     async def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently: name, mail = await db.get_many(["user:7:name", "user:7:mail"])"""
@@ -543,6 +547,7 @@ def connect_async(
     tls_key_file: Path | None = None,
     token: str | None = None,
     token_file: Path | None = None,
+    reads: str = "auto",
 ) -> AsyncClient:
     """Connects as connect does, with the same arguments.
 
@@ -558,5 +563,6 @@ def connect_async(
         tls_ca_file,
         tls_certificate_file,
         tls_key_file,
+        reads,
     )
     return AsyncClient(options, timeout, to_login(token, token_file))

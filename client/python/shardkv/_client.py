@@ -32,6 +32,7 @@ from ._words import (
     to_command,
     to_count,
     to_counter,
+    to_get,
     to_key,
     to_keys,
     to_ms,
@@ -62,7 +63,10 @@ def to_options(
     tls_ca_file: Path | None,
     tls_certificate_file: Path | None,
     tls_key_file: Path | None,
+    reads: str = "auto",
 ) -> Options:
+    if reads not in _library.READ_POLICIES:
+        raise ValueError(f"reads is {reads!r}; give 'auto', 'leader' or 'followers'")
     for name, text in (("controllers", controllers), ("cluster", cluster)):
         if text is not None and not isinstance(text, str):
             raise TypeError(f"{name} is of type {type(text).__name__}; give str")
@@ -77,6 +81,7 @@ def to_options(
         tls_ca_file=to_path(tls_ca_file),
         tls_certificate_file=to_path(tls_certificate_file),
         tls_key_file=to_path(tls_key_file),
+        read_policy=_library.READ_POLICIES.index(reads),
     )
 
 
@@ -114,15 +119,20 @@ class Client:
 
     # ---- commands
 
-    def get(self, key: Text, *, with_ttl: bool = False, timeout: Duration | None = None) -> Row | None:
+    def get(
+        self, key: Text, *, with_ttl: bool = False, max_staleness: Duration | None = None, timeout: Duration | None = None
+    ) -> Row | None:
         """Returns the row, or None if the key does not exist. `with_ttl` also reads row.ttl, atomically.
 
         row = db.get("name")
         if row is not None:
             print(row.value, row.version, str(row))
+
+        With `max_staleness`, the nearest replica answers, and may miss the writes of that many seconds.
         """
         key = to_key(key)
-        return to_row(key, self._run(_library.GET_EX if with_ttl else _library.GET, key, b"", 0, timeout), with_ttl)
+        op, staleness_ms = to_get(with_ttl, max_staleness)
+        return to_row(key, self._run(op, key, b"", staleness_ms, timeout), with_ttl)
 
     def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently and returns a row or None for each. For an atomic read, use snapshot.
@@ -460,6 +470,7 @@ def connect(
     tls_key_file: Path | None = None,
     token: str | None = None,
     token_file: Path | None = None,
+    reads: str = "auto",
 ) -> Client:
     """Connects to the cluster with these controllers, "host:port,host:port,...".
 
@@ -469,6 +480,7 @@ def connect(
     `controllers` defaults to the environment variable SHARDKV_CONTROLLERS. Every server checks the name in `cluster`.
     `timeout` applies to each command and `open_timeout` to connecting, both in seconds. `outstanding_max` (0: 4096) and
     `outstanding_bytes_max` (0: 64 MiB) limit the commands in flight; further commands wait.
+    `reads` selects the replicas that serve linearizable gets: "auto", "leader" or "followers".
 
     The three TLS files are in PEM format. To authenticate, pass the output of 'shardctl user token' as `token` or in
     `token_file`. The default is the environment variable SHARDKV_TOKEN. Without a token, the certificate identifies the
@@ -483,5 +495,6 @@ def connect(
         tls_ca_file,
         tls_certificate_file,
         tls_key_file,
+        reads,
     )
     return Client(options, timeout, to_login(token, token_file))

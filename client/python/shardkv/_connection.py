@@ -122,6 +122,7 @@ class Connection:
             ctypes.byref(options), ctypes.byref(login), ctypes.byref(self._pointer), why, len(why)
         )
         if code == Code.OK:
+            self.library.skv_set_read_policy(self._pointer, options.read_policy)
             handle = Handle(self._pointer)
             self._watch = weakref.ref(handle, self._nobody_inside.put)
             self._handles.append(handle)

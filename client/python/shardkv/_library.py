@@ -18,10 +18,12 @@ ERROR_TEXT_BYTES = 256
 DONE, NOT_DONE, UNKNOWN = 0, 1, 2
 GET, PUT, APPEND, DELETE, CAS, TXN = 1, 2, 3, 4, 5, 6
 PUT_TTL, TTL, TOUCH, PERSIST = 7, 8, 9, 10
-INCR, PUT_EX, CAS_EX, GET_EX = 12, 13, 14, 15
+INCR, PUT_EX, CAS_EX, GET_EX, GET_STALE = 12, 13, 14, 15, 16
+READ_POLICIES = ("auto", "leader", "followers")  # in the order of enum skv_read_policy
 
 
 class Options(ctypes.Structure):
+    read_policy = 0  # not part of the C struct: it is set after each connect
     _fields_ = [
         ("controllers", c_char_p),
         ("cluster", c_char_p),
@@ -194,6 +196,7 @@ ReadyFunction = ctypes.CFUNCTYPE(None, c_void_p)
 # Name -> what it returns, and what it takes.
 FUNCTIONS = {
     "skv_open_login": (c_int, [POINTER(Options), POINTER(Login), POINTER(c_void_p), c_char_p, c_size_t]),
+    "skv_set_read_policy": (c_int, [c_void_p, c_int]),
     "skv_denied": (None, [c_void_p, c_char_p, c_size_t]),
     "skv_close": (None, [c_void_p]),
     "skv_get_many": (c_int, [c_void_p, POINTER(Key), c_size_t, c_uint32, POINTER(Result)]),

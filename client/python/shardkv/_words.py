@@ -143,6 +143,15 @@ def to_update(value: Text, ttl: Duration | None, keep_ttl: bool, delta: int = 0)
     return Update(value_bytes, len(value_bytes), to_delta(delta), 0 if ttl is None else to_ttl_ms(ttl), bool(keep_ttl))
 
 
+def to_get(with_ttl: bool, max_staleness: Duration | None) -> tuple[int, int]:
+    """Returns the operation and the staleness in milliseconds, rounded down."""
+    if max_staleness is None or max_staleness in (0, timedelta()):
+        return _library.GET_EX if with_ttl else _library.GET, 0
+    if with_ttl:
+        raise ValueError("with_ttl cannot be combined with max_staleness: only the leader reports TTLs")
+    return _library.GET_STALE, int(to_seconds("max_staleness", max_staleness) * 1000)
+
+
 def to_put(value: Text, ttl: Duration | None, keep_ttl: bool) -> tuple[int, Text | Update]:
     """Returns the operation and its argument. A plain put skips the cost of an Update."""
     return (_library.PUT, value) if ttl is None and not keep_ttl else (_library.PUT_EX, to_update(value, ttl, keep_ttl))

@@ -184,6 +184,10 @@ static void test_counters(client &db)
     must(db.put_ex("count", "5", keep));
     must(db.compare_and_set_ex("count", db.get_ex("count")->version, "6", {2h, true}));
     must(db.run(shardkv::transaction().then_put_ex("count", "7", keep).then_increment("count")));
+    db.set_read_policy(SKV_READ_FOLLOWERS);
+    EQUAL(db.get("count")->value, "8");
+    EQUAL(db.get_stale("never written", 1s).has_value(), false);
+    db.set_read_policy(SKV_READ_AUTO);
     EQUAL(db.get_ex("count")->value, "8");
     EQUAL(db.get_ex("count")->ttl.value() <= 1h, true);
     EQUAL(db.start({SKV_PUT_EX, "count", std::string(sizeof(skv_update), 'x')}).get().code,

@@ -111,6 +111,7 @@ class Server:
     data: Path
     process: subprocess.Popen[bytes] | None = None  # None while the test keeps it down
     log_offset: int = 0
+    metrics: str = ""  # the address of a data server's metrics
 
     @property
     def log(self) -> Path:
@@ -192,10 +193,10 @@ class Cluster:
     def ctl_of(self, user: str) -> Shardctl:
         return Shardctl(self.bin_dir, self._environment_of(user))
 
-    def connect(self, user: str = "root") -> shardkv.Client:
+    def connect(self, user: str = "root", reads: str = "auto") -> shardkv.Client:
         ca, certificate, key = self._tls_files(user)
         return shardkv.connect(self.controllers, cluster="mixed", timeout=self.timeout_s, open_timeout=PATIENCE_S,
-                               tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key)
+                               tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key, reads=reads)
 
     # ---- groups
 
@@ -284,6 +285,9 @@ class Cluster:
         command = [*self.network.command_prefix(server.host), str(server.bin_dir / program[0]), *program[1:],
                    f"--id={server.id}", f"--peers={peers}", f"--data={server.data}", "--election-timeout=500ms",
                    *SMALL_LOG, *group.flags]
+        if group.id != CONTROLLERS:
+            server.metrics = server.metrics or self.network.new_address(server.host)
+            command.append(f"--metrics={server.metrics}")
         preload = {"LD_PRELOAD": str(self.stall_library), "STALL_PREFIX": str(server.data)} if self.stall_library else {}
         with open(server.log, "ab") as log:
             server.process = spawn(command, self._environment_of("server") | preload, log, log)

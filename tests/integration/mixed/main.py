@@ -30,6 +30,7 @@ from bulk import Bulk  # noqa: E402
 from cluster import PATIENCE_S, Cluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
+from follower_reads import FollowerReads, StaleReads  # noqa: E402
 from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
@@ -51,6 +52,7 @@ from workload import Round, Workload, now  # noqa: E402
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls, Watches,
+    FollowerReads, StaleReads,
     Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime, Exports, Jobs, TenantJobs,
     Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models

@@ -25,7 +25,7 @@ class Registers(Workload):
 
     def set_up(self) -> None:
         self.keys = [key_in(shard, self.prefix, "") for shard in range(SHARD_COUNT)]
-        self.path = self.round.directory / "registers.jsonl"
+        self.path = self.round.directory / f"{self.name}.jsonl"
         self.history = open(self.path, "w", encoding="utf-8")  # noqa: SIM115  (open for the whole round)
         self.lock = threading.Lock()
         self.values = itertools.count()

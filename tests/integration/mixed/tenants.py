@@ -59,7 +59,7 @@ class Authorization(Workload):
     def set_up(self) -> None:
         self.secrets = {key_in(shard, self.prefix, ""): "untouched" for shard in range(SHARD_COUNT)}
         self.db.txn(*(shardkv.then_put(key, value) for key, value in self.secrets.items()), timeout=60)
-        self.tenant = self.cluster.connect("tenant")
+        self.tenant = self.cluster.connect("tenant", reads="followers")
         self.granted, self.changed_at = False, now()
 
     def step(self, rng: random.Random, thread: int) -> bool:

@@ -250,6 +250,7 @@ static uint32_t run_chosen(const struct choice *choice)
                                        suite_members(),
                                        suite_rare(),
                                        suite_expiry(),
+                                       suite_follower_reads(),
                                        suite_across(),
                                        suite_requests(),
                                        suite_clock(),

@@ -140,5 +140,7 @@ void sim_sometimes_ended(uint32_t host);
 void sim_sometimes_logged(const char *line);
 /* What metrics have grown by since the last call. */
 void sim_sometimes_read_metrics(void);
+/* A counter's total over all hosts and seeds. */
+uint64_t sim_metric(const char *name);
 
 #endif

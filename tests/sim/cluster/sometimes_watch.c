@@ -135,6 +135,16 @@ static uint64_t metric_of(const char *text, const char *name)
     SIM_FAIL("there is no metric %s", name);
 }
 
+uint64_t sim_metric(const char *name)
+{
+    struct buf text = {0};
+    metrics_text(&text);
+    buf_append(&text, "", 1);
+    uint64_t value = metric_of((const char *)text.data, name);
+    buf_deinit(&text);
+    return value;
+}
+
 void sim_sometimes_read_metrics(void)
 {
     static struct {
