@@ -125,8 +125,9 @@ static void offer(struct top_screen *screen, const struct top_shard *shard)
     screen->busy[at] = *shard;
 }
 
-static void offer_shards(struct top_screen *screen, const struct view_replica *before,
-                         const struct view_replica *now)
+/* Adds one replica's operations to `rates`, which is indexed by shard. */
+static void add_shards(double *rates, uint32_t shard_count, const struct view_replica *before,
+                       const struct view_replica *now)
 {
     double seconds = seconds_between(before, now);
     uint32_t at = 0; /* both lists are by ascending number */
@@ -138,10 +139,8 @@ static void offer_shards(struct top_screen *screen, const struct view_replica *b
         }
         bool was_here = at < former->shard_count && former->shards[at].shard == shard->shard;
         uint64_t count = grown(was_here ? former->shards[at].operations : 0, shard->operations);
-        if (count > 0) {
-            offer(screen, &(struct top_shard){.shard = shard->shard,
-                                              .group_id = now->group_id,
-                                              .per_second = (double)count / seconds});
+        if (shard->shard < shard_count) {
+            rates[shard->shard] += (double)count / seconds;
         }
     }
 }
@@ -162,8 +161,9 @@ static void offer_key(struct top_screen *screen, const struct top_key *key)
     }
 }
 
-static void offer_keys(struct top_screen *screen, const struct view_replica *before,
-                       const struct view_replica *now)
+/* Adds one replica's hot keys to the first *count of `keys`, which has room for them. */
+static void add_keys(struct top_key *keys, size_t *count, const struct view_replica *before,
+                     const struct view_replica *now)
 {
     struct sum sum = {0};
     add_replica(&sum, before, now);
@@ -171,10 +171,48 @@ static void offer_keys(struct top_screen *screen, const struct view_replica *bef
     double all = rates.reads.per_second + rates.writes.per_second;
     for (uint32_t i = 0; all > 0 && i < now->status->hot_key_count; i++) {
         const struct msg_hot_key *hot = &now->status->hot_keys[i];
-        offer_key(screen, &(struct top_key){.hot = *hot,
-                                            .group_id = now->group_id,
-                                            .per_second = all * hot->per_mille / 1000});
+        size_t at = 0;
+        while (at < *count && !bytes_equal(bytes_of(keys[at].hot.key, keys[at].hot.key_size),
+                                           bytes_of(hot->key, hot->key_size))) {
+            at++;
+        }
+        if (at == *count) {
+            keys[(*count)++] = (struct top_key){.hot = *hot, .group_id = now->group_id};
+        }
+        keys[at].per_second += all * hot->per_mille / 1000;
     }
+}
+
+/* Followers serve gets too, so the load of a shard or key is the sum over the group's replicas. */
+static void offer_load(struct top_screen *screen, const struct view *before, const struct view *now,
+                       const struct top_group *group)
+{
+    double *rates = mem_calloc(screen->shard_count + 1, sizeof(*rates));
+    struct top_key *keys = NULL;
+    size_t key_count = 0;
+    for (size_t i = 0; i < now->count; i++) {
+        const struct view_replica *replica = &now->replicas[i];
+        if (replica->group_id == group->id && replica->error == 0) {
+            size_t capacity = key_count + replica->status->hot_key_count + 1;
+            keys = mem_realloc(keys, capacity * sizeof(*keys));
+            add_shards(rates, screen->shard_count, same_replica(before, replica), replica);
+            add_keys(keys, &key_count, same_replica(before, replica), replica);
+        }
+    }
+    for (uint32_t i = 0; i < screen->shard_count; i++) {
+        if (rates[i] > 0) {
+            offer(screen,
+                  &(struct top_shard){.shard = i, .group_id = group->id, .per_second = rates[i]});
+        }
+    }
+    double all = group->rates.reads.per_second + group->rates.writes.per_second;
+    for (size_t i = 0; i < key_count; i++) {
+        double share = keys[i].per_second < all ? keys[i].per_second / all : 1;
+        keys[i].hot.per_mille = (uint32_t)(1000 * share + 0.5);
+        offer_key(screen, &keys[i]);
+    }
+    free(keys);
+    free(rates);
 }
 
 /* ---- slow calls ---- */
@@ -315,6 +353,7 @@ void top_screen_make(const struct view *before, const struct view *now, bool con
         uint64_t group_id = config->groups[i].id;
         if (!is_retired(now, group_id)) {
             describe_group(before, now, group_id, &out->groups[out->group_count++], &all);
+            offer_load(out, before, now, &out->groups[out->group_count - 1]);
         }
     }
     for (size_t i = 0; i < now->count; i++) {
@@ -323,8 +362,6 @@ void top_screen_make(const struct view *before, const struct view *now, bool con
         }
         describe_replica(now, &now->replicas[i], &out->replicas[out->replica_count++]);
         if (now->replicas[i].group_id != 0) {
-            offer_shards(out, same_replica(before, &now->replicas[i]), &now->replicas[i]);
-            offer_keys(out, same_replica(before, &now->replicas[i]), &now->replicas[i]);
             offer_slow_calls(out, &now->replicas[i]);
         }
     }

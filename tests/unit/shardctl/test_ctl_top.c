@@ -306,9 +306,35 @@ static void test_top_keeps_sizes_between_looks_that_have_them(void **state)
     cluster_free(now);
 }
 
+static void test_top_adds_the_load_of_followers(void **state)
+{
+    (void)state;
+    struct cluster *before = cluster_make();
+    struct cluster *now = cluster_make();
+    for (size_t i = 1; i <= 2; i++) {
+        struct msg_status_response *status = &now->statuses[i];
+        count(&status->operations.reads, 0, 100, 10000);
+        status->operations.clock_ns += SECOND;
+        status->shard_count = 1;
+        status->shards[0] = (struct msg_shard_status){.shard = 3, .operations = 100};
+        status->hot_key_count = 1;
+        status->hot_keys[0] = (struct msg_hot_key){.per_mille = 500, .key_size = 1, .key = "k"};
+    }
+    struct top_screen screen;
+    top_screen_make(&before->view, &now->view, true, &screen);
+    assert_int_equal(screen.busy_count, 1);
+    assert_near(screen.busy[0].per_second, 200);
+    assert_int_equal(screen.key_count, 1);
+    assert_near(screen.keys[0].per_second, 100);
+    top_screen_deinit(&screen);
+    cluster_free(before);
+    cluster_free(now);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_top_adds_the_load_of_followers),
         cmocka_unit_test(test_top_rates_are_differences_by_the_servers_clocks),
         cmocka_unit_test(test_top_counts_go_on_over_a_restart_and_a_new_leader),
         cmocka_unit_test(test_top_says_who_is_away_and_who_lags),
