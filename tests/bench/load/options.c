@@ -104,7 +104,7 @@ static int parse_distribution(const char *text, enum key_distribution *out)
 }
 
 struct words {
-    const char *target, *mix, *distribution;
+    const char *target, *mix, *distribution, *reads;
     bool unary;
 };
 
@@ -145,6 +145,17 @@ static int check(struct bench_options *o, const struct words *words, char *messa
     if (parse_distribution(words->distribution, &o->distribution) != 0) {
         return complain(message, size, "--distribution=%s: use uniform, zipfian or latest",
                         words->distribution);
+    }
+    if (strcmp(words->reads, "leader") == 0) {
+        o->reads = SKV_READ_LEADER;
+    } else if (strcmp(words->reads, "followers") == 0) {
+        o->reads = SKV_READ_FOLLOWERS;
+    } else if (strcmp(words->reads, "auto") != 0) {
+        return complain(message, size, "--reads=%s: use auto, leader or followers", words->reads);
+    }
+    if ((o->reads == SKV_READ_FOLLOWERS || o->staleness_ns != 0) &&
+        (words->unary || o->via != NULL || strcmp(words->target, "shardkv") != 0)) {
+        return complain(message, size, "--reads=followers and --max-staleness need the library");
     }
     if (o->key_bytes < key_bytes_min(o->keys)) {
         return complain(message, size, "--key-size=%llu: %llu keys need at least %zu bytes each",
@@ -220,7 +231,8 @@ int bench_options_parse(int argc, char **argv, struct bench_options *out, FILE *
                                   .preload = true,
                                   .event_at_ns = 3 * NS_PER_S,
                                   .progress = true};
-    struct words words = {.target = "shardkv", .mix = "put=100", .distribution = "uniform"};
+    struct words words = {
+        .target = "shardkv", .mix = "put=100", .distribution = "uniform", .reads = "auto"};
     struct bench_options *o = out;
     const struct flag flags[] = {
         {"target", FLAG_STRING, &words.target, 0, 0, false, NULL, "NAME", "shardkv or etcd"},
@@ -238,6 +250,10 @@ int bench_options_parse(int argc, char **argv, struct bench_options *out, FILE *
          "percentages of get, put, append, cas, txn, put_ttl, range and incr"},
         {"distribution", FLAG_STRING, &words.distribution, 0, 0, false, NULL, "NAME",
          "choice of keys: uniform, zipfian or latest"},
+        {"reads", FLAG_STRING, &words.reads, 0, 0, false, NULL, "NAME",
+         "replicas that serve linearizable gets: auto, leader or followers"},
+        {"max-staleness", FLAG_DURATION, &o->staleness_ns, 0, 3600 * NS_PER_S, false, NULL, "TIME",
+         "get from the nearest replica, which may lag by this time"},
         {"zipf-hundredths", FLAG_UINT, &o->zipf_hundredths, 1, 1000, false, NULL, "N",
          "exponent of zipfian and latest, times 100"},
         {"keys", FLAG_UINT, &o->keys, 1, 1000000000, false, NULL, "N", "number of keys"},

@@ -3,6 +3,7 @@
 #define TESTS_BENCH_OPTIONS_H
 
 #include "bench/load/keys.h"
+#include "client/shardkv.h"
 #include <stdint.h>
 #include <stdio.h>
 
@@ -48,6 +49,8 @@ struct bench_options {
     uint64_t warm_up_ns, duration_ns;
     uint64_t operations; /* measured; 0: by duration_ns */
     uint64_t timeout_ns;
+    enum skv_read_policy reads;
+    uint64_t staleness_ns; /* of gets; 0: linearizable */
     uint64_t seed;
     bool preload, preload_only;
     bool watched;      /* a write ends when its change has reached a watcher, too */

@@ -12,6 +12,7 @@
 struct library {
     struct target target;
     struct skv_client *client;
+    uint64_t staleness_ms;
     struct skv_watch *watch; /* NULL: nobody watches */
     pthread_t watcher;
     atomic_bool closing;
@@ -91,6 +92,9 @@ static int library_start(struct target *target, const struct target_command *com
                               .timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1};
     if (command->kind == BENCH_PUT_TTL) {
         skv.expected = 1000 * BENCH_TTL_S;
+    } else if (command->kind == BENCH_GET && library->staleness_ms != 0) {
+        skv.op = SKV_GET_STALE;
+        skv.expected = library->staleness_ms;
     } else if (command->kind == BENCH_INCREMENT) {
         static const struct skv_update add_one = {.delta = 1};
         skv.value = &add_one;
@@ -177,6 +181,8 @@ int target_library_create(const struct bench_options *options, struct target **o
         free(library);
         return err_from_wire((unsigned)code);
     }
+    (void)skv_set_read_policy(library->client, options->reads);
+    library->staleness_ms = options->staleness_ns / NS_PER_MS;
     *out = &library->target;
     return 0;
 }
