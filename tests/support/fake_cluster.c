@@ -396,7 +396,11 @@ static bool batch_message(void *context, struct rpc_stream *stream, struct bytes
         while (block_next(&block, &op) == 0) {
             struct op_result result = {0};
             run(cluster, &op, &result);
-            results_put(&results, op.kind, &result);
+            if (op.options == OP_OPTION_RETURN_TTL && result.error == 0) {
+                results_put_with_ttl(&results, &result, 0);
+            } else {
+                results_put(&results, op.kind, &result);
+            }
         }
     }
     pthread_mutex_unlock(&cluster->mutex);

@@ -287,9 +287,9 @@ class Prune(StorageTest):
 
     def test_age(self):
         times = self.record()
-        for age in ("30d", "1d12h", "36500d"):
+        for age in ("30d", "1d12h", "1.5d", "36500d"):
             self.assertEqual(self.ctl("backup", "prune", BUCKET, f"--keep-within={age}")["left"], 3)
-        for age in ("30", "0d", "-1d", "1.5d", "latest", "2020-01-01"):
+        for age in ("30", "0d", "-1d", "1,5d", "latest", "2020-01-01"):
             self.fails("invalid --keep-within", "backup", "prune", BUCKET, f"--keep-within={age}")
         self.assertEqual(self.count("DELETE"), 0)
         wait_until(lambda: time.time() > times[4] + 1)
