@@ -19,7 +19,7 @@
 
 extern char **environ;
 
-enum { PRELOAD_TRIES_MAX = 20, PRELOAD_OUTSTANDING_MAX = 256, VALUE_SPREAD = 4096 };
+enum { PRELOAD_TRIES_MAX = 20, PRELOAD_OUTSTANDING = 256, VALUE_SPREAD = 4096 };
 static const uint64_t PARKED_WAIT_NS = NS_PER_MS;
 /* An open loop sleeps at least so long: to sleep before each of 100,000 a second would take half a
  * core from what is measured. What starts late for it counts that in its latency. */
@@ -494,8 +494,8 @@ static void load_init(struct load *load, const struct bench_options *options,
         /* Enough for a full stream whatever is measured later, and no more bytes than one message
          * may have. */
         uint64_t fitting = 4ull * VALUE_BYTES_MAX / (options->value_bytes + 64) + 1;
-        load->slot_count =
-            fitting < PRELOAD_OUTSTANDING_MAX ? (uint32_t)fitting : PRELOAD_OUTSTANDING_MAX;
+        uint64_t wanted = max_of(options->outstanding, PRELOAD_OUTSTANDING);
+        load->slot_count = (uint32_t)(fitting < wanted ? fitting : wanted);
         load->slot_count =
             options->clients > load->slot_count ? (uint32_t)options->clients : load->slot_count;
     }
