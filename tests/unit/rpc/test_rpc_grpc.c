@@ -5,6 +5,7 @@
 
 #include <dlfcn.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -90,12 +91,28 @@ static void call_own_server(void)
     world_deinit(&world);
 }
 
-/* Parent and child take turns: with gRPC 1.51, they still share an epoll instance. */
+/* gRPC's detached threads exit shortly after its shutdown. ThreadSanitizer kills a child that was
+ * forked before then. Other builds fork at once. */
+static void wait_until_the_sanitizer_allows_fork(void)
+{
+    enum { LINKS_IDLE = 4 }; /* ".", "..", this thread and the sanitizer's */
+    if (dlsym(RTLD_DEFAULT, "__tsan_init") == NULL) {
+        return;
+    }
+    uint64_t deadline_ns = now_ns() + WORLD_WAIT_S * NS_PER_S;
+    struct stat tasks;
+    while (stat("/proc/self/task", &tasks) != 0 || tasks.st_nlink > LINKS_IDLE) {
+        assert_true(now_ns() < deadline_ns);
+        (void)usleep(1000);
+    }
+}
+
 static void test_fork_after_the_last_destroy_leaves_grpc_usable(void **state)
 {
     (void)state;
     for (int round = 0; round < 10; round++) {
         call_own_server();
+        wait_until_the_sanitizer_allows_fork();
         pid_t child = fork();
         assert_true(child >= 0);
         if (child == 0) {
