@@ -10,7 +10,7 @@
 #           nftables, Go and Node.js
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   go      Go with gRPC and the protobuf plugins, for client/go
-#   bench   also etcd, for the benchmark
+#   bench   also etcd, Redis and db_bench, for the benchmarks
 #   coverage  also what tests/coverage.sh reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and lintian
 #   image     the same without lintian, for deploy/Dockerfile
@@ -23,7 +23,7 @@ unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn mypy)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
-bench=(etcd-server etcd-client)
+bench=(etcd-server etcd-client redis-server rocksdb-tools)
 coverage=(gcovr)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)

@@ -2,6 +2,7 @@
 skv_test_library(test-bench SOURCES load/*.c EXCEPT "main.c$" USES client m PkgConfig::JANSSON PkgConfig::XXHASH)
 # interpose comes first, so that the linker takes only the Abseil setting from it and no libc override.
 skv_test_program(shardkv-bench TOOL SOURCES load/main.c USES interpose test-bench)
+skv_test_program(shardkv-ycsb TOOL SOURCES large/ycsb.c USES interpose test-bench)
 skv_test_program(shardkv-scan-bench TOOL SOURCES scan.c USES client)
 skv_test_program(shardkv-count-rows TOOL SOURCES count_rows.c USES client)
 skv_test_program(shardkv-watch-bench TOOL SOURCES watch.c USES client)

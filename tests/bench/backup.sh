@@ -5,7 +5,7 @@
 #              once right after the rows were put, while the stores still merge them, and once later
 #   others     the 99th percentile of puts and gets while a backup runs, and without one       to reach: 1.5 times
 #   follow     the same puts and gets while --follow writes all changes down
-#   restore    beside `shardctl load` of the same rows, each into an empty cluster             to reach: five times as fast
+#   restore    beside `load --ingest=never` of the same rows, each into an empty cluster       to reach: five times as fast
 #
 #   tests/bench/backup.sh [MIB [ROUNDS [PART...]]]     default: 1024 MiB, one round, all parts: about ten minutes
 #
@@ -105,7 +105,7 @@ compare_follow() {
 }
 compare_restore() {
     empty_cluster
-    seconds kv_ctl load "$dir/rows"
+    seconds kv_ctl load --ingest=never "$dir/rows"
     local load=$took load_cpu=$cpu
     empty_cluster
     seconds kv_ctl restore "$dir/backup"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures what two writers and two readers notice of shards that move, and prints one table for each question:
 #   1. their longest put and get on the very shard that moves, beside those while it stays; how fast it moves, beside
-#      `shardctl load` of the same rows; the most memory of any server
+#      `shardctl load --ingest=never` of the same rows; the most memory of any server
 #   2. the 99th percentile of operations on other shards while a large one moves, beside that at rest
 #   3. the longest put and get while a third group joins two that have 256 shards
 #
@@ -113,7 +113,7 @@ measure_size() { # MIB
     start_anew 2 1 # every key is in the shard that moves
     keys=$(($1 * 1048576 / row))
     make_rows "$1"
-    bench load --timeout=5m "'$dir/rows.tsv'"
+    bench load --ingest=never --timeout=5m "'$dir/rows.tsv'"
     line move 'is loaded' "$1" "$(peak_memory)" 0
     bench
     line move stays "$1" "$(peak_memory)" 0

@@ -1,0 +1,72 @@
+#!/usr/bin/env python3
+"""Measures shardkv with ten million keys, and beside Redis or Valkey, etcd and db_bench. Prints a Markdown table.
+
+Needs an idle machine, 12 GiB of memory and 20 GiB of disk. docs/development/large-data.md has the method.
+"""
+import argparse
+import os
+import statistics
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(ROOT / "tests" / "support"))
+
+from parts import PARTS  # noqa: E402
+
+PREPARE = """set -e
+. tests/support/builds.sh
+deploy/install-packages.sh build test bench
+build release shardkv-bench shardkv-ycsb shardkv-bin shardctrler-bin shardctl-bin
+ctest --test-dir build/release --output-on-failure -R '^cluster.ReleasePrograms0.2$'
+"""
+
+
+def number(value):
+    return f"{float(f'{value:.3g}'):,.0f}" if value >= 100 else f"{value:.{1 if value >= 10 else 2}f}"
+
+
+def summary(values):
+    spread = f" [{number(min(values))}\N{EN DASH}{number(max(values))}]" if len(values) > 1 else ""
+    return number(statistics.median(values)) + spread
+
+
+def print_table(rows):
+    print("| | shardkv | baseline | ratio |\n|---|---:|---|---:|")
+    for (row, unit), samples in rows.items():
+        figures, *comparison = zip(*samples, strict=True)
+        baseline = ratio = ""
+        if comparison:
+            names, others = comparison
+            baseline = f"{names[0]}: {number(statistics.median(others))}"
+            ratio = summary([ours / theirs for ours, theirs in zip(figures, others, strict=True)])
+        print(f"| {row} | {summary(figures)} {unit} | {baseline} | {ratio} |")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--part", action="append", choices=PARTS, help="run only this part; may be repeated")
+    parser.add_argument("--keys", type=int, default=10_000_000)
+    parser.add_argument("--rounds", type=int, default=3, help="samples of each short measurement in a run")
+    parser.add_argument("--runs", type=int, default=1, help="repetitions of everything, on new clusters")
+    parser.add_argument("--build", type=Path, help="use this build directory as it is")
+    args = parser.parse_args()
+    if not args.build:
+        subprocess.run(["bash", "-c", PREPARE], cwd=ROOT, stdout=sys.stderr, check=True)
+    build = (args.build or ROOT / "build" / "release").resolve()
+    args.programs, args.release = build / "bin", build / "release-programs-0.2" / "bin"
+    args.cores = len(os.sched_getaffinity(0))
+    rows = {}
+    try:
+        for part in (args.part or list(PARTS)) * args.runs:
+            for row, unit, *sample in PARTS[part](args):
+                print(row, unit, *sample, sep="\t", file=sys.stderr)
+                rows.setdefault((row, unit), []).append(sample)
+    finally:
+        print_table(rows)
+
+
+if __name__ == "__main__":
+    main()
