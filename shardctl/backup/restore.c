@@ -209,11 +209,12 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
         (double)(clock_now_ns(restorer->ctl->clock) - restorer->start_ns) / (double)NS_PER_S;
     policy_plan_print(&restorer->policy, "restored", stdout);
     if (restorer->flags->rollback) {
-        printf("%" PRIu64 " keys deleted\n", restorer->deleted);
+        printf("%" PRIu64 " key%s deleted\n", restorer->deleted, restorer->deleted == 1 ? "" : "s");
     }
-    printf("%" PRIu64 " rows written, %" PRIu64 " already present; all %" PRIu64 " were read "
+    printf("%" PRIu64 " row%s written, %" PRIu64 " already present; all %" PRIu64 " were read "
            "back and match the state at %s (%.1f s)\n",
-           added->done, compared->rows - added->done, compared->rows, restorer->point, seconds);
+           added->done, added->done == 1 ? "" : "s", compared->rows - added->done, compared->rows,
+           restorer->point, seconds);
     return CTL_DONE;
 }
 

@@ -150,4 +150,6 @@ has_keys 308
 ok put a/1 other
 json 'o["deleted"] == 4 and o["put"] == 1' "$ctl" restore "$backup" --rollback --yes --until="$first"
 has_keys 304
+ok put a/1 other
+expect 0 "1 row written" "$ctl" restore "$backup" --rollback --yes --until="$first"
 [ "$failures" -eq 0 ]
