@@ -26,6 +26,7 @@ metadata: {{name: shardkv, namespace: {namespace}}}
 data:
   SHARDKV_CLUSTER: {namespace}
   SHARDKV_CONTROLLERS: {controllers}
+  SHARDKV_MEMORY: 1536MiB  # of each data server; keep it at about three quarters of the pod's memory request
 ---
 apiVersion: v1
 kind: Service  # one address for shardkv.api.v1.KeyValue, backed by every ready data server

@@ -18,6 +18,7 @@ metadata: {name: shardkv, namespace: shardkv}
 data:
   SHARDKV_CLUSTER: shardkv
   SHARDKV_CONTROLLERS: shardctrler-1.shardctrler.shardkv.svc:7100,shardctrler-2.shardctrler.shardkv.svc:7100,shardctrler-3.shardctrler.shardkv.svc:7100
+  SHARDKV_MEMORY: 1536MiB  # of each data server; keep it at about three quarters of the pod's memory request
 ---
 apiVersion: v1
 kind: Service  # one address for shardkv.api.v1.KeyValue, backed by every ready data server

@@ -99,6 +99,10 @@ expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --group
 count() { grep -c "$1" "$work/kubernetes.yml"; }
 expect 0 "" test "$(count ' image: ')" = "$(count 'imagePullPolicy: IfNotPresent')"
 expect 0 "" test "$(count livenessProbe:)" = "$(count startupProbe:)"
+# A server cannot see its pod's memory request, so the manifest must set a budget within it.
+budget_mib=$(sed -n 's/.*SHARDKV_MEMORY: \([0-9]*\)MiB.*/\1/p' "$work/kubernetes.yml")
+request_gib=$(sed -n 's/.*requests:.*memory: \([0-9]*\)Gi.*/\1/p' "$work/kubernetes.yml" | sort -u)
+expect 0 "" test "$budget_mib" -lt $((request_gib * 1024))
 expect 2 "0 is not & 1 to 99" "$deploy/gen-kubernetes.py" --groups 0
 expect 2 "'20' & size & 20Gi" "$deploy/gen-kubernetes.py" --storage 20
 expect 2 "'My_Space' & name & Kubernetes" "$deploy/gen-kubernetes.py" --namespace My_Space
