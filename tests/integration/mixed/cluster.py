@@ -141,6 +141,8 @@ def plain_environment(name: str, controllers: str) -> dict[str, str]:
 
 
 SMALL_LOG = ["--segment-size=256KiB", "--log-cache-size=1MiB", "--cpu-priority=0", "--disk-reserve=0"]
+SMALL_CACHES = ["--block-cache-size=1MiB", "--row-cache-size=1MiB"]
+SMALL_BUDGET = ["--memory=128MiB"]  # the replica resizes its caches under load
 
 
 class Cluster:
@@ -219,8 +221,7 @@ class Cluster:
 
     def start_group(self, buffer_mib: int) -> Group:
         """Starts three new replicas, and waits for their leader. The caller joins the group."""
-        group = self._new_group([f"--memtable-size={buffer_mib}MiB", f"--flush-log-size={buffer_mib}MiB",
-                                 "--block-cache-size=1MiB", "--row-cache-size=1MiB"])
+        group = self._new_group([f"--memtable-size={buffer_mib}MiB", f"--flush-log-size={buffer_mib}MiB"])
         try:
             for server in group.servers:
                 self.start(server)
@@ -288,6 +289,8 @@ class Cluster:
         if group.id != CONTROLLERS:
             server.metrics = server.metrics or self.network.new_address(server.host)
             command.append(f"--metrics={server.metrics}")
+            has_budget = server.bin_dir == self.bin_dir and (group.id + server.id) % 2 == 0  # 0.2 lacks --memory
+            command += SMALL_BUDGET if has_budget else SMALL_CACHES
         preload = {"LD_PRELOAD": str(self.stall_library), "STALL_PREFIX": str(server.data)} if self.stall_library else {}
         with open(server.log, "ab") as log:
             server.process = spawn(command, self._environment_of("server") | preload, log, log)
