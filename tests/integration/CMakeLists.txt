@@ -160,7 +160,7 @@ endforeach()
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(shardctl.load_ingest integration ENV ${python_environment}
-    COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Basics Watched)
+    COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Basics Watched Quotas Backups)
 skv_test(shardctl.load_ingest_faults full ENV ${python_environment}
     COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Faults)
 skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${SHARDKV_RELEASE_DIR})

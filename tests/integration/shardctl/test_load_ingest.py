@@ -64,6 +64,11 @@ class Fixture(unittest.TestCase):
         self.assertEqual(list(self.temporary.iterdir()), [])
         return json.loads(out)
 
+    def ctl(self, *arguments: str) -> Any:
+        result = self.cluster.ctl(*arguments, "--json")
+        self.assertEqual(result.returncode, 0, result.stderr)
+        return json.loads(result.stdout)
+
     def stored(self) -> dict[str, str]:
         return {row.key.decode(): str(row) for row in self.db.scan(prefix=self.prefix)}
 
@@ -170,6 +175,46 @@ class Watched(Fixture):
             changes = [watch.next(60) for _ in rows]
         seen = [{"key": change.key.decode(), "value": change.value.decode()} for change in changes]
         self.assertTrue(sorted(seen, key=lambda row: row["key"]) == sorted(rows, key=lambda row: row["key"]))
+
+
+class Quotas(Fixture):
+    def test_full_quota_refuses_its_rows(self) -> None:
+        full = self.prefix + "full/"
+        rows = [{"key": f"{full}{number}", "value": "v" * 1000} for number in range(100)]
+        self.assertEqual(self.finish(self.start(rows, *FORCED))["ingested"], len(rows))
+        self.ctl("quota", "set", f"--prefix={full}", "--bytes=50KiB")
+        wait_until(lambda: "quota" in self.cluster.ctl("put", rows[0]["key"], rows[0]["value"]).stderr,
+                   "the ingested rows count toward the quota")
+        allowed = self.rows(1000)
+        report = self.finish(self.start([*allowed, {"key": full + "new", "value": "v"}], *FORCED), code=1)
+        self.assertEqual((report["ingested"], report["resume_line"]), (0, len(allowed) + 1))
+        self.check_stored(rows + allowed)
+
+
+class Backups(Fixture):
+    def test_incremental_backup_and_journal_have_every_row(self) -> None:
+        rows = sorted(self.rows(3000), key=lambda row: row["key"])
+        backup = f"{self.cluster.work}/backup"
+
+        def await_journal() -> None:
+            now_ms = time.time() * 1000
+            wait_until(lambda: any(span["to_unix_ms"] > now_ms for span in self.ctl("backup", "ls", backup)["journal"]),
+                       "the journal reaches the present")
+
+        for part in (rows[:1000], rows[1000:2000]):
+            self.assertEqual(self.finish(self.start(part, *FORCED))["ingested"], len(part))
+            self.ctl("backup", backup)
+        journal = self.enterContext(subprocess.Popen([f"{sys.argv[1]}/shardctl", "backup", backup, "--follow"],
+                                                     env=self.cluster.environment))
+        self.addCleanup(journal.kill)
+        await_journal()
+        self.assertEqual(self.finish(self.start(rows[2000:], *FORCED))["ingested"], 0)
+        await_journal()
+        journal.terminate()
+        journal.wait(120)
+        self.db.delete_prefix(self.prefix)
+        self.assertEqual(self.ctl("restore", backup)["put"], len(rows))
+        self.check_stored(rows)
 
 
 class Faults(Fixture):
