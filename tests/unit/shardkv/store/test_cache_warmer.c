@@ -51,14 +51,18 @@ static void close_both(struct fixture *fixture)
     store_rocksdb_close(&fixture->rocksdb);
 }
 
-static void ingest(const struct store *store)
+static void ingest_from(const struct store *store, struct row_source source)
 {
     struct buf table = {0};
-    assert_int_equal(
-        store->ops->table_make(store->store, next_row, &(struct row_source){0}, &table), 0);
+    assert_int_equal(store->ops->table_make(store->store, next_row, &source, &table), 0);
     assert_int_equal(
         store->ops->table_take(store->store, &(struct store_table){.bytes = buf_view(&table)}), 0);
     buf_deinit(&table);
+}
+
+static void ingest(const struct store *store)
+{
+    ingest_from(store, (struct row_source){0});
 }
 
 static uint64_t rows_when_warm(const struct fixture *fixture)
@@ -109,6 +113,35 @@ static void test_cache_warmer_with_more_data_than_cache_evicts_nothing(void **st
     close_both(&fixture);
 }
 
+/* Ingestion does not update cached rows, so it relies on the deletes before it. */
+static void test_cache_warmer_after_a_drop_and_an_ingestion_serves_the_new_rows(void **state)
+{
+    struct fixture fixture;
+    const struct store *store = &fixture.store;
+    open_rocksdb(&fixture, *state);
+    ingest(&fixture.rocksdb);
+    open_buffer(&fixture, 16 * MIB);
+    assert_int_equal(rows_when_warm(&fixture), ROWS);
+
+    struct store_row row;
+    struct store_batch *batch = store->ops->batch_create(store->store);
+    for (struct row_source source = {0}; next_row(&source, &row);) {
+        store->ops->batch_delete(batch, row.key);
+    }
+    assert_int_equal(store->ops->write(store->store, batch), 0);
+    store->ops->batch_destroy(batch);
+    struct row_source returned = {.next = ROWS / 2, .value = {1}};
+    ingest_from(store, returned);
+    while (next_row(&returned, &row)) {
+        struct store_value value;
+        assert_int_equal(store->ops->get(store->store, NULL, row.key, &value), 0);
+        assert_true(bytes_equal(value.bytes, row.value));
+        store->ops->value_release(store->store, &value);
+    }
+    assert_int_equal(rows_when_warm(&fixture), ROWS / 2);
+    close_both(&fixture);
+}
+
 static struct fixture racing;
 
 /* Deletes a row that the new iterator still sees. */
@@ -150,6 +183,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_cache_warmer_after_ingestion_restart_and_snapshot_has_all_rows),
         TEST(test_cache_warmer_with_more_data_than_cache_evicts_nothing),
+        TEST(test_cache_warmer_after_a_drop_and_an_ingestion_serves_the_new_rows),
         TEST(test_cache_warmer_racing_with_a_delete_caches_only_the_other_rows),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
