@@ -14,6 +14,7 @@
  * it a nice value keeps that. */
 #include "server/server_limits.h"
 
+#include "base/threads/cpu_count.h"
 #include "interpose/server_accept.h"
 #include "interpose/server_reads.h"
 
@@ -26,7 +27,13 @@
 #include <unistd.h>
 
 enum {
-    MALLOC_ARENAS_MAX = 2,
+    /* The apply thread, the log and RocksDB need most of the CPUs. */
+    CPUS_PER_RPC_THREAD = 4,
+    RPC_THREADS_MAX = 4,
+    /* More arenas reduce lock contention, but each retains freed memory. */
+    CPUS_PER_MALLOC_ARENA = 2,
+    MALLOC_ARENAS_MIN = 2,
+    MALLOC_ARENAS_MAX = 8,
     /* Blocks above it go back to the system when freed, and come anew with a page fault for every 4
      * KiB: so it is above the answer to some dozen large values. Fixed, because glibc otherwise
      * raises it to 32 MiB after the first large free and a burst would stay in memory for ever. */
@@ -49,12 +56,32 @@ static void go_before_others(int nice_value)
     }
 }
 
+static uint32_t clamp(uint32_t value, uint32_t min, uint32_t max)
+{
+    value = value > min ? value : min;
+    return value < max ? value : max;
+}
+
+uint32_t server_limits_rpc_threads(void)
+{
+    return clamp(cpu_count() / CPUS_PER_RPC_THREAD, 1, RPC_THREADS_MAX);
+}
+
+static uint32_t malloc_arena_count(void)
+{
+    struct rlimit addresses;
+    if (getrlimit(RLIMIT_AS, &addresses) == 0 && addresses.rlim_cur != RLIM_INFINITY) {
+        return MALLOC_ARENAS_MIN; /* each reserves 64 MiB of address space */
+    }
+    return clamp(cpu_count() / CPUS_PER_MALLOC_ARENA, MALLOC_ARENAS_MIN, MALLOC_ARENAS_MAX);
+}
+
 void server_limits_set(uint64_t priority)
 {
     go_before_others(-(int)priority);
     server_accept_link();
     server_reads_take_turns();
-    (void)mallopt(M_ARENA_MAX, MALLOC_ARENAS_MAX);
+    (void)mallopt(M_ARENA_MAX, (int)malloc_arena_count());
     (void)mallopt(M_MMAP_THRESHOLD, MALLOC_MMAP_THRESHOLD_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, MALLOC_TRIM_THRESHOLD_BYTES);
     struct rlimit files;

@@ -12,6 +12,8 @@ enum {
 /* Before any thread exists. `priority`: by how much the process goes before the others of its
  * machine, 0 to 20; what the system does not allow is left. */
 void server_limits_set(uint64_t priority);
+/* The number of RPC threads for the CPUs that this process can use. */
+uint32_t server_limits_rpc_threads(void);
 /* At least every SERVER_TRIM_INTERVAL_S, on one thread: gives freed memory back when there is much
  * of it. */
 void server_limits_trim(void);

@@ -171,7 +171,6 @@ static void settings_default(struct server_settings *settings)
         .heartbeat_ns = node.tick_ns * node.heartbeat_ticks,
         .lease_reads = node.lease_reads,
         .keep_way_back = true,
-        .rpc_threads = 1,
         .mailbox_bytes = node.mailbox_bytes_max,
         .log_cache_bytes = node.cache_bytes_max,
         .flush_log_bytes = node.flush_log_bytes,
@@ -249,8 +248,8 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          NULL,
          "after an upgrade, keep the data readable by the previous version until `shardctl "
          "upgrade finish`"},
-        {"rpc-threads", FLAG_UINT, &s->rpc_threads, 1, 16, false, NULL, "N",
-         "number of threads that serve calls"},
+        {"rpc-threads", FLAG_UINT, &s->rpc_threads, 0, 16, false, NULL, "N",
+         "number of threads that serve calls; 0 uses one for every 4 CPUs, from 1 to 4"},
         {"mailbox-size", FLAG_BYTES, &s->mailbox_bytes, mib, 16384 * mib, false, NULL, "SIZE",
          "size limit of the queue of commands and Raft messages; when it is full, commands fail as "
          "busy"},
@@ -520,7 +519,8 @@ static enum server_exit rpc_open(struct server *server)
 {
     struct server_settings *s = &server->settings;
     struct rpc_options options = rpc_options_default();
-    options.queue_count = (uint32_t)s->rpc_threads;
+    options.queue_count =
+        s->rpc_threads != 0 ? (uint32_t)s->rpc_threads : server_limits_rpc_threads();
     char *ca = NULL;
     char *certificate = NULL;
     char *key = NULL;

@@ -3,13 +3,13 @@
 #include "shardkv/machine/read/row_readers.h"
 
 #include "base/assert.h"
+#include "base/threads/cpu_count.h"
 #include "base/threads/thread.h"
 #include "shardkv/machine/keys.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/resource.h>
-#include <unistd.h>
 
 enum {
     LOOKUPS_A_THREAD = 16,     /* fewer are not worth waking one... */
@@ -179,12 +179,6 @@ bool row_readers_wanted(const struct row_readers *readers)
 
 /* ---- opening and closing ---- */
 
-static uint32_t cores_here(void)
-{
-    long count = sysconf(_SC_NPROCESSORS_ONLN);
-    return count > 1 ? (uint32_t)count : 1;
-}
-
 int row_readers_create(const struct store *store, const struct row_readers_options *options,
                        struct row_readers **out)
 {
@@ -192,7 +186,7 @@ int row_readers_create(const struct store *store, const struct row_readers_optio
     struct row_readers *readers = mem_calloc(1, sizeof(*readers));
     readers->store = *store;
     readers->clock = options != NULL && options->clock != NULL ? options->clock : clock_system();
-    readers->core_count = core_count > 0 ? core_count : cores_here();
+    readers->core_count = core_count > 0 ? core_count : cpu_count();
     pthread_mutex_init(&readers->mutex, NULL);
     pthread_cond_init(&readers->idle, NULL);
     int error = 0;
