@@ -334,6 +334,15 @@ struct op router__command_op(const struct command *command)
     };
 }
 
+/* With one batch in flight, the client and the server wait for each other. Two or three keep both
+ * busy, and more only add messages. Ended commands count, because their callbacks may start new
+ * ones. */
+static bool is_worth_pipelining(const struct router *router, const struct command_list *queue)
+{
+    return queue->count >= ROUTER_PIPELINED_COMMANDS_MIN &&
+           queue->count > (router->outstanding + router->ended.count) / ROUTER_PIPELINE_DEPTH;
+}
+
 bool router__has_slot(const struct router *router, const struct command_list *queue,
                       uint32_t flying)
 {
@@ -342,7 +351,7 @@ bool router__has_slot(const struct router *router, const struct command_list *qu
     }
     return flying < router->options.batches_in_flight_max &&
            (queue->bytes >= router->options.batch_bytes_full ||
-            queue->count >= BLOCK_OPERATIONS_MAX);
+            queue->count >= BLOCK_OPERATIONS_MAX || is_worth_pipelining(router, queue));
 }
 
 /* What commands age by: servers grow older also while this machine sleeps. */

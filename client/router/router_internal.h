@@ -38,6 +38,8 @@ enum {
     /* So many batches in a row, each sent when the one before it was answered, and the next is
      * expected to be alone too. One that is not waits for the answer before it, once. */
     ROUTER_IN_STEP_MIN = 64,
+    ROUTER_PIPELINED_COMMANDS_MIN = 256, /* fewer do not pay for the messages of another batch */
+    ROUTER_PIPELINE_DEPTH = 3,
 };
 
 #define ROUTER_HOLD_MIN_NS                                                                         \

@@ -150,6 +150,37 @@ static void test_full_blocks_use_all_slots_and_no_more(void **state)
     fixture_end(&fixture);
 }
 
+/* Submits `count` commands. Returns the size of the batch that leaves, or 0. */
+static uint32_t sent_after(struct fixture *fixture, enum op_kind kind, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        submit(fixture, kind, 0);
+    }
+    struct router_batch batch;
+    if (!router_next_batch(fixture->router, fixture->now_ns, &batch)) {
+        return 0;
+    }
+    buf_deinit(&batch.message);
+    return batch.count;
+}
+
+static void test_long_queue_is_pipelined(void **state)
+{
+    (void)state;
+    const enum op_kind kinds[] = {OP_GET, OP_PUT};
+    for (size_t i = 0; i < 2; i++) {
+        struct fixture fixture = fixture_make();
+        assert_int_equal(sent_after(&fixture, kinds[i], 344), 344);
+        assert_int_equal(sent_after(&fixture, kinds[i], 255), 0); /* below the minimum */
+        assert_int_equal(sent_after(&fixture, kinds[i], 1), 256);
+        assert_int_equal(sent_after(&fixture, kinds[i], 300), 0); /* only a third of 900 */
+        assert_int_equal(sent_after(&fixture, kinds[i], 1), 301);
+        assert_int_equal(sent_after(&fixture, kinds[i], 500), 500);
+        assert_int_equal(sent_after(&fixture, kinds[i], 800), 0); /* no slot is free */
+        router_destroy(fixture.router);
+    }
+}
+
 static void test_largest_commands_travel_alone(void **state)
 {
     (void)state;
@@ -305,6 +336,7 @@ int main(void)
         cmocka_unit_test(test_reads_that_did_not_fit_go_again_at_once),
         cmocka_unit_test(test_busy_path_makes_larger_blocks_and_ascending_sequences),
         cmocka_unit_test(test_full_blocks_use_all_slots_and_no_more),
+        cmocka_unit_test(test_long_queue_is_pipelined),
         cmocka_unit_test(test_largest_commands_travel_alone),
         cmocka_unit_test(test_batches_in_step_say_that_they_are_alone),
         cmocka_unit_test(test_acked_below_is_the_lowest_outstanding_of_the_shards_in_the_block),
