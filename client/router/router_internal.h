@@ -35,6 +35,8 @@ enum { ROUTER_STALE_READS = ROUTER_KINDS, ROUTER_QUEUES };
 enum {
     ROUTER_HOPS_MAX = 4, /* times a command is sent elsewhere at once before it has to wait */
     ROUTER_BATCH_BUCKETS = 256, /* of the table batch id -> batch; a power of two */
+    /* Gets of large values are split, so that the server sends while the client receives. */
+    ROUTER_LARGE_RESULT_BYTES = 8 * 1024,
     /* So many batches in a row, each sent when the one before it was answered, and the next is
      * expected to be alone too. One that is not waits for the answer before it, once. */
     ROUTER_IN_STEP_MIN = 64,
@@ -166,6 +168,7 @@ struct group {
     struct timer_node timer; /* ends the rest */
     uint32_t flying[ROUTER_KINDS];
     uint32_t reads_max;   /* gets in a block: what fitted in an answer */
+    bool pipelines_reads; /* values are large, so a block of reads_max gets counts as full */
     uint32_t batch_count; /* flying, to any endpoint */
     struct command_list queues[ROUTER_QUEUES];
     struct read_replica replicas[GROUP_REPLICAS_MAX]; /* parallel to `addresses` */

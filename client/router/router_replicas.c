@@ -97,6 +97,9 @@ bool router__choose(struct router *router, struct group *group, uint32_t queue_i
         return false;
     }
     bool leader_is_free = router__has_slot(router, queue, group->flying[queue_index]);
+    if (queue_index == ROUTER_READS && group->pipelines_reads && queue->count >= group->reads_max) {
+        leader_is_free = group->flying[ROUTER_READS] < router->options.batches_in_flight_max;
+    }
     bool spread = router->read_policy == ROUTER_READ_AUTO
                       ? read_trials_spread(&group->trials)
                       : router->read_policy == ROUTER_READ_FOLLOWERS;

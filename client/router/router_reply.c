@@ -391,9 +391,15 @@ static bool results_check(const struct batch *batch, struct bytes results, enum 
 }
 
 /* What fits into one answer is learned from answers. */
-static void learn_reads_max(struct group *group, uint32_t count, uint32_t busy_count)
+static void learn_reads_max(struct group *group, uint32_t count, uint32_t busy_count,
+                            size_t answer_bytes)
 {
-    if (busy_count > 0 && busy_count < count) {
+    size_t fitting = (size_t)(count - busy_count) * VALUE_BYTES_MAX / answer_bytes;
+    bool large = answer_bytes > (size_t)count * ROUTER_LARGE_RESULT_BYTES;
+    group->pipelines_reads = large && fitting > 0;
+    if (group->pipelines_reads) {
+        group->reads_max = (uint32_t)fitting;
+    } else if (busy_count > 0 && busy_count < count) {
         group->reads_max = count - busy_count;
     } else if (busy_count == 0 && count >= group->reads_max) {
         group->reads_max =
@@ -429,7 +435,7 @@ static void settle(struct router *router, struct batch *batch, struct bytes resu
         router__group_answered(batch->group);
     }
     if (batch->kind == ROUTER_READS) {
-        learn_reads_max(batch->group, count, busy_count);
+        learn_reads_max(batch->group, count, busy_count, results.size);
     }
     for (uint32_t i = settlement.again_count; i > 0; i--) {
         router__route(router, router->picked[i - 1], true, now_ns);

@@ -86,6 +86,41 @@ static void test_reads_that_did_not_fit_go_again_at_once(void **state)
     fixture_end(&fixture);
 }
 
+static void test_gets_of_large_values_are_pipelined(void **state)
+{
+    (void)state;
+    static const uint8_t value[VALUE_BYTES_MAX * 2 / 5];
+    struct fixture fixture = fixture_make();
+    struct flight flights[4];
+    struct buf results = {0};
+    submit(&fixture, OP_GET, 0);
+    take(&fixture, &flights[0]);
+    for (uint32_t i = 0; i < 10; i++) {
+        submit(&fixture, OP_GET, 0);
+    }
+    results_put_count(&results, 1);
+    results_put(&results, OP_GET,
+                &(struct op_result){.version = 1, .value = bytes_of(value, sizeof(value))});
+    send_response(&fixture, &flights[0],
+                  &(struct msg_batch_response){.results = buf_view(&results)});
+    buf_deinit(&results);
+    flight_end(&flights[0]);
+    for (uint32_t i = 0; i < 4; i++) {
+        take(&fixture, &flights[i]);
+        assert_int_equal(flights[i].count, 2);
+    }
+    for (uint32_t i = 0; i < 4; i++) {
+        take_none(&fixture); /* first the limit on batches, then the values are small again */
+        answer_all(&fixture, &flights[i], 0);
+    }
+    take(&fixture, &flights[0]);
+    answer_all(&fixture, &flights[0], 0);
+    for (uint64_t tag = 1; tag <= 11; tag++) {
+        expect_completion(&fixture, tag, OUTCOME_DONE, 0);
+    }
+    fixture_end(&fixture);
+}
+
 static void test_busy_path_makes_larger_blocks_and_ascending_sequences(void **state)
 {
     (void)state;
@@ -303,6 +338,7 @@ int main(void)
         cmocka_unit_test(test_put_alone_leaves_at_once),
         cmocka_unit_test(test_get_answered_gives_value_and_version),
         cmocka_unit_test(test_reads_that_did_not_fit_go_again_at_once),
+        cmocka_unit_test(test_gets_of_large_values_are_pipelined),
         cmocka_unit_test(test_busy_path_makes_larger_blocks_and_ascending_sequences),
         cmocka_unit_test(test_full_blocks_use_all_slots_and_no_more),
         cmocka_unit_test(test_largest_commands_travel_alone),
