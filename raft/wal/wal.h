@@ -87,7 +87,8 @@ int wal_mark(struct wal *wal) MUST_USE;
  * it was compacted away. Slow (it writes whole segments): for a background thread, after open and
  * whenever wal_stats says spare_count < spare_segments. wal_write takes a ready spare, and makes a
  * file that grows when there is none. Thread-safe. An error (ERR_NO_SPACE above all) is not final:
- * the log itself is untouched. */
+ * the log itself is untouched.
+ * Makes no files while recent syncs average more than 256 KiB. */
 int wal_prepare_spares(struct wal *wal) MUST_USE;
 
 /* Forgets everything and starts after `position`, because a snapshot was installed; durable and

@@ -60,6 +60,7 @@ struct wal {
     struct wal_segment **retired; /* not part of the log any more, still held by a reader */
     size_t retired_count;
     size_t retired_capacity;
+    uint64_t sync_bytes_mean; /* moving average */
     struct wal_spare spares[WAL_SPARES_MAX];
     uint32_t spare_count;
     uint32_t spares_in_making;

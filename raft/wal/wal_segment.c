@@ -22,6 +22,8 @@
 METRIC(wal_segments_inline_count, COUNTER, "log segments created while a write waited")
 METRIC(wal_segments_recycled_count, COUNTER, "log segments recycled")
 
+enum { LARGE_SYNC_BYTES = 256 * 1024 };
+
 static_assert(WAL_PREWRITE_SYNC_BYTES <= WAL_WRITE_CHUNK_BYTES,
               "no write is larger than what is synced");
 
@@ -363,6 +365,15 @@ static int wal_spare_make(struct wal *wal, uint64_t number)
     return error;
 }
 
+/* Prewriting saves a metadata update in each sync, but writes every byte twice. */
+static bool wal_syncs_are_large(struct wal *wal)
+{
+    pthread_mutex_lock(&wal->lock);
+    bool large = wal->sync_bytes_mean > LARGE_SYNC_BYTES;
+    pthread_mutex_unlock(&wal->lock);
+    return large;
+}
+
 int wal_prepare_spares(struct wal *wal)
 {
     int error = wal__failed(wal);
@@ -370,7 +381,8 @@ int wal_prepare_spares(struct wal *wal)
         error = wal_retired_recycle(wal);
     }
     uint64_t number;
-    while (error == 0 && wal_spare_reserve(wal, wal->options.spare_segments, &number)) {
+    while (error == 0 && !wal_syncs_are_large(wal) &&
+           wal_spare_reserve(wal, wal->options.spare_segments, &number)) {
         error = wal_spare_make(wal, number);
     }
     return error;

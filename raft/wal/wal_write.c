@@ -258,8 +258,10 @@ static int wal_active_sync(struct wal *wal)
         return error;
     }
     metric_add(&wal_sync_count, 1);
+    uint64_t synced_bytes = active->end - wal->durable_to;
     wal->durable_to = active->end;
     pthread_mutex_lock(&wal->lock);
+    wal->sync_bytes_mean = (7 * wal->sync_bytes_mean + synced_bytes) / 8;
     wal->sync_count++;
     pthread_mutex_unlock(&wal->lock);
     return 0;

@@ -566,6 +566,32 @@ static void test_no_space_for_spares_does_not_harm_the_log(void **state)
     fixture_close(&fixture);
 }
 
+static uint32_t spares_after_syncs_of(struct wal *wal, struct bytes data)
+{
+    struct wal_stats stats;
+    for (int i = 0; i < 10; i++) {
+        wal_stats(wal, &stats);
+        struct raft_entry entry = {
+            .position = {stats.last.index + 1, 1}, .kind = RAFT_ENTRY_NOOP, .data = data};
+        assert_int_equal(wal_write(wal, &(struct wal_append){.entries = &entry, .entry_count = 1}),
+                         0);
+        assert_int_equal(wal_sync(wal), 0);
+    }
+    assert_int_equal(wal_prepare_spares(wal), 0);
+    wal_stats(wal, &stats);
+    return stats.spare_count;
+}
+
+static void test_no_spares_are_made_while_syncs_are_large(void **state)
+{
+    (void)state;
+    static const uint8_t data[512 * 1024];
+    struct fixture fixture = fixture_open();
+    assert_int_equal(spares_after_syncs_of(fixture.wal, bytes_of(data, sizeof(data))), 0);
+    assert_int_equal(spares_after_syncs_of(fixture.wal, bytes_of(data, 100)), 2);
+    fixture_close(&fixture);
+}
+
 static void test_spare_ready_is_taken_without_making_one(void **state)
 {
     (void)state;
@@ -680,6 +706,7 @@ int main(void)
         cmocka_unit_test(test_failed_sync_is_final_and_never_retried),
         cmocka_unit_test(test_no_space_is_final_and_a_restart_recovers),
         cmocka_unit_test(test_no_space_for_spares_does_not_harm_the_log),
+        cmocka_unit_test(test_no_spares_are_made_while_syncs_are_large),
         cmocka_unit_test(test_spare_ready_is_taken_without_making_one),
         cmocka_unit_test(test_segments_that_fall_free_at_once_are_all_used_again),
         cmocka_unit_test(test_prewritten_spares_are_zeroes_to_recovery),
