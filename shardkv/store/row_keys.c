@@ -11,17 +11,12 @@ static struct bytes view_of(const struct row_key *key)
 
 /* ---- sorting ---- */
 
+enum { RADIX_BITS = 8, BUCKETS = 1 << RADIX_BITS, INSERTION_SORT_MAX = 48, PREFETCH_AHEAD = 16 };
+
 struct place {
     uint64_t part; /* see row_key_part */
     struct row_key key;
 };
-
-static int compare_parts(const void *a, const void *b)
-{
-    const struct place *left = a;
-    const struct place *right = b;
-    return (left->part > right->part) - (left->part < right->part);
-}
 
 static int compare_keys(const void *a, const void *b)
 {
@@ -42,14 +37,57 @@ static bool are_in_order(const struct place *places, size_t count)
     return at >= count;
 }
 
+static void insertion_sort(struct place *places, size_t count)
+{
+    for (size_t i = 1; i < count; i++) {
+        const struct place place = places[i];
+        size_t at = i;
+        for (; at > 0 && places[at - 1].part > place.part; at--) {
+            places[at] = places[at - 1];
+        }
+        places[at] = place;
+    }
+}
+
+/* Sorts by `part`, starting at the highest bit that differs. `scratch` holds `count` places. */
+static void radix_sort(struct place *places, struct place *scratch, size_t count)
+{
+    if (count <= INSERTION_SORT_MAX) {
+        insertion_sort(places, count);
+        return;
+    }
+    if (are_in_order(places, count)) {
+        return;
+    }
+    uint64_t differing = BUCKETS - 1; /* keeps the shift from becoming negative */
+    for (size_t i = 1; i < count; i++) {
+        differing |= places[i].part ^ places[0].part;
+    }
+    int shift = 64 - RADIX_BITS - __builtin_clzll(differing);
+    uint32_t next[BUCKETS + 1] = {0};
+    for (size_t i = 0; i < count; i++) {
+        next[(places[i].part >> shift) % BUCKETS + 1]++;
+    }
+    for (size_t bucket = 1; bucket < BUCKETS; bucket++) {
+        next[bucket] += next[bucket - 1];
+    }
+    for (size_t i = 0; i < count; i++) {
+        scratch[next[(places[i].part >> shift) % BUCKETS]++] = places[i];
+    }
+    memcpy(places, scratch, count * sizeof(places[0]));
+    for (size_t bucket = 0, from = 0; from < count; from = next[bucket++]) {
+        if (next[bucket] - from > 1) {
+            radix_sort(&places[from], scratch, next[bucket] - from);
+        }
+    }
+}
+
 /* Places whose keys share the bytes before `part`. Keys that begin alike (and those of one shard
  * do) are read once for each eight bytes they share, not once for each comparison: the rows lie
  * all over the memory. */
-static void sort_places(struct place *places, size_t count, size_t part)
+static void sort_places(struct place *places, struct place *scratch, size_t count, size_t part)
 {
-    if (!are_in_order(places, count)) {
-        qsort(places, count, sizeof(places[0]), compare_parts);
-    }
+    radix_sort(places, scratch, count);
     for (size_t from = 0, to = 0; from < count; from = to) {
         bool longer = true; /* all of these keys go on behind this part */
         for (to = from; to < count && places[to].part == places[from].part; to++) {
@@ -63,10 +101,13 @@ static void sort_places(struct place *places, size_t count, size_t part)
             continue;
         }
         for (size_t i = from; i < to; i++) {
+            if (count - i > PREFETCH_AHEAD) {
+                __builtin_prefetch(places[i + PREFETCH_AHEAD].key.data + part);
+            }
             places[i].part =
                 row_key_part(places[i].key.data, places[i].key.size, part + ROW_KEY_PART_BYTES);
         }
-        sort_places(&places[from], to - from, part + ROW_KEY_PART_BYTES);
+        sort_places(&places[from], scratch, to - from, part + ROW_KEY_PART_BYTES);
     }
 }
 
@@ -76,7 +117,9 @@ void row_keys_sort(struct row_key *keys, size_t count)
     for (size_t i = 0; i < count; i++) {
         places[i] = (struct place){row_key_part(keys[i].data, keys[i].size, 0), keys[i]};
     }
-    sort_places(places, count, 0);
+    struct place *scratch = mem_alloc((count + 1) * sizeof(scratch[0]));
+    sort_places(places, scratch, count, 0);
+    free(scratch);
     for (size_t i = 0; i < count; i++) {
         keys[i] = places[i].key;
     }

@@ -32,8 +32,9 @@ struct store_row {
     bool deleted;
 };
 
-/* A row is about to be used: fetches its first bytes into the processor's cache. */
-static inline void store_row_expect(const uint8_t *bytes)
+/* A row is about to be used: fetches its first bytes into the processor's cache.
+ * GCC deletes calls to a function that only prefetches, unless it has inlined them first. */
+__attribute__((always_inline)) static inline void store_row_expect(const uint8_t *bytes)
 {
     enum { LINE_BYTES = 64, LINES = 3 };
     for (size_t i = 0; i < LINES; i++) {
@@ -43,7 +44,8 @@ static inline void store_row_expect(const uint8_t *bytes)
 
 /* Rows in the order of their keys lie all over the memory. While the one at `at` is used, this
  * fetches those that come next. */
-static inline void store_rows_expect(const struct store_row *const *rows, size_t count, size_t at)
+__attribute__((always_inline)) static inline void
+store_rows_expect(const struct store_row *const *rows, size_t count, size_t at)
 {
     enum { AHEAD = 8 };
     if (count - at > AHEAD * 2) {
