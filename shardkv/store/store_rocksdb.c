@@ -420,13 +420,20 @@ static rocksdb_cache_t *make_cache(uint64_t bytes)
     return cache;
 }
 
-/* Without preallocation, which takes a whole file's space for an output that may stay empty. */
+/* Without preallocation, which takes a whole file's space for an output that may stay empty.
+ *
+ * Compactions start a new SST file when the first key byte changes. A file with both data rows and
+ * metadata would span the gap between them, and so overlap every file that is ingested there. */
 static rocksdb_options_t *create_options(void)
 {
     rocksdb_options_t *defaults = rocksdb_options_create();
     rocksdb_options_t *options = rocksdb_options_create();
     char *message = NULL;
-    rocksdb_get_options_from_string(defaults, "allow_fallocate=false", options, &message);
+    rocksdb_get_options_from_string(
+        defaults,
+        "allow_fallocate=false;"
+        "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}",
+        options, &message);
     ASSERT(message == NULL);
     rocksdb_options_destroy(defaults);
     return options;

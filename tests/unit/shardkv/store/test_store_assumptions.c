@@ -101,6 +101,18 @@ static void test_last_blob_files_are_deleted_with_their_keys(void **state)
     assert_int_equal(count_files(*state, "state/*.blob"), 0);
 }
 
+static void test_compaction_splits_files_at_the_first_key_byte(void **state)
+{
+    struct store store = open_store(*state);
+    write_large(&store, "d1", false);
+    write_large(&store, "d2", false);
+    write_large(&store, "ma", false);
+    compact_all(store.store);
+    compact_all(store.store); /* the first one may only move the files */
+    store_rocksdb_close(&store);
+    assert_int_equal(count_files(*state, "state/*.sst"), 2);
+}
+
 static void test_empty_wal_files_do_not_pile_up(void **state)
 {
     for (int i = 0; i < 10; i++) {
@@ -187,6 +199,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_options_keep_known_bugs_out_of_reach),
         TEST(test_last_blob_files_are_deleted_with_their_keys),
+        TEST(test_compaction_splits_files_at_the_first_key_byte),
         TEST(test_empty_wal_files_do_not_pile_up),
         TEST(test_blob_gc_enabled_during_a_compaction_stays_enabled),
     };
