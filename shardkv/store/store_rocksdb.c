@@ -247,17 +247,8 @@ static int db_check_copy(void *store, const char *dir, const atomic_bool *stop)
     return error;
 }
 
-/* RocksDB before 9.10 drops every key with sequence number 0 in a compaction that runs under a
- * snapshot with sequence number 0. A database that has only ever ingested non-overlapping SST files
- * has both. One write through the memtable raises the sequence number before any snapshot exists.
- *
- * The write changes no row: it deletes the empty key, or rewrites its value if it has one. It need
- * not be durable, because no snapshot survives a crash and every open repeats this check. */
-static void advance_sequence_number(struct store_rocksdb *db, char **message)
+void store__touch_empty_key(struct store_rocksdb *db, char **message)
 {
-    if (rocksdb_get_latest_sequence_number(db->db) > 0) {
-        return;
-    }
     size_t size = 0;
     char *value = rocksdb_get(db->db, db->read, "", 0, &size, message);
     if (value != NULL) {
@@ -266,6 +257,19 @@ static void advance_sequence_number(struct store_rocksdb *db, char **message)
         rocksdb_delete(db->db, db->write, "", 0, message);
     }
     rocksdb_free(value);
+}
+
+/* RocksDB before 9.10 drops every key with sequence number 0 in a compaction that runs under a
+ * snapshot with sequence number 0. A database that has only ever ingested non-overlapping SST files
+ * has both. One write through the memtable raises the sequence number before any snapshot exists.
+ *
+ * The write changes no row: it deletes the empty key, or rewrites its value if it has one. It need
+ * not be durable, because no snapshot survives a crash and every open repeats this check. */
+static void advance_sequence_number(struct store_rocksdb *db, char **message)
+{
+    if (rocksdb_get_latest_sequence_number(db->db) == 0) {
+        store__touch_empty_key(db, message);
+    }
 }
 
 /* The only place that opens the database for writing: at startup and after replace(). */

@@ -105,6 +105,9 @@ int store__failed(const struct store_rocksdb *db, const char *action, char *mess
 /* One of RocksDB's properties that are a number. */
 uint64_t store__property(const struct store_rocksdb *db, const char *name);
 
+/* Writes the empty key to the memtable without changing any row. Only the writer calls it. */
+void store__touch_empty_key(struct store_rocksdb *db, char **message);
+
 /* Of every iterator there is. gives */
 rocksdb_readoptions_t *store__scan_options(void);
 

@@ -12,6 +12,14 @@ enum {
 /* With more to merge in the lower levels nobody rests; at eight times as much RocksDB slows the writer down. */
 #define UNMERGED_BYTES_MAX (8ull * 1024 * 1024 * 1024)
 
+static bool collects_blobs(struct store_rocksdb *db)
+{
+    pthread_mutex_lock(&db->space.tuning_mutex);
+    bool collects = db->space.tuning.blob_gc_share > 0;
+    pthread_mutex_unlock(&db->space.tuning_mutex);
+    return collects;
+}
+
 static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
                        const struct store_row *const *rows, size_t count)
 {
@@ -27,6 +35,11 @@ static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
     }
     char *message = NULL;
     rocksdb_write(db->db, db->write, batch, &message);
+    /* An SST file that no write overlaps is never compacted, and keeps all newer blob files alive.
+     * The empty key extends the next compaction to the files before these rows. */
+    if (message == NULL && collects_blobs(db)) {
+        store__touch_empty_key(db, &message);
+    }
     return store__failed(db, "write", message);
 }
 
