@@ -63,38 +63,6 @@ uint32_t crc32c__portable(uint32_t crc, const void *data, size_t size)
 
 #if defined(__x86_64__)
 
-#include <wmmintrin.h>
-
-enum { LANE_BYTES = 1024, STRIPE_BYTES = 3 * LANE_BYTES };
-/* x^(8 * LANE_BYTES - 33) modulo the polynomial, reflected. skip_lane supplies the other x^33. */
-#define LANE_FACTOR 0x170076fau
-
-/* The state after LANE_BYTES more zero bytes. */
-__attribute__((target("sse4.2,pclmul"))) static uint64_t skip_lane(uint64_t state)
-{
-    __m128i product = _mm_clmulepi64_si128(_mm_cvtsi64_si128((long long)state),
-                                           _mm_cvtsi64_si128(LANE_FACTOR), 0);
-    return __builtin_ia32_crc32di(0, (uint64_t)_mm_cvtsi128_si64(product));
-}
-
-/* The CRC instruction takes three cycles, but one can start in every cycle. */
-__attribute__((target("sse4.2,pclmul"))) static uint64_t extend_stripe(uint64_t first,
-                                                                       const uint8_t *stripe)
-{
-    uint64_t second = 0;
-    uint64_t third = 0;
-    for (const uint8_t *at = stripe; at < stripe + LANE_BYTES; at += 8) {
-        uint64_t words[3];
-        memcpy(&words[0], at, 8);
-        memcpy(&words[1], at + LANE_BYTES, 8);
-        memcpy(&words[2], at + LANE_BYTES + LANE_BYTES, 8);
-        first = __builtin_ia32_crc32di(first, words[0]);
-        second = __builtin_ia32_crc32di(second, words[1]);
-        third = __builtin_ia32_crc32di(third, words[2]);
-    }
-    return skip_lane(skip_lane(first) ^ second) ^ third;
-}
-
 bool crc32c__hardware_available(void)
 {
     return __builtin_cpu_supports("sse4.2") != 0;
@@ -105,11 +73,6 @@ __attribute__((target("sse4.2"))) uint32_t crc32c__hardware(uint32_t crc, const 
 {
     const uint8_t *at = data;
     uint64_t state = ~crc;
-    while (size >= STRIPE_BYTES && __builtin_cpu_supports("pclmul")) {
-        state = extend_stripe(state, at);
-        size -= STRIPE_BYTES;
-        at += STRIPE_BYTES;
-    }
     for (; size >= 8; size -= 8, at += 8) {
         uint64_t word;
         memcpy(&word, at, sizeof(word));

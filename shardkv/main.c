@@ -12,7 +12,6 @@
 #include "server/server_main.h"
 #include "server/server_room.h"
 #include "interpose/server_unlink.h"
-#include "interpose/store_crc32c.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
@@ -534,7 +533,6 @@ static void encode_recovered(struct buf *command)
 
 int main(int argc, char **argv)
 {
-    store_crc32c_link();
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
     }
