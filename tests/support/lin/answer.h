@@ -26,7 +26,7 @@ static inline enum lin_kind lin_kind_of(enum skv_op op)
 #undef LIN_KIND
     case OP_TXN: /* of many keys: no history of one has it */
     case OP_TXN_PART:
-    case OP_INCR: /* returns no version; tests/integration/mixed/counters.py checks it */
+    case OP_INCR: /* returns no version; mixed/workloads/counters.py checks it */
         break;
     }
     return LIN_SEEN;

@@ -14,7 +14,7 @@ from cluster import PATIENCE_S, expect
 from keys import SHARD_COUNT, key_in
 from workload import Workload, now
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "support" / "python"))
 from key_value_api import KeyValue, trailers
 
 TRANSIENT = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "UNKNOWN", "RESOURCE_EXHAUSTED"}
