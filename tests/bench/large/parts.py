@@ -3,6 +3,7 @@ import json
 import re
 import shlex
 import tempfile
+import time
 
 from systems import REPLICAS, Etcd, Redis, Shardkv, run, timed, wait_until
 
@@ -119,6 +120,18 @@ def scans(args):
             yield "ten rows from a random key, 1,024 shards", "ms", times[0], "one shard", times[1]
 
 
+def owner(cluster):
+    time.sleep(0.3)  # limits the CPU time that polling takes
+    return json.loads(cluster.ctl("query", "--json"))["owners"][0]
+
+
+def migrate(cluster, group):
+    """Returns when the group serves the only shard."""
+    cluster.ctl("move", 0, group)
+    wait_until(lambda: owner(cluster) == group)
+    cluster.ctl("put", "migrated", "yes")
+
+
 def bulk(args):
     rows = args.keys * 3 // 4  # 1 GiB at ten million keys
     megabytes = rows * ROW_BYTES / 1e6
@@ -134,9 +147,10 @@ def bulk(args):
             yield "`load` of a JSON Lines file", "MB/s", load, "`restore`", restore
             cluster.ctl("moves", "limit", "max")
             wait_until(cluster.is_idle)
-            owner = json.loads(cluster.ctl("query", "--json"))["owners"][0]
-            seconds = timed(cluster.ctl, "move", "--wait", 0, 3 - owner)
-            yield "migration with `moves limit max`", "MB/s", megabytes / seconds, "`restore`", restore
+            seconds = timed(migrate, cluster, 3 - owner(cluster))
+            yield "migration, until the handover", "MB/s", megabytes / seconds, "`restore`", restore
+            seconds += timed(cluster.ctl, "wait")
+            yield "migration, until the old copy is deleted", "MB/s", megabytes / seconds, "`restore`", restore
 
 
 def join_under_load(args, servers):
