@@ -3,7 +3,6 @@ import json
 import re
 import shlex
 import tempfile
-import time
 
 from systems import REPLICAS, Etcd, Redis, Shardkv, run, timed, wait_until
 
@@ -121,15 +120,13 @@ def scans(args):
 
 
 def owner(cluster):
-    time.sleep(0.3)  # limits the CPU time that polling takes
     return json.loads(cluster.ctl("query", "--json"))["owners"][0]
 
 
 def migrate(cluster, group):
     """Returns when the group serves the only shard."""
     cluster.ctl("move", 0, group)
-    wait_until(lambda: owner(cluster) == group)
-    cluster.ctl("put", "migrated", "yes")
+    wait_until(lambda: "move.taken_over" in (cluster.directory / "log").read_text())
 
 
 def bulk(args):
