@@ -1,12 +1,15 @@
 """Loads unsorted rows with duplicates through the ingest path. The report must be true, and the last duplicate must win."""
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import random
 
 from cluster import expect
 from workload import Workload, Write, now
+
+import shardkv
 
 KEYS = 300
 
@@ -39,5 +42,6 @@ class Loads(Workload):
         expect(len(lines) - 1 <= report.get("done", 0) + report.get("unknown", 0), f"{len(lines)} keys exist after {report}")
         if report.get("ingested"):
             self.round.count("loads that ingested")
-        Write().perform(lambda: self.db.delete_prefix(prefix))
+        with contextlib.suppress(shardkv.Incomplete):  # only frees space; the next step uses another prefix
+            Write().perform(lambda: self.db.delete_prefix(prefix))
         return result.code == 0
