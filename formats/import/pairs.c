@@ -11,10 +11,10 @@
 /* Without the `export` of a shell; and the sign between key and value, or NULL. */
 static struct bytes without_export(struct bytes line, const uint8_t **equals)
 {
-    static const char word[] = "export ";
+    struct bytes word = bytes_of_string("export");
     line = rows__trim(line);
-    if (bytes_has_prefix(line, bytes_of_string(word))) {
-        line = rows__trim(bytes_of(line.data + strlen(word), line.size - strlen(word)));
+    if (line.size > word.size && bytes_has_prefix(line, word) && isblank(line.data[word.size])) {
+        line = rows__trim(bytes_of(line.data + word.size, line.size - word.size));
     }
     *equals = line.size > 0 ? memchr(line.data, '=', line.size) : NULL;
     return line;
@@ -112,6 +112,9 @@ static const char *take_value(struct rows *rows, struct bytes raw, struct buf *o
         if (value.data[i] == '$' && (next == '{' || next == '(' || isupper(next))) {
             rows__note(rows, "references such as ${NAME} are stored as written, not expanded");
         }
+    }
+    if (first == '`') { /* quotes for Node's dotenv, a command for a shell, data for Compose */
+        rows__note(rows, "backticks are stored as written; to quote a value, use \" or '");
     }
     if (first != '"' && first != '\'') {
         return take_unquoted(rows, raw, out);

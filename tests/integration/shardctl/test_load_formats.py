@@ -75,6 +75,12 @@ class Formats(unittest.TestCase):
         self.assertEqual(self.load(text, "--format=env", "--from-line=2"), expected[1:])
         self.load('A="x\nB=y\n', name=".env", says="does not close", code=1)
 
+    def test_env_export_before_a_tab(self) -> None:
+        self.assertEqual(self.load("export\tA=x\nexported=y\n", "--format=env"), [("A", "x"), ("exported", "y")])
+
+    def test_env_backticks_are_reported(self) -> None:
+        self.assertEqual(self.load("A=`x y`\n", name=".env", says="backticks are stored"), [("A", "`x y`")])
+
     def test_compression(self) -> None:
         rows = [(f"k{i}", "x" * 300) for i in range(500)]
         text = "".join(f"{key}={value}\n" for key, value in rows).encode()
