@@ -95,6 +95,15 @@ class WithCluster(unittest.TestCase):
         self.assertIn("Usage: shardctl [FLAGS]", self.ctl("-h"))
         self.assertIn("Usage: shardctl put", self.ctl("-h", "put"))
 
+    def test_a_repeated_flag_is_reported(self):
+        def notes(*arguments):
+            return subprocess.run([BINARIES / "shardctl", *arguments], env=self.cluster.environment,
+                                  capture_output=True, text=True, timeout=60, check=False).stderr
+
+        self.assertIn("--input is given 2 times", notes("job", "run", "wc", "--input", "a", "--input=b"))
+        self.assertIn("--prefix is given 2 times", notes("export", "--prefix=a", "--prefix", "b"))
+        self.assertNotIn("times", notes("export", "--prefix=a"))
+
     def test_durations(self):
         for text, seconds in ("7d", 604800), ("1h30m", 5400), ("2.5h", 9000):
             self.ctl("put", "d", "v", f"--ttl={text}")
