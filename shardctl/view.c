@@ -417,7 +417,9 @@ static void look_at_group(const struct config *config, const struct config_group
     settling->groups_behind += !is_gone && status->config_number < config->number;
     for (uint32_t i = 0; i < status->shard_count; i++) {
         const struct msg_shard_status *shard = &status->shards[i];
-        settling->moved_bytes += shard->state == SHARD_PULLING ? shard->moved_bytes : 0;
+        /* A copy that precedes the change of ownership is reported as absent. */
+        bool copied = shard->state == SHARD_PULLING || shard->state == SHARD_ABSENT;
+        settling->moved_bytes += copied ? shard->moved_bytes : 0;
         settling->deleting += shard->state == SHARD_DROPPING;
         if (shard->shard < config->shard_count) {
             bool settled = view_shard_is_settled(config, group->id, shard);

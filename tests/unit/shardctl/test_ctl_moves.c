@@ -49,6 +49,7 @@ static void expect_wait(bool by_job, struct msg_shard_status here, uint32_t dela
     assert_string_equal(move.waits_for != NULL ? move.waits_for : "", waits_for);
     assert_non_null(strstr(move.state, words));
     assert_int_equal(move.copies, move.waits_for == NULL);
+    assert_int_equal(view_settling(&view).moved_bytes, 1);
     config_free(view.config);
 }
 
