@@ -58,7 +58,7 @@ static int increment(struct ctl *ctl, const struct counter_flags *flags, char *c
     if (!parse_delta(amount, subtracts, &request.update.delta)) {
         return ctl_usage(ctl,
                          "invalid amount '%s': use a decimal integer such as 5 or -5, without "
-                         "leading zeros and within the signed 64-bit range",
+                         "leading zeros; the change must fit in a signed 64-bit integer",
                          amount);
     }
     if (flags->hex && flags->base64) {
