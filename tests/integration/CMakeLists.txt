@@ -3,10 +3,11 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 
 # ---- Every feature at once, under faults
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --quick)
-skv_test(mixed.Short integration TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1
-    --skip ca-rotation)
-skv_test(mixed.CaRotation full TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1
-    --faults ca-rotation)
+# These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
+skv_test(mixed.Short integration TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --skip ca-rotation)
+skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --faults ca-rotation)
 
 # ---- The cluster
 skv_suite(ctrler SOURCES cluster/ctrler_suite.c

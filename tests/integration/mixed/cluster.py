@@ -272,7 +272,17 @@ class Cluster:
         return group.servers[leaders[0] - 1] if leaders else None
 
     def await_migrations(self) -> None:
-        self.ctl.until_done("wait", "--wait-timeout=20s")
+        try:
+            self.ctl.until_done("wait", "--wait-timeout=20s")
+        except Violation as error:
+            raise Violation(f"{error}\n{self._describe_migrations()}") from None
+
+    def _describe_migrations(self) -> str:
+        """For a failure's message, because the data directory may not outlive the run."""
+        events = sorted(f"{line[:240]} ({server})" for server in self.servers()
+                        for line in server.log.read_text(errors="replace").splitlines()
+                        if re.search(r" (move|mover|job|shard|apply|raft)\.\w+", line))
+        return "\n".join([self.ctl("moves").out, self.ctl("status").out, *events[-80:]])
 
     def await_healthy(self, server: Server) -> None:
         self.ctl.until_done("health", server.address)
@@ -361,6 +371,7 @@ class Cluster:
                     server.log_offset += len(text)
                     events = re.findall(r"^\S+ \w+ (?:\w+=\S+ )*([\w.]+)", text.decode(errors="replace"), re.MULTILINE)
                     self.event_counts.update(events)
+                    expect("move.mismatch" not in events, f"a shard's copy differed from its source; see {server.log}")
                     if server.group != CONTROLLERS and "snapshot.restored" in events:
                         self.history_dropped_at = time.monotonic()
 
