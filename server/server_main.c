@@ -31,6 +31,7 @@ enum {
     WHY_BYTES = 512,
     ELECTION_TICKS_MIN = 5,
     SEGMENT_BYTES_MIN = 64 * 1024, /* wal.h */
+    FLUSH_LOG_BYTES_MIN = 1024 * 1024,
 };
 #define WHOLE_SECONDS(ns) ((double)(ns) / (double)NS_PER_S)
 
@@ -173,7 +174,6 @@ static void settings_default(struct server_settings *settings)
         .keep_way_back = true,
         .mailbox_bytes = node.mailbox_bytes_max,
         .log_cache_bytes = node.cache_bytes_max,
-        .flush_log_bytes = node.flush_log_bytes,
         .segment_bytes = node.segment_bytes,
         .disk_reserve_bytes = 2ull * 1024 * 1024 * 1024,
         .stop_grace_ns = 2 * NS_PER_S,
@@ -255,8 +255,10 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "busy"},
         {"log-cache-size", FLAG_BYTES, &s->log_cache_bytes, mib, 16384 * mib, false, NULL, "SIZE",
          "memory for caching recent Raft log entries"},
-        {"flush-log-size", FLAG_BYTES, &s->flush_log_bytes, mib, 1024 * 1024 * mib, false, NULL,
-         "SIZE", "flush the state and compact the Raft log when the log reaches this size"},
+        {"flush-log-size", FLAG_BYTES, &s->flush_log_bytes, 0, 1024 * 1024 * mib, false, NULL,
+         "SIZE",
+         "flush the state and compact the Raft log when the log reaches this size; 0: 64MiB, or "
+         "a data server's memtable size if that is larger"},
         {"segment-size", FLAG_BYTES, &s->segment_bytes, SEGMENT_BYTES_MIN, 1024 * mib, false, NULL,
          "SIZE", "size of a Raft log segment file; two more segments are preallocated"},
         {"disk-reserve", FLAG_BYTES, &s->disk_reserve_bytes, 0, 1024 * 1024 * mib, false,
@@ -304,6 +306,10 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     if (!log_format_parse(s->log_format, &format)) {
         snprintf(why, why_size, "--log-format=%s: use one of text, json, journal",
                  s->log_format);
+        return ERR_INVALID;
+    }
+    if (s->flush_log_bytes != 0 && s->flush_log_bytes < FLUSH_LOG_BYTES_MIN) {
+        snprintf(why, why_size, "--flush-log-size: use at least 1MiB, or 0 for an automatic size");
         return ERR_INVALID;
     }
     char part[WHY_BYTES];
@@ -604,7 +610,11 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.slow_ns = s->slow_ns;
     server->node.mailbox_bytes_max = s->mailbox_bytes;
     server->node.cache_bytes_max = s->log_cache_bytes;
-    server->node.flush_log_bytes = s->flush_log_bytes;
+    if (s->flush_log_bytes != 0) {
+        server->node.flush_log_bytes = s->flush_log_bytes;
+    } else if (server->memtable_bytes > server->node.flush_log_bytes) {
+        server->node.flush_log_bytes = server->memtable_bytes; /* else no memtable would fill */
+    }
     server->node.segment_bytes = s->segment_bytes;
     server->node.clock = clock_system();
     server->node.vfs = vfs_system();

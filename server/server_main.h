@@ -108,6 +108,7 @@ struct server {
     const char *listen;
     struct server_listen listen_state;
     const char *controllers; /* a group's --controllers, set before server_main_open; or NULL */
+    uint64_t memtable_bytes; /* a group's, set before server_main_open; or 0 */
     /* damaged data waits in --data until the replica has all of its group's again */
     bool data_aside;
     struct rpc *rpc;

@@ -41,6 +41,7 @@ struct program {
     bool new_group;
     struct store_rocksdb_options store_options;
     struct memory_settings memory;
+    struct memory_plan memory_plan;
     uint64_t scrub_rate_bytes;
     uint64_t scrub_every_ns;
 
@@ -206,14 +207,12 @@ static void know_controllers(struct program *program)
     free(list);
 }
 
-static struct memory_plan plan_memory(const struct memory_settings *settings)
+static void log_budget(const struct memory_settings *settings, const struct memory_plan *plan)
 {
-    struct system_memory system = system_memory_read("");
-    struct memory_plan plan = memory_plan_make(settings, &system);
-    bool differs = settings->budget_bytes != 0 && settings->budget_bytes != plan.sizes.budget_bytes;
-    log_event(differs ? LOG_WARN : LOG_INFO, "memory.budget", "bytes=%" PRIu64 " source=%s",
-              plan.sizes.budget_bytes, plan.source);
-    return plan;
+    uint64_t bytes = plan->sizes.budget_bytes;
+    bool differs = settings->budget_bytes != 0 && settings->budget_bytes != bytes;
+    log_event(differs ? LOG_WARN : LOG_INFO, "memory.budget", "bytes=%" PRIu64 " source=%s", bytes,
+              plan->source);
 }
 
 /* The state machine's own folder within --data. */
@@ -224,11 +223,14 @@ static enum server_exit open_machine(struct program *program)
     int error = vfs_path(path, program->server.settings.data, "state");
     store_failure_guard(note_damage, program);
     server_unlink_gently(program->server.settings.disk_reserve_bytes);
-    const struct memory_plan plan = plan_memory(&program->memory);
+    const struct memory_plan plan = program->memory_plan;
+    log_budget(&program->memory, &plan);
     const struct cache_limits limits = memory_plan_divide(&plan, NULL);
     program->store_options.memtable_bytes = plan.sizes.memtable_bytes;
     program->store_options.block_cache_bytes = limits.block_bytes;
-    program->store_options.table_bytes_min = program->store_options.memtable_bytes / 8;
+    program->store_options.table_bytes_min = plan.sizes.memtable_bytes < STORE_MEMTABLE_BYTES_DEFAULT
+                                                 ? plan.sizes.memtable_bytes / 8
+                                                 : STORE_MEMTABLE_BYTES_DEFAULT / 8;
     program->store_options.tracks_garbage = true;
     program->store_options.reserve_bytes = program->server.settings.disk_reserve_bytes;
     program->store_options.reserve = server_room_reserve;
@@ -591,6 +593,9 @@ int main(int argc, char **argv)
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
         return (int)code;
     }
+    const struct system_memory system = system_memory_read("");
+    program.memory_plan = memory_plan_make(&program.memory, &system);
+    program.server.memtable_bytes = program.memory_plan.sizes.memtable_bytes;
     program.server.controllers = program.controllers;
     code = server_main_open(&program.server, program.group_id);
     if (code != SERVER_EXIT_OK) {

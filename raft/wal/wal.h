@@ -24,9 +24,9 @@ struct wal;
 
 struct wal_options {
     uint64_t segment_bytes;  /* default 64 MiB; >= 64 KiB */
-    uint32_t spare_segments; /* prewritten ahead, 1..8 */
+    uint32_t spare_segments; /* prewritten ahead, 1..17 */
     /* Segments that the log no longer needs and that are kept to be written again,
-     * spare_segments..8. If more than this become free at once, the others are deleted, and new
+     * spare_segments..17. If more than this become free at once, the others are deleted, and new
      * ones have to be prewritten later. */
     uint32_t recycled_max;
     uint64_t entry_bytes_max; /* larger records are refused (write) and taken as damage (read) */

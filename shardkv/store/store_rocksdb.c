@@ -487,7 +487,7 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_keep_log_file_num(options, INFO_LOG_FILES_MAX);
     rocksdb_options_set_max_manifest_file_size(options, MANIFEST_BYTES_MAX);
     rocksdb_options_set_target_file_size_base(options, STORE__TABLE_BYTES);
-    rocksdb_options_set_max_bytes_for_level_base(options, STORE__LEVEL1_BYTES);
+    rocksdb_options_set_max_bytes_for_level_base(options, store__base_level_bytes(memtable_bytes));
     rocksdb_options_set_level0_file_num_compaction_trigger(options, STORE__MERGE_LEVEL0_TABLES);
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1);
     rocksdb_options_compaction_readahead_size(options, MERGE_READAHEAD_BYTES);

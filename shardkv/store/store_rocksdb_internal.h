@@ -144,6 +144,8 @@ struct store__disk {
     uint64_t size_bytes, free_bytes, reserve_bytes;
 };
 struct store__disk store__measure_disk(const struct store_rocksdb *db);
+/* The target size of the level below level 0, if the disk is large enough. */
+uint64_t store__base_level_bytes(uint64_t memtable_bytes);
 /* Adapts the options to the free space and to the blob garbage. Returns store_space.backlogged. */
 bool store__tune(struct store_rocksdb *db);
 uint64_t store__write_bytes_max(void *store);

@@ -8,6 +8,7 @@
 #define PROCESS_BYTES         (40 * MIB)   /* code, stacks, connections and the Raft log cache */
 #define MAPPINGS_BYTES        (1024 * MIB) /* address space of stacks, libraries and arenas */
 #define BUFFER_BYTES_MAX      (64 * MIB)
+#define MEMTABLE_BYTES_MAX    (256 * MIB) /* a restart replays about as much of the Raft log */
 #define LARGE_BUDGET_BYTES    (2048 * MIB)
 #define CACHES_BYTES_MIN      (8 * MIB)
 #define UNKNOWN_MACHINE_BYTES (4096 * MIB)
@@ -18,6 +19,7 @@ enum {
     CGROUP_SHARE = 2,
     ADDRESS_SPACE_SHARE = 2, /* the row cache keeps its addresses when the heap needs the memory */
     BUFFER_SHARE = 16,       /* of the budget, for a memtable and for the watch history */
+    MEMTABLE_SHARE = 24,     /* of the budget, for a memtable above BUFFER_BYTES_MAX */
     HEADROOM_SHARE = 10,     /* of the budget, for growth between two adjustments */
     MEMTABLES = 3,           /* two, and the memory to sort and write one */
     DATA_BLOCK_SHARE = 8,    /* of the caches */
@@ -100,7 +102,9 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
                  "address_space");
 
     uint64_t buffer = smaller(sizes->budget_bytes / BUFFER_SHARE, BUFFER_BYTES_MAX);
-    sizes->memtable_bytes = or_else(sizes->memtable_bytes, buffer);
+    /* Each compaction of level 0 rewrites the level below, so larger flushes cost less per row. */
+    uint64_t large = smaller(sizes->budget_bytes / MEMTABLE_SHARE / MIB * MIB, MEMTABLE_BYTES_MAX);
+    sizes->memtable_bytes = or_else(sizes->memtable_bytes, larger(buffer, large));
     sizes->watch_history_bytes = or_else(sizes->watch_history_bytes, buffer);
     uint64_t needed = planned_other_bytes(sizes) + sizes->watch_history_bytes +
                       or_else(sizes->block_cache_bytes, buffer) +
@@ -113,7 +117,7 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
     /* A second one absorbs a slow flush, such as one that grows the row cache. */
     plan.queued_memtables_max =
         settings->memtable_bytes == 0 &&
-                sizes->budget_bytes >= larger(LARGE_BUDGET_BYTES, needed + buffer)
+                sizes->budget_bytes >= larger(LARGE_BUDGET_BYTES, needed + sizes->memtable_bytes)
             ? 2
             : 1;
     return plan;

@@ -23,6 +23,8 @@ enum {
     MEMTABLE_DISK_SHARE = 256,
     MEMTABLE_FREE_SHARE = 32, /* level 0 can have some 20 memtables' worth of files */
     SMALL_LEVEL0_TABLES = 4,
+    /* A base level smaller than level 0 would pass every row on at once, and so write it twice. */
+    BASE_LEVEL_MEMTABLES = 4,
     /* The input of one compaction, in SST files: RocksDB's default, and what stays below a quarter
      * of a small disk's reserve. */
     COMPACTION_TABLES = 25,
@@ -128,6 +130,12 @@ static bool wants_blob_gc(const struct store_rocksdb *db, uint64_t file_bytes)
                : garbage > bytes / 2 || files > needed * 2 + BLOB_FILES_SPARE;
 }
 
+uint64_t store__base_level_bytes(uint64_t memtable_bytes)
+{
+    return memtable_bytes > STORE_MEMTABLE_BYTES_DEFAULT ? memtable_bytes * BASE_LEVEL_MEMTABLES
+                                                         : STORE__LEVEL1_BYTES;
+}
+
 /* Halves `bytes` until it is within `limit`, so that the options change rarely. */
 static uint64_t shrink(uint64_t bytes, uint64_t limit)
 {
@@ -153,7 +161,7 @@ static struct store__tuning choose(struct store_rocksdb *db, const struct store_
         return tuning;
     }
     tuning.memtable_bytes = shrink(space->memtable_bytes, limit);
-    tuning.base_level_bytes = shrink(STORE__LEVEL1_BYTES, limit * 2);
+    tuning.base_level_bytes = shrink(store__base_level_bytes(space->memtable_bytes), limit * 2);
     tuning.table_bytes = shrink(STORE__TABLE_BYTES, disk_limit / 2);
     uint64_t sst_bytes = store__property(db, "rocksdb.live-sst-files-size");
     uint64_t other_bytes = (uint64_t)((double)blob_bytes * tuning.blob_gc_share) +

@@ -76,6 +76,21 @@ static void test_memory_plan_budget_follows_the_lowest_limit(void **state)
     assert_int_equal(budget_of(0, system), MEMORY_BUDGET_BYTES_MIN);
 }
 
+static uint64_t memtable_of(uint64_t budget)
+{
+    return memory_plan_make(&(struct memory_settings){.budget_bytes = budget}, &machine)
+        .sizes.memtable_bytes;
+}
+
+static void test_memory_plan_memtable_grows_with_the_budget(void **state)
+{
+    (void)state;
+    assert_int_equal(memtable_of(128 * MIB), 8 * MIB);
+    assert_int_equal(memtable_of(GIB), 64 * MIB);
+    assert_int_equal(memtable_of(3 * GIB), 128 * MIB);
+    assert_int_equal(memtable_of(20 * GIB), 256 * MIB);
+}
+
 static void test_memory_plan_rows_yield_to_every_other_need(void **state)
 {
     (void)state;
@@ -123,6 +138,7 @@ int main(void)
         TEST(test_system_memory_cgroup_v2_includes_ancestors),
         TEST(test_system_memory_cgroup_v1_in_a_container_uses_the_mount_point),
         TEST(test_memory_plan_budget_follows_the_lowest_limit),
+        TEST(test_memory_plan_memtable_grows_with_the_budget),
         TEST(test_memory_plan_rows_yield_to_every_other_need),
         TEST(test_memory_plan_explicit_sizes_override_the_budget),
     };
