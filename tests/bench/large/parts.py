@@ -16,10 +16,13 @@ def tail_latency(cluster, row, peak, **options):
 
 
 def cpu_costs(cluster, row, operation, **options):
+    """Returns the sample, and the rate of the run."""
     before = {(1, i): cluster.cpu_seconds((1, i)) for i in REPLICAS}
-    done = cluster.bench(operation, warm_up="0s", **options)["outcomes"]["done"]
+    result = cluster.bench(operation, warm_up="0s", **options)
+    done = result["outcomes"]["done"]
     costs = {name: (cluster.cpu_seconds(name) - start) / done * 1e6 for name, start in before.items()}
-    return f"leader CPU per {row}", "µs", costs[cluster.leader()], "all three replicas", sum(costs.values())
+    sample = f"leader CPU per {row}", "µs", costs[cluster.leader()], "all three replicas", sum(costs.values())
+    return sample, result["per_second"]
 
 
 def uncached_gets(args, cluster):
@@ -62,15 +65,16 @@ def keys(args):
                        SMALL, small.rate("get"))
         yield "memory per key", "B", large.metric(large.leader(), "process_resident_memory_bytes") / args.keys
         yield "SST files per key", "B", sum(f.stat().st_size for f in large.directory.glob("1-1/**/*.sst")) / args.keys
-        yield cpu_costs(large, "get", "get", keys=args.keys, reads="leader")
-        yield cpu_costs(large, "follower read", "get", keys=args.keys, reads="followers")
-        # These runs follow each other without a pause, so that they include their compactions.
-        baselines = [small.rate("put") for _ in range(args.rounds)]
-        rates = [large.rate("put", keys=args.keys, duration="8s") for _ in baselines]
-        yield from (("put, existing keys", "op/s", rate, SMALL, base) for rate, base in zip(rates, baselines, strict=True))
-        yield cpu_costs(large, "put", "put", keys=args.keys, duration="8s")
+        yield cpu_costs(large, "get", "get", keys=args.keys, reads="leader")[0]
+        yield cpu_costs(large, "follower read", "get", keys=args.keys, reads="followers")[0]
+        baseline = small.rate("put", duration="10s")
+        # Long enough to include the compaction that these puts cause.
+        costs, sustained = cpu_costs(large, "put", "put", keys=args.keys, duration="90s")
+        yield "put, existing keys", "op/s", sustained, SMALL, baseline
+        yield costs
+        large.spawn("compact", args.programs / "shardctl", *large.target, "compact")
         for _ in range(args.rounds):
-            yield tail_latency(large, "put at half of peak, p99", sum(rates) / len(rates), keys=args.keys, duration="4s")
+            yield tail_latency(large, "put at half of peak, p99", sustained, keys=args.keys, duration="4s")
         yield from ycsb(args, large)
         wait_until(large.is_idle)
         usual = large.rate("get", keys=args.keys)
@@ -113,10 +117,9 @@ def scans(args):
         many.preload()
         one.preload()
         for _ in range(args.rounds):
-            times = [timed(cluster.ctl, "ls", "--limit=10") * 1e3 for cluster in (many, one)]
-            yield "`ls --limit=10`, 1,024 shards", "ms", times[0], "one shard", times[1]
-            times = [cluster.ycsb("ten", 100_000, 1)["p50_ns"] / 1e6 for cluster in (many, one)]
-            yield "ten rows from a random key, 1,024 shards", "ms", times[0], "one shard", times[1]
+            for row, workload in ("first ten rows", "first"), ("ten rows from a random key", "ten"):
+                times = [cluster.ycsb(workload, 100_000, 1)["p50_ns"] / 1e6 for cluster in (many, one)]
+                yield f"{row}, 1,024 shards", "ms", times[0], "one shard", times[1]
 
 
 def owner(cluster):

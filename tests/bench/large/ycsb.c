@@ -19,7 +19,7 @@
 #include <string.h>
 
 enum { KEY_BYTES = 16, VALUE_BYTES = 128, VALUE_SPREAD = 4096, TIMEOUT_MS = 30000 };
-enum operation { READ, READ_LATEST, UPDATE, INSERT, READ_MODIFY_WRITE, SCAN, SCAN_TEN };
+enum operation { READ, READ_LATEST, UPDATE, INSERT, READ_MODIFY_WRITE, SCAN, SCAN_TEN, SCAN_FIRST };
 
 struct workload {
     const char *name;
@@ -29,10 +29,14 @@ struct workload {
 };
 
 static const struct workload workloads[] = {
-    {"A", READ, UPDATE, 50, 1000},       {"B", READ, UPDATE, 95, 1000},
-    {"C", READ, READ, 100, 1000},        {"D", READ_LATEST, INSERT, 95, 1000},
-    {"E", SCAN, INSERT, 95, 16},         {"F", READ, READ_MODIFY_WRITE, 50, 1000},
-    {"ten", SCAN_TEN, SCAN_TEN, 100, 1}, /* not in YCSB: the latency of a short scan */
+    {"A", READ, UPDATE, 50, 1000},
+    {"B", READ, UPDATE, 95, 1000},
+    {"C", READ, READ, 100, 1000},
+    {"D", READ_LATEST, INSERT, 95, 1000},
+    {"E", SCAN, INSERT, 95, 16},
+    {"F", READ, READ_MODIFY_WRITE, 50, 1000},
+    {"ten", SCAN_TEN, SCAN_TEN, 100, 1},       /* not in YCSB: the latency of a short scan */
+    {"first", SCAN_FIRST, SCAN_FIRST, 100, 1}, /* the same from the first key */
 };
 
 struct run {
@@ -69,6 +73,9 @@ static uint64_t choose_key(struct worker *worker)
     struct run *run = worker->run;
     if (worker->operation == INSERT) {
         return run->key_count + atomic_fetch_add(&run->inserts_started, 1);
+    }
+    if (worker->operation == SCAN_FIRST) {
+        return 0;
     }
     if (worker->operation == SCAN_TEN) {
         return rng_below(&worker->rng, run->key_count);
@@ -176,7 +183,7 @@ static void run_workers(struct run *run, struct rng *rng)
     for (uint32_t i = 0; i < count; i++) {
         workers[i].run = run;
         rng_init(&workers[i].rng, rng_next(rng));
-        if (run->workload->main == SCAN || run->workload->main == SCAN_TEN) {
+        if (run->workload->main >= SCAN) {
             pthread_t thread;
             int error = pthread_create(&thread, NULL, run_scanner, &workers[i]);
             ASSERT(error == 0);
@@ -202,7 +209,7 @@ int main(int argc, char **argv)
     }
     if (run.workload == NULL || parse_uint(argv[3], &run.key_count) != 0 || run.key_count == 0 ||
         parse_uint(argv[4], &seconds) != 0 || seconds == 0) {
-        (void)fputs("usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten KEYS SECONDS\n", stderr);
+        (void)fputs("usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten|first KEYS SECONDS\n", stderr);
         return 2;
     }
     server_abseil_disable_deadlock_detection();
