@@ -746,6 +746,7 @@ struct msg_peer_read_response {
     uint64_t to_change;
     bool frozen;
     bool strained;
+    uint64_t write_bytes_per_s;
     bool has_history;
 };
 

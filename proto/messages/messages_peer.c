@@ -273,6 +273,7 @@ void msg_peer_read_response_encode(const struct msg_peer_read_response *message,
     pb.to_change = message->to_change;
     pb.frozen = message->frozen;
     pb.strained = message->strained;
+    pb.write_bytes_per_s = message->write_bytes_per_s;
     pb.has_history = message->has_history;
     wire_encode(shardkv_peer_v1_MoveReadResponse_fields, &pb, out);
 }
@@ -302,6 +303,7 @@ int msg_peer_read_response_decode(struct bytes bytes, struct msg_peer_read_respo
     out->to_change = pb.to_change;
     out->frozen = pb.frozen;
     out->strained = pb.strained;
+    out->write_bytes_per_s = pb.write_bytes_per_s;
     out->has_history = pb.has_history;
     return 0;
 }

@@ -328,14 +328,36 @@ int kv__barrier(struct kv_machine *machine, uint64_t index, uint32_t count, uint
     return write_all(machine, get_applied(machine));
 }
 
-int kv__settle(struct kv_machine *machine)
+int kv__write_deferred(struct kv_machine *machine)
 {
     if (machine->failure != 0 || machine->store.ops->cut == NULL) {
         return machine->failure;
     }
     /* The apply thread may be reading at the same time: the overlay is left alone. */
-    int error = keeps_back(machine) ? write_rest(machine, get_applied(machine)) : 0;
-    return error != 0 ? error : machine->store.ops->cut(machine->store.store);
+    return keeps_back(machine) ? write_rest(machine, get_applied(machine)) : 0;
+}
+
+int kv__settle(struct kv_machine *machine)
+{
+    const struct store *store = &machine->store;
+    int error = kv__write_deferred(machine);
+    return error != 0 || store->ops->cut == NULL ? error : store->ops->cut(store->store);
+}
+
+struct store_view *kv__view_of_shard(struct kv_machine *machine, uint32_t shard, const char *spaces)
+{
+    static_assert((int)KEY_PREFIX_BYTES == (int)STORE_PREFIX_BYTES, "a space and a shard");
+    const struct store *store = &machine->store;
+    if (store->ops->view_open_prefixes == NULL) {
+        return store->ops->view_open(store->store);
+    }
+    struct store_prefixes prefixes = {.count = strlen(spaces)};
+    ASSERT_CMP(prefixes.count, <=, STORE_PREFIXES_MAX);
+    for (size_t i = 0; i < prefixes.count; i++) {
+        prefixes.items[i][0] = (uint8_t)spaces[i];
+        store_u16_be(prefixes.items[i] + 1, (uint16_t)shard);
+    }
+    return store->ops->view_open_prefixes(store->store, &prefixes);
 }
 
 int kv_machine_settle(struct kv_machine *machine)
@@ -534,6 +556,8 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
             error = kv__barrier(machine, command->position.index, ordinal, 0);
         }
         if (error == 0 && decoded.kind == KV_COMMAND_BLOCK) {
+            atomic_fetch_add_explicit(&machine->written_bytes, command->payload.size,
+                                      memory_order_relaxed);
             return kv__apply_block(machine, command, ordinal);
         }
         if (error == 0) {

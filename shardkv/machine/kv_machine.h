@@ -341,6 +341,8 @@ uint64_t kv_live_steps(struct kv_machine *machine, uint32_t shard);
 
 /* What is written next may have to wait until the disk has more of what was written before. Any thread. */
 bool kv_machine_is_crowded(struct kv_machine *machine);
+/* The size of all client batches that this process has applied. Any thread. */
+uint64_t kv_machine_written_bytes(struct kv_machine *machine);
 
 /* About how much a shard holds: counted up to `rows_max` rows (0: none, and of keys nothing is
  * said) or KV_SIZE_BYTES_COUNTED_MAX bytes, estimated beyond. Any thread; may read the disk. */

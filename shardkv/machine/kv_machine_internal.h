@@ -102,6 +102,7 @@ struct kv_machine {
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
     _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
+    _Atomic uint64_t written_bytes;   /* see kv_machine_written_bytes */
     _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
     uint64_t read_until_ms;           /* see kv_machine_read_until */
     uint64_t read_horizon_ms;         /* during kv_machine_read_before; else 0 */
@@ -183,9 +184,15 @@ void kv__shard_touch(struct kv_machine *machine, uint32_t shard);
 int kv__barrier(struct kv_machine *machine, uint64_t index, uint32_t count, uint32_t ops);
 void kv__apply_lock(struct kv_machine *machine);
 void kv__apply_unlock(struct kv_machine *machine);
-/* With apply locked, and not within an apply: sessions and shard records that were kept back get to
- * the store, and what follows is apart from them. */
+/* With apply locked, and not within an apply: writes the sessions and shard records that were kept
+ * back. */
+int kv__write_deferred(struct kv_machine *machine);
+/* The same, and a flush can then make them durable while further batches are applied. */
 int kv__settle(struct kv_machine *machine);
+/* A view of one shard's rows in `spaces`, a string of enum key_space. With apply locked, after
+ * kv__write_deferred or a barrier. gives */
+struct store_view *kv__view_of_shard(struct kv_machine *machine, uint32_t shard,
+                                     const char *spaces);
 /* Data rows, config or pending drops that a look into the store would miss. */
 bool kv__has_unwritten_rows(const struct kv_machine *machine);
 int kv__load_applied(struct kv_machine *machine);
@@ -411,8 +418,8 @@ struct key_sample kv__sample_expected(const struct kv_machine *machine, uint32_t
 
 /* kv_marks.c */
 bool kv__opens_view(struct bytes payload); /* state_machine_ops.ends_entry */
-/* A view for whoever goes through all rows of a shard. */
-struct store_view *kv__view_of_shards(struct kv_machine *machine);
+/* Prepares the view for readers of whole shards, and returns it. */
+struct store_view *kv__read_ahead(struct kv_machine *machine, struct store_view *view);
 /* Opens a view of what is written, in place of the former one: of the scrub, or of this live shard. */
 void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, bool live);
 void kv__mark_drop_live(struct kv_machine *machine, uint32_t shard);

@@ -56,8 +56,11 @@ void move__reply_read(struct move_service *service, struct rpc_call *call,
         response->last_row = BYTES_EMPTY;
     }
     const struct clock *clock = service->options.clock;
-    response->strained =
-        clock != NULL && kv_service_is_strained(service->options.status, clock_now_ns(clock));
+    if (clock != NULL) {
+        uint64_t now_ns = clock_now_ns(clock);
+        response->strained = kv_service_is_strained(service->options.status, now_ns);
+        response->write_bytes_per_s = kv_service_write_rate(service->options.status, now_ns);
+    }
     response->has_history = response->error == 0 && keeps_changes(service);
     response->rows_crc32c = crc32c_extend(0, response->rows.data, response->rows.size);
     struct buf bytes = {0};

@@ -151,6 +151,7 @@ struct mover_reply {
     uint64_t to_change; /* CHANGES. OPEN: behind which one they begin for a new copy */
     bool frozen;
     bool strained;      /* programs wait for the source longer than usual */
+    uint64_t write_bytes_per_s; /* of the source's clients; 0 from a 0.2.0 source */
     uint64_t row_count; /* TOTALS */
     uint64_t row_bytes;
     uint64_t checksum;

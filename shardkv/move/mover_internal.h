@@ -140,6 +140,7 @@ struct copy_pace {
 struct copy_yield {
     struct yield left;
     struct copy_pace pace; /* keeps them to that */
+    uint64_t write_bytes_per_s; /* the highest that a source has reported; it decays */
 };
 
 /* mover_ingest.c */
@@ -303,6 +304,8 @@ bool mover__restart_after_ingest(struct mover *mover, struct task *task);
 void mover__yield_begin(struct mover *mover);
 /* Programs wait for the group that is copied from longer than usual, or do not. */
 void mover__source_strained(struct mover *mover, bool strained);
+/* The rate at which clients write to a source. */
+void mover__source_writes(struct mover *mover, uint64_t bytes_per_s);
 /* When the next piece may be fetched; 0: now. */
 uint64_t mover__yield_until_ns(struct mover *mover, uint64_t now_ns);
 /* Of a shard that is served. A slow copy has small pieces, not rare ones: a command waits for the one before it. */

@@ -471,6 +471,7 @@ void mover_replied(struct mover *mover, uint64_t id, const struct mover_reply *r
                    uint64_t now_ns)
 {
     mover__source_strained(mover, reply->strained);
+    mover__source_writes(mover, reply->write_bytes_per_s);
     if (take_piece_ahead(mover, id, reply, now_ns) || take_totals_ahead(mover, id, reply, now_ns)) {
         return;
     }

@@ -517,6 +517,7 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
                 .to_change = read.to_change,
                 .frozen = read.frozen,
                 .strained = read.strained,
+                .write_bytes_per_s = read.write_bytes_per_s,
                 .has_history = read.has_history,
             };
         }

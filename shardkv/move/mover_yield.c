@@ -7,6 +7,12 @@
 
 enum {
     RATE_MIN = 2 * 1024 * 1024, /* bytes a second */
+    /* Clients that saturate a group keep its latency high at any copy rate, and they need the new
+     * group most. So the minimum grows with their writes, which are a measure of the group's
+     * capacity. Compactions write each of those several times, and a copied row only once. */
+    RATE_PER_WRITE = 8,
+    BUSY_RATE_MIN = 16 * 1024 * 1024,
+    WRITES_DECAY_BY = 8, /* an eighth, ten times a second */
     /* Each costs the destination's replicas a sync, however small it is. */
     PIECES_A_SECOND = 32,
 };
@@ -30,10 +36,27 @@ void mover__source_strained(struct mover *mover, bool strained)
     mover->yield.left.strained = mover->yield.left.strained || strained;
 }
 
+void mover__source_writes(struct mover *mover, uint64_t bytes_per_s)
+{
+    if (bytes_per_s > mover->yield.write_bytes_per_s) {
+        mover->yield.write_bytes_per_s = bytes_per_s;
+    }
+}
+
+static uint64_t rate_min(uint64_t write_bytes_per_s)
+{
+    if (write_bytes_per_s >= BUSY_RATE_MIN / RATE_PER_WRITE) {
+        return BUSY_RATE_MIN;
+    }
+    uint64_t rate = write_bytes_per_s * RATE_PER_WRITE;
+    return rate > RATE_MIN ? rate : RATE_MIN;
+}
+
 uint64_t mover__yield_until_ns(struct mover *mover, uint64_t now_ns)
 {
     struct copy_yield *yield = &mover->yield;
-    if (yield_look(&yield->left, RATE_MIN, now_ns)) {
+    if (yield_look(&yield->left, rate_min(yield->write_bytes_per_s), now_ns)) {
+        yield->write_bytes_per_s -= yield->write_bytes_per_s / WRITES_DECAY_BY;
         yield->pace.limit = yield->left.bytes_per_s;
         yield->left.strained = mover->strained;
     }

@@ -136,6 +136,18 @@ bool kv_service_is_strained(struct kv_service *service, uint64_t now_ns)
     return strained;
 }
 
+uint64_t kv_service_write_rate(struct kv_service *service, uint64_t now_ns)
+{
+    if (service == NULL) {
+        return 0;
+    }
+    pthread_mutex_lock(&service->mutex);
+    uint64_t rate = write_rate_update(&service->write_rate,
+                                      kv_machine_written_bytes(service->options.machine), now_ns);
+    pthread_mutex_unlock(&service->mutex);
+    return rate;
+}
+
 bool service__is_slowed(struct kv_service *service, uint64_t now_ns)
 {
     pthread_mutex_lock(&service->mutex);

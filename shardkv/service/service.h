@@ -65,6 +65,8 @@ void kv_service_brake(struct kv_service *service, uint32_t shard, uint64_t fetch
 void kv_service_release(struct kv_service *service, uint32_t shard);
 /* Programs wait longer than usual (strain.h): whoever copies rows from here is told so. Any thread. NULL: they do not. */
 bool kv_service_is_strained(struct kv_service *service, uint64_t now_ns);
+/* The recent rate of client writes, in bytes per second. Any thread. NULL: 0. */
+uint64_t kv_service_write_rate(struct kv_service *service, uint64_t now_ns);
 /* The machine's keys_changed, and the node's role_changed: for those who watch keys. Any thread. NULL: the service is
  * not there yet. */
 void kv_service_keys_changed(struct kv_service *service);

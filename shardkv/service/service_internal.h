@@ -42,6 +42,7 @@ struct kv_service {
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
     struct strain strain;
+    struct write_rate write_rate;
 
     /* Worker thread only: */
     struct kv_scan_hints *scan_hints; /* NULL before the first scan of several shards */

@@ -24,12 +24,14 @@ enum {
     ROWS_MIN = 256,
     CHUNK_BYTES_MIN = 16 * 1024, /* an idle replica's table stays small */
     CHUNK_BYTES_MAX = 1024 * 1024,
-    CHAIN_BYTES = 3, /* of the key: what the rows of a chain have in common */
+    CHAIN_BYTES = STORE_PREFIX_BYTES, /* of the key: what the rows of a chain have in common */
     CHAIN_SHIFT = 8 * (ROW_KEY_PART_BYTES - CHAIN_BYTES),
     CHAINS = 1024,      /* several of these may be one chain */
     CHAIN_COST = 16,    /* rows in a row are read that much faster than those of a chain */
     UNORDERED_MIN = 64, /* so few rows of a chain are never worth an order */
     EXPECTED_AHEAD = 8,
+    COPY_ROWS_MAX = 4096, /* about a millisecond */
+    COPY_BYTES_MAX = 2 * 1024 * 1024,
 };
 
 struct recent_row {
@@ -296,6 +298,45 @@ void recent_rows_delete(struct recent_rows *rows, struct bytes key)
     struct recent_row *row = row_of(rows, key);
     row->row.value.size = 0;
     row->row.deleted = true;
+}
+
+/* False if that would exceed COPY_BYTES_MAX. */
+static bool copy_prefix(const struct recent_rows *rows, struct bytes prefix,
+                        struct recent_rows *copy)
+{
+    uint32_t chain = chain_of(row_key_part(prefix.data, prefix.size, 0));
+    for (uint32_t at = rows->chains[chain].first; at != 0; at = rows->rows[at - 1].chain) {
+        const struct store_row *row = &rows->rows[at - 1].row;
+        if (!bytes_has_prefix(row->key, prefix)) {
+            continue;
+        }
+        if (copy->chunk_bytes + row->value.size > COPY_BYTES_MAX) {
+            return false;
+        }
+        if (row->deleted) {
+            recent_rows_delete(copy, row->key);
+        } else {
+            recent_rows_put(copy, row->key, row->value);
+        }
+    }
+    return true;
+}
+
+struct recent_rows *recent_rows_copy(const struct recent_rows *rows,
+                                     const struct store_prefixes *prefixes)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < prefixes->count; i++) {
+        count += rows->chains[chain_of(row_key_part(prefixes->items[i], CHAIN_BYTES, 0))].count;
+    }
+    struct recent_rows *copy = count <= COPY_ROWS_MAX ? recent_rows_create(count) : NULL;
+    for (size_t i = 0; i < prefixes->count && copy != NULL; i++) {
+        if (!copy_prefix(rows, bytes_of(prefixes->items[i], CHAIN_BYTES), copy)) {
+            recent_rows_unref(copy);
+            copy = NULL;
+        }
+    }
+    return copy;
 }
 
 size_t recent_rows_count(const struct recent_rows *rows)

@@ -27,6 +27,11 @@ void recent_rows_delete(struct recent_rows *rows, struct bytes key);
  * fetches their rows into the processor's cache. */
 void recent_rows_expect(const struct recent_rows *rows, const struct bytes *keys, size_t count);
 
+/* A new table with the values and deletes of the keys that have these prefixes. NULL if there are
+ * so many that the writer would notice the delay. gives */
+struct recent_rows *recent_rows_copy(const struct recent_rows *rows,
+                                     const struct store_prefixes *prefixes);
+
 size_t recent_rows_count(const struct recent_rows *rows);
 /* In the order of their first writes. Valid as long as a row of recent_rows_find. */
 const struct store_row *recent_rows_at(const struct recent_rows *rows, size_t index);

@@ -56,6 +56,12 @@ store_rows_expect(const struct store_row *const *rows, size_t count, size_t at)
 
 enum { STORE_EXPECTED_MAX = 16 };
 
+enum { STORE_PREFIX_BYTES = 3, STORE_PREFIXES_MAX = 8 };
+struct store_prefixes {
+    uint8_t items[STORE_PREFIXES_MAX][STORE_PREFIX_BYTES];
+    size_t count;
+};
+
 /* Rows in the form in which a store keeps them. */
 struct store_table {
     struct bytes bytes; /* of table_make, perhaps another store's */
@@ -122,6 +128,9 @@ struct store_ops {
     bool (*next_key)(void *store, struct bytes key, struct buf *out);
 
     struct store_view *(*view_open)(void *store);
+    /* A view of only the keys with these prefixes; reading another key is a bug. Unlike view_open,
+     * it usually causes no flush. NULL in a store that would gain nothing. */
+    struct store_view *(*view_open_prefixes)(void *store, const struct store_prefixes *prefixes);
     void (*view_close)(void *store, struct store_view *view);
     /* Iterators of this view will go through many rows each, so the disk is read in large pieces. NULL in a store that
      * would gain nothing. */

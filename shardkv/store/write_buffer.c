@@ -379,6 +379,7 @@ static int get_now(struct write_buffer *buffer, struct bytes key, struct store_v
 static int get_in_view(struct write_buffer *buffer, const struct store_view *view, struct bytes key,
                        struct store_value *out)
 {
+    ASSERT(write_buffer_view_covers(view, key, NULL));
     for (size_t i = 0; i < view->tables.count; i++) {
         const struct store_row *row = recent_rows_find(view->tables.tables[i], key);
         if (row != NULL) {
@@ -419,13 +420,25 @@ static void buffer_value_release(void *store, struct store_value *value)
     }
 }
 
-static struct store_view *view_open(void *store)
+/* A view's tables must not change, so it either copies from the open table or closes it. A
+ * migration opens dozens of views per second, and as many small flushes would triple the cost of
+ * each write. */
+static struct store_view *view_open_prefixes(void *store, const struct store_prefixes *prefixes)
 {
     struct write_buffer *buffer = store;
     struct store_view *view = mem_calloc(1, sizeof(*view));
+    view->prefixes = *prefixes;
     pthread_mutex_lock(&buffer->mutex);
+    ASSERT(!buffer->open_is_part);
     if (!MUTANT(view_omits_open_table)) {
-        close_table(buffer); /* what a view holds must not change */
+        struct recent_rows *copy =
+            prefixes->count > 0 ? recent_rows_copy(buffer->open, prefixes) : NULL;
+        if (copy != NULL) {
+            table_list_add(&view->tables, copy);
+            recent_rows_unref(copy);
+        } else {
+            close_table(buffer);
+        }
     }
     for (size_t i = buffer->closed_count; i > 0; i--) {
         table_list_add(&view->tables, buffer->closed[i - 1]);
@@ -433,6 +446,11 @@ static struct store_view *view_open(void *store)
     view->below = buffer->below.ops->view_open(buffer->below.store);
     pthread_mutex_unlock(&buffer->mutex);
     return view;
+}
+
+static struct store_view *view_open(void *store)
+{
+    return view_open_prefixes(store, &(struct store_prefixes){0});
 }
 
 static void view_close(void *store, struct store_view *view)
@@ -489,6 +507,7 @@ static struct store_iterator *prepare(struct write_buffer *buffer, const struct 
                                       const struct row_range *range)
 {
     if (view != NULL) {
+        ASSERT(write_buffer_view_covers(view, range->from, &range->to));
         return write_buffer_iterator_create(&buffer->below, view->below, &view->tables, NULL,
                                             range);
     }
@@ -630,6 +649,7 @@ static const struct store_ops buffer_ops = {
     .value_release = buffer_value_release,
     .expect = buffer_expect,
     .view_open = view_open,
+    .view_open_prefixes = view_open_prefixes,
     .view_close = view_close,
     .view_read_ahead = view_read_ahead,
     .shorten = buffer_shorten,

@@ -3,8 +3,10 @@
 #include "shardkv/store/write_buffer_iterator.h"
 
 #include "base/mutant.h"
+#include "shardkv/store/row_keys.h"
 #include "shardkv/store/space/store_skips.h"
 #include <stdlib.h>
+#include <string.h>
 
 struct store_iterator {
     struct store below;
@@ -35,6 +37,30 @@ void table_list_deinit(struct table_list *list)
         recent_rows_unref(list->tables[i]);
     }
     list->count = 0;
+}
+
+/* Whether no key between `prefix` and `end` lacks the prefix. */
+static bool ends_within(struct bytes prefix, struct bytes end)
+{
+    uint8_t next[STORE_PREFIX_BYTES];
+    size_t size = prefix.size;
+    memcpy(next, prefix.data, size);
+    while (size > 0 && ++next[size - 1] == 0) {
+        size--;
+    }
+    return size == 0 || (end.size > 0 && bytes_compare(end, bytes_of(next, size)) <= 0);
+}
+
+bool write_buffer_view_covers(const struct store_view *view, struct bytes first,
+                              const struct bytes *end)
+{
+    for (size_t i = 0; i < view->prefixes.count; i++) {
+        struct bytes prefix = bytes_of(view->prefixes.items[i], STORE_PREFIX_BYTES);
+        if (bytes_has_prefix(first, prefix)) {
+            return end == NULL || ends_within(prefix, *end);
+        }
+    }
+    return view->prefixes.count == 0;
 }
 
 /* ---- the rows in memory ---- */
@@ -90,12 +116,28 @@ static struct store_row_list merge(struct store_row_list *newer, struct store_ro
     return out;
 }
 
+/* The radix sort of row_keys.h is several times as fast as qsort, which compares whole keys. */
+static void sort_first_rows(struct store_row_list *list, size_t count)
+{
+    struct row_key *keys = mem_alloc(count * sizeof(keys[0]));
+    struct store_row *rows = mem_dup(list->rows, count * sizeof(rows[0]));
+    for (size_t i = 0; i < count; i++) {
+        keys[i] = (struct row_key){rows[i].key.data, (uint32_t)rows[i].key.size, (uint32_t)i};
+    }
+    row_keys_sort(keys, count);
+    for (size_t i = 0; i < count; i++) {
+        list->rows[i] = rows[keys[i].row];
+    }
+    free(rows);
+    free(keys);
+}
+
 static void sort_rows(struct store_row_list *list)
 {
     size_t unordered = list->unordered;
     list->unordered = 0;
     if (unordered > 1) {
-        qsort(list->rows, unordered, sizeof(list->rows[0]), compare_rows);
+        sort_first_rows(list, unordered);
     }
     if (unordered > 0 && unordered < list->count) {
         struct store_row_list sorted =

@@ -16,8 +16,13 @@ void table_list_deinit(struct table_list *list);
 
 struct store_view {
     struct store_view *below;
-    struct table_list tables; /* closed ones */
+    struct table_list tables;       /* closed ones, and copies */
+    struct store_prefixes prefixes; /* of the keys that it shows; none: all keys */
 };
+/* Whether the view shows every key from `first` up to, but without, `end`. With `end` NULL, whether
+ * it shows the key `first`. */
+bool write_buffer_view_covers(const struct store_view *view, struct bytes first,
+                              const struct bytes *end);
 
 struct row_range {
     struct bytes from, to; /* `to` empty: to the end */

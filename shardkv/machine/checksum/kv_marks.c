@@ -30,10 +30,9 @@ bool kv__opens_view(struct bytes payload)
            kind == KV_COMMAND_PIN;
 }
 
-struct store_view *kv__view_of_shards(struct kv_machine *machine)
+struct store_view *kv__read_ahead(struct kv_machine *machine, struct store_view *view)
 {
     const struct store *store = &machine->store;
-    struct store_view *view = store->ops->view_open(store->store);
     if (store->ops->view_read_ahead != NULL) {
         store->ops->view_read_ahead(store->store, view);
     }
@@ -133,7 +132,7 @@ void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, b
     struct kv_mark *mark = mem_calloc(1, sizeof(*mark));
     *mark = (struct kv_mark){
         .index = index, .shard = shard, .live = live, .references = 1, .space = KEY_SPACE_DATA};
-    mark->view = kv__view_of_shards(machine);
+    mark->view = kv__read_ahead(machine, kv__view_of_shard(machine, shard, live ? "d" : "dhqrs"));
     mark->expected = kv__sample_expected(machine, shard);
     pthread_mutex_lock(&machine->state_mutex);
     if (live) {

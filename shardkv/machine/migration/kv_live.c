@@ -446,11 +446,11 @@ static int load_record(struct kv_machine *machine, const struct store_view *view
     return error;
 }
 
-static int open_view(struct kv_machine *machine, struct store_view **out)
+static int open_view(struct kv_machine *machine, uint32_t shard, struct store_view **out)
 {
     kv__apply_lock(machine);
-    int error = kv__settle(machine);
-    *out = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
+    int error = kv__write_deferred(machine);
+    *out = error == 0 ? kv__view_of_shard(machine, shard, "cdh") : NULL;
     kv__apply_unlock(machine);
     return error;
 }
@@ -467,7 +467,7 @@ int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number,
     }
     struct store_view *view = NULL;
     struct shard_record record = {0};
-    error = open_view(machine, &view);
+    error = open_view(machine, shard, &view);
     error = error != 0 ? error : load_record(machine, view, shard, &record);
     error = error != 0 ? error : kv__live_check(&record, number, number, to_group);
     if (error == 0 && record.noted_from == 0) {

@@ -150,8 +150,8 @@ static int cursor_open(struct row_cursor *cursor, struct kv_machine *machine, ui
         return error;
     }
     kv__apply_lock(machine);
-    error = kv__settle(machine);
-    cursor->view = error == 0 ? machine->store.ops->view_open(machine->store.store) : NULL;
+    error = kv__write_deferred(machine);
+    cursor->view = error == 0 ? kv__view_of_shard(machine, shard, "dhqst") : NULL;
     kv__apply_unlock(machine);
     error = error != 0 ? error : cursor_load_record(cursor);
     error = error != 0 ? error : kv__source_check(&cursor->record, number, number, to_group);
@@ -331,6 +331,11 @@ bool kv_machine_is_crowded(struct kv_machine *machine)
 {
     const struct store_ops *ops = machine->store.ops;
     return ops->write_waits != NULL && ops->write_waits(machine->store.store);
+}
+
+uint64_t kv_machine_written_bytes(struct kv_machine *machine)
+{
+    return atomic_load_explicit(&machine->written_bytes, memory_order_relaxed);
 }
 
 /* ---- sizes, for status ----------------------------------------------------------------------- */

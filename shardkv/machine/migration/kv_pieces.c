@@ -1,8 +1,8 @@
 /* Reading the keys of a shard that is served on, a piece at a time, for a destination that copies it.
  *
  * The next piece goes on where the last one ended, in the same view of the store and with the same iterator. A view of
- * its own for each piece would have the store close what it has in memory a hundred times a second, write that many
- * small tables, and sort the rows in memory anew; and each time commands would wait, since a view is opened between two
+ * its own for each piece would copy or flush the shard's buffered rows a hundred times a second, and sort them
+ * again; and each time commands would wait, since a view is opened between two
  * of them. What changes meanwhile the destination gets as changes (kv_live.c), so the view's age is no matter, but
  * it holds what was deleted since on the disk. So a reader lives for KV_PIECES_BYTES_MAX, and while it is used.
  *
@@ -148,8 +148,10 @@ static int reader_open(struct kv_machine *machine, struct piece_reader *reader,
     kv__apply_lock(machine);
     reader->until_ms = machine->time_ms + KV_PIECES_UNUSED_MS;
     int error = check_noted(machine, reader->shard, reader->number, reader->to_group);
-    error = error != 0 ? error : kv__settle(machine);
-    reader->view = error == 0 ? kv__view_of_shards(machine) : NULL;
+    error = error != 0 ? error : kv__write_deferred(machine);
+    if (error == 0) {
+        reader->view = kv__read_ahead(machine, kv__view_of_shard(machine, reader->shard, "d"));
+    }
     kv__apply_unlock(machine);
     if (error == 0) {
         buf_append_bytes(&reader->after, after_row);

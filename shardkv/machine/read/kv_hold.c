@@ -170,7 +170,8 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
         return 0;
     }
     make_room(machine);
-    struct store_view *view = kv__view_of_shards(machine);
+    struct store_view *view =
+        kv__read_ahead(machine, machine->store.ops->view_open(machine->store.store));
     struct held_view *shared = mem_calloc(1, sizeof(*shared));
     pthread_mutex_lock(&machine->state_mutex);
     machine->holds_ms = of->time_ms;

@@ -15,6 +15,7 @@ struct world {
     uint64_t now_ns;
     uint64_t disk;  /* bytes a second from which on programs wait longer; 0: they always do */
     bool of_source; /* it is the source's programs that wait */
+    uint64_t writes; /* of the source's clients, in bytes per second */
 };
 
 /* Copies for so long, each piece as soon as it may be, up to 100 MiB a second. Gives the bytes a second. */
@@ -35,6 +36,7 @@ static uint64_t copy(struct world *world, uint64_t seconds)
             bool strained = since_look * 10 >= world->disk;
             mover_set_strained(&world->mover, strained && !world->of_source);
             mover__source_strained(&world->mover, strained && world->of_source);
+            mover__source_writes(&world->mover, world->writes);
             look_ns = world->now_ns;
             since_look = 0;
         }
@@ -83,6 +85,20 @@ static void test_a_copy_ends_though_it_is_always_in_the_way(void **state)
     assert_in_range(copy(&world, 60), 2 * MIB - PIECE / 2, 2 * MIB + PIECE / 2);
 }
 
+static void test_minimum_rate_follows_the_writes_of_the_source(void **state)
+{
+    (void)state;
+    const struct {
+        uint64_t writes, rate;
+    } phases[] = {{MIB, 8 * MIB}, {UINT64_MAX, 16 * MIB}, {MIB / 8, 2 * MIB}};
+    struct world world = {.now_ns = NS_PER_S};
+    for (size_t i = 0; i < sizeof(phases) / sizeof(phases[0]); i++) {
+        world.writes = phases[i].writes;
+        (void)copy(&world, 30);
+        assert_in_range(copy(&world, 60), phases[i].rate / 4 * 3, phases[i].rate + PIECE);
+    }
+}
+
 static void test_a_copy_that_gives_way_has_smaller_pieces(void **state)
 {
     (void)state;
@@ -116,6 +132,7 @@ int main(void)
         cmocka_unit_test(test_copies_take_what_programs_leave_here),
         cmocka_unit_test(test_copies_take_what_programs_leave_at_the_source),
         cmocka_unit_test(test_a_copy_ends_though_it_is_always_in_the_way),
+        cmocka_unit_test(test_minimum_rate_follows_the_writes_of_the_source),
         cmocka_unit_test(test_a_copy_that_gives_way_has_smaller_pieces),
         cmocka_unit_test(test_at_full_speed_copies_give_way_to_nobody),
     };

@@ -95,9 +95,22 @@ static void test_who_read_the_clock_earlier_gets_the_same_answer(void **state)
     assert_true(strain_look(&fixture.strain, fixture.waits, fixture.now_ns - 1));
 }
 
+static void test_write_rate_is_of_the_last_span(void **state)
+{
+    (void)state;
+    struct write_rate rate = {0};
+    assert_int_equal(write_rate_update(&rate, 9000, NS_PER_S), 0);
+    assert_int_equal(write_rate_update(&rate, 9100, NS_PER_S + WRITE_RATE_SPAN_NS - 1), 0);
+    assert_int_equal(write_rate_update(&rate, 9500, NS_PER_S + NS_PER_S / 2), 1000);
+    assert_int_equal(write_rate_update(&rate, 9500, NS_PER_S), 1000); /* a thread's older time */
+    assert_int_equal(write_rate_update(&rate, 9600, 2 * NS_PER_S), 200);
+    assert_int_equal(write_rate_update(&rate, 99999, 2 * NS_PER_S + STRAIN_REST_NS), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_write_rate_is_of_the_last_span),
         cmocka_unit_test(test_a_disk_that_is_always_slow_is_no_strain),
         cmocka_unit_test(test_longer_than_usual_is_strain_until_it_ends),
         cmocka_unit_test(test_a_little_longer_than_usual_slows_a_backup_only),

@@ -230,6 +230,74 @@ static void test_write_buffer_answers_as_a_plain_store(void **state)
     }
 }
 
+/* The keys that begin with "pre" are a third of all. */
+static void test_write_buffer_view_of_prefixes_answers_as_a_full_view(void **state)
+{
+    (void)state;
+    const struct store_prefixes prefixes = {.items = {{'p', 'r', 'e'}, {'x', 'y', 'z'}}, .count = 2};
+    uint32_t rows = 0;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct pair pair;
+        pair_init(&pair, seed);
+        for (uint32_t round = 0; round < 100; round++) {
+            struct store_view *a = pair.buffer.ops->view_open_prefixes(pair.buffer.store, &prefixes);
+            struct store_view *b = pair.plain.ops->view_open(pair.plain.store);
+            for (uint64_t i = rng_below(&pair.rng, 30); i > 0; i--) {
+                step(&pair);
+            }
+            rows += compare_ranges(&pair.buffer, a, &pair.plain, b, bytes_of_string("pre"),
+                                   bytes_of_string("prf"));
+            pair.buffer.ops->view_close(pair.buffer.store, a);
+            pair.plain.ops->view_close(pair.plain.store, b);
+        }
+        pair_deinit(&pair);
+    }
+    assert_true(rows > 0);
+}
+
+/* Returns how many rows the view sent to the store below. */
+static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
+{
+    struct fake_store *fake = fake_store_create(NULL);
+    struct store below = fake_store_as_store(fake);
+    struct store store;
+    assert_int_equal(
+        write_buffer_open(&below, &(struct write_buffer_options){.without_thread = true}, &store), 0);
+    struct store_batch *batch = store.ops->batch_create(store.store);
+    uint8_t *value = mem_calloc(value_bytes, 1);
+    for (uint32_t i = 0; i < row_count; i++) {
+        char key[16];
+        snprintf(key, sizeof(key), "key%u", i);
+        store.ops->batch_put(batch, bytes_of_string(key), bytes_of(value, value_bytes));
+    }
+    assert_int_equal(store.ops->write(store.store, batch), 0);
+    struct store_view *view = store.ops->view_open_prefixes(
+        store.store, &(struct store_prefixes){.items = {{'k', 'e', 'y'}}, .count = 1});
+    struct store_value found;
+    assert_int_equal(store.ops->get(store.store, view, bytes_of_string("key0"), &found), 0);
+    assert_int_equal(found.bytes.size, value_bytes);
+    store.ops->value_release(store.store, &found);
+    store.ops->view_close(store.store, view);
+    /* A flush after a partial write leaves the open table alone, and writes only closed ones. */
+    store.ops->batch_put(batch, bytes_of_string("other"), BYTES_EMPTY);
+    assert_int_equal(store.ops->write_part(store.store, batch), 0);
+    assert_int_equal(store.ops->flush(store.store), 0);
+    size_t flushed = fake_store_rows(fake);
+    store.ops->batch_destroy(batch);
+    free(value);
+    write_buffer_abandon(&store);
+    fake_store_destroy(fake);
+    return flushed;
+}
+
+static void test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_copy(void **state)
+{
+    (void)state;
+    assert_int_equal(rows_flushed_by_view(1000, 100), 0);
+    assert_int_equal(rows_flushed_by_view(5000, 100), 5000);
+    assert_int_equal(rows_flushed_by_view(1000, 4000), 1000);
+}
+
 static void test_write_buffer_closed_has_carried_everything_down(void **state)
 {
     (void)state;
@@ -499,6 +567,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_write_buffer_answers_as_a_plain_store),
+        cmocka_unit_test(test_write_buffer_view_of_prefixes_answers_as_a_full_view),
+        cmocka_unit_test(test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_copy),
         cmocka_unit_test(test_write_buffer_closed_has_carried_everything_down),
         cmocka_unit_test(test_write_buffer_crash_leaves_a_prefix_of_whole_batches),
         cmocka_unit_test(test_write_buffer_part_is_never_below_without_its_rest),
