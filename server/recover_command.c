@@ -8,6 +8,7 @@
 #include "base/rng.h"
 #include "proto/instance_id.h"
 #include "raft/node/node.h"
+#include "raft/replica/replica.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
@@ -44,7 +45,7 @@ static int survivor_open(const struct vfs *vfs, const char *dir, uint64_t seed,
     char wal_dir[VFS_PATH_BYTES_MAX];
     struct wal_options options = wal_options_default();
     options.seed = seed;
-    options.recycled_max = 8; /* what is there stays as it is */
+    options.recycled_max = REPLICA_LOG_RECYCLED_MAX; /* what is there stays as it is */
     *out = (struct survivor){0};
     int error = vfs_path(wal_dir, dir, "wal");
     error = error != 0 ? error : identity_load(vfs, dir, &out->identity, why, why_size);

@@ -612,8 +612,6 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.cache_bytes_max = s->log_cache_bytes;
     if (s->flush_log_bytes != 0) {
         server->node.flush_log_bytes = s->flush_log_bytes;
-    } else if (server->memtable_bytes > server->node.flush_log_bytes) {
-        server->node.flush_log_bytes = server->memtable_bytes; /* else no memtable would fill */
     }
     server->node.segment_bytes = s->segment_bytes;
     server->node.clock = clock_system();

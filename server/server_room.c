@@ -16,6 +16,7 @@ enum {
     MARGIN_SHARE = 8,
     FLUSH_LOG_SHARE = 64, /* of the disk; a lagging follower holds eight times as much */
     SEGMENT_SHARE = 256,
+    MEMTABLE_SHARE = 256, /* as the store limits it */
     LOG_BYTES_MIN = 256 * 1024,
 };
 #define LOOK_MIN_NS (10 * NS_PER_MS)
@@ -51,15 +52,23 @@ static void halve_to_fit(uint64_t *bytes, uint64_t limit)
     }
 }
 
+void server_room_fit_log_to(struct server *server, uint64_t disk_bytes)
+{
+    uint64_t memtable_bytes = server->memtable_bytes;
+    halve_to_fit(&memtable_bytes, disk_bytes / MEMTABLE_SHARE);
+    if (server->settings.flush_log_bytes == 0 && memtable_bytes > server->node.flush_log_bytes) {
+        server->node.flush_log_bytes = memtable_bytes; /* or no memtable would fill */
+    }
+    halve_to_fit(&server->node.flush_log_bytes, disk_bytes / FLUSH_LOG_SHARE);
+    halve_to_fit(&server->node.segment_bytes, disk_bytes / SEGMENT_SHARE);
+}
+
 void server_room_fit_log(struct server *server)
 {
     struct statvfs disk;
-    if (server->settings.disk_reserve_bytes > 0 && statvfs(server->settings.data, &disk) == 0 &&
-        disk.f_blocks > 0) {
-        uint64_t disk_bytes = (uint64_t)disk.f_blocks * disk.f_frsize;
-        halve_to_fit(&server->node.flush_log_bytes, disk_bytes / FLUSH_LOG_SHARE);
-        halve_to_fit(&server->node.segment_bytes, disk_bytes / SEGMENT_SHARE);
-    }
+    bool guarded = server->settings.disk_reserve_bytes > 0 &&
+                   statvfs(server->settings.data, &disk) == 0 && disk.f_blocks > 0;
+    server_room_fit_log_to(server, guarded ? (uint64_t)disk.f_blocks * disk.f_frsize : UINT64_MAX);
 }
 
 static const char *room_name(enum node_room room)

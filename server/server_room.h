@@ -11,8 +11,11 @@ uint64_t server_room_reserve(uint64_t asked_bytes, uint64_t disk_bytes);
 enum node_room server_room_judge(uint64_t free_bytes, uint64_t reserve_bytes,
                                  enum node_room before);
 
-/* Lowers the sizes of the Raft log in server->node to what a small disk has space for. */
+/* Sizes the Raft log in server->node. An automatic flush size grows to the memtable's, and all sizes
+ * shrink to what a small disk has space for. */
 void server_room_fit_log(struct server *server);
+/* The same for a disk of the given size. */
+void server_room_fit_log_to(struct server *server, uint64_t disk_bytes);
 
 /* Looks, and tells the node. Gives the time until it wants to look again: no disk is so fast that it would be full by
  * then. */

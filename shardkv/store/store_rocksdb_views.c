@@ -180,8 +180,6 @@ static struct store_iterator *make_iterator(struct store_rocksdb *db, const stru
     iterator->read = store__scan_options();
     if (view != NULL) {
         rocksdb_readoptions_set_snapshot(iterator->read, view->snapshot);
-        /* A short scan seeks in every SST file for every shard, so it needs their indexes cached. */
-        rocksdb_readoptions_set_fill_cache(iterator->read, !view->reads_ahead);
         rocksdb_readoptions_set_readahead_size(iterator->read,
                                                view->reads_ahead ? VIEW_READAHEAD_BYTES : 0);
     }

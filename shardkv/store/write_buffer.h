@@ -7,8 +7,8 @@
  *
  * It keeps the contract of store.h: a batch is visible at once and whole, what is below is always
  * a prefix of the batches written, and everything is durable after flush. Tables are closed when
- * they are full or when somebody wants a view or a flush, and go below in order, each as one
- * atomic write.
+ * they are full or for a flush or a view (a view of a few prefixes usually copies their rows
+ * instead). They go below in order, each as one atomic write.
  *
  * Rows that are below are kept in a cache (row_cache.h), which a get asks before it searches there.
  * So is a span of keys without any (empty_span.h).

@@ -101,6 +101,8 @@ def ten_million_keys(replica: Replica) -> None:
     replica.launch(8192, "--memory=2560MiB")
     replica.check_all_gets_hit(10_000_000)
     replica.check_peak(2560)
+    replica.bench(10_000_000, "--no-preload", "--mix=put=100", "--operations=5000000")  # fills the larger memtables
+    replica.check_peak(2560)
 
 
 def large_values(replica: Replica) -> None:
