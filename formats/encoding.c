@@ -33,14 +33,18 @@ static int hex_decode(struct bytes text, struct buf *out)
     return 0;
 }
 
+/* -1 if `c` is no digit. It uses a table, because branches on random data are mispredicted. */
 static int base64_digit(uint8_t c)
 {
-    return c >= 'A' && c <= 'Z'   ? c - 'A'
-           : c >= 'a' && c <= 'z' ? c - 'a' + 26
-           : c >= '0' && c <= '9' ? c - '0' + 52
-           : c == '+'             ? 62
-           : c == '/'             ? 63
-                                  : -1;
+    static const uint8_t plus_one[UINT8_MAX + 1] = {
+        ['+'] = 63, ['/'] = 64,
+        ['0'] = 53, 54, 55, 56, 57, 58, 59, 60, 61, 62,
+        ['A'] = 1,  2,  3,  4,  5,  6,  7,  8,  9,  10, 11, 12, 13,
+                14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26,
+        ['a'] = 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52,
+    };
+    return plus_one[c] - 1;
 }
 
 static int base64_decode(struct bytes text, struct buf *out)
