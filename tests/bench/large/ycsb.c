@@ -74,9 +74,6 @@ static uint64_t choose_key(struct worker *worker)
     if (worker->operation == INSERT) {
         return run->key_count + atomic_fetch_add(&run->inserts_started, 1);
     }
-    if (worker->operation == SCAN_FIRST) {
-        return 0;
-    }
     if (worker->operation == SCAN_TEN) {
         return rng_below(&worker->rng, run->key_count);
     }
@@ -147,8 +144,11 @@ static void on_done(void *context, const struct skv_result *result)
 
 static void scan_rows(struct worker *worker, uint64_t limit)
 {
-    struct skv_scan_options options = {
-        .size = sizeof(options), .from = worker->key, .from_size = KEY_BYTES, .limit = limit};
+    struct skv_scan_options options = {.size = sizeof(options), .limit = limit};
+    if (worker->operation != SCAN_FIRST) {
+        options.from = worker->key;
+        options.from_size = KEY_BYTES;
+    }
     struct skv_scan *scan = NULL;
     char why[256];
     check(skv_scan_open(worker->run->client, &options, &scan, why, sizeof(why)));
