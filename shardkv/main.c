@@ -241,6 +241,8 @@ static enum server_exit open_machine(struct program *program)
     if (error == 0) {
         struct write_buffer_options options = {
             .table_bytes_max = program->store_options.memtable_bytes,
+            .first_table_bytes =
+                program->memory.memtable_bytes == 0 ? STORE_MEMTABLE_BYTES_DEFAULT : 0,
             .seed = rng_seed_from_system(),
             .row_cache_bytes = limits.row_bytes,
             .warms_cache = true,

@@ -58,6 +58,7 @@ struct write_buffer {
     struct recent_rows *closed[TABLES_CLOSED_MAX + 1]; /* the oldest first */
     size_t closed_count;
     uint64_t closed_total; /* tables ever closed */
+    uint64_t closed_bytes; /* of those */
     uint64_t below_total;  /* of those, that are below */
     bool carrying;         /* closed[0] is on its way */
     bool closing;
@@ -150,7 +151,10 @@ static void wait_for_change(struct write_buffer *buffer)
  * takes milliseconds in a large table, in which nobody reads. */
 static void open_table(struct write_buffer *buffer, size_t expected)
 {
+    uint64_t first = buffer->options.first_table_bytes;
+    uint64_t grown = buffer->closed_bytes > first ? buffer->closed_bytes : first;
     uint64_t max = buffer->options.table_bytes_max;
+    max = first != 0 && grown < max ? grown : max;
     buffer->open = recent_rows_create(expected);
     buffer->open_bytes_max =
         buffer->options.seed == 0 ? max : rng_between(&buffer->rng, max - max / 2, max);
@@ -175,6 +179,7 @@ static void close_table(struct write_buffer *buffer)
     buffer->closed[buffer->closed_count] = buffer->open;
     buffer->closed_count++;
     buffer->closed_total++;
+    buffer->closed_bytes += recent_rows_bytes(buffer->open);
     open_table(buffer, recent_rows_count(buffer->open));
     striped_lock_end_write(&buffer->gets);
     pthread_cond_broadcast(&buffer->changed);

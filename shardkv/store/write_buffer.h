@@ -21,6 +21,9 @@
 
 struct write_buffer_options {
     uint64_t table_bytes_max; /* a table is closed at this size; default 64 MiB */
+    /* Not 0: tables start at this size, and grow with the bytes flushed so far. A small store thus
+     * keeps little in memory, where size estimates would miss it. */
+    uint64_t first_table_bytes;
     /* Not 0: the size of each table is drawn between half of table_bytes_max and all of it.
      * Replicas hold the same rows; with equal tables they would all write and merge at the same
      * moment, and no majority would be quick then. */

@@ -298,6 +298,31 @@ static void test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_c
     assert_int_equal(rows_flushed_by_view(1000, 4000), 1000);
 }
 
+static void test_write_buffer_tables_grow_with_the_bytes_flushed(void **state)
+{
+    (void)state;
+    enum { KIB = 1024 };
+    struct fake_store *fake = fake_store_create(NULL);
+    struct store below = fake_store_as_store(fake);
+    struct store store;
+    const struct write_buffer_options options = {
+        .table_bytes_max = 1024 * KIB, .first_table_bytes = 128 * KIB, .without_thread = true};
+    assert_int_equal(write_buffer_open(&below, &options, &store), 0);
+    struct store_batch *batch = store.ops->batch_create(store.store);
+    static const uint8_t value[KIB];
+    for (uint32_t i = 1; i <= 5000; i++) {
+        store.ops->batch_put(batch, bytes_of(&i, sizeof(i)), bytes_of(value, sizeof(value)));
+        assert_int_equal(store.ops->write(store.store, batch), 0);
+        if (i == 256) {
+            assert_in_range(fake_store_rows(fake), 1, 256);
+        }
+    }
+    assert_in_range(fake_store_batch_rows_max(fake), 256, 1024);
+    store.ops->batch_destroy(batch);
+    write_buffer_abandon(&store);
+    fake_store_destroy(fake);
+}
+
 static void test_write_buffer_closed_has_carried_everything_down(void **state)
 {
     (void)state;
@@ -569,6 +594,7 @@ int main(void)
         cmocka_unit_test(test_write_buffer_answers_as_a_plain_store),
         cmocka_unit_test(test_write_buffer_view_of_prefixes_answers_as_a_full_view),
         cmocka_unit_test(test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_copy),
+        cmocka_unit_test(test_write_buffer_tables_grow_with_the_bytes_flushed),
         cmocka_unit_test(test_write_buffer_closed_has_carried_everything_down),
         cmocka_unit_test(test_write_buffer_crash_leaves_a_prefix_of_whole_batches),
         cmocka_unit_test(test_write_buffer_part_is_never_below_without_its_rest),
