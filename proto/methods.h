@@ -20,6 +20,7 @@ enum method_server {
     METHOD_BY_REPLICAS = 1,
     METHOD_BY_CONTROLLERS = 2,
     METHOD_BY_ALL = METHOD_BY_REPLICAS | METHOD_BY_CONTROLLERS,
+    METHOD_BY_NODES = 4,
 };
 enum method_needs { METHOD_NEEDS_ANY, METHOD_NEEDS_LEADER };
 enum method_for {
@@ -100,6 +101,24 @@ enum method_for {
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                           \
     METHOD(CONTROLLER_SHARE_QUOTAS, share_quotas, "/shardkv.v1.Controller/ShareQuotas",            \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)
+/* shardctrler/placement: placement__<word> */
+#define METHODS_PLACEMENT(METHOD)                                                                  \
+    METHOD(CONTROLLER_REPORT, report, "/shardkv.v1.Controller/Report",                             \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                            \
+    METHOD(CONTROLLER_CHANGE_NODES, change_nodes, "/shardkv.v1.Controller/ChangeNodes",            \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                           \
+    METHOD(CONTROLLER_ISSUE_CERTIFICATE, issue, "/shardkv.v1.Controller/IssueCertificate",         \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_STAFF)                           \
+    METHOD(CONTROLLER_HEARTBEAT, heartbeat, "/shardkv.v1.Controller/Heartbeat",                    \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                            \
+    METHOD(CONTROLLER_ENROLL, enroll, "/shardkv.v1.Controller/Enroll",                             \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)
+/* agent: not part of METHODS, because no replica serves them. */
+#define METHODS_NODE(METHOD)                                                                       \
+    METHOD(NODE_PROBE, probe, "/shardkv.v1.Node/Probe",                                            \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)                                     \
+    METHOD(NODE_INIT, init, "/shardkv.v1.Node/Init",                                               \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
 /* shardctrler: watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
@@ -110,6 +129,10 @@ enum method_for {
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                                   \
     METHOD(ADMIN_CHANGE_MEMBER, change, "/shardkv.v1.Admin/ChangeMember",                          \
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                                   \
+    METHOD(ADMIN_PLACE_LEADER, transfer, "/shardkv.v1.Admin/PlaceLeader",                          \
+           METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                                    \
+    METHOD(ADMIN_PLACE_MEMBER, change, "/shardkv.v1.Admin/PlaceMember",                            \
+           METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                                    \
     METHOD(ADMIN_FINISH_UPGRADE, finish_upgrade, "/shardkv.v1.Admin/FinishUpgrade",                \
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)
 /* raft/node: peer_message, peer_closed */
@@ -165,13 +188,14 @@ enum method_for {
 /* All but those and the operations'. */
 #define METHODS(METHOD)                                                                            \
     METHODS_REPLICA(METHOD) METHODS_STATUS(METHOD) METHODS_MOVE(METHOD) METHODS_CONTROLLER(METHOD) \
-    METHODS_WATCH(METHOD) METHODS_MEMBERSHIP(METHOD) METHODS_PEER(METHOD)
+    METHODS_PLACEMENT(METHOD) METHODS_WATCH(METHOD) METHODS_MEMBERSHIP(METHOD) METHODS_PEER(METHOD)
 /* clang-format on */
 
 #define METHOD_NAME(NAME, word, path, server, needs, whom) static const char METHOD_##NAME[] = path;
 METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
 METHODS_API(METHOD_NAME)
+METHODS_NODE(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \

@@ -17,6 +17,7 @@
 
 #include <stddef.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* NOLINTBEGIN(bugprone-macro-parentheses,bugprone-sizeof-expression): `type` may be a pointer. */
 
@@ -39,6 +40,26 @@
         ARRAY_RESERVE(array, 1);                                                                   \
         (array)->items[(array)->count] = (__VA_ARGS__);                                            \
         (array)->count++;                                                                          \
+    } while (0)
+
+/* Inserts a value before the element at `index`, which may be the count. */
+#define ARRAY_INSERT(array, index, ...)                                                            \
+    do {                                                                                           \
+        size_t array__at = (index);                                                                \
+        ARRAY_RESERVE(array, 1);                                                                   \
+        memmove((array)->items + array__at + 1, (array)->items + array__at,                        \
+                ((array)->count - array__at) * sizeof(*(array)->items));                           \
+        (array)->items[array__at] = (__VA_ARGS__);                                                 \
+        (array)->count++;                                                                          \
+    } while (0)
+
+/* Removes an element, and keeps the order of the others. */
+#define ARRAY_REMOVE(array, index)                                                                 \
+    do {                                                                                           \
+        size_t array__at = (index);                                                                \
+        (array)->count--;                                                                          \
+        memmove((array)->items + array__at, (array)->items + array__at + 1,                        \
+                ((array)->count - array__at) * sizeof(*(array)->items));                           \
     } while (0)
 
 /* Sets the number of elements. Added elements are zeroed. */

@@ -405,6 +405,7 @@ struct msg_query_response {
     uint32_t moved_count;
     struct msg_moved *moved; /* as `config`; up to MSG_MOVED_MAX, oldest first */
     bool balances;
+    bool has_nodes;
 };
 struct msg_watch_request {
     uint64_t cluster_id;
@@ -624,6 +625,7 @@ struct msg_status_response {
     bool exposed_plaintext;
     bool exposed_without_auth;
     bool loopback_name;
+    bool members_committed;
     bool keeps_level;
 };
 struct msg_finish_upgrade_request {

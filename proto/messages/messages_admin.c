@@ -176,6 +176,7 @@ static void status_put_numbers(shardkv_v1_StatusResponse *pb,
     pb->exposed_plaintext = message->exposed_plaintext;
     pb->exposed_without_auth = message->exposed_without_auth;
     pb->loopback_name = message->loopback_name;
+    pb->members_committed = message->members_committed;
     pb->keeps_level = message->keeps_level;
 }
 
@@ -413,6 +414,7 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->exposed_plaintext = pb->exposed_plaintext;
     out->exposed_without_auth = pb->exposed_without_auth;
     out->loopback_name = pb->loopback_name;
+    out->members_committed = pb->members_committed;
     out->keeps_level = pb->keeps_level;
     out->scrub.finished_unix_ms = pb->scrub.finished_unix_ms;
     out->scrub.shards_done = pb->scrub.shards_done;

@@ -444,6 +444,7 @@ void msg_query_response_encode(const struct msg_query_response *message, struct 
     put_config(&pb.config, &config, &config_view, message->config);
     pb.roles_version = message->roles_version;
     pb.balances = message->balances;
+    pb.has_nodes = message->has_nodes;
     wire_put_parts(&pb.moved, &moved, message->moved_count, put_moved, message);
     wire_encode(shardkv_v1_QueryResponse_fields, &pb, out);
     buf_deinit(&config);
@@ -467,6 +468,7 @@ int msg_query_response_decode(struct bytes bytes, struct msg_query_response *out
         msg__load_response_header(&pb.header, &out->header);
         out->roles_version = pb.roles_version;
         out->balances = pb.balances;
+        out->has_nodes = pb.has_nodes;
         error = load_config(&config, &out->config);
     }
     if (error != 0) {

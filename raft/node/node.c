@@ -489,6 +489,7 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
         snprintf(out->attention, sizeof(out->attention),
                  "its disk is nearly full: free disk space or move shards away");
     }
+    out->members_committed = status.raft.membership.position.index <= status.raft.commit;
     out->member_count = status.raft.membership.count;
     for (uint32_t i = 0; i < status.raft.membership.count; i++) {
         fill_member(&status, &status.raft.membership.members[i], &out->members[i]);
