@@ -3,7 +3,7 @@
  *
  * The caller must replicate the new topology before it executes the actions. An action may be lost,
  * fail or run twice; a later round repeats it for as long as it is needed. After an action on a
- * group has returned, the caller must observe that group again before it passes a leader for it.
+ * group has been sent, the caller must clear members_committed until it has observed the result.
  *
  * Rules
  *   1. A group's replicas are on different nodes, and in as many zones as have usable nodes. During
@@ -14,7 +14,8 @@
  *      replacement votes. A group without a leader is never changed or bootstrapped again.
  *   4. A node is dead after repair_after_ms of silence. No node is declared dead, and no repair
  *      starts, while several nodes are silent that are a whole zone or more than a quarter of all.
- *      The waiting time then restarts. Nodes that the operator removes are exempt.
+ *      The waiting time then restarts. Nodes that the operator removes are exempt, and so is a
+ *      silent node whose address another node has taken.
  *   5. A node receives at most PLAN_COPIES_MAX replicas at a time, and sends as many. Repairs come
  *      before balancing.
  *   6. The number of groups follows the sum of the nodes' weights. It is at most a quarter of the
@@ -30,6 +31,7 @@ enum {
     PLAN_SILENT_MS = 3000, /* three missed heartbeats: the node is not up */
     PLAN_STABLE_MS = 2000, /* a node is up for this long before balancing uses it */
     PLAN_STEP_MS = 30000,  /* for starting a replica or transferring leadership */
+    PLAN_AVOID_MS = 60000, /* after a job has failed on a node, others are preferred */
     PLAN_COPIES_MAX = 2,
     PLAN_JOBS_MAX = 64,
 };
@@ -40,7 +42,7 @@ struct node_view {
     uint64_t up_ms;     /* since its last silence or restart */
     uint64_t disk_free_bytes;
     bool disk_full;
-    uint32_t stored_count; /* replica directories on its disk */
+    uint64_t stored_ports; /* a bit for the port offset of each replica on its disk */
 };
 
 /* A member of the Raft group, a replica in the topology, or both. */
@@ -63,8 +65,8 @@ struct group_view {
     bool members_committed; /* the leader has no membership change in progress */
     bool is_joined;         /* in the newest config and not departed; true for the controllers */
     bool is_leaving;
-    bool is_migrating; /* sends or receives shards */
-    bool is_released;  /* not joined, stores no shard, and no other group needs it */
+    bool is_migrating; /* sends or receives shards, or still stores some after leaving */
+    bool is_released;  /* not joined, and no other group needs it */
     uint64_t bytes;
     uint32_t member_count;
     struct member_view members[GROUP_REPLICAS_MAX];
@@ -95,9 +97,15 @@ struct action {
     uint64_t replica_id;
 };
 
+struct plan_failure {
+    uint64_t node_id;
+    uint64_t time_ms;
+};
+
 /* Zero it when a controller becomes the leader, and pass it to each round. */
 struct plan {
-    uint64_t mass_failure_ms; /* the last time at which rule 4 applied; 0: never */
+    uint64_t mass_failure_ms;            /* the last time at which rule 4 applied; 0: never */
+    ARRAY(struct plan_failure) failures; /* nodes on which a job has failed recently */
     /* Results of the last round: */
     bool changed; /* the topology */
     ARRAY(struct action) actions;
@@ -111,6 +119,9 @@ void plan_deinit(struct plan *plan);
  * that replica, and its group is retired, or has a leader and all its voters without it. */
 bool plan_may_delete(const struct topology *topology, const struct cluster_view *view,
                      const struct topology_replica *stored);
+
+/* The number of voters that a group should have: rule 2. */
+uint32_t plan_voters_wanted(const struct topology *topology, uint64_t group_id);
 
 /* NULL: there is none. */
 const struct group_view *cluster_view_group(const struct cluster_view *view, uint64_t id);

@@ -177,20 +177,23 @@ int topology_parse_address(struct bytes text, char out[ADDRESS_BYTES_MAX])
     }
     /* Hosts are copied into certificates and settings files, so only these characters are safe. */
     for (size_t i = 0; i < text.size; i++) {
-        if (!isalnum(text.data[i]) && (text.data[i] == 0 || strchr(".-_:[]", text.data[i]) == NULL)) {
+        if (!isalnum(text.data[i]) &&
+            (text.data[i] == 0 || strchr(".-_:[]", text.data[i]) == NULL)) {
             return ERR_INVALID;
         }
         out[i] = (char)tolower(text.data[i]);
     }
     out[text.size] = '\0';
     if (strchr(out, ':') == NULL || out[text.size - 1] == ']') {
-        (void)snprintf(out + text.size, ADDRESS_BYTES_MAX - text.size, ":%d", TOPOLOGY_PORT_DEFAULT);
+        (void)snprintf(out + text.size, ADDRESS_BYTES_MAX - text.size, ":%d",
+                       TOPOLOGY_PORT_DEFAULT);
     }
     if (parse_address(out) != 0) {
         return ERR_INVALID;
     }
-    return strtoul(strrchr(out, ':') + 1, NULL, 10) + TOPOLOGY_PORTS - 1 <= UINT16_MAX ? 0
-                                                                                       : ERR_INVALID;
+    return strtoul(strrchr(out, ':') + 1, NULL, 10) + TOPOLOGY_PORTS - 1 <= UINT16_MAX
+               ? 0
+               : ERR_INVALID;
 }
 
 void topology_host(const char *address, char out[ADDRESS_BYTES_MAX])
