@@ -416,8 +416,9 @@ static struct note *note_create(const struct auth *auth, const struct request_me
                                 const struct who *who, const char *peer, struct bytes request)
 {
     bool is_write = method->kind != 0 && !op_reads(method->kind);
-    if (auth->audit == NULL ||
-        (method->whom != METHOD_FOR_ADMIN && !(is_write && auth->audit_writes))) {
+    bool is_admin = method->whom == METHOD_FOR_ADMIN ||
+                    strcmp(method->name, METHOD_CONTROLLER_ISSUE_CERTIFICATE) == 0;
+    if (auth->audit == NULL || (!is_admin && !(is_write && auth->audit_writes))) {
         return NULL;
     }
     struct note *note = mem_calloc(1, sizeof(*note));

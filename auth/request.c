@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "proto/messages/messages.h"
+#include "proto/messages/messages_json.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
@@ -269,6 +270,17 @@ static void describe_roles(struct bytes request, struct words *words)
     free(message);
 }
 
+/* Keys are omitted. They are the last fields, and their names end in "_key". */
+static void describe_json(struct bytes request, struct words *words)
+{
+    struct msg_json_request message;
+    if (msg_json_request_decode(request, &message) == 0 && message.json.size > 0) {
+        const uint8_t *key = memmem(message.json.data, message.json.size, "_key\"", 5);
+        size_t size = key != NULL ? (size_t)(key - message.json.data) + 5 : message.json.size;
+        add(words, "%.*s", (int)size, (const char *)message.json.data);
+    }
+}
+
 void request_describe(const struct request_method *method, struct bytes request, char *out,
                       size_t size)
 {
@@ -285,6 +297,9 @@ void request_describe(const struct request_method *method, struct bytes request,
         }
     } else if (strcmp(method->name, METHOD_CONTROLLER_CHANGE_ROLES) == 0) {
         describe_roles(request, &words);
+    } else if (strcmp(method->name, METHOD_CONTROLLER_CHANGE_NODES) == 0 ||
+               strcmp(method->name, METHOD_CONTROLLER_ISSUE_CERTIFICATE) == 0) {
+        describe_json(request, &words);
     } else if (strcmp(method->name, METHOD_ADMIN_CHANGE_MEMBER) == 0) {
         describe_member(request, &words);
     } else if (strcmp(method->name, METHOD_ADMIN_TRANSFER) == 0) {

@@ -5,6 +5,8 @@
 
 #include "base/codec.h"
 
+#define HOSTS_GROUP_NODES UINT64_MAX /* stands for a node, whichever replicas it has */
+
 struct host {
     char *name;            /* an address without its port */
     uint64_t group_id;     /* 0: the controllers */

@@ -7,6 +7,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
+#include "placement/topology.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "raft/node/node.h"
@@ -350,11 +351,23 @@ static void plan(struct balancer *balancer, const struct look *look)
 
 /* ---- the thread ---- */
 
+static bool is_paused(struct config_machine *machine)
+{
+    struct buf bytes = {0};
+    struct topology topology;
+    (void)config_machine_topology(machine, &bytes);
+    bool paused = topology_decode(buf_view(&bytes), &topology) != 0 || topology.settings.paused;
+    topology_deinit(&topology);
+    buf_deinit(&bytes);
+    return paused;
+}
+
 static void take_look(struct balancer *balancer)
 {
     struct config *config = NULL;
     if (!node_is_leader(balancer->options.node) ||
         !config_machine_balances(balancer->options.machine) ||
+        is_paused(balancer->options.machine) ||
         config_machine_latest(balancer->options.machine, &config) != 0) {
         balancer->looks = 0;
         return;

@@ -35,6 +35,7 @@ static int change_decode(enum config_command kind, struct bytes body, struct cha
         *header = &out->jobs.header;
         return msg_change_jobs_request_decode(body, &out->jobs);
     case CONFIG_COMMAND_RAISE:
+    case CONFIG_COMMAND_SET_TOPOLOGY:
     case CONFIG_COMMAND_CREATE:
         break;
     }
@@ -164,6 +165,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         msg_change_jobs_request_encode(&change->jobs, &bytes);
         break;
     case CONFIG_COMMAND_RAISE:
+    case CONFIG_COMMAND_SET_TOPOLOGY:
     case CONFIG_COMMAND_CREATE:
         UNREACHABLE();
     }
@@ -204,6 +206,7 @@ static int make_at_once(const struct change *change, enum config_level level,
     case CONFIG_COMMAND_RESTORE:
     case CONFIG_COMMAND_CHANGE_ROLES:
     case CONFIG_COMMAND_RAISE:
+    case CONFIG_COMMAND_SET_TOPOLOGY:
     case CONFIG_COMMAND_CREATE:
         break;
     }

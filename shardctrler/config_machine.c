@@ -363,6 +363,17 @@ uint64_t config_machine_roles_version(struct config_machine *machine)
     return version;
 }
 
+uint64_t config_machine_topology(struct config_machine *machine, struct buf *out)
+{
+    pthread_mutex_lock(&machine->mutex);
+    uint64_t version = machine->state.topology_version;
+    if (out != NULL) {
+        buf_append_bytes(out, buf_view(&machine->state.topology));
+    }
+    pthread_mutex_unlock(&machine->mutex);
+    return version;
+}
+
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out)
 {
     pthread_mutex_lock(&machine->mutex);

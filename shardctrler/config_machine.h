@@ -8,6 +8,8 @@
  *   RAISE   varint level                      from here on that level's rules hold (config_level)
  *   RESTORE, CHANGE_JOBS                      the request message's bytes
  *   CHANGE_ROLES                              a ChangeRolesRequest: the client's, with who asks
+ *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
+ *                                             only once the controllers are at NODE_LEVEL_V0_3
  * Results: the bytes of a ChangeResponse (none for CREATE and RAISE).
  *
  * Thread-safe: one mutex; apply holds it for one batch. */
@@ -29,6 +31,7 @@ enum config_command {
     CONFIG_COMMAND_RESTORE,
     CONFIG_COMMAND_CHANGE_JOBS = 16,
     CONFIG_COMMAND_CHANGE_ROLES = 32,
+    CONFIG_COMMAND_SET_TOPOLOGY = 48,
 };
 
 /* All replicas must make the same of the same log. What a version does in another way than the ones
@@ -83,6 +86,9 @@ int config_machine_latest(struct config_machine *machine, struct config **out) M
 void config_machine_roles(struct config_machine *machine, enum roles_format newest,
                           struct buf *out);
 uint64_t config_machine_roles_version(struct config_machine *machine);
+/* Appends the encoded topology (placement/topology.h), unless `out` is NULL, and returns its version;
+ * 0: no node has ever joined. */
+uint64_t config_machine_topology(struct config_machine *machine, struct buf *out);
 /* gives *out, with room for MSG_MOVED_MAX: how the last shards were given over, oldest first. */
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out);
 bool config_machine_balances(struct config_machine *machine); /* groups, by itself */

@@ -4,7 +4,8 @@
  * count, count x { u64 client_id, sized session }, u32 crc32c of all before it. Version 2 is
  * that of CONFIG_LEVEL_V0_1. Version 3 has u8 level after the version, and after the sessions: the
  * sized roles, u8 balances, varint count, count x { varint shard, varint config_number,
- * varint waited_ms, u8 taken_back }. */
+ * varint waited_ms, u8 taken_back }. Version 4 is written once a node has joined, and adds the
+ * topology's version as a varint and the sized topology. */
 #include "shardctrler/config_state.h"
 
 #include "base/assert.h"
@@ -18,7 +19,7 @@
 #include <string.h>
 
 #define STATE_MAGIC 0x43564b53u /* "SKVC" */
-enum { STATE_VERSION_FIRST = 2, STATE_VERSION_LEVELS = 3 };
+enum { STATE_VERSION_FIRST = 2, STATE_VERSION_LEVELS = 3, STATE_VERSION_TOPOLOGY = 4 };
 
 enum { SESSION_ENCODED_BYTES_MAX = 1024 * 1024 };
 
@@ -36,6 +37,7 @@ void config_state_deinit(struct config_state *state)
     }
     free(state->sessions);
     free(state->moved);
+    buf_deinit(&state->topology);
     memset(state, 0, sizeof(*state));
 }
 
@@ -323,6 +325,21 @@ static void apply_raise(struct config_state *state, struct bytes body)
     }
 }
 
+static void apply_topology(struct config_state *state, struct bytes body, struct buf *result)
+{
+    struct reader reader = reader_of(body);
+    uint64_t version = get_varint(&reader);
+    int error = reader.failed || state->level < CONFIG_LEVEL_V0_2 ? ERR_INVALID
+                : version != state->topology_version              ? ERR_VERSION_MISMATCH
+                                                                  : 0;
+    if (error == 0) {
+        state->topology_version++;
+        buf_clear(&state->topology);
+        buf_append_bytes(&state->topology, get_bytes(&reader, reader_left(&reader)));
+    }
+    answer(result, error, "", 0);
+}
+
 bool config_state_apply(struct config_state *state, const struct sm_command *command)
 {
     struct reader reader = reader_of(command->payload);
@@ -334,6 +351,10 @@ bool config_state_apply(struct config_state *state, const struct sm_command *com
     }
     if (kind == CONFIG_COMMAND_RAISE) {
         apply_raise(state, body);
+        return false;
+    }
+    if (kind == CONFIG_COMMAND_SET_TOPOLOGY) {
+        apply_topology(state, body, command->result);
         return false;
     }
     /* The service checked it before it was proposed; a log is judged all the same. */
@@ -398,7 +419,7 @@ void config_state_encode(const struct config_state *state, struct buf *out)
     if (state->level == CONFIG_LEVEL_V0_1) {
         put_u8(out, STATE_VERSION_FIRST);
     } else {
-        put_u8(out, STATE_VERSION_LEVELS);
+        put_u8(out, state->topology_version != 0 ? STATE_VERSION_TOPOLOGY : STATE_VERSION_LEVELS);
         put_u8(out, (uint8_t)state->level);
     }
     put_u64(out, state->applied.index);
@@ -422,6 +443,10 @@ void config_state_encode(const struct config_state *state, struct buf *out)
         roles_encode(&state->roles, &session);
         put_sized(out, buf_view(&session));
         encode_moved(state, out);
+    }
+    if (state->topology_version != 0) {
+        put_varint(out, state->topology_version);
+        put_sized(out, buf_view(&state->topology));
     }
     buf_deinit(&session);
     put_u32(out, crc32c_extend(0, out->data + start, out->size - start));
@@ -467,13 +492,14 @@ static int decode_moved(struct reader *reader, struct config_state *state)
 }
 
 /* Whether this version reads the state, whose level goes to *level. */
-static bool read_version(struct reader *reader, enum config_level *level)
+static bool read_version(struct reader *reader, enum config_level *level, bool *has_topology)
 {
     uint8_t version = get_u8(reader);
-    uint8_t number = version == STATE_VERSION_LEVELS ? get_u8(reader) : CONFIG_LEVEL_V0_1;
+    *has_topology = version == STATE_VERSION_TOPOLOGY;
+    bool has_level = version == STATE_VERSION_LEVELS || *has_topology;
+    uint8_t number = has_level ? get_u8(reader) : CONFIG_LEVEL_V0_1;
     *level = (enum config_level)number;
-    return version == STATE_VERSION_FIRST ||
-           (version == STATE_VERSION_LEVELS && is_raised_level(number));
+    return version == STATE_VERSION_FIRST || (has_level && is_raised_level(number));
 }
 
 int config_state_decode(struct bytes bytes, struct config_state *state)
@@ -490,7 +516,8 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
     config_state_init(&decoded);
     struct reader reader = reader_of(bytes_of(bytes.data, body_size));
     bool known = get_u32(&reader) == STATE_MAGIC;
-    bool readable = read_version(&reader, &decoded.level);
+    bool has_topology = false;
+    bool readable = read_version(&reader, &decoded.level, &has_topology);
     if (known && !reader.failed && !readable) {
         config_state_deinit(&decoded);
         return ERR_UNSUPPORTED;
@@ -510,6 +537,10 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
     if (error == 0 && decoded.level >= CONFIG_LEVEL_V0_2) {
         error = roles_decode(get_sized(&reader, ROLES_BYTES_MAX), &decoded.roles);
         error = error != 0 ? error : decode_moved(&reader, &decoded);
+    }
+    if (error == 0 && has_topology) {
+        decoded.topology_version = get_varint(&reader);
+        buf_append_bytes(&decoded.topology, get_sized(&reader, body_size));
     }
     if (error != 0 || !reader_done(&reader)) {
         config_state_deinit(&decoded);

@@ -29,6 +29,8 @@ struct config_state {
     bool balances;
     uint32_t moved_count;
     struct msg_moved *moved; /* [MSG_MOVED_MAX], oldest first; NULL: there is none */
+    uint64_t topology_version;
+    struct buf topology; /* encoded */
 };
 
 void config_state_init(struct config_state *state);

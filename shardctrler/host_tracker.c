@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/threads/ticker.h"
+#include "placement/topology.h"
 #include "policy/roles.h"
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
@@ -22,6 +23,7 @@ struct inputs {
     uint64_t config_number;
     uint64_t roles_version;
     uint64_t members_index;
+    uint64_t topology_version;
 };
 
 struct host_tracker {
@@ -38,9 +40,10 @@ struct cluster {
     struct node_status controllers;
     struct config *config;
     struct roles roles;
+    struct topology topology;
 };
 
-/* False: no group is known. Deinitialize `out` in either case. */
+/* False: no group and no node is known. Deinitialize `out` in either case. */
 static bool cluster_read(struct node *node, struct config_machine *machine, struct cluster *out)
 {
     struct buf bytes = {0};
@@ -49,14 +52,19 @@ static bool cluster_read(struct node *node, struct config_machine *machine, stru
     config_machine_roles(machine, ROLES_FORMAT_CREDENTIALS, &bytes);
     int error = roles_decode(buf_view(&bytes), &out->roles);
     ASSERT(error == 0);
+    buf_clear(&bytes);
+    (void)config_machine_topology(machine, &bytes);
+    error = topology_decode(buf_view(&bytes), &out->topology);
     buf_deinit(&bytes);
-    return config_machine_latest(machine, &out->config) == 0 && out->config->group_count > 0;
+    return error == 0 && config_machine_latest(machine, &out->config) == 0 &&
+           (out->config->group_count > 0 || out->topology.nodes.count > 0);
 }
 
 static void cluster_deinit(struct cluster *cluster)
 {
     config_free(cluster->config);
     roles_deinit(&cluster->roles);
+    topology_deinit(&cluster->topology);
 }
 
 /* ---- the list ---- */
@@ -65,7 +73,8 @@ static void cluster_deinit(struct cluster *cluster)
 static bool is_needed(const struct config *config, uint64_t group_id)
 {
     const struct config_group *group = config_find_group(config, group_id);
-    bool needed = group_id == 0 || (group != NULL && !group->departed);
+    bool needed =
+        group_id == 0 || group_id == HOSTS_GROUP_NODES || (group != NULL && !group->departed);
     for (uint32_t shard = 0; shard < config->shard_count && !needed; shard++) {
         needed = config->owners[shard] == 0 && config->sources[shard] == group_id;
     }
@@ -89,6 +98,9 @@ static void list_members(const struct cluster *cluster, bool with_departed, stru
     const struct hosts *hosts = &cluster->roles.hosts;
     for (uint32_t i = 0; i < controllers->count; i++) {
         hosts_add_address(out, controllers->members[i].address, 0);
+    }
+    for (size_t i = 0; i < cluster->topology.nodes.count; i++) {
+        hosts_add_address(out, cluster->topology.nodes.items[i].address, HOSTS_GROUP_NODES);
     }
     for (uint32_t i = 0; i < config->group_count; i++) {
         const struct config_group *group = &config->groups[i];
@@ -230,10 +242,12 @@ static void tick(void *context)
     }
     const struct inputs inputs = {config_machine_latest_number(tracker->machine),
                                   config_machine_roles_version(tracker->machine),
-                                  status.raft.membership.position.index};
+                                  status.raft.membership.position.index,
+                                  config_machine_topology(tracker->machine, NULL)};
     if (inputs.config_number == tracker->checked.config_number &&
         inputs.roles_version == tracker->checked.roles_version &&
         inputs.members_index == tracker->checked.members_index &&
+        inputs.topology_version == tracker->checked.topology_version &&
         clock_now_ns(clock_system()) < tracker->recheck_ns) {
         return;
     }

@@ -9,6 +9,7 @@
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/host_tracker.h"
+#include "shardctrler/placement/placement.h"
 #include "shardctrler/service.h"
 
 #include <string.h>
@@ -35,6 +36,8 @@ static int may_found(void *context)
 struct controller {
     struct server *server;
     struct api *api;
+    struct placement *placement;
+    bool is_new;
 };
 
 static struct api *create_api(const struct server *server)
@@ -63,6 +66,7 @@ static void config_applied(void *context, const struct config *config)
 static void stopping(void *context)
 {
     const struct controller *controller = context;
+    placement_stop(controller->placement);
     api_stop(controller->api, controller->server->settings.stop_grace_ns);
 }
 
@@ -75,7 +79,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
     struct node_observer observer = service_observer(service);
     struct node *node = NULL;
     uint64_t began_ns = clock_now_ns(clock_system());
-    if (server->peers.count < NEEDS_NO_PAUSE) {
+    if (server->peers.count < NEEDS_NO_PAUSE && !controller->is_new) {
         server->node.may_found = may_found;
         server->node.may_found_context = &began_ns;
     }
@@ -97,6 +101,15 @@ static enum server_exit run(struct controller *controller, struct config_machine
         options.machine = machine;
         options.node = node;
         error = balancer_create(&options, &balancer);
+    }
+    if (error == 0) {
+        error = placement_create(&(struct placement_options){.cluster = server->settings.cluster,
+                                                             .cluster_id = server->cluster_id,
+                                                             .rpc = server->rpc,
+                                                             .auth = server->auth,
+                                                             .node = node,
+                                                             .machine = machine},
+                                 server->rpc_server, &controller->placement);
     }
     struct host_tracker *hosts = NULL;
     if (error == 0 && server->settings.tls_ca != NULL) {
@@ -120,6 +133,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
                         : server_access_run(server, node, service_access_tick, service);
         monitor_close(monitor);
     }
+    placement_destroy(controller->placement);
     host_tracker_destroy(hosts);
     balancer_destroy(balancer);
     node_destroy(node);
@@ -132,6 +146,7 @@ int main(int argc, char **argv)
         return recover_main("shardctrler", NULL, argc - 1, argv + 1, stdin);
     }
     uint64_t shards = SHARDS_DEFAULT;
+    bool is_new = false;
     const struct flag flags[] = {
         {.name = "shards",
          .kind = FLAG_UINT,
@@ -140,6 +155,11 @@ int main(int argc, char **argv)
          .max = SHARD_COUNT_MAX,
          .placeholder = "N",
          .help = "number of shards in a new cluster; cannot be changed later"},
+        {.name = "new-group",
+         .kind = FLAG_BOOL,
+         .value = &is_new,
+         .help = "declare that these controllers have never had data, so that one or two of them "
+                 "start without first listening for others"},
     };
     const struct server_program program = {
         .name = "shardctrler",
@@ -170,7 +190,8 @@ int main(int argc, char **argv)
     if (error != 0) {
         exit_code = server_main_cannot_open(&server, error, why);
     } else {
-        struct controller controller = {.server = &server, .api = create_api(&server)};
+        struct controller controller = {
+            .server = &server, .api = create_api(&server), .is_new = is_new};
         struct service *service = service_create(
             &(struct service_options){.cluster_id = server.cluster_id,
                                       .shard_count = (uint32_t)shards,

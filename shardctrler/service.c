@@ -319,11 +319,14 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     struct msg_query_response response = {.config = config,
                                           .roles_version =
                                               config_machine_roles_version(service->machine),
-                                          .balances = config_machine_balances(service->machine)};
+                                          .balances = config_machine_balances(service->machine),
+                                          .has_nodes =
+                                              config_machine_topology(service->machine, NULL) != 0};
     if (with_moved) {
         response.moved_count = config_machine_moved(service->machine, &response.moved);
     }
     fill_header(service, &response.header, error, why);
+    watch_list_controllers(service->node, &response.header);
     struct buf bytes;
     buf_init(&bytes);
     msg_query_response_encode(&response, &bytes);

@@ -65,6 +65,18 @@ void watch_hub_destroy(struct watch_hub *hub)
     free(hub);
 }
 
+void watch_list_controllers(struct node *node, struct msg_response_header *header)
+{
+    struct node_status status;
+    node_status(node, &status);
+    header->has_route = true;
+    header->route.address_count = status.raft.membership.count;
+    for (uint32_t i = 0; i < status.raft.membership.count; i++) {
+        snprintf(header->route.addresses[i], sizeof(header->route.addresses[i]), "%s",
+                 status.raft.membership.members[i].address);
+    }
+}
+
 static int send_response(struct watcher *watcher, const struct msg_watch_response *response)
 {
     struct buf bytes;
@@ -133,6 +145,9 @@ static bool advance(struct watch_hub *hub, struct watcher *watcher)
             return false; /* not created yet: pushed when it is */
         }
         struct msg_watch_response response = {.config = config};
+        if (watcher->next_number == newest) {
+            watch_list_controllers(hub->node, &response.header);
+        }
         int error = send_response(watcher, &response);
         config_free(config);
         if (error != 0) {

@@ -31,4 +31,8 @@ void watch_hub_push(struct watch_hub *hub);
 /* leading false: every watcher is told NOT_LEADER with `leader_address` ("" if unknown) and ended. */
 void watch_hub_set_leading(struct watch_hub *hub, bool leading, const char *leader_address);
 
+struct msg_response_header;
+/* Puts the addresses of all controllers into the route, so that clients follow membership changes. */
+void watch_list_controllers(struct node *node, struct msg_response_header *header);
+
 #endif

@@ -29,7 +29,7 @@
 static int add_endpoint(struct controller_client *client, const char *address, size_t size)
 {
     char copy[ADDRESS_BYTES_MAX];
-    if (size >= sizeof(copy) || client->endpoint_count == CONTROLLER_ENDPOINTS_MAX) {
+    if (size >= sizeof(copy)) {
         return ERR_TOO_LARGE;
     }
     memcpy(copy, address, size);
@@ -37,13 +37,40 @@ static int add_endpoint(struct controller_client *client, const char *address, s
     if (parse_address(copy) != 0) {
         return ERR_INVALID;
     }
+    uint32_t slot = client->endpoint_count;
     for (uint32_t i = 0; i < client->endpoint_count; i++) {
         if (strcmp(client->endpoints[i].address, copy) == 0) {
+            client->endpoints[i].obsolete = false;
             return 0;
         }
+        slot = client->endpoints[i].obsolete && i != client->target ? i : slot;
     }
-    memcpy(client->endpoints[client->endpoint_count++].address, copy, size + 1);
+    if (client->endpoint_count < CONTROLLER_ENDPOINTS_MAX) {
+        slot = client->endpoint_count++;
+    } else if (slot == client->endpoint_count) {
+        return ERR_TOO_LARGE;
+    } else if (client->endpoints[slot].channel != NULL) {
+        rpc_channel_destroy(client->endpoints[slot].channel);
+    }
+    client->endpoints[slot] = (struct controller_endpoint){0};
+    memcpy(client->endpoints[slot].address, copy, size + 1);
     return 0;
+}
+
+void controller__learn_addresses(struct controller_client *client,
+                                 const struct msg_response_header *header)
+{
+    const struct msg_route *route = &header->route;
+    if (client->is_group || !header->has_route || route->address_count == 0) {
+        return;
+    }
+    /* A follower may lag, so only the leader's list makes others obsolete. */
+    for (uint32_t i = client->given_count; i < client->endpoint_count; i++) {
+        client->endpoints[i].obsolete |= header->error == 0 || header->error == ERR_CONFIG_UNKNOWN;
+    }
+    for (uint32_t i = 0; i < route->address_count; i++) {
+        (void)add_endpoint(client, route->addresses[i], strlen(route->addresses[i]));
+    }
 }
 
 static int parse_addresses(struct controller_client *client, const char *addresses, char *why,
@@ -152,6 +179,9 @@ bool controller__redirect(struct controller_client *client, uint32_t from, const
                 }
             }
         }
+    }
+    while (client->endpoints[next % client->endpoint_count].obsolete) {
+        next++; /* a given address is never obsolete */
     }
     client->target = next % client->endpoint_count;
     client->hinted = UINT32_MAX;
@@ -318,6 +348,7 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
         return judge_foreign(call);
     }
     controller__note_own(client);
+    controller__learn_addresses(client, &answer.header);
     if (answer.header.error == 0) {
         client->unconfirmed = false; /* it serves this client, but hides its status from it */
     }

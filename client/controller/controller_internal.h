@@ -37,6 +37,7 @@ struct controller_report {
 struct controller_endpoint {
     struct controller_report report; /* the latest; only while the client is unconfirmed */
     enum endpoint_state state;
+    bool obsolete; /* learned from the controllers, which no longer list it */
     char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel; /* made when first used */
 };
@@ -140,6 +141,10 @@ int controller__channel(struct controller_client *client, uint32_t endpoint,
  * turn. Does nothing when somebody else has moved on from `from` already. True when the new target
  * came from the hint. */
 bool controller__redirect(struct controller_client *client, uint32_t from, const char *hint);
+struct msg_response_header;
+/* Adds the controllers that an answer lists, so that the client outlives all its given addresses. */
+void controller__learn_addresses(struct controller_client *client,
+                                 const struct msg_response_header *header);
 uint64_t controller__backoff_ns(struct controller_client *client, uint32_t count);
 /* The endpoint refused a request that named `instance_id` with WRONG_CLUSTER. True: most of the given
  * addresses belong to a cluster with another name, so retrying is pointless. */

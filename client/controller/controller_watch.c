@@ -96,6 +96,7 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
         (void)controller__note_foreign(client, watch->endpoint, watch->instance_id);
     } else if (error == 0) {
         controller__note_own(client);
+        controller__learn_addresses(client, &response.header);
     }
     if (error == 0 && response.config != NULL) {
         controller__set_instance(client, response.config->foundation);

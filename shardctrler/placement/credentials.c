@@ -1,0 +1,306 @@
+/* Secures a new cluster, and issues certificates to nodes and users. */
+#include "shardctrler/placement/placement_internal.h"
+
+#include "auth/servers.h"
+#include "base/log.h"
+#include "base/rng.h"
+#include "shardctrler/host_tracker.h"
+
+static_assert((int)JOIN_KEY_BYTES == (int)TOPOLOGY_TOKEN_KEY_BYTES,
+              "the topology stores join keys");
+
+bool placement__caller_is(struct request *request, const char *address)
+{
+    const struct rpc_caller *caller = rpc_call_caller(request->call);
+    struct servers servers = {0};
+    servers_add(&servers, address);
+    bool matches = !caller->is_certified || servers_know(&servers, caller);
+    servers_deinit(&servers);
+    return matches;
+}
+
+/* ---- roles ---- */
+
+static void read_roles(const struct placement *placement, struct roles *out)
+{
+    struct buf bytes = {0};
+    roles_init(out);
+    config_machine_roles(placement->options.machine, ROLES_FORMAT_CREDENTIALS, &bytes);
+    (void)!roles_decode(buf_view(&bytes), out); /* the state machine has just encoded them */
+    buf_deinit(&bytes);
+}
+
+static int change_roles(struct placement *placement, const struct roles_change *change)
+{
+    struct msg_change_roles_request message = {.change = *change};
+    struct buf request = {0};
+    message.change.at_ms = placement__wall_ms();
+    message.change.foundation = node_foundation(placement->options.node);
+    msg_change_roles_request_encode(&message, &request);
+    int error = placement__propose(placement, CONFIG_COMMAND_CHANGE_ROLES, &request);
+    return error == ERR_EXISTS ? 0 : error;
+}
+
+int placement__update_hosts(struct placement *placement)
+{
+    struct roles roles;
+    struct buf hosts = {0};
+    int error = 0;
+    read_roles(placement, &roles);
+    if (roles.enabled) {
+        host_tracker_list(placement->options.node, placement->options.machine, &hosts);
+        error = change_roles(placement, &(struct roles_change){.kind = ROLES_SET_HOSTS,
+                                                               .hosts = buf_view(&hosts),
+                                                               .secret = rng_seed_from_system()});
+    }
+    roles_deinit(&roles);
+    buf_deinit(&hosts);
+    return error;
+}
+
+static int add_user(struct placement *placement, const char *user, const char *role)
+{
+    struct roles_change change = {.kind = ROLES_USER_ADD};
+    (void)snprintf(change.user, sizeof(change.user), "%s", user);
+    (void)snprintf(change.role, sizeof(change.role), "%s", role);
+    int error = change_roles(placement, &change);
+    change.kind = ROLES_USER_GRANT;
+    return error != 0 ? error : change_roles(placement, &change);
+}
+
+/* The hosts get the role `node`, because the list of hosts has only those that have joined. */
+static int enable_authorization(struct placement *placement, const char *admin, const json_t *hosts)
+{
+    struct roles roles;
+    read_roles(placement, &roles);
+    bool is_enabled = roles.enabled;
+    roles_deinit(&roles);
+    if (is_enabled) {
+        return 0;
+    }
+    int error = add_user(placement, admin, ROLES_ADMIN);
+    for (size_t i = 0; i < json_array_size(hosts) && error == 0; i++) {
+        const char *host = json_string_value(json_array_get(hosts, i));
+        error = host != NULL ? add_user(placement, host, ROLES_NODE) : ERR_INVALID;
+    }
+    struct roles_change enable = {.kind = ROLES_ENABLE};
+    (void)snprintf(enable.by, sizeof(enable.by), "%s", admin);
+    return error != 0 ? error : change_roles(placement, &enable);
+}
+
+/* ---- the first node ---- */
+
+static int begin_cluster(struct placement *placement, struct request *request,
+                         const struct topology_node *node)
+{
+    const json_t *bootstrap = json_object_get(request->body, "bootstrap");
+    struct topology *topology = &placement->topology;
+    struct node_status status;
+    node_status(placement->options.node, &status);
+    if (config_machine_latest_number(placement->options.machine) != 0 ||
+        status.raft.membership.count != 1) {
+        return placement__refuse(request, ERR_EXISTS, "these controllers already have a cluster");
+    }
+    uint64_t nodes = json_uint(bootstrap, "initial_nodes");
+    topology->settings.initial_nodes =
+        nodes < TOPOLOGY_NODES_MAX ? (uint32_t)nodes : TOPOLOGY_NODES_MAX;
+    topology->last_replica_id = status.raft.id;
+    topology_add_replica(
+        topology, &(struct topology_replica){0, status.raft.id, node->id, TOPOLOGY_PORT_FIRST});
+    const char *problem = settings_apply(&topology->settings, bootstrap);
+    if (problem != NULL) {
+        return placement__refuse(request, ERR_INVALID, "%s", problem);
+    }
+    struct buf balance = {0};
+    msg_change_jobs_request_encode(
+        &(struct msg_change_jobs_request){.action = MSG_JOB_BALANCE, .on = true}, &balance);
+    return placement__propose(placement, CONFIG_COMMAND_CHANGE_JOBS, &balance);
+}
+
+int placement__bootstrap(struct placement *placement, struct request *request,
+                         const struct topology_node *node)
+{
+    const json_t *bootstrap = json_object_get(request->body, "bootstrap");
+    struct topology *topology = &placement->topology;
+    /* A repeated request has no effect, and neither has one to a cluster that has grown. */
+    bool is_alone = topology->nodes.count == 1 && topology->nodes.items[0].id == node->id;
+    if (topology->nodes.count > 0 && (!is_alone || topology->ca_key.size > 0)) {
+        return 0;
+    }
+    int error = is_alone ? 0 : begin_cluster(placement, request, node);
+    const char *admin = json_text(bootstrap, "admin");
+    if (error == 0 && admin[0] != '\0') {
+        error = enable_authorization(placement, admin, json_object_get(bootstrap, "hosts"));
+    }
+    struct join_key key;
+    if (error == 0 && join_key_parse(json_text(bootstrap, "token_key"), &key)) {
+        struct topology_token token = {.expires_ms = placement__wall_ms() +
+                                                     json_uint(bootstrap, "token_ttl_ms"),
+                                       .is_initial = true};
+        memcpy(token.key, key.bytes, sizeof(token.key));
+        ARRAY_PUSH(&topology->tokens, token);
+        buf_append_bytes(&topology->ca_key, bytes_of_string(json_text(bootstrap, "ca_key")));
+        buf_append_bytes(&topology->ca_certificate, bytes_of_string(json_text(bootstrap, "ca")));
+    }
+    return error;
+}
+
+/* ---- certificates ---- */
+
+static int certify(struct placement *placement, struct request *request,
+                   struct issuer_subject subject)
+{
+    const struct topology *topology = &placement->topology;
+    const struct issuer issuer = {buf_view(&topology->ca_certificate), buf_view(&topology->ca_key)};
+    struct buf certificate = {0};
+    if (issuer.key.size == 0) {
+        return placement__refuse(request, ERR_UNSUPPORTED,
+                                 "this cluster has no built-in CA, because it was not initialized "
+                                 "with a join token; sign certificates with your own CA");
+    }
+    subject.public_key = bytes_of_string(json_text(request->body, "public_key"));
+    if (issuer_sign(&issuer, &subject, placement__wall_ms(), &certificate) != 0) {
+        return placement__refuse(request, ERR_INVALID,
+                                 "the public key is invalid, or the name has over 64 characters");
+    }
+    log_event(LOG_INFO, "certificate.issued", "%s=%s", subject.host != NULL ? "host" : "user",
+              subject.host != NULL ? subject.host : subject.user);
+    request->reply = request->reply != NULL ? request->reply : json_object();
+    (void)json_object_set_new(request->reply, "certificate", json_of_buf(&certificate));
+    (void)json_object_set_new(request->reply, "ca", json_of_buf(&topology->ca_certificate));
+    buf_deinit(&certificate);
+    return 0;
+}
+
+/* A certificate authenticates the user that its host is named after. */
+static int check_host(const struct placement *placement, struct request *request,
+                      const char *address)
+{
+    char host[ADDRESS_BYTES_MAX];
+    struct roles roles;
+    topology_host(address, host);
+    read_roles(placement, &roles);
+    uint32_t rights = roles_rights(&roles, roles_find_user(&roles, host));
+    roles_deinit(&roles);
+    return (rights & ~(uint32_t)RIGHT_NODE) == 0
+               ? 0
+               : placement__refuse(request, ERR_EXISTS,
+                                   "a user is named '%s', like this host; give the node another "
+                                   "name or its IP address with --listen",
+                                   host);
+}
+
+int placement__certify_node(struct placement *placement, struct request *request,
+                            const char *address)
+{
+    char host[ADDRESS_BYTES_MAX];
+    topology_host(address, host);
+    const struct issuer_subject subject = {
+        .host = host, .ttl_ms = placement->topology.settings.certificate_ttl_ms};
+    int error = check_host(placement, request, address);
+    return error != 0 ? error : certify(placement, request, subject);
+}
+
+static int check_token(const struct placement *placement, struct request *request, bool for_admin)
+{
+    const struct topology *topology = &placement->topology;
+    for (size_t i = 0; i < topology->tokens.count; i++) {
+        const struct topology_token *token = &topology->tokens.items[i];
+        memcpy(request->key.bytes, token->key, sizeof(token->key));
+        if (!join_mac_matches(&request->key, BYTES_EMPTY, request->message.json,
+                              request->message.mac)) {
+            continue;
+        }
+        if (for_admin && (!token->is_initial || token->expires_ms <= placement__wall_ms())) {
+            return placement__refuse(request, ERR_EXISTS,
+                                     "the cluster is already initialized, and this token no longer "
+                                     "grants the administrator's certificate");
+        }
+        if (token->expires_ms <= placement__wall_ms()) {
+            return placement__refuse(request, ERR_DENIED,
+                                     "the join token has expired; create another one with "
+                                     "'shardctl node token'");
+        }
+        request->is_signed = true;
+        return 0;
+    }
+    log_event(LOG_WARN, "placement.token_refused", "forwarded_by=%s", rpc_call_peer(request->call));
+    return placement__refuse(request, ERR_DENIED, "the join token is not valid for this cluster");
+}
+
+int placement__enroll(struct placement *placement, struct request *request)
+{
+    bool for_admin = json_flag(request->body, "admin");
+    int error = check_token(placement, request, for_admin);
+    if (error == 0 && for_admin) {
+        error =
+            certify(placement, request,
+                    (struct issuer_subject){.user = PLACEMENT_ADMIN, .ttl_ms = ISSUER_TTL_MS_MAX});
+    } else if (error == 0) {
+        char address[ADDRESS_BYTES_MAX];
+        if (topology_parse_address(bytes_of_string(json_text(request->body, "address")), address)) {
+            return placement__refuse(request, ERR_INVALID, "the node's address is invalid");
+        }
+        error = placement__certify_node(placement, request, address);
+        error = error != 0 ? error : placement__register(placement, request);
+    }
+    if (error == 0) {
+        (void)json_object_set_new(request->reply, "cluster",
+                                  json_string(placement->options.cluster));
+        (void)json_object_set_new(request->reply, "controllers",
+                                  placement__controllers_json(placement));
+    }
+    return error;
+}
+
+/* The machine of a controller has the CA's key on its disk. So it may issue certificates too, which
+ * is how an operator who has lost all credentials regains access. */
+static bool may_issue(const struct placement *placement, struct request *request)
+{
+    struct node_status status;
+    node_status(placement->options.node, &status);
+    const struct rpc_caller *caller = rpc_call_caller(request->call);
+    bool may = auth_still_admits(placement->options.auth, METHOD_CONTROLLER_CHANGE_NODES, caller);
+    for (uint32_t i = 0; i < status.raft.membership.count && !may; i++) {
+        may = caller->token[0] == '\0' &&
+              placement__caller_is(request, status.raft.membership.members[i].address);
+    }
+    return may;
+}
+
+int placement__issue(struct placement *placement, struct request *request)
+{
+    const char *user = json_text(request->body, "user");
+    uint64_t ttl_ms = json_uint(request->body, "ttl_ms");
+    if (!may_issue(placement, request)) {
+        return placement__refuse(request, ERR_DENIED,
+                                 "only an administrator or a controller's machine may issue "
+                                 "certificates");
+    }
+    if (ttl_ms == 0 || ttl_ms > ISSUER_TTL_MS_MAX) {
+        return placement__refuse(request, ERR_INVALID, "the TTL must be from 1ms to 3650d");
+    }
+    struct roles roles;
+    struct servers servers = {0};
+    read_roles(placement, &roles);
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        servers_add(&servers, placement->topology.nodes.items[i].address);
+    }
+    bool exists = roles_find_user(&roles, user) != NULL;
+    bool is_host =
+        servers_know(&servers, &(struct rpc_caller){.is_certified = true, .common_name = user});
+    servers_deinit(&servers);
+    roles_deinit(&roles);
+    if (is_host) {
+        return placement__refuse(request, ERR_INVALID,
+                                 "'%.64s' names a node's host, so its certificate would be a "
+                                 "server's; choose another user name",
+                                 user);
+    }
+    if (!exists) {
+        return placement__refuse(request, ERR_NOT_FOUND,
+                                 "there is no user '%.64s'; create it with 'shardctl user add'",
+                                 user);
+    }
+    return certify(placement, request, (struct issuer_subject){.user = user, .ttl_ms = ttl_ms});
+}

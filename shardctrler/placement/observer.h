@@ -1,0 +1,56 @@
+/* Polls the status of every replica, turns the answers into the planner's view of the groups, and
+ * sends the planner's membership actions. It never waits for a server: each update takes the answers
+ * that have arrived, and asks again where that is due. One thread. */
+#ifndef SHARDCTRLER_PLACEMENT_OBSERVER_H
+#define SHARDCTRLER_PLACEMENT_OBSERVER_H
+
+#include "placement/plan.h"
+#include "proto/messages/messages.h"
+#include "raft/core/types.h"
+#include "rpc/rpc.h"
+
+struct observer;
+
+struct observer_input {
+    const struct topology *topology;
+    const struct config *config;
+    const struct raft_membership *controllers;
+    uint64_t now_ms; /* Unix time */
+};
+
+/* Operations of all groups, per second and latency bucket (OperationTimes of shardkv.proto). */
+struct traffic {
+    double reads[OPERATION_TIMES_COUNT];
+    double writes[OPERATION_TIMES_COUNT];
+};
+struct traffic_sample {
+    uint64_t at_ms;
+    struct traffic traffic;
+};
+
+struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id); /* gives */
+/* Cancels its calls and waits for them. NULL is fine. */
+void observer_destroy(struct observer *observer);
+
+/* Sets the groups of `view`, which live until the next update. Returns the time until that is due. */
+uint64_t observer_update(struct observer *observer, const struct observer_input *input,
+                         struct cluster_view *view);
+/* Sends a membership change or a transfer to the group's leader, unless one is in flight. */
+void observer_act(struct observer *observer, const struct topology *topology,
+                  const struct action *action);
+
+/* These return data that lives until the next update. */
+/* The last status of a replica that responds, or NULL. */
+const struct msg_status_response *observer_status(const struct observer *observer,
+                                                  uint64_t group_id, uint64_t replica_id);
+/* The estimated size of a shard at a group; all zero if it is not known. */
+struct msg_shard_status observer_shard(const struct observer *observer, uint64_t group_id,
+                                       uint32_t shard);
+uint64_t observer_keys(const struct observer *observer, uint64_t group_id);
+/* The address at which a replica is polled; "" if it is not. */
+const char *observer_address(const struct observer *observer, uint64_t group_id,
+                             uint64_t replica_id);
+/* Oldest first. */
+const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count);
+
+#endif

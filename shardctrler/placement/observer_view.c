@@ -1,0 +1,261 @@
+/* Evaluates the statuses that the observer has collected. See observer.h. */
+#include "shardctrler/placement/observer_internal.h"
+
+#include "base/clock.h"
+
+#define GOAL_NS         NS_PER_S
+#define STATUS_FRESH_NS (6 * NS_PER_S)
+#define SAMPLE_NS       (2 * NS_PER_S)
+#define RATE_SPAN_NS    (1500 * NS_PER_MS)
+enum { SAMPLES_MAX = 300 };
+
+/* ---- answers ---- */
+
+static void update_traffic(struct watched_replica *replica, const struct msg_operation_counts *now)
+{
+    const struct msg_operation_counts *before = &replica->counts;
+    bool continues = before->clock_ns != 0 && now->clock_ns > before->clock_ns;
+    if (continues && now->clock_ns - before->clock_ns < RATE_SPAN_NS) {
+        return;
+    }
+    double seconds = (double)(now->clock_ns - before->clock_ns) / (double)NS_PER_S;
+    replica->traffic = (struct traffic){0};
+    for (size_t i = 0; continues && i < OPERATION_TIMES_COUNT; i++) {
+        /* A restart resets the counts. */
+        if (now->reads.counts[i] > before->reads.counts[i]) {
+            replica->traffic.reads[i] =
+                (double)(now->reads.counts[i] - before->reads.counts[i]) / seconds;
+        }
+        if (now->writes.counts[i] > before->writes.counts[i]) {
+            replica->traffic.writes[i] =
+                (double)(now->writes.counts[i] - before->writes.counts[i]) / seconds;
+        }
+    }
+    replica->counts = *now;
+}
+
+void observer__take_status(struct watched_group *group, struct watched_replica *replica,
+                           struct msg_status_response *status, const struct observation *call)
+{
+    replica->status = status;
+    replica->status_ns = call->sent_ns;
+    update_traffic(replica, &status->operations);
+    if (call->has_sizes) {
+        group->sizes.count = 0;
+        for (uint32_t i = 0; i < status->shard_count; i++) {
+            ARRAY_PUSH(&group->sizes, status->shards[i]);
+        }
+    }
+}
+
+/* A deposed leader may still answer as one, but only with a lower term. */
+void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
+{
+    const struct msg_status_response *leader = NULL;
+    for (size_t i = 0; i < group->replicas.count; i++) {
+        const struct watched_replica *replica = &group->replicas.items[i];
+        const struct msg_status_response *status = replica->status;
+        if (status != NULL && now_ns - replica->status_ns < STATUS_FRESH_NS &&
+            strcmp(status->role, "leader") == 0 &&
+            (status->term >= group->term || status->foundation != group->term_instance_id)) {
+            leader = status;
+            group->term = status->term;
+            group->term_instance_id = status->foundation;
+        }
+    }
+    group->leader_id = leader != NULL ? leader->replica_id : 0;
+    if (leader == NULL) {
+        return;
+    }
+    group->led_ns = now_ns;
+    if (now_ns - group->goal_ns >= GOAL_NS) {
+        group->goal_index = group->goal_ns != 0 ? group->next_goal_index : leader->commit;
+        group->next_goal_index = leader->commit;
+        group->goal_ns = now_ns;
+    }
+}
+
+/* ---- views ---- */
+
+static const struct watched_replica *leader_of(const struct watched_group *group)
+{
+    const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
+    return leader != NULL && leader->status != NULL ? leader : NULL;
+}
+
+static void view_member(const struct watched_group *group, const struct config_group *listed,
+                        struct watched_replica *replica, uint64_t now_ns, struct member_view *out)
+{
+    const struct watched_replica *leader = leader_of(group);
+    *out = (struct member_view){.id = replica->id, .responds = replica->status != NULL};
+    for (uint32_t i = 0; listed != NULL && !listed->departed && i < listed->replica_count; i++) {
+        out->is_listed |= listed->replicas[i].id == replica->id;
+    }
+    for (uint32_t i = 0; leader != NULL && i < leader->status->member_count; i++) {
+        const struct msg_member *member = &leader->status->members[i];
+        if (member->id == replica->id) {
+            out->is_member = true;
+            out->is_learner = member->learner;
+            out->is_active = member->active;
+            out->caught_up = member->active && member->match > 0 && out->responds &&
+                             replica->status->foundation != 0 &&
+                             replica->status->applied >= group->goal_index;
+            memcpy(out->address, member->address, sizeof(out->address));
+        }
+    }
+    bool has_failed = leader != NULL && (out->is_member ? !out->is_active : !out->responds);
+    if (!has_failed || replica->failed_since_ns == 0) {
+        replica->failed_since_ns = has_failed ? now_ns : 0;
+    }
+    out->failed_ms = has_failed ? (now_ns - replica->failed_since_ns) / NS_PER_MS : 0;
+}
+
+static void view_group(struct watched_group *group, const struct config *config, uint64_t now_ns,
+                       struct group_view *out)
+{
+    const struct config_group *listed = config_find_group(config, group->id);
+    const struct watched_replica *leader = leader_of(group);
+    out->id = group->id;
+    out->leader_id = leader != NULL ? leader->id : 0;
+    out->members_committed = leader != NULL && leader->status->members_committed &&
+                             group->action_id == 0 && leader->status_ns >= group->acted_ns &&
+                             group->replicas.count <= GROUP_REPLICAS_MAX;
+    out->is_joined = group->id == 0 || (listed != NULL && !listed->departed);
+    out->is_leaving = out->is_joined && listed != NULL && listed->leaving;
+    out->is_released = false;
+    out->is_migrating = false;
+    out->bytes = 0;
+    for (size_t i = 0; i < group->sizes.count; i++) {
+        out->bytes += group->sizes.items[i].bytes;
+    }
+    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
+        const struct msg_shard_status *shard = &leader->status->shards[i];
+        out->is_migrating |=
+            !out->is_joined || shard->state != SHARD_SERVING || shard->peer_group != 0;
+    }
+    out->member_count = 0;
+    for (size_t i = 0; i < group->replicas.count && i < GROUP_REPLICAS_MAX; i++) {
+        view_member(group, listed, &group->replicas.items[i], now_ns,
+                    &out->members[out->member_count++]);
+    }
+}
+
+static struct group_view *view_of(const struct observer *observer, uint64_t id)
+{
+    const struct watched_group *group = observer__find_group(observer, id);
+    return group != NULL ? &observer->views.items[group - observer->groups.items] : NULL;
+}
+
+/* A group that is behind in the configs may still have to fetch shards from one that has left. */
+static bool is_released(const struct observer *observer, const struct config *config, uint64_t id)
+{
+    for (uint32_t shard = 0; shard < config->shard_count; shard++) {
+        if (config->owners[shard] == 0 && config->sources[shard] == id) {
+            return false;
+        }
+    }
+    for (size_t i = 0; i < observer->groups.count; i++) {
+        const struct watched_replica *leader = leader_of(&observer->groups.items[i]);
+        const struct group_view *view = &observer->views.items[i];
+        if (view->id != 0 && view->is_joined &&
+            (leader == NULL || leader->status->config_number < config->number)) {
+            return false;
+        }
+        for (uint32_t k = 0; leader != NULL && k < leader->status->shard_count; k++) {
+            if (leader->status->shards[k].peer_group == id) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+void observer__build_views(struct observer *observer, const struct config *config, uint64_t now_ns)
+{
+    ARRAY_RESIZE(&observer->views, observer->groups.count);
+    for (size_t i = 0; i < observer->groups.count; i++) {
+        view_group(&observer->groups.items[i], config, now_ns, &observer->views.items[i]);
+    }
+    for (uint32_t i = 0; i < config->job_count; i++) {
+        const uint64_t ids[] = {config->jobs[i].to, config->owners[config->jobs[i].shard]};
+        for (size_t k = 0; k < 2; k++) {
+            struct group_view *view = view_of(observer, ids[k]);
+            if (view != NULL) {
+                view->is_migrating = true;
+            }
+        }
+    }
+    for (size_t i = 0; i < observer->views.count; i++) {
+        struct group_view *view = &observer->views.items[i];
+        view->is_released = !view->is_joined && is_released(observer, config, view->id);
+    }
+}
+
+/* ---- for the report ---- */
+
+void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_ms)
+{
+    if (now_ns - observer->sampled_ns < SAMPLE_NS - 10 * NS_PER_MS) {
+        return;
+    }
+    struct traffic_sample sample = {.at_ms = now_ms};
+    for (size_t i = 0; i < observer->groups.count; i++) {
+        const struct watched_group *group = &observer->groups.items[i];
+        for (size_t k = 0; k < group->replicas.count; k++) {
+            const struct watched_replica *replica = &group->replicas.items[k];
+            for (size_t b = 0; replica->status != NULL && b < OPERATION_TIMES_COUNT; b++) {
+                sample.traffic.reads[b] += replica->traffic.reads[b];
+                sample.traffic.writes[b] += replica->traffic.writes[b];
+            }
+        }
+    }
+    if (observer->samples.count == SAMPLES_MAX) {
+        ARRAY_REMOVE(&observer->samples, 0);
+    }
+    ARRAY_PUSH(&observer->samples, sample);
+    observer->sampled_ns = now_ns;
+}
+
+const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count)
+{
+    *count = observer->samples.count;
+    return observer->samples.items;
+}
+
+const struct msg_status_response *observer_status(const struct observer *observer,
+                                                  uint64_t group_id, uint64_t replica_id)
+{
+    const struct watched_replica *replica =
+        observer__find_replica(observer__find_group(observer, group_id), replica_id);
+    return replica != NULL ? replica->status : NULL;
+}
+
+const char *observer_address(const struct observer *observer, uint64_t group_id,
+                             uint64_t replica_id)
+{
+    const struct watched_replica *replica =
+        observer__find_replica(observer__find_group(observer, group_id), replica_id);
+    return replica != NULL ? replica->address : "";
+}
+
+struct msg_shard_status observer_shard(const struct observer *observer, uint64_t group_id,
+                                       uint32_t shard)
+{
+    const struct watched_group *group = observer__find_group(observer, group_id);
+    for (size_t i = 0; group != NULL && i < group->sizes.count; i++) {
+        if (group->sizes.items[i].shard == shard) {
+            return group->sizes.items[i];
+        }
+    }
+    return (struct msg_shard_status){0};
+}
+
+uint64_t observer_keys(const struct observer *observer, uint64_t group_id)
+{
+    const struct watched_group *group = observer__find_group(observer, group_id);
+    uint64_t keys = 0;
+    for (size_t i = 0; group != NULL && i < group->sizes.count; i++) {
+        keys += group->sizes.items[i].keys;
+    }
+    return keys;
+}

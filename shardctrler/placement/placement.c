@@ -1,0 +1,305 @@
+/* The placement thread: its queue of requests, leadership, and replication of the topology. */
+#include "shardctrler/placement/placement_internal.h"
+
+#include "base/assert.h"
+#include "base/log.h"
+#include "base/threads/condition.h"
+#include "base/threads/thread.h"
+
+#include <semaphore.h>
+#include <stdarg.h>
+
+enum { REQUESTS_MAX = TOPOLOGY_NODES_MAX };
+
+uint64_t placement__wall_ms(void)
+{
+    return clock_wall_ns(clock_system()) / NS_PER_MS;
+}
+
+int placement__refuse(struct request *request, int error, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    (void)vsnprintf(request->text, sizeof(request->text), format, arguments);
+    va_end(arguments);
+    return error;
+}
+
+/* ---- the log ---- */
+
+struct waiter {
+    sem_t done;
+    int error;
+};
+
+static void read_done(void *context, int error)
+{
+    struct waiter *waiter = context;
+    waiter->error = error;
+    (void)sem_post(&waiter->done);
+}
+
+static void propose_done(void *context, int error, struct raft_position position,
+                         struct bytes result)
+{
+    (void)position;
+    struct msg_change_response response = {0};
+    error = error != 0 ? error : msg_change_response_decode(result, &response);
+    read_done(context, error != 0 ? error : response.header.error);
+}
+
+/* `error` is that of starting the operation. */
+static int await(struct waiter *waiter, int error)
+{
+    while (error == 0 && sem_wait(&waiter->done) != 0) {
+    }
+    (void)sem_destroy(&waiter->done);
+    return error != 0 ? error : waiter->error;
+}
+
+int placement__propose(struct placement *placement, enum config_command kind, struct buf *request)
+{
+    struct buf payload = {0};
+    struct waiter waiter = {0};
+    put_u8(&payload, (uint8_t)kind);
+    buf_append_bytes(&payload, buf_view(request));
+    buf_deinit(request);
+    struct blob *owner = blob_take_buf(&payload);
+    (void)sem_init(&waiter.done, 0, 0);
+    int error =
+        node_propose(placement->options.node, blob_view(owner), owner, propose_done, &waiter);
+    blob_unref(owner);
+    return await(&waiter, error);
+}
+
+int placement__commit(struct placement *placement)
+{
+    struct buf request = {0};
+    put_varint(&request, placement->version);
+    topology_encode(&placement->topology, &request);
+    int error = placement__propose(placement, CONFIG_COMMAND_SET_TOPOLOGY, &request);
+    placement->is_stale = error != 0;
+    placement->version += error == 0;
+    placement->next_round_ns = 0;
+    return error == ERR_VERSION_MISMATCH ? ERR_BUSY : error;
+}
+
+/* ---- leadership ---- */
+
+static void forget_term(struct placement *placement)
+{
+    for (size_t i = 0; i < placement->heartbeats.count; i++) {
+        ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
+    }
+    ARRAY_DEINIT(&placement->heartbeats);
+    ARRAY_DEINIT(&placement->node_views);
+    observer_destroy(placement->observer);
+    config_free(placement->config);
+    plan_deinit(&placement->plan);
+    topology_deinit(&placement->topology);
+    placement->observer = NULL;
+    placement->config = NULL;
+    placement->view = (struct cluster_view){0};
+    placement->view_ns = 0;
+    placement->term = 0;
+}
+
+static int load_topology(struct placement *placement)
+{
+    struct waiter waiter = {0};
+    (void)sem_init(&waiter.done, 0, 0);
+    int error = await(&waiter, node_read(placement->options.node, read_done, &waiter));
+    if (error == 0 && config_machine_shard_count(placement->options.machine) == 0) {
+        error = ERR_BUSY;
+    }
+    if (error == 0) {
+        struct buf bytes = {0};
+        placement->version = config_machine_topology(placement->options.machine, &bytes);
+        topology_deinit(&placement->topology);
+        error = topology_decode(buf_view(&bytes), &placement->topology);
+        buf_deinit(&bytes);
+    }
+    placement->is_stale = error != 0;
+    return error;
+}
+
+/* OK: this replica leads, and has the replicated topology. */
+static int prepare(struct placement *placement)
+{
+    struct node_status status;
+    node_status(placement->options.node, &status);
+    if (status.role != NODE_LEADER || status.raft.term != placement->term) {
+        forget_term(placement);
+    }
+    if (status.role != NODE_LEADER) {
+        return ERR_NOT_LEADER;
+    }
+    if (placement->term == 0) {
+        placement->term = status.raft.term;
+        placement->leading_since_ns = clock_now_ns(clock_system());
+        placement->observer =
+            observer_create(placement->options.rpc, placement->options.cluster_id);
+        placement->is_stale = true;
+    }
+    return placement->is_stale ? load_topology(placement) : 0;
+}
+
+/* ---- requests ---- */
+
+/* takes `request` */
+static void finish(struct placement *placement, struct request *request, int error)
+{
+    struct node_status status;
+    node_status(placement->options.node, &status);
+    bool redirects = error == ERR_NOT_LEADER || error == ERR_LEADER_LOST;
+    json_reply(request->call, &(struct json_reply){
+                                  .error = error,
+                                  .text = request->text[0] != '\0' ? request->text : NULL,
+                                  .body = request->reply,
+                                  .leader = redirects ? status.leader_address : NULL,
+                                  .key = request->is_signed ? &request->key : NULL,
+                                  .request_mac = request->message.mac,
+                              });
+    json_decref(request->body);
+    blob_unref(request->bytes);
+    free(request);
+}
+
+static int serve(struct placement *placement, struct request *request)
+{
+    int error = json_request_parse(blob_view(request->bytes), &request->message, &request->body);
+    uint64_t cluster_id = request->message.header.cluster_id;
+    if (error == 0 && cluster_id != 0 && cluster_id != placement->options.cluster_id) {
+        error = ERR_WRONG_CLUSTER;
+    }
+    error = error != 0 ? error : prepare(placement);
+    if (error == 0 && placement->topology.nodes.count == 0 &&
+        request->handler != placement__heartbeat) {
+        return placement__refuse(
+            request, ERR_NOT_FOUND,
+            "this cluster is run by hand, and no 'shardkv node' has joined it");
+    }
+    return error != 0 ? error : request->handler(placement, request);
+}
+
+static void enqueue(struct placement *placement, placement_handler_fn handler,
+                    struct rpc_call *call, struct bytes bytes)
+{
+    struct request *request = mem_calloc(1, sizeof(*request));
+    *request = (struct request){.call = call, .handler = handler, .bytes = blob_copy(bytes)};
+    pthread_mutex_lock(&placement->mutex);
+    int error = placement->stopping                         ? ERR_SHUTDOWN
+                : placement->requests.count >= REQUESTS_MAX ? ERR_BUSY
+                                                            : 0;
+    if (error == 0) {
+        ARRAY_PUSH(&placement->requests, request);
+        pthread_cond_signal(&placement->wake);
+    }
+    pthread_mutex_unlock(&placement->mutex);
+    if (error != 0) {
+        finish(placement, request, error);
+    }
+}
+
+#define DEFINE_HANDLER(NAME, word, path, by, needs, whom)                                          \
+    static void handle_##word(void *context, struct rpc_call *call, struct bytes request,          \
+                              struct blob *owner)                                                  \
+    {                                                                                              \
+        (void)owner;                                                                               \
+        enqueue(context, placement__##word, call, request);                                        \
+    }
+METHODS_PLACEMENT(DEFINE_HANDLER)
+#undef DEFINE_HANDLER
+
+/* ---- the thread ---- */
+
+static bool has_rounds(const struct placement *placement)
+{
+    return placement->term != 0 && placement->topology.nodes.count > 0;
+}
+
+static void *run(void *context)
+{
+    struct placement *placement = context;
+    for (bool stopping = false; !stopping;) {
+        pthread_mutex_lock(&placement->mutex);
+        uint64_t now_ns = clock_now_ns(clock_system());
+        if (placement->requests.count == 0 && !placement->stopping) {
+            if (!has_rounds(placement)) {
+                pthread_cond_wait(&placement->wake, &placement->mutex);
+            } else if (now_ns < placement->next_round_ns) {
+                condition_wait_for(&placement->wake, &placement->mutex,
+                                   placement->next_round_ns - now_ns);
+            }
+        }
+        struct request **requests = placement->requests.items;
+        size_t count = placement->requests.count;
+        placement->requests.items = NULL;
+        ARRAY_DEINIT(&placement->requests);
+        stopping = placement->stopping;
+        pthread_mutex_unlock(&placement->mutex);
+
+        for (size_t i = 0; i < count; i++) {
+            finish(placement, requests[i], stopping ? ERR_SHUTDOWN : serve(placement, requests[i]));
+        }
+        free(requests);
+        now_ns = clock_now_ns(clock_system());
+        if (!stopping && has_rounds(placement) && now_ns >= placement->next_round_ns) {
+            placement->next_round_ns = now_ns + 100 * NS_PER_MS;
+            if (prepare(placement) == 0) {
+                placement__run_round(placement);
+            }
+        }
+    }
+    forget_term(placement);
+    return NULL;
+}
+
+int placement_create(const struct placement_options *options, struct rpc_server *server,
+                     struct placement **out)
+{
+    struct placement *placement = mem_calloc(1, sizeof(*placement));
+    placement->options = *options;
+    pthread_mutex_init(&placement->mutex, NULL);
+    condition_init(&placement->wake);
+    int error = 0;
+#define ADD(NAME, word, path, by, needs, whom)                                                     \
+    error = error != 0 ? error                                                                     \
+                       : rpc_server_add_unary(server, METHOD_##NAME, handle_##word, placement);
+    METHODS_PLACEMENT(ADD)
+#undef ADD
+    error = error != 0 ? error : thread_start(&placement->thread, "placement", run, placement);
+    if (error != 0) {
+        placement->stopping = true;
+        placement_destroy(placement);
+        return error;
+    }
+    *out = placement;
+    return 0;
+}
+
+void placement_stop(struct placement *placement)
+{
+    if (placement == NULL) {
+        return;
+    }
+    pthread_mutex_lock(&placement->mutex);
+    bool was_running = !placement->stopping;
+    placement->stopping = true;
+    pthread_cond_signal(&placement->wake);
+    pthread_mutex_unlock(&placement->mutex);
+    if (was_running) {
+        int failed = pthread_join(placement->thread, NULL);
+        ASSERT(failed == 0);
+    }
+}
+
+void placement_destroy(struct placement *placement)
+{
+    if (placement != NULL) {
+        placement_stop(placement);
+        pthread_cond_destroy(&placement->wake);
+        pthread_mutex_destroy(&placement->mutex);
+        free(placement);
+    }
+}

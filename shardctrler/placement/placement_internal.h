@@ -1,0 +1,116 @@
+/* What the files of this directory share. Everything runs on the placement thread. */
+#ifndef SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
+#define SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
+
+#include "control/issuer.h"
+#include "control/json_call.h"
+#include "control/settings.h"
+#include "placement/plan.h"
+#include "proto/methods.h"
+#include "proto/node_level.h"
+#include "shardctrler/placement/observer.h"
+#include "shardctrler/placement/placement.h"
+
+#include <pthread.h>
+
+#define PLACEMENT_ADMIN "root"
+
+/* A replica directory on a node's disk. */
+struct stored_replica {
+    struct topology_replica replica;
+    uint64_t disk_bytes;
+};
+
+/* What a node's last heartbeat said. */
+struct heartbeat {
+    uint64_t node_id;
+    uint64_t run_id;
+    uint64_t heard_ns;
+    uint64_t up_since_ns;
+    char version[VERSION_BYTES_MAX];
+    uint64_t disk_free_bytes;
+    bool disk_full;
+    ARRAY(struct stored_replica) stored;
+};
+
+struct request;
+/* Returns 0, with request->reply if there is one, or an error from placement__refuse. */
+typedef int (*placement_handler_fn)(struct placement *placement, struct request *request);
+
+struct request {
+    struct rpc_call *call;
+    placement_handler_fn handler;
+    struct blob *bytes;
+    struct msg_json_request message;
+    json_t *body;
+    json_t *reply;
+    bool is_signed; /* the reply is, with `key` */
+    struct join_key key;
+    char text[TEXT_BYTES_MAX];
+};
+
+struct placement {
+    struct placement_options options;
+    pthread_t thread;
+    pthread_mutex_t mutex; /* guards the next three */
+    pthread_cond_t wake;
+    ARRAY(struct request *) requests;
+    bool stopping;
+
+    /* The rest belongs to one term of leadership. */
+    uint64_t term; /* 0: nothing is loaded */
+    uint64_t leading_since_ns;
+    struct topology topology;
+    uint64_t version; /* of the replicated topology */
+    bool is_stale;    /* `topology` may differ from the replicated one */
+    struct plan plan;
+    ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
+    struct observer *observer;
+    struct config *config; /* of the last round, as the next two */
+    ARRAY(struct node_view) node_views;
+    struct cluster_view view;
+    uint64_t view_ns;
+    uint64_t next_round_ns;
+    uint64_t next_group_change_ns;
+};
+
+/* placement.c */
+int placement__refuse(struct request *request, int error, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+/* Replicates placement->topology. After an error, the topology is loaded again before it is used. */
+int placement__commit(struct placement *placement) MUST_USE;
+/* Proposes a command and waits for its result. takes the memory of `request`. */
+int placement__propose(struct placement *placement, enum config_command kind,
+                       struct buf *request) MUST_USE;
+uint64_t placement__wall_ms(void);
+
+/* rounds.c */
+void placement__run_round(struct placement *placement);
+/* Updates placement->view, whose nodes are parallel to the topology's until that changes. */
+void placement__observe(struct placement *placement);
+
+/* heartbeats.c */
+struct heartbeat *placement__find_heartbeat(const struct placement *placement, uint64_t node_id);
+/* Adds or updates the node that the request describes, and replicates that. */
+int placement__register(struct placement *placement, struct request *request) MUST_USE;
+/* gives the addresses of the controllers. */
+json_t *placement__controllers_json(const struct placement *placement);
+
+/* credentials.c */
+/* Applies the `bootstrap` object of the first node's heartbeat to the topology and the roles. */
+int placement__bootstrap(struct placement *placement, struct request *request,
+                         const struct topology_node *node) MUST_USE;
+/* Publishes the list of hosts now, so that a new node is not refused in the meantime. */
+int placement__update_hosts(struct placement *placement) MUST_USE;
+/* Adds a certificate for the request's `public_key` to its reply. */
+int placement__certify_node(struct placement *placement, struct request *request,
+                            const char *address) MUST_USE;
+/* Whether the caller's certificate names the host of `address`. True without TLS. */
+bool placement__caller_is(struct request *request, const char *address);
+
+#define PLACEMENT_HANDLER(NAME, word, path, by, needs, whom)                                       \
+    int placement__##word(struct placement *placement, struct request *request);
+METHODS_PLACEMENT(PLACEMENT_HANDLER)
+#undef PLACEMENT_HANDLER
+
+#endif

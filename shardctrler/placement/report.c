@@ -1,0 +1,482 @@
+/* Controller.Report: docs/reference/cluster-report.md. */
+#include "shardctrler/placement/placement_internal.h"
+
+#include "base/metrics.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+
+enum health { HEALTHY, DEGRADED, UNAVAILABLE };
+static const char *const health_names[] = {"healthy", "degraded", "unavailable"};
+
+enum { REASONS_MAX = 20, NAME_BYTES = 32 };
+#define FIRST_POLL_NS (2 * NS_PER_S)
+
+struct node_totals {
+    uint32_t replicas;
+    uint32_t leaders;
+    uint64_t bytes;
+    bool has_controller;
+    char stop_blocker[128];
+};
+
+struct report {
+    struct placement *placement;
+    const struct topology *topology;
+    struct node_totals *totals; /* by node */
+    enum health health;
+    json_t *reasons[UNAVAILABLE + 1];
+    bool has_foreign_replicas;
+};
+
+__attribute__((format(printf, 3, 4))) static void
+add_reason(struct report *report, enum health health, const char *format, ...)
+{
+    report->health = health > report->health ? health : report->health;
+    if (json_array_size(report->reasons[health]) < REASONS_MAX) {
+        va_list arguments;
+        va_start(arguments, format);
+        (void)json_array_append_new(report->reasons[health], json_vsprintf(format, arguments));
+        va_end(arguments);
+    }
+}
+
+static const char *group_name(uint64_t id, char out[NAME_BYTES])
+{
+    (void)snprintf(out, NAME_BYTES, "group %" PRIu64, id);
+    return id == 0 ? "the controller group" : out;
+}
+
+static const struct topology_node *node_of(const struct report *report, uint64_t group_id,
+                                           uint64_t id)
+{
+    const struct topology_replica *replica = topology_find_replica(report->topology, group_id, id);
+    return replica != NULL ? topology_find_node(report->topology, replica->node_id) : NULL;
+}
+
+/* ---- groups ---- */
+
+struct quorum {
+    uint32_t voters;
+    uint32_t active;
+};
+
+static struct quorum quorum_of(const struct group_view *group)
+{
+    struct quorum quorum = {0};
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        bool votes = group->members[i].is_member && !group->members[i].is_learner;
+        quorum.voters += votes;
+        quorum.active += votes && group->members[i].is_active;
+    }
+    return quorum;
+}
+
+static uint32_t count_shards(const struct config *config, uint64_t owner)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        count += config->owners[i] == owner;
+    }
+    return count;
+}
+
+static void tally_member(struct report *report, const struct group_view *group,
+                         const struct member_view *member, const struct topology_node *node)
+{
+    char name[NAME_BYTES];
+    struct node_totals *totals = &report->totals[node - report->topology->nodes.items];
+    struct quorum quorum = quorum_of(group);
+    totals->has_controller |= group->id == 0;
+    totals->replicas += group->id != 0;
+    totals->leaders += group->id != 0 && member->id == group->leader_id;
+    totals->bytes += member->is_member && !member->is_learner ? group->bytes : 0;
+    uint32_t others = 0; /* that could go on without it at once */
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        const struct member_view *other = &group->members[i];
+        others += other != member && !other->is_learner && other->caught_up;
+    }
+    const char *problem = NULL;
+    if (group->leader_id == 0) {
+        problem = "has no leader";
+    } else if (member->is_member && !member->is_learner && others * 2 <= quorum.voters) {
+        problem = "would lose its quorum";
+    } else if (member->id == group->leader_id && totals->stop_blocker[0] == '\0') {
+        problem = "has its leader there";
+    }
+    if (problem != NULL && (group->is_joined || group->is_migrating)) {
+        (void)snprintf(totals->stop_blocker, sizeof(totals->stop_blocker), "%s %s",
+                       group_name(group->id, name), problem);
+    }
+}
+
+static json_t *member_json(struct report *report, const struct group_view *group,
+                           const struct member_view *member)
+{
+    const struct topology_node *node = node_of(report, group->id, member->id);
+    const char *role = member->id == group->leader_id           ? "leader"
+                       : member->is_learner                     ? "learner"
+                       : member->is_member || member->is_listed ? "voter"
+                                                                : "none";
+    if (node != NULL) {
+        tally_member(report, group, member, node);
+    }
+    report->has_foreign_replicas |= node == NULL && (member->is_member || member->is_listed);
+    return json_pack("{s:I, s:s, s:s, s:s, s:b}", "id", (json_int_t)member->id, "address",
+                     observer_address(report->placement->observer, group->id, member->id), "node",
+                     node != NULL ? node->address : "", "role", role, "up",
+                     member->is_member ? member->is_active : member->responds);
+}
+
+static enum health judge_group(struct report *report, const struct group_view *group,
+                               uint32_t shards)
+{
+    char buffer[NAME_BYTES];
+    const char *name = group_name(group->id, buffer);
+    if (!group->is_joined) {
+        return HEALTHY;
+    }
+    if (group->leader_id == 0) {
+        uint32_t responding = 0;
+        for (uint32_t i = 0; i < group->member_count; i++) {
+            responding += group->members[i].responds;
+        }
+        enum health health = shards > 0 ? UNAVAILABLE : DEGRADED;
+        add_reason(report, health, "%s has no leader, and %u of its %u replicas respond%s", name,
+                   responding, group->member_count,
+                   responding * 2 > group->member_count
+                       ? ""
+                       : "; start the others, or see 'shardkv recover --help' if they are lost");
+        return health;
+    }
+    enum health health = HEALTHY;
+    struct quorum quorum = quorum_of(group);
+    size_t count = 0;
+    (void)topology_group(report->topology, group->id, &count);
+    uint32_t wanted = count > 0 ? plan_voters_wanted(report->topology, group->id) : quorum.voters;
+    if (quorum.active < wanted) {
+        health = DEGRADED;
+        add_reason(report, health, "%s has %u of %u replicas", name, quorum.active, wanted);
+    }
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        const struct member_view *member = &group->members[i];
+        const struct msg_status_response *status =
+            observer_status(report->placement->observer, group->id, member->id);
+        if (member->is_member && !member->is_learner && status != NULL &&
+            status->attention[0] != '\0') {
+            health = DEGRADED;
+            add_reason(report, health, "%s, replica %s: %s", name, member->address,
+                       status->attention);
+        }
+    }
+    return health;
+}
+
+static json_t *groups_json(struct report *report)
+{
+    const struct placement *placement = report->placement;
+    json_t *array = json_array();
+    for (size_t i = 0; i < placement->view.group_count; i++) {
+        const struct group_view *group = &placement->view.groups[i];
+        uint32_t shards = group->id != 0 ? count_shards(placement->config, group->id) : 0;
+        json_t *replicas = json_array();
+        for (uint32_t k = 0; k < group->member_count; k++) {
+            (void)json_array_append_new(replicas, member_json(report, group, &group->members[k]));
+        }
+        (void)json_array_append_new(
+            array,
+            json_pack("{s:I, s:s, s:i, s:I, s:I, s:o}", "id", (json_int_t)group->id, "health",
+                      health_names[judge_group(report, group, shards)], "shards", (int)shards,
+                      "keys", (json_int_t)observer_keys(placement->observer, group->id), "bytes",
+                      (json_int_t)group->bytes, "replicas", replicas));
+    }
+    return array;
+}
+
+/* ---- nodes ---- */
+
+static void judge_node(struct report *report, const struct topology_node *node,
+                       const struct node_view *view)
+{
+    const struct node_totals *totals = &report->totals[node - report->topology->nodes.items];
+    if (view->silent_ms < PLAN_SILENT_MS && !node->dead) {
+        return;
+    }
+    if (totals->replicas > 0 || totals->has_controller) {
+        add_reason(report, DEGRADED, "node %s %s for %" PRIu64 " s", node->address,
+                   node->dead ? "is dead: silent" : "has been silent", view->silent_ms / 1000);
+    } else if (node->dead) {
+        add_reason(report, HEALTHY,
+                   "node %s is dead, and its replicas were re-created; if it will not return, run "
+                   "'shardctl node remove %s'",
+                   node->address, node->address);
+    }
+}
+
+static int compare_nodes(const void *a, const void *b)
+{
+    return strverscmp(json_text(*(json_t *const *)a, "name"),
+                      json_text(*(json_t *const *)b, "name"));
+}
+
+static json_t *nodes_json(struct report *report)
+{
+    static const char *const modes[] = {"active", "drained", "removing"};
+    static const struct heartbeat unheard;
+    size_t count = report->topology->nodes.count;
+    json_t **items = mem_calloc(count + 1, sizeof(json_t *));
+    for (size_t i = 0; i < count; i++) {
+        const struct topology_node *node = &report->topology->nodes.items[i];
+        const struct node_view *view = &report->placement->view.nodes[i];
+        const struct node_totals *totals = &report->totals[i];
+        const struct heartbeat *last = placement__find_heartbeat(report->placement, node->id);
+        last = last != NULL ? last : &unheard;
+        const char *state = node->dead                         ? "dead"
+                            : view->silent_ms < PLAN_SILENT_MS ? "up"
+                                                               : "silent";
+        items[i] = json_pack(
+            "{s:s, s:s, s:s, s:i, s:I, s:I, s:s, s:s, s:I, s:i, s:i, s:I, s:b, s:s}", "name",
+            node->address, "zone", node->zone, "version", last->version, "cores", (int)node->cores,
+            "memory_bytes", (json_int_t)node->memory_bytes, "disk_free_bytes",
+            (json_int_t)last->disk_free_bytes, "state", state, "mode", modes[node->mode],
+            "silent_ms", (json_int_t)view->silent_ms, "replicas", (int)totals->replicas, "leaders",
+            (int)totals->leaders, "bytes", (json_int_t)totals->bytes, "controller",
+            totals->has_controller, "stop_blocker", totals->stop_blocker);
+    }
+    qsort(items, count, sizeof(json_t *), compare_nodes);
+    json_t *array = json_array();
+    for (size_t i = 0; i < count; i++) {
+        (void)json_array_append_new(array, items[i]);
+    }
+    free(items);
+    return array;
+}
+
+/* ---- progress ---- */
+
+static double fraction(uint64_t part, uint64_t whole)
+{
+    return whole == 0 ? 0 : part < whole ? (double)part / (double)whole : 1;
+}
+
+static uint64_t disk_bytes_of(const struct report *report, uint64_t group_id, uint64_t id)
+{
+    const struct topology_node *node = node_of(report, group_id, id);
+    const struct heartbeat *last =
+        node != NULL ? placement__find_heartbeat(report->placement, node->id) : NULL;
+    for (size_t i = 0; last != NULL && i < last->stored.count; i++) {
+        const struct stored_replica *stored = &last->stored.items[i];
+        if (stored->replica.group_id == group_id && stored->replica.id == id) {
+            return stored->disk_bytes;
+        }
+    }
+    return 0;
+}
+
+static double progress_of(const struct report *report, const struct topology_job *job)
+{
+    const struct cluster_view *view = &report->placement->view;
+    const struct group_view *group = cluster_view_group(view, job->group_id);
+    if (job->step == JOB_STEP_CATCH_UP && group != NULL) {
+        uint64_t whole = disk_bytes_of(report, group->id, group->leader_id);
+        return 0.05 + 0.85 * fraction(disk_bytes_of(report, group->id, job->new_id),
+                                      whole != 0 ? whole : group->bytes);
+    }
+    if (job->step == JOB_STEP_LEAVE) {
+        uint32_t share =
+            view->shard_count / (view->group_count > 1 ? (uint32_t)view->group_count - 1 : 1);
+        return 0.95 * (1 - fraction(count_shards(report->placement->config, job->group_id), share));
+    }
+    return job->step == JOB_STEP_DONE                                    ? 1
+           : job->step == JOB_STEP_PROMOTE || job->step == JOB_STEP_JOIN ? 0.9
+           : job->step == JOB_STEP_REMOVE && job->kind == JOB_REPLACE    ? 0.95
+                                                                         : 0;
+}
+
+static json_t *jobs_json(const struct report *report, const struct topology_job *jobs, size_t count)
+{
+    json_t *array = json_array();
+    for (size_t i = 0; i < count; i++) {
+        const struct topology_job *job = &jobs[i];
+        bool is_paused = job->step < JOB_STEP_DONE && !topology_job_runs(report->topology, job);
+        (void)json_array_append_new(
+            array,
+            json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:f, s:I, s:I}", "id",
+                      (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
+                      job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
+                      job_reason_name(job->reason), "reason_text", job_reason_text(job->reason),
+                      "from", job->from, "to", job->to, "paused", is_paused, "progress",
+                      progress_of(report, job), "started_at_ms", (json_int_t)job->started_ms,
+                      "step_at_ms", (json_int_t)job->step_ms));
+    }
+    return array;
+}
+
+static json_t *migrations_json(const struct placement *placement)
+{
+    const struct config *config = placement->config;
+    json_t *array = json_array();
+    for (uint32_t i = 0; i < config->job_count; i++) {
+        const struct config_job *job = &config->jobs[i];
+        uint64_t from = config->owners[job->shard];
+        const struct group_view *to = cluster_view_group(&placement->view, job->to);
+        const struct msg_status_response *status =
+            to != NULL ? observer_status(placement->observer, to->id, to->leader_id) : NULL;
+        uint64_t moved = 0;
+        for (uint32_t k = 0; status != NULL && k < status->shard_count; k++) {
+            moved += status->shards[k].shard == job->shard ? status->shards[k].moved_bytes : 0;
+        }
+        double progress =
+            fraction(moved, observer_shard(placement->observer, from, job->shard).bytes);
+        (void)json_array_append_new(
+            array, json_pack("{s:I, s:i, s:I, s:I, s:s, s:b, s:f}", "id", (json_int_t)job->number,
+                             "shard", (int)job->shard, "from", (json_int_t)from, "to",
+                             (json_int_t)job->to, "reason", config_job_why_name(job->why), "paused",
+                             job->paused, "progress", 0.99 * progress));
+    }
+    return array;
+}
+
+/* ---- traffic ---- */
+
+static double sum_of(const double buckets[OPERATION_TIMES_COUNT])
+{
+    double sum = 0;
+    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
+        sum += buckets[i];
+    }
+    return sum;
+}
+
+static json_t *quantile_ms(const double buckets[OPERATION_TIMES_COUNT], double quantile)
+{
+    double left = sum_of(buckets) * quantile;
+    double low_ns = 0;
+    if (left <= 0) {
+        return json_null();
+    }
+    for (size_t i = 0; i < METRIC_TIMES_BOUNDS; i++) {
+        double high_ns = (double)metric_times_bound_ns(i);
+        if (buckets[i] >= left) {
+            return json_real((low_ns + (high_ns - low_ns) * left / buckets[i]) / (double)NS_PER_MS);
+        }
+        left -= buckets[i];
+        low_ns = high_ns;
+    }
+    return json_real(low_ns / (double)NS_PER_MS);
+}
+
+static json_t *samples_json(const struct observer *observer)
+{
+    size_t count = 0;
+    const struct traffic_sample *samples = observer_samples(observer, &count);
+    json_t *array = json_array();
+    for (size_t i = 0; i < count; i++) {
+        const struct traffic *traffic = &samples[i].traffic;
+        (void)json_array_append_new(
+            array,
+            json_pack("{s:I, s:f, s:f, s:o, s:o, s:o, s:o}", "at_ms", (json_int_t)samples[i].at_ms,
+                      "reads_per_s", sum_of(traffic->reads), "writes_per_s",
+                      sum_of(traffic->writes), "read_p50_ms", quantile_ms(traffic->reads, 0.5),
+                      "read_p99_ms", quantile_ms(traffic->reads, 0.99), "write_p50_ms",
+                      quantile_ms(traffic->writes, 0.5), "write_p99_ms",
+                      quantile_ms(traffic->writes, 0.99)));
+    }
+    return array;
+}
+
+/* ---- the cluster ---- */
+
+static void judge_cluster(struct report *report)
+{
+    const struct placement *placement = report->placement;
+    const struct topology_settings *settings = &report->topology->settings;
+    uint32_t unowned = count_shards(placement->config, 0);
+    uint32_t copies = plan_voters_wanted(report->topology, 1);
+    for (size_t i = 0; i < report->topology->nodes.count; i++) {
+        judge_node(report, &report->topology->nodes.items[i], &placement->view.nodes[i]);
+    }
+    if (unowned > 0) {
+        add_reason(report, UNAVAILABLE, "%u shards are not assigned to a group yet", unowned);
+    }
+    if (placement->plan.waiting[0] != '\0') {
+        add_reason(report, report->health, "%s", placement->plan.waiting);
+    }
+    if (settings->paused) {
+        add_reason(report, HEALTHY, "jobs are paused until 'shardctl node resume'");
+    }
+    if (report->has_foreign_replicas && !settings->adopts) {
+        add_reason(report, HEALTHY,
+                   "some replicas are run by hand, and are not repaired; 'shardctl node adopt' "
+                   "moves them to the nodes");
+    } else if (copies < settings->replicas && unowned == 0) {
+        add_reason(report, HEALTHY, "the data has %u cop%s instead of %u until more nodes join",
+                   copies, copies == 1 ? "y" : "ies", settings->replicas);
+    }
+}
+
+/* A node that has just arrived is not in any plan yet. */
+static bool is_settled(const struct report *report)
+{
+    const struct placement *placement = report->placement;
+    bool settled = report->topology->jobs.count == 0 && placement->plan.waiting[0] == '\0' &&
+                   report->health == HEALTHY && placement->next_round_ns != 0;
+    for (size_t i = 0; i < report->topology->nodes.count; i++) {
+        const struct node_view *view = &placement->view.nodes[i];
+        settled = settled && report->topology->nodes.items[i].mode != TOPOLOGY_REMOVING &&
+                  (report->topology->nodes.items[i].dead ||
+                   (node_view_is_up(view) && view->up_ms >= PLAN_STABLE_MS));
+    }
+    for (size_t i = 0; i < placement->view.group_count; i++) {
+        const struct group_view *group = &placement->view.groups[i];
+        settled = settled && !group->is_migrating && group->members_committed;
+    }
+    return settled;
+}
+
+static bool has_polled_all(const struct placement *placement)
+{
+    for (size_t i = 0; i < placement->view.group_count; i++) {
+        if (placement->view.groups[i].leader_id == 0 && placement->view.groups[i].is_joined) {
+            return placement->view_ns - placement->leading_since_ns >= FIRST_POLL_NS;
+        }
+    }
+    return true;
+}
+
+int placement__report(struct placement *placement, struct request *request)
+{
+    /* The report must show the plan for the state that it shows. */
+    if (clock_now_ns(clock_system()) - placement->view_ns >= 100 * NS_PER_MS ||
+        placement->next_round_ns == 0 || placement->plan.changed) {
+        placement__run_round(placement);
+    }
+    if (placement->plan.changed && !placement->is_stale) {
+        placement__observe(placement);
+    }
+    if (placement->is_stale || !has_polled_all(placement)) {
+        return ERR_BUSY;
+    }
+    const struct topology *topology = &placement->topology;
+    struct report report = {
+        .placement = placement,
+        .topology = topology,
+        .totals = mem_calloc(topology->nodes.count + 1, sizeof(struct node_totals)),
+        .reasons = {json_array(), json_array(), json_array()},
+    };
+    json_t *groups = groups_json(&report);
+    judge_cluster(&report);
+    (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
+    json_decref(report.reasons[DEGRADED]);
+    request->reply = json_pack(
+        "{s:s, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
+        placement->options.cluster, "health", health_names[report.health], "reasons",
+        report.reasons[UNAVAILABLE], "notes", report.reasons[HEALTHY], "settled",
+        is_settled(&report), "settings", settings_json(&topology->settings), "nodes",
+        nodes_json(&report), "groups", groups, "jobs",
+        jobs_json(&report, topology->jobs.items, topology->jobs.count), "history",
+        jobs_json(&report, topology->history.items, topology->history.count), "migrations",
+        migrations_json(placement), "samples", samples_json(placement->observer));
+    free(report.totals);
+    return 0;
+}
