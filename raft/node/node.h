@@ -86,6 +86,9 @@ typedef void (*node_status_fn)(void *context, struct msg_status_response *out);
 void node_set_status_hook(struct node *node, node_status_fn hook, void *context);
 /* How many more bytes of a Raft snapshot fit on the disk; 0: not known. Any thread. */
 void node_set_snapshot_room(struct node *node, uint64_t bytes);
+/* Limits each Raft snapshot that this replica sends (raft/replica/snapshot_pacer.h), also those in
+ * progress. 0, the default: unlimited. Any thread. */
+void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s);
 /* False: commands that store more than there is are to be refused with ERR_NO_SPACE, since this leader's disk, or those
  * of a majority, are nearly full. Any thread, no waiting. */
 bool node_stores_more(struct node *node);

@@ -139,6 +139,7 @@ struct node {
     atomic_bool stores_no_more;
     _Atomic int room; /* enum node_room: what the replica is told in the next round */
     _Atomic uint64_t snapshot_room_bytes;
+    _Atomic uint64_t snapshot_bytes_per_s;
     _Atomic uint64_t rounds;
     _Atomic uint64_t frames_bytes;
     _Atomic uint32_t admin_count;

@@ -467,6 +467,7 @@ static void run_round(struct node *node)
     size_t count = queue_pop(node->mailbox, node->items, NODE_EVENTS_PER_ROUND, 0);
     size_t requests = 0;
     replica_set_snapshot_room(node->replica, atomic_load(&node->snapshot_room_bytes));
+    replica_set_snapshot_rate(node->replica, atomic_load(&node->snapshot_bytes_per_s));
     replica_set_room(node->replica,
                      (enum node_room)atomic_load_explicit(&node->room, memory_order_relaxed));
     uint64_t ticks = node->replica_stopped ? 0 : run_quiet_ticks(node);
@@ -515,6 +516,11 @@ uint64_t node_rounds(struct node *node)
 void node_set_snapshot_room(struct node *node, uint64_t bytes)
 {
     atomic_store(&node->snapshot_room_bytes, bytes);
+}
+
+void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s)
+{
+    atomic_store(&node->snapshot_bytes_per_s, bytes_per_s);
 }
 
 void node_set_room(struct node *node, enum node_room room)

@@ -159,6 +159,7 @@ void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);
 void replica_set_snapshot_room(struct replica *replica, uint64_t bytes); /* 0: not known */
+void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s); /* see node.h */
 /* The connection with it was closed from there. */
 void replica_peer_closed(struct replica *replica, uint64_t peer);
 /* As in node.h; what is refused is answered before this returns. */

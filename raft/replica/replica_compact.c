@@ -159,13 +159,25 @@ static uint64_t needed_after(struct replica *replica)
     return needed;
 }
 
+static uint64_t held_for_snapshot_bytes(const struct replica *replica)
+{
+    uint64_t by_log = LOG_HELD_FOR_SNAPSHOT_FACTOR * replica->options.flush_log_bytes;
+    uint64_t by_snapshot = 2 * replica->compaction.snapshot_bytes;
+    return by_log > by_snapshot ? by_log : by_snapshot;
+}
+
+bool replica__log_outruns_snapshot(const struct replica *replica)
+{
+    const struct compaction *compaction = &replica->compaction;
+    return compaction->appended_bytes - compaction->base_bytes >
+           held_for_snapshot_bytes(replica) / 2;
+}
+
 /* Up to here not even a snapshot's receiver holds the log. */
 static uint64_t let_go(const struct replica *replica, uint64_t limit)
 {
-    const struct compaction *compaction = &replica->compaction;
-    uint64_t held = LOG_HELD_FOR_SNAPSHOT_FACTOR * replica->options.flush_log_bytes;
-    held = held > 2 * compaction->snapshot_bytes ? held : 2 * compaction->snapshot_bytes;
-    const struct log_mark *mark = mark_behind(compaction, held, limit);
+    const struct log_mark *mark =
+        mark_behind(&replica->compaction, held_for_snapshot_bytes(replica), limit);
     return mark == NULL ? 0 : mark->index;
 }
 

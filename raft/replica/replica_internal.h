@@ -10,6 +10,7 @@
 #include "base/rng.h"
 #include "raft/replica/outbox.h"
 #include "raft/replica/replica.h"
+#include "raft/replica/snapshot_pacer.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/snapshot_store.h"
@@ -275,6 +276,8 @@ struct replica {
     uint64_t snapshot_retry_at_tick; /* not before: the last one could not be made */
     /* made, but ahead of what the core knows to be applied */
     struct outgoing_snapshot *snapshot_unoffered;
+    struct snapshot_pacer pacer;
+    struct chunk_job *paced_chunks; /* that are not due yet */
     struct compaction compaction;
     _Atomic uint64_t attached_bytes; /* beside the log's segments; written by the persist worker */
     bool spares_making;
@@ -441,6 +444,8 @@ void replica__compaction_appended(struct replica *replica, const struct raft_ent
                                   size_t count);
 void replica__compaction_truncated(struct replica *replica, uint64_t from);
 void replica__compaction_reset(struct replica *replica);
+/* The log has used up half of what is kept for the receiver of a snapshot. */
+bool replica__log_outruns_snapshot(const struct replica *replica);
 void replica__compaction_tick(struct replica *replica);
 void replica__compaction_deinit(struct replica *replica);
 

@@ -2,7 +2,7 @@
  * close them.
  *
  *   the core wants one             --> [make job]  --> unoffered --applied reaches it--> offered
- *   the core sends a chunk of it   --> [chunk job: read, encode, send]
+ *   the core sends a chunk of it   --> waits until it is due (snapshot_pacer.h) --> [chunk job: read, encode, send]
  *   the core names it no longer, or the log was compacted beyond it --> [close job]
  *
  * At most one is being made. An older one lives on while the core is still sending it to somebody.
@@ -189,6 +189,8 @@ struct chunk_job {
     struct outbox_sender sender; /* as of when it was asked for: the loop changes its own */
     struct raft_message message; /* its snapshot points at `snapshot` */
     struct raft_snapshot snapshot;
+    struct chunk_grant grant;
+    struct chunk_job *next_paced;
 };
 
 static int read_stream(struct replica *replica, struct outgoing_snapshot *out, uint64_t offset,
@@ -218,9 +220,7 @@ static void chunk_run(struct replica_job *base)
 {
     struct chunk_job *job = (struct chunk_job *)base;
     struct replica *replica = base->replica;
-    uint64_t left = job->snapshot.size_bytes - job->message.chunk_offset;
-    size_t size_max = job->message.chunk_repeated ? 1 : replica->options.chunk_bytes_max;
-    size_t size = left < size_max ? (size_t)left : size_max;
+    size_t size = (size_t)job->grant.bytes;
     uint8_t *data = mem_alloc(size);
     int error = read_stream(replica, job->out, job->message.chunk_offset, data, size);
     if (error != 0) { /* ours to serve, not ours to stop for: the follower is sent nothing */
@@ -273,6 +273,41 @@ static uint64_t *chunk_place(struct outgoing_snapshot *out, uint64_t peer)
     return place;
 }
 
+void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s)
+{
+    replica->pacer.bytes_per_s = bytes_per_s;
+}
+
+static struct chunk_grant grant_chunk(struct replica *replica, const struct raft_message *message)
+{
+    uint64_t left = message->snapshot->size_bytes - message->chunk_offset;
+    uint64_t bytes = message->chunk_repeated ? 1 : replica->options.chunk_bytes_max;
+    bytes = left < bytes ? left : bytes;
+    /* If the log were compacted past the snapshot, the transfer would start over, and never end. */
+    if (replica->pacer.bytes_per_s == 0 || replica__log_outruns_snapshot(replica)) {
+        return (struct chunk_grant){.bytes = bytes};
+    }
+    const struct chunk_request request = {.peer = message->to,
+                                          .bytes_max = bytes,
+                                          .now_ns = clock_now_ns(replica->env.clock),
+                                          .waits = replica_waits(replica)};
+    return snapshot_pacer_grant(&replica->pacer, &request);
+}
+
+static void submit_due_chunks(struct replica *replica)
+{
+    struct chunk_job **link = &replica->paced_chunks;
+    while (*link != NULL) {
+        struct chunk_job *job = *link;
+        if (job->grant.due_ns == 0 || job->grant.due_ns <= clock_now_ns(replica->env.clock)) {
+            *link = job->next_paced;
+            replica__submit(replica, &job->base);
+        } else {
+            link = &job->next_paced;
+        }
+    }
+}
+
 void replica__chunk_submit(struct replica *replica, const struct raft_message *message)
 {
     struct outgoing_snapshot *out = replica->outgoing;
@@ -301,7 +336,10 @@ void replica__chunk_submit(struct replica *replica, const struct raft_message *m
     job->message = *message;
     job->snapshot = *message->snapshot;
     job->message.snapshot = &job->snapshot;
-    replica__submit(replica, &job->base);
+    job->grant = grant_chunk(replica, message);
+    job->next_paced = replica->paced_chunks;
+    replica->paced_chunks = job;
+    submit_due_chunks(replica);
 }
 
 /* ---- policy ---------------------------------------------------------------------------------- */
@@ -318,6 +356,7 @@ static bool is_abandoned(const struct replica *replica, const struct outgoing_sn
 
 void replica__snapshots_tick(struct replica *replica)
 {
+    submit_due_chunks(replica);
     if (replica->status.snapshot_wanted != 0 && !replica->snapshot_making &&
         replica->snapshot_unoffered == NULL &&
         replica->tick_count >= replica->snapshot_retry_at_tick) {
@@ -345,6 +384,11 @@ void replica__snapshots_tick(struct replica *replica)
 
 void replica__snapshots_deinit(struct replica *replica)
 {
+    while (replica->paced_chunks != NULL) {
+        struct chunk_job *job = replica->paced_chunks;
+        replica->paced_chunks = job->next_paced;
+        chunk_release(&job->base);
+    }
     while (replica->outgoing != NULL) {
         struct outgoing_snapshot *out = replica->outgoing;
         replica->outgoing = out->next;

@@ -1,27 +1,10 @@
-/* Whether programs wait longer for this group than they usually do, so that whoever copies a shard from it, or to it,
- * can give way. It compares the last moments with how long commands took before; on a slow disk that is long, and no
- * sign of anything. One owner at a time. */
+/* What a migration throttles by: the group's latency (raft/replica/strain.h) and its write rate.
+ * One owner at a time. */
 #ifndef SHARDKV_SERVICE_STRAIN_H
 #define SHARDKV_SERVICE_STRAIN_H
 
 #include "raft/node/node.h"
-
-#define STRAIN_SPAN_NS (100 * NS_PER_MS) /* what is compared, at least */
-#define STRAIN_REST_NS                                                                             \
-    (3 * NS_PER_S) /* nobody has looked for so long: until then it was as usual */
-
-/* All zero: nothing is known yet. */
-struct strain {
-    uint64_t looked_ns; /* 0: never */
-    struct node_waits seen;
-    uint64_t usual_ns; /* for a command; 0: not known */
-    bool strained;     /* they wait half as long again as usual */
-    bool slowed;       /* a quarter: a backup comes every day, and gives way sooner than a move */
-};
-
-/* With what node_waits says now. The answer stays the same for STRAIN_SPAN_NS, and for who read the clock before
- * the last one who looked. */
-bool strain_look(struct strain *strain, struct node_waits waits, uint64_t now_ns);
+#include "raft/replica/strain.h"
 
 #define WRITE_RATE_SPAN_NS (250 * NS_PER_MS)
 

@@ -324,6 +324,54 @@ static void test_snapshot_leaves_no_files_behind(void **state)
     harness_destroy(harness);
 }
 
+/* Starts the replica that needs a snapshot, and returns the leader that sends it at this rate. */
+static uint32_t begin_paced(struct harness *harness, uint32_t away, uint64_t bytes_per_s)
+{
+    uint32_t leader = (uint32_t)harness_leader(harness);
+    replica_set_snapshot_rate(harness_replica(harness, leader), bytes_per_s);
+    assert_int_equal(harness_start(harness, away), 0);
+    return leader;
+}
+
+static void test_snapshot_paced_takes_its_time_and_arrives_once(void **state)
+{
+    (void)state;
+    uint32_t away;
+    struct harness *harness = group_with_one_behind(44, &away);
+    (void)begin_paced(harness, away, KEYS * VALUE_BYTES / 100); /* longer than any timeout */
+    assert_false(harness_run_until(harness, has_restored, NULL, 95 * SIM_S));
+    assert_true(harness_run_until(harness, has_restored, NULL, 20 * SIM_S));
+    assert_all_well(harness);
+    assert_int_equal(harness_counters(harness)->restores, 1);
+    harness_destroy(harness);
+}
+
+static void test_snapshot_paced_survives_a_stop_of_its_sender(void **state)
+{
+    (void)state;
+    uint32_t away;
+    struct harness *harness = group_with_one_behind(45, &away);
+    uint32_t leader = begin_paced(harness, away, 100);
+    assert_false(harness_run_until(harness, has_restored, NULL, 5 * SIM_S));
+    harness_stop(harness, leader);
+    assert_all_well(harness);
+    harness_destroy(harness);
+}
+
+static void test_snapshot_paced_speeds_up_before_the_log_outruns_it(void **state)
+{
+    (void)state;
+    uint32_t away;
+    struct harness *harness = group_with_one_behind(46, &away);
+    (void)begin_paced(harness, away, 100);
+    for (int i = 0; i < 30; i++) { /* 3.6 MB; the log is held for 4 MiB */
+        assert_true(kv_put_many(harness, "k", KEYS, VALUE_BYTES, LIMIT_NS));
+    }
+    assert_int_equal(harness_counters(harness)->restores, 1);
+    assert_all_well(harness);
+    harness_destroy(harness);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -338,6 +386,9 @@ int main(void)
         cmocka_unit_test(test_snapshot_carries_the_members_at_its_position),
         cmocka_unit_test(test_snapshot_while_writes_go_on_catches_up),
         cmocka_unit_test(test_snapshot_leaves_no_files_behind),
+        cmocka_unit_test(test_snapshot_paced_takes_its_time_and_arrives_once),
+        cmocka_unit_test(test_snapshot_paced_survives_a_stop_of_its_sender),
+        cmocka_unit_test(test_snapshot_paced_speeds_up_before_the_log_outruns_it),
     };
     log_set_level(getenv("TEST_LOG") == NULL ? (enum log_level)(LOG_ERROR + 1) : LOG_INFO);
     return cmocka_run_group_tests(tests, NULL, NULL);
