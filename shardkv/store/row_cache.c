@@ -182,6 +182,15 @@ void row_cache_clear(struct row_cache *cache)
     }
 }
 
+void row_cache_reserve(struct row_cache *cache, uint64_t bytes_max)
+{
+    for (size_t i = 0; i < cache->part_count; i++) {
+        pthread_mutex_lock(&cache->parts[i].mutex);
+        row_partition_reserve(&cache->parts[i].rows, bytes_max / cache->part_count);
+        pthread_mutex_unlock(&cache->parts[i].mutex);
+    }
+}
+
 void row_cache_set_limit(struct row_cache *cache, uint64_t bytes)
 {
     for (size_t i = 0; i < cache->part_count; i++) {

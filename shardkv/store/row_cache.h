@@ -45,6 +45,8 @@ void row_cache_written(struct row_cache *cache, const struct store_row *const *r
 /* The store below was replaced. */
 void row_cache_clear(struct row_cache *cache);
 
+/* Raises `bytes_max`, if this one is larger. Copies the rows, and blocks one partition at a time. */
+void row_cache_reserve(struct row_cache *cache, uint64_t bytes_max);
 /* Changes the bound, up to `bytes_max`. Drops rows if needed, and returns unused memory. */
 void row_cache_set_limit(struct row_cache *cache, uint64_t bytes);
 

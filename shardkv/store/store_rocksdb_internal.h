@@ -38,7 +38,8 @@ struct store__aside {
     _Atomic uint64_t epoch; /* how often all were ended; one from before is not put here */
 };
 
-/* The options that change while the database is open. The sizes are 0 without a disk reserve. */
+/* The options that change while the database is open. The sizes are 0 without a disk reserve,
+ * except that of a resized memtable. */
 struct store__tuning {
     uint64_t memtable_bytes, base_level_bytes, table_bytes;
     double blob_gc_share; /* of the blob files, oldest first, that compactions rewrite */
@@ -73,6 +74,7 @@ struct store__space {
     pthread_mutex_t tuning_mutex; /* taken last */
     struct store__tuning tuning;
     double pass_blob_gc_share;
+    uint64_t resized_memtable_bytes; /* replaces memtable_bytes; 0: never resized */
 };
 
 struct store_rocksdb {
@@ -91,7 +93,7 @@ struct store_rocksdb {
     rocksdb_envoptions_t *ingest_env;
     rocksdb_ingestexternalfileoptions_t *ingest;
     rocksdb_writebatch_t *large_rows; /* kept from one table of such to the next; NULL: none came */
-    uint64_t table_bytes_min;
+    _Atomic uint64_t table_bytes_min;
     uint64_t ingest_bytes_min;
     _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
     atomic_bool used;                   /* by programs, since a merge has looked */

@@ -180,7 +180,9 @@ static void close_table(struct write_buffer *buffer)
     buffer->closed_count++;
     buffer->closed_total++;
     buffer->closed_bytes += recent_rows_bytes(buffer->open);
-    open_table(buffer, recent_rows_count(buffer->open));
+    /* After write_buffer_resize, the index for as many rows could fill a table by itself. */
+    bool is_oversized = recent_rows_bytes(buffer->open) / 2 > buffer->options.table_bytes_max;
+    open_table(buffer, is_oversized ? 0 : recent_rows_count(buffer->open));
     striped_lock_end_write(&buffer->gets);
     pthread_cond_broadcast(&buffer->changed);
 }
@@ -615,6 +617,25 @@ static void reclaim(void *store, struct bytes from, struct bytes to)
 {
     struct write_buffer *buffer = store;
     buffer->below.ops->reclaim(buffer->below.store, from, to);
+}
+
+void write_buffer_resize(const struct store *store, uint64_t table_bytes_max, uint32_t tables_max)
+{
+    struct write_buffer *buffer = store->store;
+    ASSERT_CMP(table_bytes_max, >, 0);
+    ASSERT_CMP(tables_max, >, 0);
+    ASSERT_CMP(tables_max, <, TABLES_CLOSED_MAX);
+    pthread_mutex_lock(&buffer->mutex);
+    buffer->options.table_bytes_max = table_bytes_max;
+    buffer->options.tables_max = tables_max;
+    if (table_bytes_max < buffer->open_bytes_max) {
+        buffer->open_bytes_max = table_bytes_max;
+    }
+    if (!buffer->open_is_part && buffer->closed_count < TABLES_CLOSED_MAX && is_full(buffer, 1)) {
+        close_table(buffer);
+    }
+    pthread_cond_broadcast(&buffer->changed);
+    pthread_mutex_unlock(&buffer->mutex);
 }
 
 void write_buffer_sample(const struct store *store, uint64_t seed, struct store_sample *out)

@@ -41,6 +41,9 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
 /* Writes below what is still in memory, unless a write has failed before, or rows were kept back
  * (write_part) and not handed over. No view, iterator or batch may be left. */
 void write_buffer_close(struct store *store);
+/* Changes the options of these names. An open table that is now too large starts to go below. Any
+ * thread; never waits for a flush. */
+void write_buffer_resize(const struct store *store, uint64_t table_bytes_max, uint32_t tables_max);
 struct store_sample;
 /* Draws rows of the open table into an empty `out` (space/store_space.h). Any thread. */
 void write_buffer_sample(const struct store *store, uint64_t seed, struct store_sample *out);

@@ -11,25 +11,29 @@
 #include "shardkv/store/write_buffer.h"
 
 #include <malloc.h>
+#include <stdatomic.h>
 #include <stdlib.h>
+#include <time.h>
 
 #define TICK_NS (100 * NS_PER_MS)
 
 enum {
     IDLE_TICKS = 10,         /* between adjustments while the resident set does not grow */
+    IDLE_CPU_SHARE = 50,     /* a process that uses less of one core is idle */
     GROWTH_BYTES = 1 << 20,  /* that cause an adjustment at once */
     PEAK_DECAY_TICKS = 512,  /* slow, so that each flush does not evict rows again */
     TRIM_INTERVAL_TICKS = 20 /* trimming the heap blocks allocations */
 };
 
 struct memory_governor {
-    struct memory_plan plan;
+    _Atomic uint64_t budget_bytes; /* the plan's, for metrics */
     struct write_buffer_caches caches;
-    struct store rocksdb;
+    struct store buffer, rocksdb;
     pthread_t thread;
     pthread_cond_t stopped;
     pthread_mutex_t mutex; /* guards the rest */
     bool stopping;
+    struct memory_plan plan;
     struct memory_usage usage;
     uint64_t resident_bytes; /* at the last adjustment */
     uint64_t tick_count, next_trim_tick;
@@ -66,13 +70,24 @@ static void adjust(struct memory_governor *governor)
     governor->resident_bytes = system_memory_resident_bytes();
 }
 
+static uint64_t process_cpu_ns(void)
+{
+    struct timespec used = {0};
+    (void)clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used);
+    return (uint64_t)used.tv_sec * NS_PER_S + (uint64_t)used.tv_nsec;
+}
+
 static void *run(void *context)
 {
     struct memory_governor *governor = context;
     uint64_t ticks = 1;
+    uint64_t quiet_ticks = 0; /* for which the process has been idle */
     pthread_mutex_lock(&governor->mutex);
     while (!governor->stopping) {
+        uint64_t cpu_ns = process_cpu_ns();
         condition_wait_for(&governor->stopped, &governor->mutex, ticks * TICK_NS);
+        bool was_idle = process_cpu_ns() - cpu_ns < ticks * TICK_NS / IDLE_CPU_SHARE;
+        quiet_ticks = was_idle ? quiet_ticks + ticks : 0;
         governor->tick_count += ticks;
         governor->usage.other_bytes -= governor->usage.other_bytes / PEAK_DECAY_TICKS * ticks;
         uint64_t resident = system_memory_resident_bytes();
@@ -80,7 +95,9 @@ static void *run(void *context)
         if (grew || governor->tick_count % IDLE_TICKS < ticks) {
             adjust(governor);
         }
-        ticks = grew || resident > governor->plan.sizes.budget_bytes / 4 ? 1 : IDLE_TICKS;
+        uint64_t budget = governor->plan.sizes.budget_bytes;
+        bool may_overrun = resident > budget / 4 && (quiet_ticks < IDLE_TICKS || resident > budget);
+        ticks = grew || may_overrun ? 1 : IDLE_TICKS;
     }
     pthread_mutex_unlock(&governor->mutex);
     return NULL;
@@ -98,7 +115,12 @@ int memory_governor_create(const struct memory_plan *plan, const struct store *b
 {
     struct memory_governor *governor = mem_alloc(sizeof(*governor));
     *governor = (struct memory_governor){
-        .plan = *plan, .caches = write_buffer_caches(buffer), .rocksdb = *rocksdb};
+        .budget_bytes = plan->sizes.budget_bytes,
+        .plan = *plan,
+        .caches = write_buffer_caches(buffer),
+        .buffer = *buffer,
+        .rocksdb = *rocksdb,
+    };
     condition_init(&governor->stopped);
     pthread_mutex_init(&governor->mutex, NULL);
     adjust(governor);
@@ -124,12 +146,29 @@ void memory_governor_destroy(struct memory_governor *governor)
     release(governor);
 }
 
+void memory_governor_set_plan(struct memory_governor *governor, const struct memory_plan *plan)
+{
+    pthread_mutex_lock(&governor->mutex);
+    bool grows = plan->sizes.budget_bytes > governor->plan.sizes.budget_bytes;
+    governor->plan = *plan;
+    store_rocksdb_resize_memtable(&governor->rocksdb, plan);
+    write_buffer_resize(&governor->buffer, plan->sizes.memtable_bytes, plan->queued_memtables_max);
+    row_cache_reserve(governor->caches.rows, memory_plan_divide(plan, NULL).row_bytes);
+    governor->next_trim_tick = 0;
+    adjust(governor);
+    if (grows) {
+        cache_warmer_request(governor->caches.warmer);
+    }
+    atomic_store(&governor->budget_bytes, plan->sizes.budget_bytes);
+    pthread_mutex_unlock(&governor->mutex);
+}
+
 void memory_governor_metrics(const struct memory_governor *governor, struct buf *out)
 {
     bool warming = cache_warmer_is_busy(governor->caches.warmer);
     struct row_cache_stats rows = row_cache_stats(governor->caches.rows);
     metrics_one(out, "shardkv_memory_budget_bytes", METRIC_GAUGE, "memory budget of the replica",
-                (double)governor->plan.sizes.budget_bytes);
+                (double)atomic_load(&governor->budget_bytes));
     metrics_one(out, "shardkv_row_cache_bytes", METRIC_GAUGE, "row cache usage",
                 (double)rows.bytes);
     metrics_one(out, "shardkv_row_cache_hits_total", METRIC_COUNTER, "row cache hits",

@@ -1,6 +1,6 @@
 /* Keeps the process within its memory budget. A thread measures the resident set up to ten
- * times per second, and resizes the caches to what is left (memory_plan.h). It also shrinks them when the
- * machine or a cgroup runs short of memory. */
+ * times per second, or once while the process is idle, and resizes the caches to what is left
+ * (memory_plan.h). It also shrinks them when the machine or a cgroup runs short of memory. */
 #ifndef SHARDKV_STORE_MEMORY_MEMORY_GOVERNOR_H
 #define SHARDKV_STORE_MEMORY_MEMORY_GOVERNOR_H
 
@@ -14,6 +14,9 @@ struct memory_governor;
 int memory_governor_create(const struct memory_plan *plan, const struct store *buffer,
                            const struct store *rocksdb, struct memory_governor **out) MUST_USE;
 void memory_governor_destroy(struct memory_governor *governor); /* NULL is fine */
+/* Changes the budget, and resizes the caches and the memtables. Memory above a lowered budget is
+ * released soon after the call, once the memtables are flushed. Any thread. */
+void memory_governor_set_plan(struct memory_governor *governor, const struct memory_plan *plan);
 /* Appends the metrics of the budget and the caches. Any thread. */
 void memory_governor_metrics(const struct memory_governor *governor, struct buf *out);
 

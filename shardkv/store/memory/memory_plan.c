@@ -22,6 +22,7 @@ enum {
     MEMTABLE_SHARE = 24,     /* of the budget, for a memtable above BUFFER_BYTES_MAX */
     HEADROOM_SHARE = 10,     /* of the budget, for growth between two adjustments */
     MEMTABLES = 3,           /* two, and the memory to sort and write one */
+    TABLE_SHARE = 8,         /* of a memtable, for the smallest SST file that is ingested */
     DATA_BLOCK_SHARE = 8,    /* of the caches */
     SCAN_SHARE = 8,          /* of the row cache */
     SPARE_SHARE = 2,         /* other replicas see the same spare memory, or the same shortage */
@@ -114,6 +115,7 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
         sizes->budget_bytes = needed;
         plan.source = "size_flags";
     }
+    plan.table_bytes_min = smaller(sizes->memtable_bytes, BUFFER_BYTES_MAX) / TABLE_SHARE;
     /* A second one absorbs a slow flush, such as one that grows the row cache. */
     plan.queued_memtables_max =
         settings->memtable_bytes == 0 &&

@@ -26,6 +26,7 @@ struct memory_plan {
     struct memory_settings sizes;  /* only the two caches can still be 0 */
     const char *source;            /* what determined the budget; static */
     uint32_t queued_memtables_max; /* that wait for a flush before writes stall */
+    uint64_t table_bytes_min;      /* see store_rocksdb_options */
 };
 /* The budget is lowered to what the system allows, and raised if the explicit sizes need more. */
 struct memory_plan memory_plan_make(const struct memory_settings *settings,

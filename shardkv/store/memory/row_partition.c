@@ -122,7 +122,8 @@ void *row_partition_claim_page(struct row_partition *part)
 
 void row_partition_populate(void *page)
 {
-    /* Fails before Linux 5.14, where the first write takes the fault instead. */
+    /* Fails before Linux 5.14, where the first write takes the fault instead. If
+     * row_partition_reserve has unmapped the page meanwhile, this fails or changes no contents. */
     (void)madvise(page, HUGE_PAGE_BYTES, MADV_POPULATE_WRITE);
 }
 
@@ -354,17 +355,41 @@ static void truncate_log(struct row_partition *part, size_t bytes)
 
 /* ---- the partition ---- */
 
+static uint8_t *reserve_log(size_t bytes)
+{
+    bool huge = bytes >= HUGE_LOG_BYTES_MIN;
+    uint8_t *log = huge ? reserve_huge(bytes) : mem_reserve(bytes);
+    (void)madvise(log, huge ? HUGE_PAGE_BYTES : bytes, MADV_NOHUGEPAGE);
+    return log;
+}
+
 void row_partition_init(struct row_partition *part, size_t bytes_max)
 {
     ASSERT_CMP(bytes_max, >=, ROW_PARTITION_BYTES_MIN);
     ASSERT_CMP(bytes_max / ALIGNMENT, <, UINT32_MAX);
     size_t reserved = round_to_page(bytes_max);
-    bool huge = reserved >= HUGE_LOG_BYTES_MIN;
-    *part = (struct row_partition){.log = huge ? reserve_huge(reserved) : mem_reserve(reserved),
-                                   .limit_bytes = bytes_max,
-                                   .reserved_bytes = reserved};
-    (void)madvise(part->log, huge ? HUGE_PAGE_BYTES : reserved, MADV_NOHUGEPAGE);
+    *part = (struct row_partition){
+        .log = reserve_log(reserved), .limit_bytes = bytes_max, .reserved_bytes = reserved};
     resize_slots(part, SLOTS_MIN);
+}
+
+void row_partition_reserve(struct row_partition *part, size_t bytes_max)
+{
+    size_t addressable = (size_t)(UINT32_MAX / 2) * ALIGNMENT;
+    size_t reserved = round_to_page(smaller(bytes_max, addressable));
+    if (reserved <= part->reserved_bytes) {
+        return;
+    }
+    uint8_t *log = reserve_log(reserved);
+    memcpy(log, part->log, part->end);
+    munmap(part->log, part->reserved_bytes);
+    part->log = log;
+    part->reserved_bytes = reserved;
+    part->resident_bytes = footprint(part, part->end);
+    /* A log that now has huge pages rounds its limit down, which must not cut off its rows. */
+    row_partition_set_limit(part, part->resident_bytes + slot_bytes(part) > part->limit_bytes
+                                      ? part->resident_bytes + slot_bytes(part)
+                                      : part->limit_bytes);
 }
 
 void row_partition_deinit(struct row_partition *part)

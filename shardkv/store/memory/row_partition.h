@@ -28,6 +28,8 @@ struct hashed_key row_partition_hash(struct bytes key);
 
 /* Reserves address space for `bytes_max`, which is also the first limit. */
 void row_partition_init(struct row_partition *part, size_t bytes_max);
+/* Lets the limit rise to `bytes_max`. If that needs more address space, the rows are copied. */
+void row_partition_reserve(struct row_partition *part, size_t bytes_max);
 void row_partition_deinit(struct row_partition *part);
 
 /* Marks the row as read. *value is valid until the partition changes. */

@@ -17,6 +17,15 @@ void store_rocksdb_cache_set_limit(const struct store *store, uint64_t bytes)
     rocksdb_cache_set_capacity(db->blocks, bytes);
 }
 
+void store_rocksdb_resize_memtable(const struct store *store, const struct memory_plan *plan)
+{
+    struct store_rocksdb *db = store->store;
+    atomic_store(&db->table_bytes_min, plan->table_bytes_min);
+    pthread_mutex_lock(&db->space.tuning_mutex);
+    db->space.resized_memtable_bytes = plan->sizes.memtable_bytes;
+    pthread_mutex_unlock(&db->space.tuning_mutex);
+}
+
 void store_rocksdb_index_bytes(const struct store *store, uint64_t *bytes)
 {
     struct store_rocksdb *db = store->store;

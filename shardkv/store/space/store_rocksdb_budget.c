@@ -145,6 +145,12 @@ static uint64_t shrink(uint64_t bytes, uint64_t limit)
     return bytes;
 }
 
+static uint64_t wanted_memtable_bytes(const struct store__space *space)
+{
+    return space->resized_memtable_bytes != 0 ? space->resized_memtable_bytes
+                                              : space->memtable_bytes;
+}
+
 static struct store__tuning choose(struct store_rocksdb *db, const struct store__disk *disk)
 {
     struct store__space *space = &db->space;
@@ -158,9 +164,10 @@ static struct store__tuning choose(struct store_rocksdb *db, const struct store_
         tuning.blob_gc_share = 0.25;
     }
     if (!guarded) {
+        tuning.memtable_bytes = space->resized_memtable_bytes;
         return tuning;
     }
-    tuning.memtable_bytes = shrink(space->memtable_bytes, limit);
+    tuning.memtable_bytes = shrink(wanted_memtable_bytes(space), limit);
     tuning.base_level_bytes = shrink(store__base_level_bytes(space->memtable_bytes), limit * 2);
     tuning.table_bytes = shrink(STORE__TABLE_BYTES, disk_limit / 2);
     uint64_t sst_bytes = store__property(db, "rocksdb.live-sst-files-size");
@@ -202,6 +209,7 @@ static int apply(const struct store_rocksdb *db, const struct store__tuning *tun
         {"level0_file_num_compaction_trigger", (double)level0_trigger(tuning)},
     };
     enum { COUNT = sizeof(options) / sizeof(options[0]), COUNT_WITHOUT_SIZES = 3 };
+    enum { COUNT_WITH_MEMTABLE = COUNT_WITHOUT_SIZES + 2 };
     const char *names[COUNT];
     const char *values[COUNT];
     char texts[COUNT][32];
@@ -211,8 +219,10 @@ static int apply(const struct store_rocksdb *db, const struct store__tuning *tun
         values[i] = texts[i];
     }
     char *message = NULL;
-    rocksdb_set_options(db->db, tuning->memtable_bytes > 0 ? COUNT : COUNT_WITHOUT_SIZES, names,
-                        values, &message);
+    int count = tuning->table_bytes > 0      ? COUNT
+                : tuning->memtable_bytes > 0 ? COUNT_WITH_MEMTABLE
+                                             : COUNT_WITHOUT_SIZES;
+    rocksdb_set_options(db->db, count, names, values, &message);
     return store__failed(db, "set_options", message);
 }
 
@@ -234,7 +244,7 @@ bool store__tune(struct store_rocksdb *db)
         space->tuning = tuning;
         metric_set(&store_compactions_paused, tuning.paused);
     }
-    bool shrunk = tuning.memtable_bytes > 0 && tuning.memtable_bytes < space->memtable_bytes;
+    bool shrunk = tuning.memtable_bytes > 0 && tuning.memtable_bytes < wanted_memtable_bytes(space);
     atomic_store(&space->write_bytes_max, shrunk ? tuning.memtable_bytes : UINT64_MAX);
     pthread_mutex_unlock(&space->tuning_mutex);
     return tuning.paused && store__level0_tables(db) >= level0_trigger(&tuning);

@@ -231,6 +231,28 @@ static void test_row_cache_rewrites_and_deletes_reuse_memory(void **state)
     row_cache_destroy(cache);
 }
 
+static void test_row_cache_reserve_keeps_rows_and_allows_a_higher_limit(void **state)
+{
+    (void)state;
+    enum { ROWS = 500000 };
+    struct row_cache *cache = row_cache_create(50 * MIB); /* no huge pages yet */
+    for (uint64_t i = 0; i < ROWS; i++) {
+        add(cache, i);
+    }
+    uint64_t kept = row_cache_stats(cache).row_count;
+    assert_in_range(kept, 1, ROWS - 1);
+    row_cache_reserve(cache, 512 * MIB);
+    row_cache_set_limit(cache, 512 * MIB);
+    for (uint64_t i = 0; i < ROWS; i++) {
+        if (!knows(cache, i)) {
+            add(cache, i);
+        }
+    }
+    assert_int_equal(row_cache_stats(cache).hit_count, kept);
+    assert_int_equal(row_cache_stats(cache).row_count, ROWS);
+    row_cache_destroy(cache);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -240,6 +262,7 @@ int main(void)
         cmocka_unit_test(test_row_cache_slots_are_bounded_too),
         cmocka_unit_test(test_row_cache_lower_limit_frees_memory_and_higher_limit_admits_rows),
         cmocka_unit_test(test_row_cache_rewrites_and_deletes_reuse_memory),
+        cmocka_unit_test(test_row_cache_reserve_keeps_rows_and_allows_a_higher_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
