@@ -32,6 +32,7 @@ enum {
     ELECTION_TICKS_MIN = 5,
     SEGMENT_BYTES_MIN = 64 * 1024, /* wal.h */
     FLUSH_LOG_BYTES_MIN = 1024 * 1024,
+    SNAPSHOT_BYTES_PER_S_MIN = 1024 * 1024,
 };
 #define WHOLE_SECONDS(ns) ((double)(ns) / (double)NS_PER_S)
 
@@ -261,6 +262,9 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
          "a data server's memtable size if that is larger"},
         {"segment-size", FLAG_BYTES, &s->segment_bytes, SEGMENT_BYTES_MIN, 1024 * mib, false, NULL,
          "SIZE", "size of a Raft log segment file; two more segments are preallocated"},
+        {"snapshot-rate", FLAG_BYTES, &s->snapshot_bytes_per_s, 0, 65536 * mib, false, NULL, "SIZE",
+         "bytes per second for each Raft snapshot that this replica sends, and down to a quarter "
+         "of that while write latency is higher than usual; 0: unlimited; reloaded on SIGHUP"},
         {"disk-reserve", FLAG_BYTES, &s->disk_reserve_bytes, 0, 1024 * 1024 * mib, false,
          "SHARDKV_DISK_RESERVE", "SIZE",
          "refuse writes when the data disk has less free space than this (a twentieth of a small "
@@ -292,6 +296,15 @@ static int tls_mode_check(const struct server_settings *s, char *why, size_t why
     return 0;
 }
 
+static int snapshot_rate_check(uint64_t bytes_per_s, char *why, size_t why_size)
+{
+    if (bytes_per_s != 0 && bytes_per_s < SNAPSHOT_BYTES_PER_S_MIN) {
+        snprintf(why, why_size, "--snapshot-rate: use at least 1MiB, or 0 for no limit");
+        return ERR_INVALID;
+    }
+    return 0;
+}
+
 /* What one flag cannot see alone. */
 static int settings_check(struct server *server, char *why, size_t why_size)
 {
@@ -310,6 +323,9 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     }
     if (s->flush_log_bytes != 0 && s->flush_log_bytes < FLUSH_LOG_BYTES_MIN) {
         snprintf(why, why_size, "--flush-log-size: use at least 1MiB, or 0 for an automatic size");
+        return ERR_INVALID;
+    }
+    if (snapshot_rate_check(s->snapshot_bytes_per_s, why, why_size) != 0) {
         return ERR_INVALID;
     }
     char part[WHY_BYTES];
@@ -475,6 +491,13 @@ static struct timespec sooner(uint64_t a_ns, uint64_t b_ns)
     return (struct timespec){.tv_sec = (time_t)(ns / NS_PER_S), .tv_nsec = (long)(ns % NS_PER_S)};
 }
 
+/* The supervisor may share its terminal with this process, and sends SIGHUP only to reload. */
+static bool is_supervised(void)
+{
+    const char *value = getenv("SHARDKV_SUPERVISED");
+    return value != NULL && strcmp(value, "1") == 0;
+}
+
 static int stop_wait(struct server *server, struct node *node)
 {
     struct server_notify notify;
@@ -489,7 +512,7 @@ static int stop_wait(struct server *server, struct node *node)
     int number = 0;
     awaited_signals(&set);
     /* Whoever started it in a terminal, and closes that, wants it to end. */
-    bool is_service = isatty(log_stderr_fd()) == 0;
+    bool is_service = is_supervised() || isatty(log_stderr_fd()) == 0;
     while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service)) {
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
@@ -503,6 +526,9 @@ static int stop_wait(struct server *server, struct node *node)
         interval = sooner(interval_ns, server_room_tend(server, node, &room));
     }
     server_notify_stopping();
+    if (is_supervised()) {
+        sigdelset(&set, SIGHUP); /* a late reload must not cut the shutdown short */
+    }
     /* A second one, from a person who will not wait, ends the process at once. */
     pthread_sigmask(SIG_UNBLOCK, &set, NULL);
     return number;
@@ -662,8 +688,21 @@ static int check_instance(void *node, struct bytes request)
     return node_check_instance(node, instance_id_of_request(request));
 }
 
+/* server_live_flag.apply */
+static int apply_snapshot_rate(void *node, uint64_t bytes_per_s, char *why, size_t why_size)
+{
+    int error = snapshot_rate_check(bytes_per_s, why, why_size);
+    if (error == 0) {
+        node_set_snapshot_rate(node, bytes_per_s);
+    }
+    return error;
+}
+
 enum server_exit server_main_run(struct server *server, struct node *node)
 {
+    node_set_snapshot_rate(node, server->settings.snapshot_bytes_per_s);
+    server_reload_add(server,
+                      (struct server_live_flag){"snapshot-rate", apply_snapshot_rate, node});
     node_set_status_hook(node, server_listen_fill_status, server);
     rpc_server_set_filter(server->rpc_server, check_instance, node);
     int error = tls_transition_start(server->tls_transition, node);

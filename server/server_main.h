@@ -78,11 +78,20 @@ struct server_settings {
     uint64_t flush_log_bytes;
     uint64_t segment_bytes;      /* of the log */
     uint64_t disk_reserve_bytes; /* 0: the disk may fill */
+    uint64_t snapshot_bytes_per_s; /* 0: unlimited */
     uint64_t stop_grace_ns;      /* for calls under way when told to stop */
     uint64_t cpu_priority;       /* the nice value is this much below 0 */
 };
 
-enum { SERVER_FLAG_COUNT = 31, SERVER_FLAGS_MAX = 48 };
+enum { SERVER_FLAG_COUNT = 32, SERVER_FLAGS_MAX = 48, SERVER_LIVE_FLAGS_MAX = 2 };
+
+/* A numeric flag, with the default 0, that SIGHUP changes in the running server. */
+struct server_live_flag {
+    const char *name;
+    /* Called on the main thread with a changed value. An error refuses it, and `why` explains. */
+    int (*apply)(void *context, uint64_t value, char *why, size_t why_size);
+    void *context;
+};
 
 struct server_program {
     const char *name; /* "shardkv" */
@@ -103,6 +112,8 @@ struct server {
     int argc;
     char **argv;
     struct flag_file config; /* some of the settings point into it */
+    struct server_live_flag live_flags[SERVER_LIVE_FLAGS_MAX]; /* see server_reload_add */
+    size_t live_flag_count;
     struct server_peers peers;
     uint64_t cluster_id;
     const char *listen;

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -47,8 +48,41 @@ static bool is_same(const struct flag *row, union value a, union value b)
     UNREACHABLE();
 }
 
-static void take(const struct flag *row, union value before, union value now)
+void server_reload_add(struct server *server, struct server_live_flag flag)
 {
+    ASSERT_CMP(server->live_flag_count, <, SERVER_LIVE_FLAGS_MAX);
+    server->live_flags[server->live_flag_count++] = flag;
+}
+
+static const struct server_live_flag *find_live(const struct server *server, const struct flag *row)
+{
+    for (size_t i = 0; i < server->live_flag_count; i++) {
+        if (strcmp(server->live_flags[i].name, row->name) == 0) {
+            ASSERT(row->kind != FLAG_BOOL && row->kind != FLAG_STRING);
+            return &server->live_flags[i];
+        }
+    }
+    return NULL;
+}
+
+static void take_live(const struct server_live_flag *live, const struct flag *row, uint64_t value)
+{
+    uint64_t *current = row->value;
+    char why[512] = "";
+    if (value == *current) {
+        return;
+    }
+    if (live->apply(live->context, value, why, sizeof(why)) != 0) {
+        log_event(LOG_ERROR, "reload.refused", "why=\"%s\"", why);
+        return;
+    }
+    *current = value;
+    log_event(LOG_INFO, "reload.applied", "flag=--%s value=%" PRIu64, row->name, value);
+}
+
+static void take(const struct server *server, const struct flag *row, union value now)
+{
+    const struct server_live_flag *live = find_live(server, row);
     enum log_level level;
     if (strcmp(row->name, "log-level") == 0) {
         if (log_level_parse(now.text, &level)) {
@@ -59,7 +93,9 @@ static void take(const struct flag *row, union value before, union value now)
                       "why=\"--log-level=%s: use one of debug, info, warn, error\"",
                       now.text);
         }
-    } else if (!is_same(row, before, now)) {
+    } else if (live != NULL) {
+        take_live(live, row, now.number);
+    } else if (!is_same(row, value_of(row), now)) {
         log_event(LOG_WARN, "reload.needs_a_restart", "flag=--%s", row->name);
     }
 }
@@ -73,7 +109,7 @@ void server_reload(const struct server *server, const struct flag *rows, size_t 
     ASSERT_CMP(count, <=, SERVER_FLAGS_MAX);
     memcpy(again, rows, count * sizeof(rows[0]));
     for (size_t i = 0; i < count; i++) {
-        /* What is given no more keeps its value until the next start; but a level has its default. */
+        /* A setting that is no longer given keeps its value, unless it is reloadable. */
         values[i] = value_of(&rows[i]);
         again[i].value = &values[i];
         if (strcmp(rows[i].name, "config") == 0) {
@@ -83,6 +119,8 @@ void server_reload(const struct server *server, const struct flag *rows, size_t 
             again[i].value = &config.check;
         } else if (strcmp(rows[i].name, "log-level") == 0) {
             values[i].text = "info";
+        } else if (find_live(server, &rows[i]) != NULL) {
+            values[i].number = 0;
         }
     }
     set.file = &config;
@@ -96,7 +134,7 @@ void server_reload(const struct server *server, const struct flag *rows, size_t 
     }
     for (size_t i = 0; i < count && error == 0; i++) {
         if (again[i].value == &values[i]) {
-            take(&rows[i], value_of(&rows[i]), values[i]);
+            take(server, &rows[i], values[i]);
         }
     }
     free(positional);

@@ -1,12 +1,15 @@
-/* SIGHUP: the flags, the environment and the config file are read once more. Called by server_main.c alone. */
+/* SIGHUP: the flags, the environment and the config file are read once more. Main thread only. */
 #ifndef RAFT_NODE_SERVER_RELOAD_H
 #define RAFT_NODE_SERVER_RELOAD_H
 
 #include "server/server_main.h"
 
-/* The log's level is taken from them; for every other setting that is not as it was, a line in the log says that it
- * holds after the next start. When they are wrong, one says what is, and nothing changes. `rows`: the whole table,
- * whose values are in use and stay. Main thread. */
+/* Makes a flag reloadable. Its context must stay valid until server_main_run returns. */
+void server_reload_add(struct server *server, struct server_live_flag flag);
+
+/* Applies the log level and the live flags; those that are no longer given return to their defaults.
+ * Logs every other changed setting as needing a restart. If the settings do not parse, it logs why and
+ * changes nothing. `rows` is the whole flag table; only the values of live flags are written. */
 void server_reload(const struct server *server, const struct flag *rows, size_t count);
 
 #endif

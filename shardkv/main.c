@@ -10,6 +10,7 @@
 #include "server/recover_command.h"
 #include "server/server_access.h"
 #include "server/server_main.h"
+#include "server/server_reload.h"
 #include "server/server_room.h"
 #include "interpose/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
@@ -215,6 +216,23 @@ static void log_budget(const struct memory_settings *settings, const struct memo
               plan->source);
 }
 
+/* server_live_flag.apply */
+static int apply_memory(void *context, uint64_t budget_bytes, char *why, size_t why_size)
+{
+    struct program *program = context;
+    struct memory_settings settings = program->memory;
+    settings.budget_bytes = budget_bytes;
+    int error = memory_settings_check(&settings, why, why_size);
+    if (error != 0) {
+        return error;
+    }
+    const struct system_memory system = system_memory_read("");
+    program->memory_plan = memory_plan_make(&settings, &system);
+    memory_governor_set_plan(program->governor, &program->memory_plan);
+    log_budget(&settings, &program->memory_plan);
+    return 0;
+}
+
 /* The state machine's own folder within --data. */
 static enum server_exit open_machine(struct program *program)
 {
@@ -228,9 +246,7 @@ static enum server_exit open_machine(struct program *program)
     const struct cache_limits limits = memory_plan_divide(&plan, NULL);
     program->store_options.memtable_bytes = plan.sizes.memtable_bytes;
     program->store_options.block_cache_bytes = limits.block_bytes;
-    program->store_options.table_bytes_min = plan.sizes.memtable_bytes < STORE_MEMTABLE_BYTES_DEFAULT
-                                                 ? plan.sizes.memtable_bytes / 8
-                                                 : STORE_MEMTABLE_BYTES_DEFAULT / 8;
+    program->store_options.table_bytes_min = plan.table_bytes_min;
     program->store_options.tracks_garbage = true;
     program->store_options.reserve_bytes = program->server.settings.disk_reserve_bytes;
     program->store_options.reserve = server_room_reserve;
@@ -555,7 +571,7 @@ int main(int argc, char **argv)
         {"memory", FLAG_BYTES, &program.memory.budget_bytes, 0, MEMORY_BUDGET_BYTES_MAX, false,
          "SHARDKV_MEMORY", "SIZE",
          "memory budget of this replica, at least 128MiB; 0: a quarter of the machine's memory, "
-         "and at most half of the cgroup's limit"},
+         "and at most half of the cgroup's limit; reloaded on SIGHUP"},
         {"memtable-size", FLAG_BYTES, &program.memory.memtable_bytes, 0, 1024 * mib, false, NULL,
          "SIZE",
          "size of a memtable, which buffers writes until they are flushed to an SST file; up to "
@@ -612,6 +628,8 @@ int main(int argc, char **argv)
     code = code != SERVER_EXIT_OK ? code : open_services(&program);
     code = code != SERVER_EXIT_OK ? code : open_monitor(&program);
     if (code == SERVER_EXIT_OK) {
+        server_reload_add(&program.server,
+                          (struct server_live_flag){"memory", apply_memory, &program});
         code = server_access_run(&program.server, program.node, access_tick, &program);
     }
     close_all(&program);

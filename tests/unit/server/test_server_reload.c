@@ -89,10 +89,61 @@ static void test_reload_takes_the_level_and_names_the_rest(void **state)
     log_set_sink(NULL, NULL);
 }
 
+static int apply_even(void *applied, uint64_t value, char *why, size_t why_size)
+{
+    if (value % 2 != 0) {
+        snprintf(why, why_size, "odd");
+        return ERR_INVALID;
+    }
+    *(uint64_t *)applied = value;
+    return 0;
+}
+
+static void test_reload_applies_a_live_flag_when_it_changes(void **state)
+{
+    (void)state;
+    char path[] = "/tmp/shardkv-reload-XXXXXX";
+    assert_int_equal(close(mkstemp(path)), 0);
+    uint64_t size = 2;
+    uint64_t applied = 2;
+    struct flag_file config = {0};
+    const struct flag rows[] = {
+        {"config", FLAG_STRING, &config.path, 0, 0, false, NULL, "FILE", "a file"},
+        {"check", FLAG_BOOL, &config.check, 0, 0, false, NULL, NULL, "only look"},
+        {"size", FLAG_UINT, &size, 0, 16, false, NULL, "N", "a number"},
+    };
+    const struct server_program program = {.name = "program"};
+    char *argv[] = {"program", "--config", path, NULL};
+    struct server server = {.program = &program, .argc = 3, .argv = argv};
+    server_reload_add(&server, (struct server_live_flag){"size", apply_even, &applied});
+    const struct {
+        const char *file, *log;
+        uint64_t value;
+    } steps[] = {
+        {"size = 4\n", "info reload.applied flag=--size value=4\n", 4},
+        {"size = 4\n", "", 4},
+        {"size = 5\n", "error reload.refused why=\"odd\"\n", 4},
+        {"", "info reload.applied flag=--size value=0\n", 0},
+    };
+    static struct log_text log;
+    log_set_sink(keep, &log);
+    for (size_t i = 0; i < sizeof(steps) / sizeof(steps[0]); i++) {
+        log.text[0] = '\0';
+        write_file(path, steps[i].file);
+        server_reload(&server, rows, sizeof(rows) / sizeof(rows[0]));
+        assert_string_equal(log.text, steps[i].log);
+        assert_int_equal(applied, steps[i].value);
+        assert_int_equal(size, steps[i].value);
+    }
+    log_set_sink(NULL, NULL);
+    assert_int_equal(unlink(path), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_reload_takes_the_level_and_names_the_rest),
+        cmocka_unit_test(test_reload_applies_a_live_flag_when_it_changes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
