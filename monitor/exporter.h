@@ -6,9 +6,14 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "monitor/exporter_tls.h"
 
 struct exporter;
+
+/* Paths of PEM files, which must outlive the exporter. Renewed files apply to new connections. */
+struct exporter_tls {
+    const char *certificate;
+    const char *key;
+};
 
 enum {
     EXPORTER_CONNECTIONS_MAX = 64, /* further ones wait in the kernel's line */
