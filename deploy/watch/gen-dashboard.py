@@ -8,22 +8,27 @@ import json
 
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 WIDTH, HEIGHT = 8, 7  # three panels beside each other
+PROCESS = "instance, server"  # only the merged metrics of a node have `server`
+
+
+def legend_of(labels):
+    return " ".join(f"{{{{{label}}}}}" for label in labels.split(", "))
 
 
 def quantiles(metric, by, where=""):
     """The median and the 99th percentile of a histogram."""
     return [
-        (f"histogram_quantile({q}, sum by ({by}, le) (rate({metric}_bucket{where}[$__rate_interval])))", f"{{{{{by}}}}} {name}")
+        (f"histogram_quantile({q}, sum by ({by}, le) (rate({metric}_bucket{where}[$__rate_interval])))", f"{legend_of(by)} {name}")
         for q, name in ((0.5, "median"), (0.99, "99 %"))
     ]
 
 
 def rate(metric, by, where=""):
-    return [(f"sum by ({by}) (rate({metric}{where}[$__rate_interval]))", f"{{{{{by}}}}}")]
+    return [(f"sum by ({by}) (rate({metric}{where}[$__rate_interval]))", legend_of(by))]
 
 
-def each(metric, name="{{instance}}"):
-    return [(metric, name)]
+def each(metric, name=None):
+    return [(metric, name or legend_of(PROCESS))]
 
 
 ROWS = [
@@ -41,29 +46,29 @@ ROWS = [
         ("Raft term", "short", [("max by (group) (shardkv_raft_term)", "group {{group}}")]),
         ("Follower lag, in entries", "short", each("shardkv_raft_follower_lag_entries", "group {{group}}, replica {{replica}}")),
         ("Committed, not applied", "short", each("shardkv_raft_apply_lag_entries")),
-        ("Disk sync latency", "s", quantiles("shardkv_disk_sync_seconds", "instance")),
+        ("Disk sync latency", "s", quantiles("shardkv_disk_sync_seconds", PROCESS)),
         ("Raft log size", "bytes", each("shardkv_raft_log_bytes")),
     ]),
     ("Shards", [
         ("Migrating shards", "short",
-         [('sum by (instance, state) (shardkv_shards{state!="serving"})', "{{instance}} {{state}}")]),
-        ("Migration throughput", "Bps", rate("shardkv_move_bytes_total", "instance")),
+         [('sum by (instance, server, state) (shardkv_shards{state!="serving"})', "{{instance}} {{server}} {{state}}")]),
+        ("Migration throughput", "Bps", rate("shardkv_move_bytes_total", PROCESS)),
         ("The ten busiest shards: operations per second", "ops",
          [("topk(10, sum by (shard) (rate(shardkv_shard_operations_total[$__rate_interval])))", "shard {{shard}}")]),
         ("The ten largest shards", "bytes", [("topk(10, max by (shard) (shardkv_shard_bytes))", "shard {{shard}}")]),
     ]),
     ("Store", [
-        ("Write stalls, as a share of time", "percentunit", rate("shardkv_store_stall_seconds_sum", "instance")),
+        ("Write stalls, as a share of time", "percentunit", rate("shardkv_store_stall_seconds_sum", PROCESS)),
         ("Pending compaction bytes", "bytes", each("shardkv_rocksdb_compaction_pending_bytes")),
-        ("Compaction throughput", "Bps", rate("shardkv_rocksdb_compaction_written_bytes_total", "instance")),
-        ("Row cache misses per second", "ops", rate("shardkv_rocksdb_reads_total", "instance")),
+        ("Compaction throughput", "Bps", rate("shardkv_rocksdb_compaction_written_bytes_total", PROCESS)),
+        ("Row cache misses per second", "ops", rate("shardkv_rocksdb_reads_total", PROCESS)),
         ("Block cache hit rate", "percentunit",
          [("rate(shardkv_rocksdb_cache_hits_total[$__rate_interval]) / (rate(shardkv_rocksdb_cache_hits_total[$__rate_interval])"
-           " + rate(shardkv_rocksdb_cache_misses_total[$__rate_interval]))", "{{instance}}")]),
+           " + rate(shardkv_rocksdb_cache_misses_total[$__rate_interval]))", legend_of(PROCESS))]),
         ("Size on disk", "bytes", each("shardkv_rocksdb_tables_bytes + shardkv_rocksdb_values_bytes")),
     ]),
     ("Machines", [
-        ("CPU usage", "short", rate("process_cpu_seconds_total", "instance", '{job="shardkv"}')),
+        ("CPU usage", "short", rate("process_cpu_seconds_total", PROCESS, '{job="shardkv"}')),
         ("Memory", "bytes", each('process_resident_memory_bytes{job="shardkv"}')),
         ("Free disk space", "percentunit", each("shardkv_disk_free_bytes / shardkv_disk_size_bytes")),
         ("Open files", "short", each('process_open_fds{job="shardkv"}')),

@@ -66,3 +66,24 @@ tests:
           - {labels: '{alertname="ShardkvMoveStandsStill"}', value: 1}
           - {labels: '{alertname="ShardkvOperationsSlow"}', value: 1}
           - {labels: '{alertname="ShardkvConnectionsRefused"}', value: 1}
+
+  - name: one replica of a node does not hide another
+    interval: 10s
+    input_series:
+      - {series: 'up{job="shardkv",instance="a"}', values: "1x180"}
+      - {series: 'shardkv_replica_up{instance="a",group="1",server="g1-1"}', values: "1x180"}
+      - {series: 'shardkv_replica_up{instance="a",group="0",server="c1"}', values: "0x180"}
+      - {series: 'shardkv_shards{instance="a",group="1",server="g1-1",state="pulling"}', values: "1x180"}
+      - {series: 'shardkv_move_bytes_total{instance="a",group="1",server="g1-1"}', values: "7x180"}
+      - {series: 'shardkv_move_bytes_total{instance="a",group="2",server="g2-1"}', values: "0+1000x180"}
+    alert_rule_test:
+      - alertname: ShardkvServerDown
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, group: "0", server: c1}
+            exp_annotations: {summary: "a (c1) is down: another failure could cost its group the quorum"}
+      - alertname: ShardkvMoveStandsStill
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, server: g1-1}
+            exp_annotations: {summary: "a (g1-1): 1 incoming migrations are stalled: run shardctl moves"}
