@@ -3,7 +3,11 @@
  *
  * With TLS, it uses HTTPS and admits the callers that may run `shardctl status`: they present a
  * client certificate, or a user's token as the password of HTTP basic authentication or as a bearer
- * token. Without TLS the cluster has no authorization, and neither has the page. */
+ * token. While authorization is disabled, a certificate is required. Until the rules are confirmed
+ * (auth_confirm), every request gets 503.
+ *
+ * Without TLS the cluster has no authorization, and neither has the page. On a loopback address it
+ * then refuses requests for foreign host names, which prevents DNS rebinding. */
 #ifndef AGENT_WEB_WEB_H
 #define AGENT_WEB_WEB_H
 
@@ -16,7 +20,8 @@ struct web_options {
     const struct rpc_tls_files *tls; /* NULL: plaintext. Renewed files apply to new connections */
     struct auth *auth;
     /* Appends the report (docs/reference/cluster-report.md). It may block for two seconds. If the
-     * controllers do not answer, the report has only `health` and `reasons`. */
+     * controllers do not answer, the report has only `health` and `reasons`. Calls never overlap,
+     * and all viewers share each result for a second. */
     void (*report)(void *context, struct buf *json);
     void *context;
 };
