@@ -7,7 +7,7 @@
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
 #   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
-#           nftables, Go and Node.js
+#           nftables, Go, Node.js and Chromium
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, Redis and db_bench, for the benchmarks
@@ -21,7 +21,7 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf)
 unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
-    python3-pip python3-gunicorn mypy)
+    python3-pip python3-gunicorn mypy chromium fonts-dejavu-core)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
 coverage=(gcovr)

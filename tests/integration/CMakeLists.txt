@@ -77,6 +77,12 @@ skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin}
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
 
+# ---- The status page
+skv_test_program(web_host SOURCES web/web_host.c USES agent-web)
+foreach(name Http Access Page)
+    skv_test(web.${name} integration COMMAND ${PYTHON3} ${here}/web/test_web.py $<TARGET_FILE:web_host> ${name})
+endforeach()
+
 # ---- The KeyValue service
 skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Calls)
 skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)

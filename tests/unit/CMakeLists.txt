@@ -35,6 +35,8 @@ set(test_ctl_backup_integration
     test_backup_waits_longer_for_the_count_of_a_large_shard)
 set(test_kv_service_integration
     test_kv_service_key_that_has_expired_is_gone_for_who_asks)
+set(test_metrics_merge_integration
+    test_merge_silent_sources_share_one_deadline)
 set(test_rpc_accept_integration
     test_server_goes_before_others_unless_it_was_told)
 # Searches over many seeds or offsets, which take too long for the default tier.
@@ -105,6 +107,7 @@ unit_tests(raft/node test-node-fixture)
 unit_tests(server server)
 unit_tests(interpose server test-rpc-world)
 unit_tests(monitor monitor test-rpc-world)
+unit_tests(agent/web agent-web)
 unit_tests(client test-fake-cluster)
 unit_tests(api api PkgConfig::ZLIB)
 unit_tests(formats formats)
