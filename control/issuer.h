@@ -9,6 +9,8 @@
 #define ISSUER_DAY_MS     (UINT64_C(24) * 3600 * 1000)
 #define ISSUER_TTL_MS_MAX (3650 * ISSUER_DAY_MS)
 
+#define ISSUER_ADMIN "root" /* the user that `shardctl init` creates */
+
 struct issuer {
     struct bytes certificate;
     struct bytes key;

@@ -6,6 +6,9 @@
 
 #include <jansson.h>
 
+#define SETTINGS_CLUSTER_DEFAULT "shardkv"
+enum { SETTINGS_SHARDS_DEFAULT = 64 };
+
 /* Applies the settings that `object` has. Returns NULL, or a static sentence about an invalid one,
  * in which case nothing has changed. */
 const char *settings_apply(struct topology_settings *settings, const json_t *object);

@@ -1,4 +1,4 @@
-skv_room(NAME shardctl EXCEPT "^job/" USES base proto policy rpc auth client formats backup)
+skv_room(NAME shardctl EXCEPT "^job/" USES base proto policy rpc auth client placement control formats backup)
 
 # `shardctl job` registers itself from a constructor, which the linker would drop from a library.
 file(GLOB job_sources CONFIGURE_DEPENDS job/*.c)

@@ -6,6 +6,7 @@
 #include "base/rng.h"
 #include "client/client_rpc.h"
 #include "shardctl/completion.h"
+#include "shardctl/node/profile.h"
 #include "shardctl/words.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -238,6 +239,9 @@ static int say_failure(const struct ctl *ctl, int code, const char *text)
     }
     (void)fflush(stdout);
     fprintf(stderr, "error: %s: %s\n", ctl->command, text);
+    if (code == CTL_UNREACHABLE && ctl->profile != NULL) {
+        fprintf(stderr, "note: the connection used TLS with the credentials in %s\n", ctl->profile);
+    }
     if (ctl->json) {
         ctl_print_json(json_pack("{s:s, s:s}", "outcome", outcomes[code], "message", text));
     }
@@ -315,8 +319,11 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
 
 /* ---- connections ---- */
 
-static int need_controllers(const struct ctl *ctl)
+static int need_controllers(struct ctl *ctl)
 {
+    if (!ctl->ignores_profile) {
+        profile_apply(ctl);
+    }
     if (ctl->controllers == NULL || ctl->controllers[0] == '\0') {
         return ctl_usage(ctl, "no controllers specified: use --controllers=HOST:PORT,... or set "
                               "SHARDKV_CONTROLLERS");
@@ -383,6 +390,8 @@ void ctl_disconnect(struct ctl *ctl)
         rpc_destroy(ctl->rpc);
     }
     ctl->identity = (struct cluster_identity){0};
+    free(ctl->controller_members);
+    ctl->controller_members = NULL;
     ctl->controller = NULL;
     ctl->rpc = NULL;
 }
@@ -446,6 +455,17 @@ int ctl_query(struct ctl *ctl, uint64_t number, struct config **out)
     return code;
 }
 
+static void note_members(struct ctl *ctl, const struct msg_route *route)
+{
+    struct buf list = {0};
+    for (uint32_t i = 0; i < route->address_count; i++) {
+        buf_printf(&list, "%s%s", i > 0 ? "," : "", route->addresses[i]);
+    }
+    buf_append(&list, "", 1);
+    free(ctl->controller_members);
+    ctl->controller_members = (char *)list.data;
+}
+
 int ctl_query_more(struct ctl *ctl, struct msg_query_request query, struct msg_query_response *out)
 {
     struct buf request = {0};
@@ -465,6 +485,9 @@ int ctl_query_more(struct ctl *ctl, struct msg_query_request query, struct msg_q
     buf_deinit(&reply);
     if (error != 0) {
         return ctl_fail_error(ctl, error, true, text);
+    }
+    if (out->has_nodes) {
+        note_members(ctl, &out->header.route);
     }
     /* The controllers may have been unreachable when ctl_connect asked them. */
     return ctl->identity.cluster_id == 0 ? identify(ctl) : CTL_DONE;

@@ -43,6 +43,11 @@ struct ctl {
     bool asks_one_server;                 /* whatever its cluster, so no identity is adopted */
     struct rpc *rpc;                      /* made by ctl_connect */
     struct controller_client *controller; /* likewise */
+    const char *profile;                  /* the directory of the TLS files, if it supplied them */
+    bool ignores_profile;
+    /* In a cluster of nodes, `controllers` lists nodes, and this is the controllers' addresses as of
+     * the last query. Otherwise NULL. */
+    char *controller_members;
 };
 
 enum { CTL_COMMON_FLAG_COUNT = 8, CTL_FLAGS_MAX = 24 };
@@ -160,6 +165,8 @@ int ctl_wait(struct ctl *ctl, int argc, char **argv);    /* settle.c */
 int ctl_moves(struct ctl *ctl, int argc, char **argv);   /* moves.c */
 int ctl_top(struct ctl *ctl, int argc, char **argv);     /* top.c */
 int ctl_balance(struct ctl *ctl, int argc, char **argv); /* balance.c */
+int ctl_init(struct ctl *ctl, int argc, char **argv);    /* init.c */
+int ctl_node(struct ctl *ctl, int argc, char **argv);    /* node.c */
 int ctl_status(struct ctl *ctl, int argc, char **argv);  /* status.c */
 int ctl_health(struct ctl *ctl, int argc, char **argv);  /* health.c */
 int ctl_scrub(struct ctl *ctl, int argc, char **argv);   /* scrub.c */

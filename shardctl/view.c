@@ -173,13 +173,19 @@ static bool answered_before(const struct view *view, size_t at)
     return false;
 }
 
-/* One server may be known by two names: that by which it was given, and that of its group. */
+bool view_is_node(const struct view_replica *replica)
+{
+    return replica->error == 0 && strcmp(replica->status->role, "node") == 0;
+}
+
+/* One server may be known by two names: that by which it was given, and that of its group. A node
+ * has only named the controllers. */
 static void merge(struct view *view)
 {
     size_t kept = 0;
     for (size_t i = 0; i < view->count; i++) {
         view->replicas[kept] = view->replicas[i];
-        if (answered_before(view, kept)) {
+        if (answered_before(view, kept) || view_is_node(&view->replicas[kept])) {
             view_replica_deinit(&view->replicas[kept]);
         } else {
             kept++;
@@ -210,7 +216,8 @@ void view_take_with(struct ctl *ctl, struct config *config, uint64_t timeout_ns,
                     struct view *out)
 {
     *out = (struct view){.config = config};
-    add_controllers(out, ctl->controllers);
+    add_controllers(out,
+                    ctl->controller_members != NULL ? ctl->controller_members : ctl->controllers);
     for (uint32_t i = 0; i < config->group_count; i++) {
         add_group(out, &config->groups[i]);
     }
@@ -266,7 +273,7 @@ void view_around(struct ctl *ctl, const char *address, uint64_t timeout_ns, stru
     add(out, 0, 0, address);
     view_ask(ctl, timeout_ns, VIEW_PLAIN, out->replicas, 1);
     const struct msg_status_response *status = out->replicas[0].status;
-    if (status == NULL) {
+    if (status == NULL || view_is_node(&out->replicas[0])) {
         return;
     }
     uint64_t group_id = status->group_id;

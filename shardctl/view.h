@@ -49,6 +49,8 @@ void view_controllers(struct ctl *ctl, uint64_t timeout_ns, struct view *out);
 bool view_may_be_gone(const struct config *config, const struct config_group *group);
 /* False if the group's leader does not list the replica. True if no leader answers. */
 bool view_is_member(const struct view *view, const struct view_replica *replica);
+/* The server is a `shardkv node`, not a replica. Only view_around and view_ask keep such a one. */
+bool view_is_node(const struct view_replica *replica);
 bool view_any_controller_answers(const struct view *view);
 
 struct view_size {

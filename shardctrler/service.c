@@ -21,6 +21,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { PEM_BYTES_MAX = 1024 * 1024 };
+
 struct service {
     struct service_options options;
     struct config_machine *machine;
@@ -31,6 +33,7 @@ struct service {
     atomic_bool replaying; /* with TLS, until this replica has led and applied its whole log */
     pthread_mutex_t certificate_mutex;
     struct certificate_id certificate;
+    struct buf certificate_pem; /* that it was read from; only for service_access_tick */
 };
 
 /* ---- shared ---------------------------------------------------------------------------------- */
@@ -646,11 +649,18 @@ void service_access_tick(void *context, bool changed)
         /* A leader of an older release sends the roles only through the log. */
         auth_confirm(service->options.auth, AUTH_OWN_CONTROLLERS);
     }
-    if (file != NULL && certificate_read(file, &certificate) == 0) {
+    /* Reading is cheap, but parsing five times a second would dominate an idle controller. */
+    struct buf pem = {0};
+    if (file != NULL && vfs_read_all(vfs_system(), file, PEM_BYTES_MAX, &pem) == 0 &&
+        !bytes_equal(buf_view(&pem), buf_view(&service->certificate_pem)) &&
+        certificate_parse(buf_view(&pem), &certificate)) {
+        buf_clear(&service->certificate_pem);
+        buf_append_bytes(&service->certificate_pem, buf_view(&pem));
         pthread_mutex_lock(&service->certificate_mutex);
         service->certificate = certificate.id;
         pthread_mutex_unlock(&service->certificate_mutex);
     }
+    buf_deinit(&pem);
 }
 
 static void role_changed(void *context, enum node_role role, uint64_t term, uint64_t leader_id,
@@ -771,5 +781,6 @@ void service_destroy(struct service *service)
     watch_hub_destroy(service->hub);
     quota_sums_destroy(service->quotas);
     pthread_mutex_destroy(&service->certificate_mutex);
+    buf_deinit(&service->certificate_pem);
     free(service);
 }

@@ -1,4 +1,5 @@
 /* shardkv: one replica of one shard group. See server_main.h for what every server does. */
+#include "agent/agent.h"
 #include "api/api.h"
 #include "auth/rules_exchange.h"
 #include "base/assert.h"
@@ -556,6 +557,12 @@ int main(int argc, char **argv)
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
     }
+    if (argc > 1 && strcmp(argv[1], "node") == 0) {
+        const struct system_memory system = system_memory_read("");
+        uint64_t half = system.machine_bytes / 2;
+        uint64_t allowed = system.cgroup_bytes / 4 * 3;
+        return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed);
+    }
     static struct program program; /* not on a stack that may be small */
     const uint64_t mib = 1024 * 1024;
     program.scrub_rate_bytes = SCRUB_RATE_DEFAULT;
@@ -602,6 +609,7 @@ int main(int argc, char **argv)
                     "--peers 1=a:7100,2=b:7100,3=c:7100 --controllers a:7000,b:7000,c:7000\n"
                     "shardkv --config /etc/shardkv/1.conf\n"
                     "shardkv --config /etc/shardkv/1.conf --check",
+        .details = "To have replicas placed and repaired automatically, see `shardkv node --help`.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .check = check_flags,

@@ -213,11 +213,11 @@ static enum node_attention attention_of_newcomer(const struct replica *replica, 
     if (*peer != 0) {
         return NODE_HAS_NOTHING;
     }
-    if (replica->first_members.count == 0) {
-        return NODE_WAITS_TO_BE_ADDED;
-    }
     if (replica->data_aside) {
         return NODE_LIES_ASIDE;
+    }
+    if (replica->first_members.count == 0) {
+        return NODE_WAITS_TO_BE_ADDED;
     }
     *peer = first_in_the_way(replica);
     if (*peer == 0 && replica->may_found == ERR_EXISTS) {

@@ -1,6 +1,8 @@
-/* shardctl cert: the cluster's list of revoked certificates. Thread: main. */
+/* shardctl cert: the cluster's list of revoked certificates, and the flags of `issue`. Thread: main. */
 #include "auth/certificate.h"
+#include "control/issuer.h"
 #include "shardctl/access/roles.h"
+#include "shardctl/node/issue.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -73,7 +75,7 @@ static int run(struct ctl *ctl, const char *verb, const char *file, const char *
     if (strcmp(verb, "unrevoke") == 0) {
         change.kind = ROLES_CERTIFICATE_UNREVOKE;
     } else if (strcmp(verb, "revoke") != 0) {
-        return ctl_usage(ctl, "unknown action '%s': use revoke, unrevoke or list", verb);
+        return ctl_usage(ctl, "unknown action '%s': use issue, revoke, unrevoke or list", verb);
     }
     struct certificate_id id = {0};
     int code = read_id(ctl, file, serial, &id);
@@ -92,20 +94,32 @@ static int run(struct ctl *ctl, const char *verb, const char *file, const char *
 int ctl_cert(struct ctl *ctl, int argc, char **argv)
 {
     const char *serial = NULL;
+    const char *dir = NULL;
+    uint64_t ttl_ns = 0;
     const struct flag rows[] = {
         {"serial", FLAG_STRING, &serial, 0, 0, false, NULL, "HEX",
          "Instead of FILE: every certificate with this serial number."},
+        {"dir", FLAG_STRING, &dir, 0, 0, false, NULL, "DIR",
+         "With issue: where to write the files, instead of the current directory."},
+        {"ttl", FLAG_DURATION, &ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false, NULL, "TIME",
+         "With issue: how long the certificate is valid; 365d unless given."},
     };
     const struct ctl_spec spec = {
         .name = "cert",
-        .subcommands = CTL_NAMES("revoke", "unrevoke", "list", "ls"),
-        .summary = "revoke certificates",
-        .usage = "revoke|unrevoke|list [FILE]",
-        .examples = "shardctl cert revoke alice.pem\n"
+        .subcommands = CTL_NAMES("issue", "revoke", "unrevoke", "list", "ls"),
+        .summary = "issue and revoke certificates",
+        .usage = "issue USER | revoke|unrevoke|list [FILE]",
+        .examples = "shardctl cert issue alice --dir=certs\n"
+                    "shardctl cert revoke alice.pem\n"
                     "shardctl cert revoke --serial=5F3A09\n"
                     "shardctl cert unrevoke alice.pem\n"
                     "shardctl cert list",
         .details =
+            "'issue' needs a cluster that was initialized with a join token. It writes ca.pem, "
+            "USER.pem\n"
+            "and USER.key, and keeps an existing key. Without other credentials, run it on a "
+            "controller's\n"
+            "machine with the TLS files in the node's data directory.\n\n"
             "All servers refuse a revoked certificate, even on open connections and while "
             "authorization\n"
             "is off. 'shardctl auth status' shows whether they have applied the change.\n"
@@ -119,7 +133,16 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
     int count = 0;
     int code = CTL_DONE;
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
-        code = run(ctl, words[0], count > 1 ? words[1] : NULL, serial);
+        const char *argument = count > 1 ? words[1] : NULL;
+        bool issues = strcmp(words[0], "issue") == 0;
+        if (issues ? serial != NULL : dir != NULL || ttl_ns != 0) {
+            code = ctl_usage(ctl, "--dir and --ttl are for issue, and --serial is not");
+        } else if (issues) {
+            code = issue_certificate(ctl, argument, dir != NULL ? dir : ".",
+                                     ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS);
+        } else {
+            code = run(ctl, words[0], argument, serial);
+        }
     }
     free(words);
     return code;

@@ -60,7 +60,7 @@ static void look_at_group_of(struct ctl *ctl, const char *address, uint64_t each
                              struct goals *goals, struct view *view, struct findings *findings)
 {
     view_around(ctl, address, each_ns, view);
-    if (view->replicas[0].error == 0) {
+    if (view->replicas[0].error == 0 && !view_is_node(&view->replicas[0])) {
         uint64_t group_id = view->replicas[0].group_id;
         judge_group(view, group_id, goal_of(goals, view, group_id), findings);
     }
@@ -230,6 +230,8 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
         tell_scrubs(view, scrubs);
         (void)json_object_set_new(json, "scrubs", scrubs);
         ctl_print_json(json);
+    } else if (well && address != NULL && view_is_node(&view->replicas[0])) {
+        printf("%s: node, with all replicas caught up\n", address);
     } else if (well && address != NULL) {
         const struct msg_status_response *status = view->replicas[0].status;
         printf("%s: %s, term %llu, applied %llu\n", address, status->role,
@@ -271,6 +273,9 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
     }
     if (code == CTL_DONE && address != NULL && view.replicas[0].error != 0) {
         code = tell_silent(ctl, &view.replicas[0]);
+    } else if (code == CTL_DONE && address != NULL && view_is_node(&view.replicas[0]) &&
+               view.replicas[0].status->attention[0] != '\0') {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "node %s: %s", address, view.replicas[0].status->attention);
     } else if (code == CTL_DONE) {
         judge_exposure(&view, address, &findings);
         code = tell(ctl, address, &view, &findings);
@@ -302,7 +307,9 @@ int ctl_health(struct ctl *ctl, int argc, char **argv)
             "line per problem that names the replica and what to do.\n\n"
             "With ADDR, the command checks one server. It also queries that server's leader and "
             "peers, but\n"
-            "needs no controllers. The exit code is 6 if the server does not answer.",
+            "needs no controllers. The exit code is 6 if the server does not answer. A node is "
+            "healthy if\n"
+            "it is in contact with the controllers and all its replicas have caught up.",
         .flags = rows,
         .flag_count = 1,
         .positional_max = 1,

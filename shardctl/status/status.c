@@ -1,6 +1,8 @@
 /* status: what the servers say of themselves. Thread: main. */
+#include "shardctl/node/report.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
+#include "shardctl/status/verdict.h"
 #include "shardctl/view.h"
 
 #include <stdlib.h>
@@ -118,7 +120,7 @@ static void sizes(const struct view_replica *leader, uint64_t *keys, uint64_t *b
     }
 }
 
-static void print_json(const struct ctl *ctl, const struct view *view)
+static void print_json(const struct ctl *ctl, const struct view *view, const json_t *verdict)
 {
     const struct config *config = view->config;
     json_t *groups = json_array();
@@ -142,7 +144,9 @@ static void print_json(const struct ctl *ctl, const struct view *view)
     }
     struct settling settling = view_settling(view);
     ctl_print_json(json_pack(
-        "{s:s, s:I, s:I, s:b, s:I, s:o, s:o}", "cluster", ctl->cluster != NULL ? ctl->cluster : "",
+        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o}", "health", json_text(verdict, "health"),
+        "reasons", json_object_get(verdict, "reasons"), "cluster",
+        ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster"),
         "config", (json_int_t)config->number, "shard_count", (json_int_t)config->shard_count,
         "settled", settling_is_over(&settling), "shards_moving", (json_int_t)settling.shards_moving,
         "controllers", replicas_json(view, 0), "groups", groups));
@@ -222,12 +226,17 @@ static bool knows_scrub(const struct msg_status_response *status)
            status->scrub.shards_total != 0;
 }
 
-static void print_tables(const struct ctl *ctl, const struct view *view)
+static void print_tables(const struct ctl *ctl, const struct view *view, const json_t *verdict)
 {
     const struct config *config = view->config;
     struct settling settling = view_settling(view);
+    const char *name = ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster");
+    report_print_health(verdict);
+    if (json_object_get(verdict, "nodes") != NULL) {
+        report_print_nodes(verdict);
+    }
     printf("cluster %s, config %llu, %u shard%s, %u group%s: ",
-           ctl->cluster != NULL ? ctl->cluster : "(unnamed)", (unsigned long long)config->number,
+           name[0] != '\0' ? name : "(unnamed)", (unsigned long long)config->number,
            config->shard_count, config->shard_count == 1 ? "" : "s", view_size(view).group_count,
            view_size(view).group_count == 1 ? "" : "s");
     if (settling_is_over(&settling)) {
@@ -281,6 +290,7 @@ static void print_controllers(struct ctl *ctl, uint64_t timeout_ns)
     struct view view;
     view_controllers(ctl, timeout_ns, &view);
     if (view_any_controller_answers(&view)) {
+        printf("unavailable: the controllers have no leader, so new clients cannot connect\n");
         printf("controllers\n");
         print_replicas(&view, 0, true);
     }
@@ -299,7 +309,7 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "status",
-        .summary = "show controllers, groups, replicas and migrations",
+        .summary = "show the cluster's health, nodes, groups and migrations",
         .usage = "",
         .examples = "shardctl status\n"
                     "shardctl status --watch --interval=5s\n"
@@ -323,15 +333,17 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
         int taken = view_take(ctl, each_ns, VIEW_SIZES, &view);
         code = watch && shown && taken == CTL_UNREACHABLE ? CTL_DONE : taken;
         if (taken == CTL_DONE) {
+            json_t *verdict = verdict_create(ctl, &view);
             shown = true;
             if (watch && !ctl->json && isatty(STDOUT_FILENO)) {
                 printf("\033[H\033[2J");
             }
             if (ctl->json) {
-                print_json(ctl, &view);
+                print_json(ctl, &view, verdict);
             } else {
-                print_tables(ctl, &view);
+                print_tables(ctl, &view, verdict);
             }
+            json_decref(verdict);
         } else if (taken == CTL_UNREACHABLE && !ctl->json) {
             print_controllers(ctl, each_ns);
         }

@@ -121,7 +121,6 @@ static int control_jobs(struct placement *placement, struct request *request, co
             continue;
         }
         is_found = true;
-        job->step_ms = topology_job_runs(topology, job) ? job->step_ms : placement__wall_ms();
         job->single_step = steps;
         job->paused = pauses ? job->paused || id != 0 : steps && !topology->settings.paused;
     }

@@ -233,9 +233,8 @@ int placement__enroll(struct placement *placement, struct request *request)
     bool for_admin = json_flag(request->body, "admin");
     int error = check_token(placement, request, for_admin);
     if (error == 0 && for_admin) {
-        error =
-            certify(placement, request,
-                    (struct issuer_subject){.user = PLACEMENT_ADMIN, .ttl_ms = ISSUER_TTL_MS_MAX});
+        error = certify(placement, request,
+                        (struct issuer_subject){.user = ISSUER_ADMIN, .ttl_ms = ISSUER_TTL_MS_MAX});
     } else if (error == 0) {
         char address[ADDRESS_BYTES_MAX];
         if (topology_parse_address(bytes_of_string(json_text(request->body, "address")), address)) {

@@ -284,6 +284,24 @@ static json_t *neighbors_json(const struct topology *topology, const struct topo
     return array;
 }
 
+/* A rolling restart must wait until this is empty. */
+static json_t *attention_json(const struct placement *placement, const struct heartbeat *last)
+{
+    for (size_t i = 0; i < last->stored.count; i++) {
+        const struct topology_replica *replica = &last->stored.items[i].replica;
+        const struct group_view *group = cluster_view_group(&placement->view, replica->group_id);
+        const struct member_view *member =
+            group != NULL ? group_view_member(group, replica->id) : NULL;
+        bool is_current = placement->view_ns >= last->up_since_ns + PLAN_STABLE_MS * NS_PER_MS;
+        if (member != NULL && group->is_joined && (member->is_member || group->leader_id == 0) &&
+            !(member->caught_up && is_current)) {
+            return json_sprintf("its replica of group %" PRIu64 " %s", group->id,
+                                group->leader_id == 0 ? "has no leader" : "has not caught up yet");
+        }
+    }
+    return json_string("");
+}
+
 int placement__heartbeat(struct placement *placement, struct request *request)
 {
     const struct topology *topology = &placement->topology;
@@ -302,12 +320,12 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     bool is_starting = clock_now_ns(clock_system()) - last->up_since_ns < 10 * NS_PER_S &&
                        config_machine_latest_number(placement->options.machine) == 0;
     request->reply = json_pack(
-        "{s:s, s:I, s:I, s:o, s:o, s:o, s:o, s:b, s:I, s:I, s:i}", "cluster",
+        "{s:s, s:I, s:I, s:o, s:o, s:o, s:o, s:o, s:I, s:I, s:i}", "cluster",
         placement->options.cluster, "cluster_uid", (json_int_t)topology->cluster_uid, "instance_id",
         (json_int_t)node_foundation(placement->options.node), "controllers",
         placement__controllers_json(placement), "neighbors", neighbors_json(topology, node),
         "replicas", assignments_json(topology, node->id), "delete", deletions_json(placement, last),
-        "removing", node->mode == TOPOLOGY_REMOVING, "repair_bytes_per_s",
+        "attention", attention_json(placement, last), "repair_bytes_per_s",
         (json_int_t)topology->settings.repair_bytes_per_s, "certificate_ttl_ms",
         (json_int_t)topology->settings.certificate_ttl_ms, "interval_ms",
         is_starting ? INTERVAL_STARTING_MS : INTERVAL_MS);

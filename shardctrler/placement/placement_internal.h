@@ -13,8 +13,6 @@
 
 #include <pthread.h>
 
-#define PLACEMENT_ADMIN "root"
-
 /* A replica directory on a node's disk. */
 struct stored_replica {
     struct topology_replica replica;

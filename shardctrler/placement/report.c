@@ -94,7 +94,9 @@ static void tally_member(struct report *report, const struct group_view *group,
     uint32_t others = 0; /* that could go on without it at once */
     for (uint32_t i = 0; i < group->member_count; i++) {
         const struct member_view *other = &group->members[i];
-        others += other != member && !other->is_learner && other->caught_up;
+        const struct topology_node *host = node_of(report, group->id, other->id);
+        others += other != member && !other->is_learner && other->caught_up &&
+                  (host == NULL || host->mode != TOPOLOGY_DRAINED);
     }
     const char *problem = NULL;
     if (group->leader_id == 0) {
@@ -128,6 +130,31 @@ static json_t *member_json(struct report *report, const struct group_view *group
                      member->is_member ? member->is_active : member->responds);
 }
 
+/* True if a voter reports a problem of its own. */
+static bool list_faults(struct report *report, const struct group_view *group, const char *name)
+{
+    bool has_fault = false;
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        const struct member_view *member = &group->members[i];
+        const struct observer *observer = report->placement->observer;
+        const struct msg_status_response *status = observer_status(observer, group->id, member->id);
+        if (status == NULL || member->is_learner || !(member->is_member || member->is_listed)) {
+            continue;
+        }
+        if (status->attention[0] != '\0') {
+            has_fault = true;
+            add_reason(report, DEGRADED, "%s, replica %s: %s", name,
+                       observer_address(observer, group->id, member->id), status->attention);
+        }
+        if (member->id == group->leader_id &&
+            (status->scrub.difference_count > 0 || status->scrub.mismatch_count > 0)) {
+            has_fault = true;
+            add_reason(report, DEGRADED, "%s has corrupt rows; run 'shardctl health'", name);
+        }
+    }
+    return has_fault;
+}
+
 static enum health judge_group(struct report *report, const struct group_view *group,
                                uint32_t shards)
 {
@@ -147,6 +174,7 @@ static enum health judge_group(struct report *report, const struct group_view *g
                    responding * 2 > group->member_count
                        ? ""
                        : "; start the others, or see 'shardkv recover --help' if they are lost");
+        (void)list_faults(report, group, name);
         return health;
     }
     enum health health = HEALTHY;
@@ -158,18 +186,7 @@ static enum health judge_group(struct report *report, const struct group_view *g
         health = DEGRADED;
         add_reason(report, health, "%s has %u of %u replicas", name, quorum.active, wanted);
     }
-    for (uint32_t i = 0; i < group->member_count; i++) {
-        const struct member_view *member = &group->members[i];
-        const struct msg_status_response *status =
-            observer_status(report->placement->observer, group->id, member->id);
-        if (member->is_member && !member->is_learner && status != NULL &&
-            status->attention[0] != '\0') {
-            health = DEGRADED;
-            add_reason(report, health, "%s, replica %s: %s", name, member->address,
-                       status->attention);
-        }
-    }
-    return health;
+    return list_faults(report, group, name) ? DEGRADED : health;
 }
 
 static json_t *groups_json(struct report *report)
@@ -300,14 +317,14 @@ static json_t *jobs_json(const struct report *report, const struct topology_job 
         const struct topology_job *job = &jobs[i];
         bool is_paused = job->step < JOB_STEP_DONE && !topology_job_runs(report->topology, job);
         (void)json_array_append_new(
-            array,
-            json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:f, s:I, s:I}", "id",
-                      (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
-                      job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
-                      job_reason_name(job->reason), "reason_text", job_reason_text(job->reason),
-                      "from", job->from, "to", job->to, "paused", is_paused, "progress",
-                      progress_of(report, job), "started_at_ms", (json_int_t)job->started_ms,
-                      "step_at_ms", (json_int_t)job->step_ms));
+            array, json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:f, s:I, s:I}", "id",
+                             (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
+                             job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
+                             job_reason_name(job->reason), "reason_text",
+                             job_reason_text(job->reason), "from", job->from, "to", job->to,
+                             "paused", is_paused, "progress", progress_of(report, job),
+                             "started_at_ms", (json_int_t)job->started_ms, "step_at_ms",
+                             (json_int_t)(job->step_ms != 0 ? job->step_ms : job->started_ms)));
     }
     return array;
 }

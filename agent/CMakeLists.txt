@@ -1,0 +1,2 @@
+skv_room(NAME agent EXCEPT "^web/"
+    USES base proto rpc auth placement control client api server monitor agent/web)

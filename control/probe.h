@@ -1,0 +1,21 @@
+/* Node.Probe: asks several nodes at once whether they belong to a cluster. */
+#ifndef CONTROL_PROBE_H
+#define CONTROL_PROBE_H
+
+#include "proto/limits.h"
+#include "rpc/rpc.h"
+
+struct probe {
+    char address[ADDRESS_BYTES_MAX]; /* to ask; set by the caller */
+    /* Results: */
+    int error; /* ERR_UNSUPPORTED: a server answers, but it is not a node */
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    bool is_member;
+    char node[ADDRESS_BYTES_MAX]; /* the node's own address */
+    char seed[ADDRESS_BYTES_MAX]; /* the node that initializes its cluster */
+};
+
+/* Blocks for about a second at most. `port_offset` is added to each address. */
+void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count);
+
+#endif

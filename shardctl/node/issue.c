@@ -1,0 +1,86 @@
+/* See issue.h. */
+#include "shardctl/node/issue.h"
+
+#include "base/vfs/vfs.h"
+#include "control/issuer.h"
+#include "proto/methods.h"
+#include "shardctl/node/report.h"
+
+#include <string.h>
+
+enum { PEM_BYTES_MAX = 64 * 1024, USER_BYTES_MAX = 64 };
+
+static int read_file(const char *dir, const char *name, struct buf *out)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    int error = vfs_path(path, dir, name);
+    return error != 0 ? error : vfs_read_all(vfs_system(), path, PEM_BYTES_MAX, out);
+}
+
+static int save(struct ctl *ctl, const char *dir, const char *user, const struct buf *key,
+                const json_t *reply)
+{
+    char key_name[USER_BYTES_MAX + 8];
+    char certificate_name[USER_BYTES_MAX + 8];
+    struct buf former_ca = {0};
+    struct bytes ca = bytes_of_string(json_text(reply, "ca"));
+    bool is_foreign =
+        read_file(dir, "ca.pem", &former_ca) == 0 && !bytes_equal(buf_view(&former_ca), ca);
+    buf_deinit(&former_ca);
+    if (is_foreign) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "%s/ca.pem is another CA's; choose another --dir", dir);
+    }
+    (void)snprintf(key_name, sizeof(key_name), "%s.key", user);
+    (void)snprintf(certificate_name, sizeof(certificate_name), "%s.pem", user);
+    int error = vfs_make_dirs(vfs_system(), dir);
+    error = error != 0 || key == NULL ? error : issuer_save(dir, key_name, buf_view(key));
+    error = error != 0 ? error : vfs_write_atomic(vfs_system(), dir, "ca.pem", ca);
+    error = error != 0 ? error
+                       : vfs_write_atomic(vfs_system(), dir, certificate_name,
+                                          bytes_of_string(json_text(reply, "certificate")));
+    if (error != 0) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "cannot write to %s: %s", dir, err_text(error));
+    }
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:s}", "outcome", "done"));
+    } else {
+        printf("wrote ca.pem, %s and %s in %s\n", certificate_name, key_name, dir);
+    }
+    return CTL_DONE;
+}
+
+int issue_certificate(struct ctl *ctl, const char *user, const char *dir, uint64_t ttl_ns)
+{
+    json_t *name = user != NULL ? json_string(user) : NULL;
+    if (name == NULL || user[0] == '\0' || strlen(user) > USER_BYTES_MAX ||
+        strchr(user, '/') != NULL || strcmp(user, "ca") == 0) {
+        json_decref(name);
+        return ctl_usage(ctl, "usage: shardctl cert issue USER; the name becomes a file name, so "
+                              "it has up to 64 characters, no slash, and is not 'ca'");
+    }
+    char key_name[USER_BYTES_MAX + 8];
+    struct buf key = {0};
+    struct buf public_key = {0};
+    json_t *reply = NULL;
+    (void)snprintf(key_name, sizeof(key_name), "%s.key", user);
+    int error = read_file(dir, key_name, &key);
+    bool is_new = error == ERR_NOT_FOUND;
+    if (is_new) {
+        issuer_create_key(&key);
+    }
+    error = error != 0 && !is_new ? error : issuer_public_key(buf_view(&key), &public_key);
+    int code = error != 0
+                   ? ctl_fail(ctl, CTL_NOT_DONE,
+                              "%s/%s is not a readable private key; move it away", dir, key_name)
+                   : report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE,
+                                 json_pack("{s:O, s:I, s:o}", "user", name, "ttl_ms",
+                                           (json_int_t)(ttl_ns / NS_PER_MS), "public_key",
+                                           json_of_buf(&public_key)),
+                                 &reply);
+    code = code != CTL_DONE ? code : save(ctl, dir, user, is_new ? &key : NULL, reply);
+    json_decref(name);
+    json_decref(reply);
+    buf_deinit(&key);
+    buf_deinit(&public_key);
+    return code;
+}

@@ -1,0 +1,11 @@
+/* shardctl cert issue: a client certificate from the cluster's built-in CA. Thread: main. */
+#ifndef SHARDCTL_NODE_ISSUE_H
+#define SHARDCTL_NODE_ISSUE_H
+
+#include "shardctl/ctl.h"
+
+/* Writes ca.pem, USER.pem and USER.key to `dir`. An existing key is kept, so that a running client
+ * loads the new certificate by itself. Returns the exit code. */
+int issue_certificate(struct ctl *ctl, const char *user, const char *dir, uint64_t ttl_ns);
+
+#endif

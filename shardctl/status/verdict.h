@@ -1,0 +1,11 @@
+/* The first line of `shardctl status`: healthy, degraded or unavailable, and why. Thread: main. */
+#ifndef SHARDCTL_STATUS_VERDICT_H
+#define SHARDCTL_STATUS_VERDICT_H
+
+#include "shardctl/view.h"
+
+/* gives an object with the `health` and `reasons` of the cluster report. For a cluster of nodes it is
+ * the whole report, unless `view` shows something worse. */
+json_t *verdict_create(struct ctl *ctl, const struct view *view);
+
+#endif
