@@ -84,3 +84,10 @@ skv_test(sim.Swarm500 full TIMEOUT 1200 PROPERTIES PROCESSORS 2
 skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build ${SHARDKV_RELEASE_DIR} --seed 700000
     --results ${CMAKE_BINARY_DIR}/sim-soak/results.json
     PROPERTIES PASS_REGULAR_EXPRESSION "minutes: [1-9][0-9]* seeds .[1-9][0-9]* of whole clusters.*, 0 failed")
+
+# ---- The replica placement planner, on a model of machines and Raft groups (placement/world.h).
+skv_test_program(placement_sim SOURCES placement/*.c USES placement)
+skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 300)
+skv_test(placement.LostMajority default COMMAND placement_sim LostMajority --seeds 20)
+skv_test(placement.Resize default COMMAND placement_sim Resize --seeds 8)
+skv_test(placement.Thousand long COMMAND placement_sim Thousand)
