@@ -239,6 +239,16 @@ static void forget_removed_nodes(struct round *round)
 
 /* ---- groups ---- */
 
+bool plan__majority_is_dead(const struct round *round, const struct group_view *group)
+{
+    const struct node_set nodes = plan__nodes_of(round, group, 0);
+    uint32_t dead = 0;
+    for (uint32_t i = 0; i < nodes.count; i++) {
+        dead += nodes.items[i]->node->dead;
+    }
+    return dead > 0 && dead * 2 >= nodes.count;
+}
+
 static bool has_job(const struct topology *topology, uint64_t group_id)
 {
     for (size_t i = 0; i < topology->jobs.count; i++) {
@@ -278,6 +288,7 @@ static void assess_group(struct round *round, struct group_state *state)
     size_t count = 0;
     const struct topology_replica *replicas = topology_group(round->topology, group->id, &count);
     state->is_managed = count > 0;
+    state->is_lost = group->leader_id == 0 && plan__majority_is_dead(round, group);
     if (group->id == 0 || state->is_retiring) {
         return;
     }

@@ -28,6 +28,7 @@ struct group_state {
     bool is_creating;
     bool is_retiring;
     bool is_managed; /* has a replica in the topology */
+    bool is_lost;    /* has no leader, and no majority of its replicas on nodes that are alive */
 };
 
 struct round {
@@ -54,6 +55,7 @@ struct node_state *plan__node_of(const struct round *round, uint64_t group_id, u
 struct group_state *plan__group(const struct round *round, uint64_t id);
 /* Keeps the first reason of a round. */
 void plan__wait(struct round *round, const char *format, ...) __attribute__((format(printf, 2, 3)));
+bool plan__majority_is_dead(const struct round *round, const struct group_view *group);
 uint64_t plan__elapsed_ms(const struct round *round, uint64_t since_ms);
 uint32_t plan__voters_wanted(const struct round *round, uint64_t group_id);
 /* The change in count * count / weight when a count grows from `count` by one. */

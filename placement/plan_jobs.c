@@ -112,8 +112,8 @@ void plan__count_job(struct round *round, const struct topology_job *job)
     if (is_counted && from != NULL) {
         from->replicas--;
     }
-    /* A job that is paused alone must not hold up the others. */
-    if (job->paused || (job->kind != JOB_REPLACE && job->kind != JOB_ADD)) {
+    /* A job that is paused alone, or whose group is lost, must not hold up the others. */
+    if (job->paused || group->is_lost || (job->kind != JOB_REPLACE && job->kind != JOB_ADD)) {
         return;
     }
     round->is_repairing |= job->reason != JOB_BALANCE && job->reason != JOB_ZONES;
@@ -127,18 +127,37 @@ void plan__count_job(struct round *round, const struct topology_job *job)
 
 /* ---- replicas ---- */
 
-static bool keeps_majority_without(const struct group_view *group, uint64_t id)
+static uint32_t count_voters_without(const struct group_view *group, uint64_t id, bool only_active)
 {
-    uint32_t voters = 0;
-    uint32_t active = 0;
+    uint32_t count = 0;
     for (uint32_t i = 0; i < group->member_count; i++) {
         const struct member_view *member = &group->members[i];
-        if (member->is_member && !member->is_learner && member->id != id) {
-            voters++;
-            active += member->is_active;
-        }
+        count += member->is_member && !member->is_learner && member->id != id &&
+                 (member->is_active || !only_active);
     }
-    return active * 2 > voters;
+    return count;
+}
+
+static bool keeps_majority_without(const struct group_view *group, uint64_t id)
+{
+    return count_voters_without(group, id, true) * 2 > count_voters_without(group, id, false);
+}
+
+/* Since the job was planned, another voter may have failed or the replication factor risen. The
+ * group then needs this voter, and a job that waited to remove it would block the repair. */
+static bool is_needed(const struct round *round, const struct topology_job *job,
+                      const struct group_view *group)
+{
+    const struct member_view *old = member_of(group, job->old_id);
+    const struct node_set others = plan__nodes_of(round, group, old->id);
+    if (!old->is_active || old->is_learner) {
+        return false;
+    }
+    if (!keeps_majority_without(group, old->id)) {
+        return !plan__contains(&others, plan__node_of(round, group->id, old->id));
+    }
+    return job->kind == JOB_REMOVE &&
+           count_voters_without(group, old->id, false) < plan__voters_wanted(round, group->id);
 }
 
 static void step_remove(struct round *round, struct topology_job *job,
@@ -151,6 +170,10 @@ static void step_remove(struct round *round, struct topology_job *job,
             topology_remove_replica(round->topology, job->group_id, job->old_id);
             enter(round, job, JOB_STEP_DONE);
         }
+        return;
+    }
+    if (is_needed(round, job, group)) {
+        enter(round, job, JOB_STEP_CANCELED);
         return;
     }
     /* Clients find the group through the config, so it must list the new voter first. */
@@ -291,15 +314,15 @@ static void forget_group(struct round *round, uint64_t group_id, bool may_delete
     }
 }
 
-static bool majority_is_dead(const struct round *round, uint64_t group_id)
+static bool has_dead_node_to_remove(const struct round *round, const struct group_view *group)
 {
-    size_t count = 0;
-    size_t alive = 0;
-    const struct topology_replica *replicas = topology_group(round->topology, group_id, &count);
-    for (size_t i = 0; i < count; i++) {
-        alive += !plan__node_of(round, group_id, replicas[i].id)->node->dead;
+    const struct node_set nodes = plan__nodes_of(round, group, 0);
+    for (uint32_t i = 0; i < nodes.count; i++) {
+        if (nodes.items[i]->node->dead && nodes.items[i]->node->mode == TOPOLOGY_REMOVING) {
+            return true;
+        }
     }
-    return alive * 2 <= count;
+    return false;
 }
 
 /* A group starts only with all its first members. */
@@ -332,8 +355,8 @@ static void advance_create(struct round *round, struct topology_job *job,
         }
     } else if (job->step == JOB_STEP_START && cannot_start(round, job, group)) {
         forget_group(round, group->id, true);
-    } else if (job->step == JOB_STEP_JOIN && majority_is_dead(round, group->id)) {
-        forget_group(round, group->id, false);
+    } else if (job->step == JOB_STEP_JOIN && plan__majority_is_dead(round, group)) {
+        forget_group(round, group->id, true); /* it never owned a shard */
     }
 }
 
@@ -369,7 +392,7 @@ static void advance_retire(struct round *round, struct topology_job *job,
     } else if (group->is_released && group->leader_id != 0 && !group->is_migrating) {
         enter(round, job, JOB_STEP_DONE);
         forget_group(round, group->id, true);
-    } else if (group->is_released && majority_is_dead(round, group->id)) {
+    } else if (group->is_released && plan__majority_is_dead(round, group) && has_dead_node_to_remove(round, group)) {
         /* The operator abandoned it. What remains of it may be the only copy of its data. */
         enter(round, job, JOB_STEP_DONE);
         forget_group(round, group->id, false);

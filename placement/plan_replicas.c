@@ -6,8 +6,11 @@
 
 static bool may_change(const struct round *round, const struct group_state *group)
 {
-    return group->view->leader_id != 0 && group->view->members_committed && !group->is_busy &&
-           (group->is_managed || round->topology->settings.adopts) && plan__may_start_job(round);
+    /* A group that this round has forgotten is still in the view, and must not be adopted. */
+    bool is_ours =
+        group->is_managed || (round->topology->settings.adopts && group->view->is_joined);
+    return is_ours && group->view->leader_id != 0 && group->view->members_committed &&
+           !group->is_busy && plan__may_start_job(round);
 }
 
 static uint32_t count_members(const struct group_view *group, bool with_learners)
@@ -200,6 +203,14 @@ static void repair_group(struct round *round, const struct group_state *group, b
 
 void plan__repair(struct round *round)
 {
+    for (size_t i = 0; i < round->view->group_count; i++) {
+        if (round->groups[i].is_lost) {
+            plan__wait(round,
+                       "group %" PRIu64 " has lost its majority and is not repaired; start its "
+                       "nodes again, or recover the group by hand",
+                       round->groups[i].view->id);
+        }
+    }
     for (int urgent_only = 1; urgent_only >= 0; urgent_only--) {
         for (size_t i = 0; i < round->view->group_count; i++) {
             if (may_change(round, &round->groups[i])) {
@@ -231,6 +242,17 @@ static bool is_stable(const struct node_state *node)
     return node->accepts && !node->is_avoided && node->view->up_ms >= PLAN_STABLE_MS;
 }
 
+static bool some_zone_has_fewer(const struct round *round, const struct node_set *nodes,
+                                uint32_t count)
+{
+    for (uint32_t zone = 0; zone < round->zone_count && count > 0; zone++) {
+        if (plan__count_in_zone(nodes, zone) < count) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void plan__spread_zones(struct round *round)
 {
     for (size_t i = 0; i < round->view->group_count && round->zone_count > 1; i++) {
@@ -242,8 +264,8 @@ void plan__spread_zones(struct round *round)
         const struct node_state *old = plan__node_of(round, group->view->id, member->id);
         const struct node_set others = plan__nodes_of(round, group->view, member->id);
         uint32_t beside = plan__count_in_zone(&others, old->zone);
-        if (beside <= others.count / round->zone_count) {
-            continue; /* no zone can have fewer */
+        if (!some_zone_has_fewer(round, &others, beside)) {
+            continue;
         }
         struct node_state *node = plan__choose_node(round, group->view, &others, old);
         if (node != NULL && is_stable(node) && plan__count_in_zone(&others, node->zone) < beside) {
@@ -308,11 +330,12 @@ static void fill_node(struct round *round, struct node_state *node,
     }
 }
 
-static bool groups_are_changing(const struct topology *topology)
+static bool groups_are_changing(const struct round *round)
 {
-    for (size_t i = 0; i < topology->jobs.count; i++) {
-        enum job_kind kind = topology->jobs.items[i].kind;
-        if (kind == JOB_CREATE || kind == JOB_RETIRE) {
+    for (size_t i = 0; i < round->topology->jobs.count; i++) {
+        const struct topology_job *job = &round->topology->jobs.items[i];
+        if (job->kind == JOB_CREATE ||
+            (job->kind == JOB_RETIRE && !plan__group(round, job->group_id)->is_lost)) {
             return true;
         }
     }
@@ -328,7 +351,7 @@ void plan__balance_replicas(struct round *round)
             ARRAY_PUSH(&targets, &round->nodes[i]);
         }
     }
-    if (targets.count == 0 || groups_are_changing(round->topology)) {
+    if (targets.count == 0 || groups_are_changing(round)) {
         ARRAY_DEINIT(&targets);
         return;
     }

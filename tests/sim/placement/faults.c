@@ -24,7 +24,9 @@ bool faults_may_lose(const struct world *world, const struct machine *machine)
 {
     for (size_t i = 0; i < world->groups.count; i++) {
         const struct group *group = world->groups.items[i];
-        if ((group->is_joined || (group->has_led && !group->has_joined)) &&
+        size_t assigned = 0;
+        (void)topology_group(&world->topology, group->id, &assigned);
+        if ((group->is_joined || (group->has_led && assigned > 0)) &&
             !group_survives(group, machine, NULL)) {
             return false;
         }

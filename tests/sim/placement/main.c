@@ -31,6 +31,17 @@ static void start_by_hand(struct world *world)
     add_machines(world, 5, 1);
 }
 
+/* The first group waits for the nodes that were named at initialization, even if they are lost. */
+static bool has_group(const struct world *world)
+{
+    for (size_t i = 1; i < world->groups.count; i++) {
+        if (world->groups.items[i]->is_joined) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void run_swarm(struct world *world)
 {
     struct rng *rng = &world->rng;
@@ -52,6 +63,7 @@ static void run_swarm(struct world *world)
         faults_inject(world);
     }
     faults_end(world);
+    add_machines(world, has_group(world) ? 0 : 5, 1);
     goal_settle(world);
 }
 
@@ -166,7 +178,7 @@ static void strike(struct world *world)
     if (kind == 3) {
         machine->is_written_off = true;
         world->necessary_bytes += machine_bytes(world, machine);
-        world->necessary_bytes += machine_even_bytes(world, machine_reinstall(world, machine));
+        (void)machine_reinstall(world, machine);
     }
 }
 
@@ -187,8 +199,7 @@ static void run_thousand(struct world *world)
     world->idle_step_ms = 2500;
     start_cluster(world, 1000, 1);
     goal_settle(world);
-    world->necessary_bytes = world->shard_count * world->shard_bytes * 3;
-    (void)report(world, "creation");
+    world->copied_bytes = 0;
     uint64_t outage_end_ms = 0;
     for (uint32_t turn = 0; turn < 130; turn++) {
         if (turn == 25 || turn == 70) {
