@@ -1,6 +1,8 @@
 /* A planning round: the state of the nodes, and the order of the phases. See plan.h. */
 #include "placement/plan_internal.h"
 
+#include "base/mutant.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -154,7 +156,7 @@ static void detect_mass_failure(struct round *round)
         is_mass = is_mass || (zones[i].all >= 2 && zones[i].silent == zones[i].all);
     }
     free(zones);
-    if (is_mass) {
+    if (is_mass && !MUTANT(placement_repairs_a_mass_failure)) {
         round->holds_repairs = true;
         round->plan->mass_failure_ms = round->view->now_ms;
         plan__wait(round,
@@ -287,6 +289,9 @@ static void assess_group(struct round *round, struct group_state *state)
     const struct group_view *group = state->view;
     size_t count = 0;
     const struct topology_replica *replicas = topology_group(round->topology, group->id, &count);
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        state->nodes[i] = plan__node_of(round, group->id, group->members[i].id);
+    }
     state->is_managed = count > 0;
     state->is_lost = group->leader_id == 0 && plan__majority_is_dead(round, group);
     if (group->id == 0 || state->is_retiring) {
@@ -294,8 +299,7 @@ static void assess_group(struct round *round, struct group_state *state)
     }
     round->has_foreign_data |= count == 0 && group->is_joined;
     for (uint32_t i = 0; i < group->member_count; i++) {
-        round->has_foreign_data |= group->members[i].is_member &&
-                                   plan__node_of(round, group->id, group->members[i].id) == NULL;
+        round->has_foreign_data |= group->members[i].is_member && state->nodes[i] == NULL;
     }
     for (size_t i = 0; i < count; i++) {
         struct node_state *node = plan__node_of(round, group->id, replicas[i].id);
@@ -365,7 +369,7 @@ bool plan_may_delete(const struct topology *topology, const struct cluster_view 
                      const struct topology_replica *stored)
 {
     if (topology_find_replica(topology, stored->group_id, stored->id) != NULL) {
-        return false;
+        return MUTANT(placement_deletes_an_assigned_replica);
     }
     const struct group_view *group = cluster_view_group(view, stored->group_id);
     if (group == NULL) {

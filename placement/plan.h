@@ -4,6 +4,8 @@
  * The caller must replicate the new topology before it executes the actions. An action may be lost,
  * fail or run twice; a later round repeats it for as long as it is needed. After an action on a
  * group has been sent, the caller must clear members_committed until it has observed the result.
+ * A group's view may be stale, but must never go back to an older membership, such as that of a
+ * deposed leader: the planner takes a replica that is no member out of the topology.
  *
  * Rules
  *   1. A group's replicas are on different nodes, and in as many zones as have usable nodes. During
@@ -17,7 +19,8 @@
  *      The waiting time then restarts. Nodes that the operator removes are exempt, and so is a
  *      silent node whose address another node has taken.
  *   5. A node receives at most PLAN_COPIES_MAX replicas at a time, and sends as many. Repairs come
- *      before balancing.
+ *      before balancing. Jobs that are paused alone, or whose group has lost its majority, do not
+ *      count, and may exceed the limit when they resume.
  *   6. The number of groups follows the sum of the nodes' weights. It is at most a quarter of the
  *      shards. A dead node keeps its weight until it is removed, so a death only copies its replicas.
  *   7. Replicas and leaders move only if that lowers the sum of count * count / weight over the

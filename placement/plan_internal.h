@@ -23,7 +23,8 @@ struct node_state {
 
 struct group_state {
     const struct group_view *view;
-    bool is_busy; /* with a job that changes its members */
+    struct node_state *nodes[GROUP_REPLICAS_MAX]; /* of view->members; NULL: run by hand */
+    bool is_busy;                                 /* with a job that changes its members */
     bool is_transferring;
     bool is_creating;
     bool is_retiring;
@@ -58,6 +59,12 @@ void plan__wait(struct round *round, const char *format, ...) __attribute__((for
 bool plan__majority_is_dead(const struct round *round, const struct group_view *group);
 uint64_t plan__elapsed_ms(const struct round *round, uint64_t since_ms);
 uint32_t plan__voters_wanted(const struct round *round, uint64_t group_id);
+/* Faster than plan__node_of, but valid only after the jobs have advanced. */
+static inline struct node_state *plan__member_node(const struct group_state *group,
+                                                   const struct member_view *member)
+{
+    return group->nodes[member - group->view->members];
+}
 /* The change in count * count / weight when a count grows from `count` by one. */
 static inline double plan__cost(uint32_t count, uint32_t weight)
 {

@@ -2,6 +2,8 @@
  * new controller leader continues every job from the topology alone. */
 #include "placement/plan_internal.h"
 
+#include "base/mutant.h"
+
 #include <stdio.h>
 
 enum { TRANSFER_MS = 5000 };
@@ -140,7 +142,8 @@ static uint32_t count_voters_without(const struct group_view *group, uint64_t id
 
 static bool keeps_majority_without(const struct group_view *group, uint64_t id)
 {
-    return count_voters_without(group, id, true) * 2 > count_voters_without(group, id, false);
+    return count_voters_without(group, id, true) * 2 > count_voters_without(group, id, false) ||
+           MUTANT(placement_removes_the_majority);
 }
 
 /* Since the job was planned, another voter may have failed or the replication factor risen. The
@@ -392,7 +395,8 @@ static void advance_retire(struct round *round, struct topology_job *job,
     } else if (group->is_released && group->leader_id != 0 && !group->is_migrating) {
         enter(round, job, JOB_STEP_DONE);
         forget_group(round, group->id, true);
-    } else if (group->is_released && plan__majority_is_dead(round, group) && has_dead_node_to_remove(round, group)) {
+    } else if (group->is_released && plan__majority_is_dead(round, group) &&
+               has_dead_node_to_remove(round, group)) {
         /* The operator abandoned it. What remains of it may be the only copy of its data. */
         enter(round, job, JOB_STEP_DONE);
         forget_group(round, group->id, false);
@@ -442,6 +446,16 @@ static void advance_readdress(struct round *round, struct topology_job *job,
     }
 }
 
+/* Time that a job spends waiting for the operator does not count toward its timeouts. */
+static void follow_pause(struct round *round, struct topology_job *job)
+{
+    bool runs = topology_job_runs(round->topology, job);
+    if (runs == (job->step_ms == 0)) {
+        job->step_ms = runs ? round->view->now_ms : 0;
+        round->plan->changed = true;
+    }
+}
+
 static void advance(struct round *round, size_t index)
 {
     struct topology_job *job = &round->topology->jobs.items[index];
@@ -450,6 +464,7 @@ static void advance(struct round *round, size_t index)
         enter(round, job, JOB_STEP_CANCELED); /* a group that was run by hand has left */
         return;
     }
+    follow_pause(round, job);
     switch (job->kind) {
     case JOB_REPLACE:
     case JOB_ADD:

@@ -87,7 +87,7 @@ static size_t find_chain(struct search *search, size_t source)
             for (uint32_t k = 0; k < group->member_count && !round->groups[i].is_transferring;
                  k++) {
                 const struct member_view *member = &group->members[k];
-                const struct node_state *node = plan__node_of(round, group->id, member->id);
+                const struct node_state *node = round->groups[i].nodes[k];
                 if (node == NULL || !can_lead(group, member) || !node->accepts ||
                     node->is_avoided || node->view->up_ms < PLAN_STABLE_MS) {
                     continue;

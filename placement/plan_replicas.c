@@ -1,6 +1,8 @@
 /* Decides which replicas to add, replace and remove. */
 #include "placement/plan_internal.h"
 
+#include "base/mutant.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -28,7 +30,9 @@ static bool start_copy(struct round *round, const struct group_view *group, stru
 {
     const struct node_state *leader = plan__node_of(round, group->id, group->leader_id);
     bool is_urgent = job.reason != JOB_BALANCE && job.reason != JOB_ZONES;
-    uint32_t limit = group->id == 0 ? UINT32_MAX : is_urgent ? PLAN_COPIES_MAX : 1;
+    uint32_t limit = group->id == 0 || MUTANT(placement_copies_without_limit) ? UINT32_MAX
+                     : is_urgent                                              ? PLAN_COPIES_MAX
+                                                                              : 1;
     if (!node->accepts || node->incoming >= limit ||
         (leader != NULL && leader->outgoing >= limit)) {
         return false;
@@ -47,7 +51,7 @@ static bool start_copy(struct round *round, const struct group_view *group, stru
 static enum job_reason reason_to_leave(const struct round *round, const struct group_state *group,
                                        const struct member_view *member)
 {
-    const struct node_state *node = plan__node_of(round, group->view->id, member->id);
+    const struct node_state *node = plan__member_node(group, member);
     uint64_t after_ms = round->topology->settings.repair_after_ms;
     if (node == NULL) {
         /* The controllers move last, because servers that are run by hand depend on them. */
@@ -70,7 +74,7 @@ static enum job_reason reason_to_leave(const struct round *round, const struct g
 static double surplus_rank(const struct round *round, const struct group_state *group,
                            const struct member_view *member)
 {
-    const struct node_state *node = plan__node_of(round, group->view->id, member->id);
+    const struct node_state *node = plan__member_node(group, member);
     double rank = member->is_active ? 0 : 1e6;
     rank += reason_to_leave(round, group, member) != 0 ? 1e5 : 0;
     if (node != NULL) {
@@ -112,7 +116,7 @@ static bool tidy_member(struct round *round, const struct group_state *group,
                         const struct member_view *member)
 {
     uint64_t group_id = group->view->id;
-    const struct node_state *node = plan__node_of(round, group_id, member->id);
+    const struct node_state *node = plan__member_node(group, member);
     struct topology_job job = {.group_id = group_id, .new_id = member->id};
     if (member->is_learner && reason_to_leave(round, group, member) != 0) {
         start_removal(round, group, member);
@@ -172,16 +176,16 @@ static void add_or_replace(struct round *round, const struct group_view *group,
 static void repair_group(struct round *round, const struct group_state *group, bool urgent_only)
 {
     const struct group_view *view = group->view;
+    const struct member_view *leaving = worst_voter(round, group, true);
+    if (urgent_only && (leaving == NULL || leaving->is_active)) {
+        return;
+    }
     for (uint32_t i = 0; i < view->member_count; i++) {
         if (view->members[i].is_member && tidy_member(round, group, &view->members[i])) {
             return;
         }
     }
     uint32_t wanted = plan__voters_wanted(round, view->id);
-    const struct member_view *leaving = worst_voter(round, group, true);
-    if (urgent_only && (leaving == NULL || leaving->is_active)) {
-        return;
-    }
     /* Replicas that are run by hand are not given up for want of nodes. */
     bool adopts = leaving != NULL && reason_to_leave(round, group, leaving) == JOB_ADOPTION;
     if (adopts && round->staying_count < round->topology->settings.replicas) {
@@ -226,7 +230,7 @@ static bool may_optimize(const struct round *round, const struct group_state *gr
 {
     const struct group_view *view = group->view;
     for (uint32_t i = 0; i < view->member_count; i++) {
-        const struct node_state *node = plan__node_of(round, view->id, view->members[i].id);
+        const struct node_state *node = group->nodes[i];
         if (!view->members[i].is_active || view->members[i].is_learner || node == NULL ||
             !node->is_up) {
             return false;
@@ -240,6 +244,18 @@ static bool may_optimize(const struct round *round, const struct group_state *gr
 static bool is_stable(const struct node_state *node)
 {
     return node->accepts && !node->is_avoided && node->view->up_ms >= PLAN_STABLE_MS;
+}
+
+static bool shares_a_zone(const struct group_state *group)
+{
+    for (uint32_t i = 0; i < group->view->member_count; i++) {
+        for (uint32_t k = 0; k < i; k++) {
+            if (group->nodes[i]->zone == group->nodes[k]->zone) {
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 static bool some_zone_has_fewer(const struct round *round, const struct node_set *nodes,
@@ -257,11 +273,11 @@ void plan__spread_zones(struct round *round)
 {
     for (size_t i = 0; i < round->view->group_count && round->zone_count > 1; i++) {
         const struct group_state *group = &round->groups[i];
-        if (!may_optimize(round, group)) {
+        if (!may_optimize(round, group) || !shares_a_zone(group)) {
             continue;
         }
         const struct member_view *member = worst_voter(round, group, false);
-        const struct node_state *old = plan__node_of(round, group->view->id, member->id);
+        const struct node_state *old = plan__member_node(group, member);
         const struct node_set others = plan__nodes_of(round, group->view, member->id);
         uint32_t beside = plan__count_in_zone(&others, old->zone);
         if (!some_zone_has_fewer(round, &others, beside)) {
@@ -282,12 +298,29 @@ struct candidate {
     const struct group_state *group;
     uint64_t id;
     struct node_state *node;
+    double gain; /* of its node, before this round's moves */
     struct node_set others;
 };
+
+static struct node_set other_nodes(const struct group_state *group, uint32_t index)
+{
+    struct node_set set = {0};
+    for (uint32_t i = 0; i < group->view->member_count; i++) {
+        if (i != index) {
+            set.items[set.count++] = group->nodes[i];
+        }
+    }
+    return set;
+}
 
 static double gain_of(const struct node_state *node)
 {
     return plan__cost(node->replicas - 1, node->weight);
+}
+
+static double cost_of(const struct node_state *node)
+{
+    return plan__cost(node->replicas, node->weight) - (MUTANT(placement_moves_on_a_tie) ? 1e-9 : 0);
 }
 
 /* The fullest node first. Moving a follower spares a leadership transfer. */
@@ -295,7 +328,7 @@ static int compare_candidates(const void *left, const void *right)
 {
     const struct candidate *a = left;
     const struct candidate *b = right;
-    double difference = gain_of(b->node) - gain_of(a->node);
+    double difference = b->gain - a->gain;
     int leads = (a->id == a->group->view->leader_id) - (b->id == b->group->view->leader_id);
     return difference < 0   ? -1
            : difference > 0 ? 1
@@ -307,15 +340,15 @@ static int compare_targets(const void *left, const void *right)
 {
     const struct node_state *a = *(struct node_state *const *)left;
     const struct node_state *b = *(struct node_state *const *)right;
-    double difference = plan__cost(a->replicas, a->weight) - plan__cost(b->replicas, b->weight);
+    double difference = cost_of(a) - cost_of(b);
     return difference < 0 ? -1 : difference > 0 ? 1 : (a > b) - (a < b);
 }
 
 static void fill_node(struct round *round, struct node_state *node,
                       const struct candidate *candidates, size_t count)
 {
-    double cost = plan__cost(node->replicas, node->weight);
-    for (size_t i = 0; i < count; i++) {
+    double cost = cost_of(node);
+    for (size_t i = 0; i < count && candidates[i].gain > cost; i++) {
         const struct candidate *candidate = &candidates[i];
         const struct topology_job job = {
             .kind = JOB_REPLACE, .reason = JOB_BALANCE, .old_id = candidate->id};
@@ -356,16 +389,16 @@ void plan__balance_replicas(struct round *round)
         return;
     }
     qsort(targets.items, targets.count, sizeof(struct node_state *), compare_targets);
-    double lowest = plan__cost(targets.items[0]->replicas, targets.items[0]->weight);
+    double lowest = cost_of(targets.items[0]);
     for (size_t i = 0; i < round->view->group_count; i++) {
         const struct group_state *group = &round->groups[i];
         bool may_move = group->view->id != 0 && may_optimize(round, group);
         for (uint32_t k = 0; may_move && k < group->view->member_count; k++) {
             uint64_t id = group->view->members[k].id;
-            struct node_state *node = plan__node_of(round, group->view->id, id);
+            struct node_state *node = group->nodes[k];
             if (gain_of(node) > lowest) {
-                ARRAY_PUSH(&candidates, (struct candidate){group, id, node,
-                                                           plan__nodes_of(round, group->view, id)});
+                ARRAY_PUSH(&candidates, (struct candidate){group, id, node, gain_of(node),
+                                                           other_nodes(group, k)});
             }
         }
     }

@@ -2,6 +2,7 @@
 #include "placement/plan_internal.h"
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 static_assert(TOPOLOGY_PORT_METRICS <= 64, "node_view.stored_ports has a bit for each port");
 
@@ -59,13 +60,12 @@ struct node_state *plan__choose_node(const struct round *round, const struct gro
             !plan__has_room(node, group)) {
             continue;
         }
+        uint32_t beside =
+            MUTANT(placement_ignores_zones) ? 0 : plan__count_in_zone(others, node->zone);
         /* A node in the right zone is worth waiting for, and so is a busy one with less load. */
-        const double rank[CRITERIA] = {plan__count_in_zone(others, node->zone),
-                                       !node->accepts,
-                                       node->is_avoided,
-                                       plan__cost(node->replicas, node->weight),
-                                       node->incoming,
-                                       plan__cost(node->leaders, node->weight)};
+        const double rank[CRITERIA] = {beside,           !node->accepts,
+                                       node->is_avoided, plan__cost(node->replicas, node->weight),
+                                       node->incoming,   plan__cost(node->leaders, node->weight)};
         size_t k = 0;
         while (k < CRITERIA && !(rank[k] < best_rank[k]) && !(rank[k] > best_rank[k])) {
             k++;

@@ -191,9 +191,11 @@ int topology_parse_address(struct bytes text, char out[ADDRESS_BYTES_MAX])
     if (parse_address(out) != 0) {
         return ERR_INVALID;
     }
-    return strtoul(strrchr(out, ':') + 1, NULL, 10) + TOPOLOGY_PORTS - 1 <= UINT16_MAX
-               ? 0
-               : ERR_INVALID;
+    char *digits = strrchr(out, ':') + 1;
+    unsigned long port = strtoul(digits, NULL, 10);
+    /* Addresses are compared as text, so the port loses its leading zeros. */
+    (void)snprintf(digits, ADDRESS_BYTES_MAX - (size_t)(digits - out), "%lu", port);
+    return port + TOPOLOGY_PORTS - 1 <= UINT16_MAX ? 0 : ERR_INVALID;
 }
 
 void topology_host(const char *address, char out[ADDRESS_BYTES_MAX])

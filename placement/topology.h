@@ -110,7 +110,7 @@ struct topology_job {
     bool paused;
     bool single_step;    /* runs despite a pause until its current step is complete */
     uint64_t started_ms; /* Unix time */
-    uint64_t step_ms;    /* when the step began, or last waited for the operator */
+    uint64_t step_ms;    /* when the step began or was resumed; 0 while the job is paused */
 };
 
 struct topology_settings {

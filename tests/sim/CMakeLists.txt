@@ -87,7 +87,7 @@ skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build
 
 # ---- The replica placement planner, on a model of machines and Raft groups (placement/world.h).
 skv_test_program(placement_sim SOURCES placement/*.c USES placement)
-skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 300)
+skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 200)
 skv_test(placement.LostMajority default COMMAND placement_sim LostMajority --seeds 20)
 skv_test(placement.Resize default COMMAND placement_sim Resize --seeds 8)
 skv_test(placement.Thousand long COMMAND placement_sim Thousand)

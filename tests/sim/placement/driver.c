@@ -80,14 +80,15 @@ static void view_nodes(struct world *world)
         hear(world, machine);
         machine->was_dead = world->topology.nodes.items[i].dead;
         bool heard = machine->heard_ms != 0;
-        uint64_t known_ms =
-            machine->is_up && machine->since_ms > world->office_ms ? machine->since_ms
-                                                                   : world->office_ms;
+        uint64_t known_ms = machine->is_up && machine->since_ms > world->office_ms
+                                ? machine->since_ms
+                                : world->office_ms;
         world->node_views.items[i] = (struct node_view){
             .heard = heard,
             .silent_ms = world->now_ms - (heard ? machine->heard_ms : known_ms),
             .up_ms = heard ? world->now_ms - machine->heard_since_ms : 0,
             .disk_free_bytes = heard ? UINT64_C(1) << 50 : 0,
+            .disk_full = heard && world->now_ms < machine->full_until_ms,
             .stored_ports = heard ? machine->stored_ports : 0,
         };
     }

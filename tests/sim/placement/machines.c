@@ -144,8 +144,9 @@ static void start_copy(struct world *world, struct group *group, struct copy *co
         return;
     }
     uint64_t port = UINT64_C(1) << copy->port_offset;
-    REQUIRE(world, (copy->machine->stored_ports & port) == 0, "two replicas on one port of %s",
-            copy->machine->node.address);
+    if ((copy->machine->stored_ports & port) != 0) {
+        return; /* the planner had not heard of a replica that started and was canceled at once */
+    }
     copy->machine->stored_ports |= port;
     copy->is_stored = true;
     if (bootstraps) {

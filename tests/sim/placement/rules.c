@@ -45,7 +45,8 @@ static void check_group(const struct world *world, const struct group *group)
 }
 
 /* Whether the new replica of a job shares its zone although a usable node offers a new zone. */
-static void check_zone(struct world *world, const struct topology_job *job, const struct copy *added)
+static void check_zone(struct world *world, const struct topology_job *job,
+                       const struct copy *added)
 {
     struct group *group = group_get(world, job->group_id);
     uint32_t beside[ZONES_MAX] = {0};
@@ -62,7 +63,8 @@ static void check_zone(struct world *world, const struct topology_job *job, cons
         const struct machine *machine = machine_of(world, node->id);
         /* A move that leaves the number of zones as it is breaks nothing. */
         bool is_offered = is_optional ? old != NULL && machine == old->machine
-                                      : !node->dead && node->mode != TOPOLOGY_REMOVING;
+                                      : !node->dead && node->mode != TOPOLOGY_REMOVING &&
+                                            world->now_ms >= machine->full_until_ms;
         REQUIRE(world, !is_offered || beside[machine->zone] > 0,
                 "rule 1: job %" PRIu64 " passes over the zone of %s", job->id, node->address);
     }
@@ -82,7 +84,7 @@ static void check_rate(const struct world *world, const struct topology_job *job
             ends[1] = from != NULL ? from->machine : NULL;
         }
         if ((other->kind == JOB_REPLACE || other->kind == JOB_ADD) && other->group_id != 0 &&
-            !other->paused && other->step <= JOB_STEP_CATCH_UP) {
+            !other->paused && group->polled_leader_id != 0 && other->step <= JOB_STEP_CATCH_UP) {
             incoming += to != NULL && to->machine == ends[0];
             outgoing += from != NULL && from->machine != NULL && from->machine == ends[1];
         }
@@ -153,14 +155,14 @@ static void check_action(const struct world *world, const struct action *action)
     bool has_running_job = false;
     for (size_t i = 0; i < world->topology.jobs.count; i++) {
         const struct topology_job *job = &world->topology.jobs.items[i];
-        has_running_job |=
-            job->group_id == action->group_id &&
-            (job->single_step || !(job->paused || world->topology.settings.paused));
+        has_running_job |= job->group_id == action->group_id &&
+                           (job->single_step || !(job->paused || world->topology.settings.paused));
     }
     REQUIRE(world, has_running_job, "an action on group %" PRIu64 " has no running job",
             action->group_id);
     const struct group_view *view = cluster_view_group(&world->view, action->group_id);
-    REQUIRE(world, action->kind == ACTION_LEAVE || (view->leader_id != 0 && view->members_committed),
+    REQUIRE(world,
+            action->kind == ACTION_LEAVE || (view->leader_id != 0 && view->members_committed),
             "rule 3: group %" PRIu64 " is changed without a steady leader", view->id);
     if (action->kind == ACTION_REMOVE) {
         check_removal(world, view, action->replica_id);
@@ -201,6 +203,19 @@ static void check_deaths(struct world *world)
             "rule 4: %s is declared dead in a mass failure", declared->node.address);
 }
 
+static void check_ports(const struct world *world)
+{
+    uint64_t used[MACHINES_MAX];
+    memset(used, 0, world->machine_count * sizeof(used[0]));
+    for (size_t i = 0; i < world->topology.replicas.count; i++) {
+        const struct topology_replica *replica = &world->topology.replicas.items[i];
+        uint64_t *ports = &used[replica->node_id % MACHINES_MAX];
+        REQUIRE(world, (*ports >> replica->port_offset & 1) == 0,
+                "the port of replica %" PRIu64 " is assigned twice", replica->id);
+        *ports |= UINT64_C(1) << replica->port_offset;
+    }
+}
+
 void rules_check_round(struct world *world)
 {
     check_deaths(world);
@@ -213,8 +228,11 @@ void rules_check_round(struct world *world)
     for (size_t i = 0; i < world->plan.actions.count; i++) {
         check_action(world, &world->plan.actions.items[i]);
     }
-    for (size_t i = 0; i < world->groups.count && world->plan.changed; i++) {
-        check_group(world, world->groups.items[i]);
+    if (world->plan.changed) {
+        check_ports(world);
+        for (size_t i = 0; i < world->groups.count; i++) {
+            check_group(world, world->groups.items[i]);
+        }
     }
 }
 

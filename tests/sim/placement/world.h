@@ -29,6 +29,7 @@ struct machine {
     uint64_t returns_ms; /* while it is down; NEVER: its disk is lost */
     uint64_t heard_ms;   /* by this controller leader; 0: not yet */
     uint64_t heard_since_ms;
+    uint64_t full_until_ms; /* its disk is full before this time */
     uint64_t stored_ports;
 };
 
