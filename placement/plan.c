@@ -1,6 +1,7 @@
 /* A planning round: the state of the nodes, and the order of the phases. See plan.h. */
 #include "placement/plan_internal.h"
 
+#include "base/assert.h"
 #include "base/mutant.h"
 
 #include <stdarg.h>
@@ -227,12 +228,16 @@ static void forget_removed_nodes(struct round *round)
     for (size_t i = topology->nodes.count; i-- > 0;) {
         const struct topology_node *node = &topology->nodes.items[i];
         const struct node_state *state = &round->nodes[i];
-        bool is_empty = node->mode == TOPOLOGY_REMOVING &&
-                        (node->dead || (state->is_up && state->view->stored_ports == 0));
+        bool is_empty = node->mode == TOPOLOGY_REMOVING && (node->dead || state->is_up);
         for (size_t k = 0; is_empty && k < topology->replicas.count; k++) {
             is_empty = topology->replicas.items[k].node_id != node->id;
         }
-        if (is_empty) {
+        if (is_empty && !node->dead && state->view->stored_ports != 0) {
+            plan__wait(round,
+                       "node %s keeps its old replicas until their groups are healthy; to remove "
+                       "it without deleting them, stop it",
+                       node->address);
+        } else if (is_empty) {
             ARRAY_REMOVE(&topology->nodes, i);
             round->plan->changed = true;
         }
@@ -313,7 +318,8 @@ static void count_load(struct round *round)
     const struct topology *topology = round->topology;
     for (size_t i = 0; i < topology->jobs.count; i++) {
         struct group_state *group = plan__group(round, topology->jobs.items[i].group_id);
-        if (group != NULL && topology->jobs.items[i].kind == JOB_RETIRE) {
+        if (topology->jobs.items[i].kind == JOB_RETIRE) {
+            ASSERT(group != NULL); /* or the job would have been canceled */
             group->is_retiring = true;
         }
     }

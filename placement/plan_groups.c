@@ -1,6 +1,8 @@
 /* Decides how many groups the cluster has: rule 6 of plan.h. */
 #include "placement/plan_internal.h"
 
+#include "base/assert.h"
+
 enum {
     SHARDS_PER_GROUP_MIN = 4,
     GROUPS_RESERVE = 24, /* a config also lists groups that have left */
@@ -97,11 +99,12 @@ static bool create_group(struct round *round)
     struct node_set nodes = {0};
     while (nodes.count < plan__voters_wanted(round, group.id)) {
         struct node_state *node = plan__choose_node(round, &group, &nodes, NULL);
-        if (node == NULL || !node->accepts) {
+        if (node == NULL || !node->accepts || !plan__has_port(round, node)) {
             return false;
         }
         nodes.items[nodes.count++] = node;
     }
+    ASSERT(nodes.count > 0);
     topology->last_group_id = group.id;
     for (uint32_t i = 0; i < nodes.count; i++) {
         (void)plan__assign(round, group.id, nodes.items[i]);

@@ -93,7 +93,9 @@ bool plan__has_room(const struct node_state *node, const struct group_view *grou
 struct node_state *plan__choose_node(const struct round *round, const struct group_view *group,
                                      const struct node_set *others,
                                      const struct node_state *excluded);
-/* Adds a replica to the topology, and returns its ID; 0: the node has no free port. */
+/* Gives the reason for waiting if there is none. */
+bool plan__has_port(struct round *round, const struct node_state *node);
+/* Adds a replica to the topology, and returns its ID. The node must have a free port. */
 uint64_t plan__assign(struct round *round, uint64_t group_id, struct node_state *node);
 
 /* plan_replicas.c */

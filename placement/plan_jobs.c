@@ -356,9 +356,8 @@ static void advance_create(struct round *round, struct topology_job *job,
         if (job->step == JOB_STEP_START && runs) {
             enter(round, job, JOB_STEP_JOIN);
         }
-    } else if (job->step == JOB_STEP_START && cannot_start(round, job, group)) {
-        forget_group(round, group->id, true);
-    } else if (job->step == JOB_STEP_JOIN && plan__majority_is_dead(round, group)) {
+    } else if (job->step == JOB_STEP_START ? cannot_start(round, job, group)
+                                           : plan__majority_is_dead(round, group)) {
         forget_group(round, group->id, true); /* it never owned a shard */
     }
 }

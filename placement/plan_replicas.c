@@ -34,15 +34,13 @@ static bool start_copy(struct round *round, const struct group_view *group, stru
                      : is_urgent                                              ? PLAN_COPIES_MAX
                                                                               : 1;
     if (!node->accepts || node->incoming >= limit ||
-        (leader != NULL && leader->outgoing >= limit)) {
+        (leader != NULL && leader->outgoing >= limit) || !plan__has_port(round, node)) {
         return false;
     }
     job.group_id = group->id;
     job.new_id = plan__assign(round, group->id, node);
-    if (job.new_id != 0) {
-        plan__start_job(round, job);
-    }
-    return job.new_id != 0;
+    plan__start_job(round, job);
+    return true;
 }
 
 /* ---- repair ---- */

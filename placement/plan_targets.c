@@ -96,18 +96,27 @@ static uint64_t used_ports(const struct topology *topology, const struct node_st
     return ports;
 }
 
+bool plan__has_port(struct round *round, const struct node_state *node)
+{
+    const uint64_t all = ((UINT64_C(1) << TOPOLOGY_NODE_REPLICAS_MAX) - 1) << TOPOLOGY_PORT_FIRST;
+    if ((used_ports(round->topology, node) & all) != all) {
+        return true;
+    }
+    plan__wait(round, "node %s has no free port for another replica", node->node->address);
+    return false;
+}
+
 uint64_t plan__assign(struct round *round, uint64_t group_id, struct node_state *node)
 {
     struct topology *topology = round->topology;
     uint64_t used = used_ports(topology, node);
-    uint64_t id = topology->last_replica_id + 1;
+    uint64_t id = ++topology->last_replica_id;
     /* Ports rotate with the ID, so an address in an old config rarely leads to another replica,
      * and a retry avoids a port that some other program uses. */
     for (uint32_t i = 0; i < TOPOLOGY_NODE_REPLICAS_MAX; i++) {
         uint32_t offset =
             TOPOLOGY_PORT_FIRST + (uint32_t)((id - 1 + i) % TOPOLOGY_NODE_REPLICAS_MAX);
         if ((used >> offset & 1) == 0) {
-            topology->last_replica_id = id;
             topology_add_replica(topology,
                                  &(struct topology_replica){group_id, id, node->node->id, offset});
             const struct group_state *group = plan__group(round, group_id);
@@ -116,6 +125,5 @@ uint64_t plan__assign(struct round *round, uint64_t group_id, struct node_state 
             return id;
         }
     }
-    plan__wait(round, "node %s has no free port for another replica", node->node->address);
-    return 0;
+    UNREACHABLE();
 }

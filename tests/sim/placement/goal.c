@@ -18,12 +18,16 @@ static void check_group(const struct world *world, const struct group *group, ui
 {
     uint32_t voters = 0;
     uint32_t used_zones = 0;
+    /* A group that lost its majority while it retired is abandoned, and its data is kept. */
+    bool is_abandoned =
+        group->has_joined && !group->is_joined && !topology_is_retired(&world->topology, group->id);
     for (uint32_t i = 0; i < group->copy_count; i++) {
         const struct copy *copy = &group->copies[i];
         if (!group->is_joined || copy->role != ROLE_VOTER) {
             REQUIRE(world,
                     !copy->is_assigned && (!group->is_joined || copy->role == ROLE_NONE) &&
-                        (!copy->is_stored || copy->machine == NULL || !copy->machine->is_up),
+                        (!copy->is_stored || is_abandoned || copy->machine == NULL ||
+                         !copy->machine->is_up),
                     "replica %" PRIu64 " of group %" PRIu64 " is left over", copy->id, group->id);
             continue;
         }
@@ -113,14 +117,18 @@ static void check_goal(const struct world *world)
 }
 
 /* What the planner asks of the operator when it cannot go on alone. */
-static bool remove_lost_machines(struct world *world)
+static bool follow_advice(struct world *world)
 {
     bool found = false;
     world_trace(world, "waiting: %s", world->plan.waiting);
     for (uint32_t i = 0; i < world->machine_count; i++) {
-        const struct machine *machine = &world->machines[i];
+        struct machine *machine = &world->machines[i];
         if (machine->is_registered && machine_is_lost(machine)) {
             machine_set_mode(world, machine, TOPOLOGY_REMOVING);
+            found = true;
+        } else if (machine->is_up && strstr(world->plan.waiting, machine->node.address) != NULL &&
+                   strstr(world->plan.waiting, "stop it") != NULL) {
+            machine_stop(world, machine, NEVER);
             found = true;
         }
     }
@@ -142,7 +150,7 @@ void goal_settle(struct world *world)
 {
     world->failover_odds = 0;
     run_until_idle(world);
-    if (world->plan.waiting[0] != '\0' && remove_lost_machines(world)) {
+    for (int i = 0; i < 5 && world->plan.waiting[0] != '\0' && follow_advice(world); i++) {
         run_until_idle(world);
     }
     check_goal(world);

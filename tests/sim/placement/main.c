@@ -182,6 +182,24 @@ static void strike(struct world *world)
     }
 }
 
+static void replace_lost_machines(struct world *world)
+{
+    ARRAY(uint32_t) zones = {0};
+    for (uint32_t i = 0; i < world->machine_count; i++) {
+        const struct machine *machine = &world->machines[i];
+        if (machine->is_registered && machine_is_lost(machine)) {
+            machine_set_mode(world, machine, TOPOLOGY_REMOVING);
+            ARRAY_PUSH(&zones, machine->zone);
+        }
+    }
+    world_run(world, 5 * MINUTE);
+    for (size_t i = 0; i < zones.count; i++) {
+        world->necessary_bytes += machine_even_bytes(world, machine_add(world, zones.items[i], 1));
+    }
+    goal_settle(world);
+    ARRAY_DEINIT(&zones);
+}
+
 static int compare_numbers(const void *left, const void *right)
 {
     uint64_t a = *(const uint64_t *)left;
@@ -217,6 +235,8 @@ static void run_thousand(struct world *world)
     account(world, outage_end_ms);
     double ratio = report(world, "deaths and zone outages");
     REQUIRE(world, ratio <= 1.2, "it copied %.2f times the necessary bytes", ratio);
+    replace_lost_machines(world);
+    (void)report(world, "lost machines removed, then new ones added");
     grow(world, 100, 1);
     (void)report(world, "100 more machines");
     qsort(world->round_ns.items, world->round_ns.count, sizeof(uint64_t), compare_numbers);

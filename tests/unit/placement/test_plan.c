@@ -225,6 +225,17 @@ static void test_groups_follow_the_weight_of_the_nodes(void **state)
     assert_int_equal(plan_jobs(JOB_CREATE), 4);
 }
 
+static void test_group_is_not_created_without_a_port_for_each_replica(void **state)
+{
+    (void)state;
+    add_nodes("abc");
+    add_group("123");
+    scene.nodes[1].stored_ports = UINT64_MAX;
+    scene.view.shard_count = 256;
+    assert_int_equal(plan_jobs(JOB_CREATE), 0);
+    assert_non_null(strstr(scene.plan.waiting, "port"));
+}
+
 static void test_balancing_leaves_a_difference_of_one(void **state)
 {
     (void)state;
@@ -286,6 +297,7 @@ int main(void)
         CASE(test_zone_outage_holds_repairs_and_restarts_the_wait),
         CASE(test_node_receives_a_limited_number_of_replicas),
         CASE(test_groups_follow_the_weight_of_the_nodes),
+        CASE(test_group_is_not_created_without_a_port_for_each_replica),
         CASE(test_balancing_leaves_a_difference_of_one),
         CASE(test_paused_drain_acts_only_on_a_single_step),
         CASE(test_long_pause_does_not_time_out_a_job),
