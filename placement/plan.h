@@ -23,6 +23,7 @@
  *      count, and may exceed the limit when they resume.
  *   6. The number of groups follows the sum of the nodes' weights. It is at most a quarter of the
  *      shards. A dead node keeps its weight until it is removed, so a death only copies its replicas.
+ *      Groups are retired only when there are more than 5 % too many.
  *   7. Replicas and leaders move only if that lowers the sum of count * count / weight over the
  *      nodes, so balancing ends. */
 #ifndef PLACEMENT_PLAN_H

@@ -5,6 +5,7 @@
 
 enum {
     SHARDS_PER_GROUP_MIN = 4,
+    SURPLUS_PERCENT_MAX = 5,
     GROUPS_RESERVE = 24, /* a config also lists groups that have left */
 };
 
@@ -83,7 +84,12 @@ void plan__retire_groups(struct round *round)
     if (round->has_foreign_data || round->holds_repairs || !all_lead) {
         return;
     }
-    for (; count > groups_wanted(round, true) && plan__may_start_job(round); count--) {
+    /* A removed node is often replaced soon, and its group would be retired and created again. */
+    uint32_t wanted = groups_wanted(round, true);
+    if (count <= wanted + wanted * SURPLUS_PERCENT_MAX / 100) {
+        return;
+    }
+    for (; count > wanted && plan__may_start_job(round); count--) {
         const struct group_view *group = choose_to_retire(round);
         if (group == NULL) {
             return;

@@ -110,8 +110,8 @@ static void check_goal(const struct world *world)
     }
     uint32_t most = world->shard_count / 4 < 1000 ? world->shard_count / 4 : 1000;
     REQUIRE(world,
-            groups >= (live_weight < most ? live_weight : most) && groups <= all_weight &&
-                groups <= most,
+            groups >= (live_weight < most ? live_weight : most) &&
+                groups * 100 <= all_weight * 105 && groups <= most,
             "rule 6: %u groups for a weight of %u", groups, live_weight);
     REQUIRE(world, world->plan.waiting[0] == '\0', "it still waits: %s", world->plan.waiting);
 }

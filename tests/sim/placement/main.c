@@ -236,7 +236,8 @@ static void run_thousand(struct world *world)
     double ratio = report(world, "deaths and zone outages");
     REQUIRE(world, ratio <= 1.2, "it copied %.2f times the necessary bytes", ratio);
     replace_lost_machines(world);
-    (void)report(world, "lost machines removed, then new ones added");
+    ratio = report(world, "lost machines removed, then new ones added");
+    REQUIRE(world, ratio <= 1.2, "it copied %.2f times the necessary bytes", ratio);
     grow(world, 100, 1);
     (void)report(world, "100 more machines");
     qsort(world->round_ns.items, world->round_ns.count, sizeof(uint64_t), compare_numbers);
