@@ -1,6 +1,9 @@
 /* A planning round: the state of the nodes, and the order of the phases. See plan.h. */
 #include "placement/plan_internal.h"
 
+#include "base/assert.h"
+#include "base/mutant.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -154,7 +157,7 @@ static void detect_mass_failure(struct round *round)
         is_mass = is_mass || (zones[i].all >= 2 && zones[i].silent == zones[i].all);
     }
     free(zones);
-    if (is_mass) {
+    if (is_mass && !MUTANT(placement_repairs_a_mass_failure)) {
         round->holds_repairs = true;
         round->plan->mass_failure_ms = round->view->now_ms;
         plan__wait(round,
@@ -225,12 +228,16 @@ static void forget_removed_nodes(struct round *round)
     for (size_t i = topology->nodes.count; i-- > 0;) {
         const struct topology_node *node = &topology->nodes.items[i];
         const struct node_state *state = &round->nodes[i];
-        bool is_empty = node->mode == TOPOLOGY_REMOVING &&
-                        (node->dead || (state->is_up && state->view->stored_ports == 0));
+        bool is_empty = node->mode == TOPOLOGY_REMOVING && (node->dead || state->is_up);
         for (size_t k = 0; is_empty && k < topology->replicas.count; k++) {
             is_empty = topology->replicas.items[k].node_id != node->id;
         }
-        if (is_empty) {
+        if (is_empty && !node->dead && state->view->stored_ports != 0) {
+            plan__wait(round,
+                       "node %s keeps its old replicas until their groups are healthy; to remove "
+                       "it without deleting them, stop it",
+                       node->address);
+        } else if (is_empty) {
             ARRAY_REMOVE(&topology->nodes, i);
             round->plan->changed = true;
         }
@@ -238,6 +245,16 @@ static void forget_removed_nodes(struct round *round)
 }
 
 /* ---- groups ---- */
+
+bool plan__majority_is_dead(const struct round *round, const struct group_view *group)
+{
+    const struct node_set nodes = plan__nodes_of(round, group, 0);
+    uint32_t dead = 0;
+    for (uint32_t i = 0; i < nodes.count; i++) {
+        dead += nodes.items[i]->node->dead;
+    }
+    return dead > 0 && dead * 2 >= nodes.count;
+}
 
 static bool has_job(const struct topology *topology, uint64_t group_id)
 {
@@ -277,14 +294,17 @@ static void assess_group(struct round *round, struct group_state *state)
     const struct group_view *group = state->view;
     size_t count = 0;
     const struct topology_replica *replicas = topology_group(round->topology, group->id, &count);
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        state->nodes[i] = plan__node_of(round, group->id, group->members[i].id);
+    }
     state->is_managed = count > 0;
+    state->is_lost = group->leader_id == 0 && plan__majority_is_dead(round, group);
     if (group->id == 0 || state->is_retiring) {
         return;
     }
     round->has_foreign_data |= count == 0 && group->is_joined;
     for (uint32_t i = 0; i < group->member_count; i++) {
-        round->has_foreign_data |= group->members[i].is_member &&
-                                   plan__node_of(round, group->id, group->members[i].id) == NULL;
+        round->has_foreign_data |= group->members[i].is_member && state->nodes[i] == NULL;
     }
     for (size_t i = 0; i < count; i++) {
         struct node_state *node = plan__node_of(round, group->id, replicas[i].id);
@@ -298,7 +318,8 @@ static void count_load(struct round *round)
     const struct topology *topology = round->topology;
     for (size_t i = 0; i < topology->jobs.count; i++) {
         struct group_state *group = plan__group(round, topology->jobs.items[i].group_id);
-        if (group != NULL && topology->jobs.items[i].kind == JOB_RETIRE) {
+        if (topology->jobs.items[i].kind == JOB_RETIRE) {
+            ASSERT(group != NULL); /* or the job would have been canceled */
             group->is_retiring = true;
         }
     }
@@ -354,7 +375,7 @@ bool plan_may_delete(const struct topology *topology, const struct cluster_view 
                      const struct topology_replica *stored)
 {
     if (topology_find_replica(topology, stored->group_id, stored->id) != NULL) {
-        return false;
+        return MUTANT(placement_deletes_an_assigned_replica);
     }
     const struct group_view *group = cluster_view_group(view, stored->group_id);
     if (group == NULL) {

@@ -1,8 +1,11 @@
 /* Decides how many groups the cluster has: rule 6 of plan.h. */
 #include "placement/plan_internal.h"
 
+#include "base/assert.h"
+
 enum {
     SHARDS_PER_GROUP_MIN = 4,
+    SURPLUS_PERCENT_MAX = 5,
     GROUPS_RESERVE = 24, /* a config also lists groups that have left */
 };
 
@@ -81,7 +84,12 @@ void plan__retire_groups(struct round *round)
     if (round->has_foreign_data || round->holds_repairs || !all_lead) {
         return;
     }
-    for (; count > groups_wanted(round, true) && plan__may_start_job(round); count--) {
+    /* A removed node is often replaced soon, and its group would be retired and created again. */
+    uint32_t wanted = groups_wanted(round, true);
+    if (count <= wanted + wanted * SURPLUS_PERCENT_MAX / 100) {
+        return;
+    }
+    for (; count > wanted && plan__may_start_job(round); count--) {
         const struct group_view *group = choose_to_retire(round);
         if (group == NULL) {
             return;
@@ -97,11 +105,12 @@ static bool create_group(struct round *round)
     struct node_set nodes = {0};
     while (nodes.count < plan__voters_wanted(round, group.id)) {
         struct node_state *node = plan__choose_node(round, &group, &nodes, NULL);
-        if (node == NULL || !node->accepts) {
+        if (node == NULL || !node->accepts || !plan__has_port(round, node)) {
             return false;
         }
         nodes.items[nodes.count++] = node;
     }
+    ASSERT(nodes.count > 0);
     topology->last_group_id = group.id;
     for (uint32_t i = 0; i < nodes.count; i++) {
         (void)plan__assign(round, group.id, nodes.items[i]);

@@ -23,11 +23,13 @@ struct node_state {
 
 struct group_state {
     const struct group_view *view;
-    bool is_busy; /* with a job that changes its members */
+    struct node_state *nodes[GROUP_REPLICAS_MAX]; /* of view->members; NULL: run by hand */
+    bool is_busy;                                 /* with a job that changes its members */
     bool is_transferring;
     bool is_creating;
     bool is_retiring;
     bool is_managed; /* has a replica in the topology */
+    bool is_lost;    /* has no leader, and no majority of its replicas on nodes that are alive */
 };
 
 struct round {
@@ -54,8 +56,15 @@ struct node_state *plan__node_of(const struct round *round, uint64_t group_id, u
 struct group_state *plan__group(const struct round *round, uint64_t id);
 /* Keeps the first reason of a round. */
 void plan__wait(struct round *round, const char *format, ...) __attribute__((format(printf, 2, 3)));
+bool plan__majority_is_dead(const struct round *round, const struct group_view *group);
 uint64_t plan__elapsed_ms(const struct round *round, uint64_t since_ms);
 uint32_t plan__voters_wanted(const struct round *round, uint64_t group_id);
+/* Faster than plan__node_of, but valid only after the jobs have advanced. */
+static inline struct node_state *plan__member_node(const struct group_state *group,
+                                                   const struct member_view *member)
+{
+    return group->nodes[member - group->view->members];
+}
 /* The change in count * count / weight when a count grows from `count` by one. */
 static inline double plan__cost(uint32_t count, uint32_t weight)
 {
@@ -84,7 +93,9 @@ bool plan__has_room(const struct node_state *node, const struct group_view *grou
 struct node_state *plan__choose_node(const struct round *round, const struct group_view *group,
                                      const struct node_set *others,
                                      const struct node_state *excluded);
-/* Adds a replica to the topology, and returns its ID; 0: the node has no free port. */
+/* Gives the reason for waiting if there is none. */
+bool plan__has_port(struct round *round, const struct node_state *node);
+/* Adds a replica to the topology, and returns its ID. The node must have a free port. */
 uint64_t plan__assign(struct round *round, uint64_t group_id, struct node_state *node);
 
 /* plan_replicas.c */
