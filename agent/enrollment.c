@@ -8,7 +8,7 @@
 
 enum { FORWARDED_MAX = 8, ENROLLMENT_CALLS_MAX = 64 };
 #define FORWARD_NS           NS_PER_S
-#define ENROLLMENT_BYTES_MAX ((uint64_t)32 << 20)
+#define ENROLLMENT_BYTES_MAX ((uint64_t)2 * RPC_MESSAGE_BYTES_MAX)
 
 const char *agent__seed(const struct agent *agent)
 {

@@ -1,0 +1,49 @@
+"""What the tests of nodes share. Each test file is run as: FILE BUILD_DIR [unittest arguments]"""
+from __future__ import annotations
+
+import sys
+import unittest
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+from checks import keywords, run_tests
+from nodes import Nodes, wait_for
+
+BUILD = sys.argv[1]
+ROWS = {f"row/{number}": f"{number:0100}" for number in range(2000)}
+
+
+class NodesTest(unittest.TestCase):
+    def cluster(self, *flags: str) -> Nodes:
+        return Nodes(BUILD, *flags)
+
+    def assert_fails(self, done, code: int, *words: str) -> None:
+        self.assertEqual(done.returncode, code, done.stderr)
+        self.assertRegex(done.stderr, keywords(*words))
+
+    def put_rows(self, cluster: Nodes, controllers: str | None = None, **options) -> None:
+        with cluster.connect(controllers, **options) as db:
+            db.put_many(ROWS)
+
+    def assert_rows(self, cluster: Nodes, controllers: str | None = None, **options) -> None:
+        with cluster.connect(controllers, **options) as db:
+            self.assertEqual([row.value if isinstance(row.value, str) else row.value.decode() for row in db.get_many(ROWS)], list(ROWS.values()))
+
+    def assert_placed(self, cluster: Nodes, copies: int, up: int) -> dict:
+        """Waits for the cluster to settle. Every group then has its voters, and no disk has anything else."""
+        report = cluster.settle(up)
+        live = {node["name"] for node in report["nodes"] if node["state"] == "up"}
+        for group in report["groups"]:
+            nodes = {replica["node"] for replica in group["replicas"] if replica["role"] in ("leader", "voter")}
+            wanted = copies if group["id"] != 0 else min(max(copies, 3), up)
+            self.assertEqual((len(nodes & live), len(group["replicas"])), (wanted, wanted), group)
+        for name in live:
+            assigned = {f"{group['id']}-{replica['id']}" for group in report["groups"] for replica in group["replicas"]
+                        if replica["node"] == name}
+            wait_for(lambda name=name, assigned=assigned: {path.name for path in cluster.at(name).stored()} == assigned,
+                     f"{name} stores only {assigned}")
+        return report
+
+
+def main() -> None:
+    run_tests(sys.argv[2:])

@@ -1,0 +1,219 @@
+"""Creating, growing, shrinking and restarting a cluster of nodes."""
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+from fixture import NodesTest, main
+from nodes import is_alive, wait_for
+
+
+class Lifecycle(NodesTest):
+    def test_SingleMachineGrows(self):
+        with self.cluster() as cluster:
+            first = cluster[1]
+            first.start(f"--listen={cluster[9].host}")  # its address changes when it grows
+            self.put_rows(cluster, cluster[9].address)
+            self.assertEqual(first.stop(), 0)
+            self.assert_fails(first.refuses(f"--join={cluster[2].host},{first.host}", f"--token={cluster.token}"),
+                              5, "single-machine", "first in --join")
+            for number in (1, 2, 3):
+                cluster[number].start(f"--join={cluster.join}", f"--token={cluster.token}")
+            self.assertIn("already initialized", cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}"))
+            report = self.assert_placed(cluster, copies=3, up=3)
+            self.assertEqual(len(report["groups"]), 4)
+            self.assertNotIn(cluster[9].host, cluster.ctl("query"))
+            self.assert_rows(cluster)
+            self.assertTrue(json.loads(cluster.ctl("auth", "status", "--json"))["enabled"])
+
+    def test_GrowsAndShrinks(self):
+        with self.cluster() as cluster:
+            cluster.create(3)
+            self.put_rows(cluster)
+            self.assert_fails(cluster.run("node", "remove", cluster[3].host), 1, "only 2 nodes", "--replicas=1")
+            self.assert_fails(cluster.run("node", "remove", "nowhere"), 4, "no node 'nowhere'")
+            with cluster.load():
+                token = cluster.ctl("node", "token")
+                for number in (4, 5):
+                    cluster[number].start(f"--join={cluster[2].host}", f"--token={token}")
+                report = self.assert_placed(cluster, copies=3, up=5)
+                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 5)
+                self.assertEqual(sorted(group["shards"] for group in report["groups"]), [0, 12, 13, 13, 13, 13])
+                self.assertIn("switch the machine off", cluster.ctl("node", "remove", cluster[1].host, cluster[2].address))
+                for number in (1, 2):
+                    self.assertEqual(cluster[number].stored(), [])
+                    cluster[number].kill()
+                report = self.assert_placed(cluster, copies=3, up=3)
+                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 3)
+            self.assert_rows(cluster, cluster[5].address)
+            cluster[1].start()
+            wait_for(lambda: cluster[1].logged("node.refused", "removed"), "the removed node is refused")
+            self.assertEqual(len(cluster.report()["nodes"]), 3)
+
+    def test_ClientOutlivesItsAddresses(self):
+        with self.cluster() as cluster:
+            cluster.create(3)
+            with cluster.load() as db:
+                for number in (4, 5, 6):
+                    cluster[number].start()
+                cluster.settle(6)
+                cluster.ctl("node", "remove", *(cluster[number].host for number in (1, 2, 3)))
+                for number in (1, 2, 3):
+                    cluster[number].destroy()
+                cluster.environment["SHARDKV_PROFILE"] = str(cluster.profile)
+                cluster.ctl_flags = [f"--controllers={cluster[4].address}"]
+                cluster.ctl("transfer", "controllers")
+                # Only a client that reaches the new controllers can scan after another change.
+                cluster[7].start(f"--join={cluster[5].host}", f"--token={cluster.token}")
+                cluster.settle(4)
+                self.assertEqual(db.count("load/"), 200)
+
+    def test_ReplicationFactorAndZones(self):
+        with self.cluster() as cluster:
+            zones = dict(zip(range(1, 7), "aabbcc", strict=True))
+            for number, zone in zones.items():
+                cluster[number].start(f"--join={cluster.join}", f"--token={cluster.token}", f"--zone={zone}")
+            cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=16")
+            self.put_rows(cluster)
+            self.assert_fails(cluster.run("node", "set", "--replicas=2"), 1, "1, 3 or 5")
+            with cluster.load():
+                for copies in (3, 5, 1, 3):
+                    cluster.ctl("node", "set", f"--replicas={copies}")
+                    report = self.assert_placed(cluster, copies, up=6)
+                    zone_of = {node["name"]: node["zone"] for node in report["nodes"]}
+                    for group in report["groups"]:
+                        spread = {zone_of[replica["node"]] for replica in group["replicas"]}
+                        self.assertEqual(len(spread), min(len(group["replicas"]), 3), group)
+            self.assert_rows(cluster)
+
+    def test_DrainAndRestart(self):
+        with self.cluster() as cluster:
+            cluster.create(3)
+            self.put_rows(cluster)
+            with cluster.load():
+                machine = cluster.holders(0)[0]
+                other = cluster.holders(0)[1]
+                self.assertIn("safe to restart", cluster.ctl("node", "drain", machine.host))
+                self.assertEqual(cluster.node(machine)["leaders"], 0)
+                self.assertNotEqual(cluster.holders(0)[0], machine)
+                self.assert_fails(cluster.run("node", "drain", other.host, "--wait-timeout=1s"), 7, "lose its quorum")
+                cluster.ctl("node", "activate", other.host)
+                children = machine.replicas().values()
+                self.assertEqual(machine.stop(), 0)
+                self.assertFalse(any(map(is_alive, children)))
+                wait_for(lambda: cluster.run("status").stdout.startswith(f"degraded: node {machine.address}")
+                         or "\n  node " + machine.address in cluster.run("status").stdout, "status names the node")
+                self.assertEqual(json.loads(cluster.ctl("status", "--json"))["health"], "degraded")
+                machine.start()
+                wait_for(lambda: cluster.run("health", machine.address).returncode == 0, "the node is healthy")
+                report = self.assert_placed(cluster, copies=3, up=3)
+                self.assertEqual([(node["mode"], node["leaders"]) for node in report["nodes"]], [("active", 1)] * 3)
+            copies = [job for job in cluster.history() if job["kind"] == "replace"]
+            self.assertEqual(copies, [])
+            # A node that dies alone takes its replicas with it, and the whole cluster survives a power failure.
+            children = other.replicas().values()
+            other.process.kill()
+            wait_for(lambda: not any(map(is_alive, children)), "the replicas stop")
+            for number in (1, 2, 3):
+                cluster[number].kill()
+            for number in (1, 2, 3):
+                cluster[number].start(f"--join={cluster.join}")  # the token is no longer needed
+            self.assert_rows(cluster)
+            self.assertTrue(cluster.ctl("status").startswith(("healthy", "degraded")))
+            self.assert_placed(cluster, copies=3, up=3)
+
+    def test_InitCreatesOneCluster(self):
+        with self.cluster() as cluster:
+            init = ("init", f"--token={cluster.token}")
+            cluster[1].start()
+            wait_for(lambda: cluster[1].logged("node.waits"), "the node waits")
+            self.assert_fails(cluster.run(*init, f"--join={cluster.join}", "--timeout=2s"), 3, "majority", "Repeat")
+            cluster[2].start()
+            self.assert_fails(cluster.run("init", "--token=" + "x" * 32, f"--join={cluster.join}"), 1, "token differs")
+            self.assertEqual(cluster[1].stored(), [])
+            # Two nodes may bootstrap, but no write is accepted with fewer copies than expected.
+            self.assert_fails(cluster.run(*init, f"--join={cluster.join}", "--wait-timeout=3s"), 7, "of the 3 nodes")
+            self.assertTrue(cluster.ctl("status").startswith("unavailable: "))
+            self.assertNotEqual(cluster.run("put", "a", "b", "--timeout=1s").returncode, 0)
+            cluster[3].start()
+            self.assert_placed(cluster, copies=3, up=3)
+        with self.cluster() as cluster:
+            for number in (1, 2, 3):
+                cluster[number].start()
+
+            def init_at(number):
+                environment = cluster.environment | {"SHARDKV_PROFILE": f"{cluster.work}/profile{number}"}
+                subprocess.run([f"{cluster.bin}/shardctl", "init", f"--join={cluster[number].host}",
+                                f"--token={cluster.token}"], env=environment, check=True, timeout=200)
+                return (cluster.work / f"profile{number}" / "ca.pem").read_text()
+            with ThreadPoolExecutor() as pool:
+                self.assertEqual(len(set(pool.map(init_at, (1, 2, 3)))), 1)
+
+    def test_Mistakes(self):
+        with self.cluster() as cluster:
+            machine = cluster[1]
+            settings = cluster.work / "server.conf"
+            for flags, words in [
+                ((f"--join={cluster.join}",), ("--token", "--insecure")),
+                (("--token=short",), ("16 characters",)),
+                (("--join=a,,b", "--insecure"), ("--join", "HOST")),
+                (("--listen=0.0.0.0:7400",), ("--listen", "name or IP")),
+                (("--listen=127.0.0.1:65500",), ("--listen", "65436")),
+                (("--memory=100MiB",), ("--memory", "192MiB")),
+                (("--zone=a\nb",), ("--zone",)),
+                (("--insecure", f"--token={cluster.token}"), ("only one of",)),
+                (("--web=0.0.0.0:1",), ("beyond loopback",)),
+                (("list",), ("shardctl node",)),
+                ((f"--server-config={settings}",), ("cannot read", "server.conf")),
+            ]:
+                self.assert_fails(machine.refuses(*flags), 2, *words)
+            for line, word in [("peers = 1=a:1", "sets 'peers' itself"), ("scrub-rat = 1", "scrub-rate")]:
+                settings.write_text(line + "\n")
+                self.assert_fails(machine.refuses(f"--server-config={settings}"), 2, word)
+            self.assertEqual(machine.stored(), [])
+            cluster.create(3)
+            self.assertNotIn(cluster.token, open(f"/proc/{machine.process.pid}/cmdline").read())  # noqa: SIM115
+            self.assert_fails(machine.refuses(*machine.flags), 4, "in use")
+            machine.stop()
+            self.assert_fails(machine.refuses(*machine.flags, f"--listen={cluster[8].host}"), 5, "belongs to node")
+            self.assert_fails(machine.refuses("--insecure"), 2, "uses TLS")
+            self.assert_fails(machine.refuses(f"--data={machine.stored()[0]}"), 5, "run by hand")
+            stored = machine.stored()
+            state = machine.data / "node.json"
+            state.write_text(state.read_text().replace('"port":2', '"port":9'))
+            self.assert_fails(machine.refuses(*machine.flags), 6, "node.json", "corrupt")
+            state.unlink()
+            self.assert_fails(machine.refuses(*machine.flags), 6, "node.json", "missing")
+            self.assertEqual(machine.stored(), stored)
+            for arguments, word in [(("drain",), "NAME"), (("list", "--replicas=3"), "usage"), (("drian", "a"), "drain"),
+                                    (("resume", "a"), "activate"), (("set", "--repair-after=1s"), "3s")]:
+                self.assert_fails(cluster.run("node", *arguments), 2, word)
+
+    def test_MemoryAndMetrics(self):
+        with self.cluster() as cluster:
+            url = f"http://{cluster[1].host}:7399/metrics"
+            cluster[1].start("--insecure", f"--metrics={cluster[1].host}:7399", f"--listen={cluster[1].host}:7500")
+            cluster.ctl_flags = [f"--controllers={cluster[1].host}:7500"]
+
+            def budgets():
+                with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as answer:
+                    lines = answer.read().decode().splitlines()
+                return [float(line.split()[-1]) for line in lines if line.startswith("shardkv_memory_budget_bytes{")]
+            cluster.settle(1)
+            self.assertEqual(budgets(), [960 << 20])
+            process = cluster[1].replicas()[1]
+            cluster[2].start("--insecure", f"--join={cluster[1].host}:7500")
+            cluster.settle(2)
+            wait_for(lambda: budgets() == [480 << 20] * 2, "two replicas share the budget")
+            self.assertEqual(cluster[1].replicas()[1], process)
+            os.kill(process, signal.SIGKILL)
+            wait_for(lambda: cluster[1].replicas().get(1, process) != process, "the replica is restarted")
+            cluster.ctl("put", "a", "b")
+
+
+if __name__ == "__main__":
+    main()

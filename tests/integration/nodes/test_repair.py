@@ -1,0 +1,143 @@
+"""What a cluster of nodes does when machines and disks fail, and what it refrains from."""
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+
+from fixture import NodesTest, main
+from nodes import wait_for
+
+STEPS = ["start", "add_learner", "catch_up", "promote", "remove"]
+
+
+def repairs(jobs):
+    return [job for job in jobs if job["reason"] in ("node_dead", "replica_failed")]
+
+
+class Repair(NodesTest):
+    def test_DeadMachineReturns(self):
+        with self.cluster() as cluster:
+            cluster.create(5, "--repair-after=4s")
+            self.put_rows(cluster)
+            with cluster.load():
+                victim = cluster.holders(0)[0]
+                before = victim.stored()
+                victim.kill()
+                wait_for(lambda: cluster.node(victim)["state"] == "dead", "the node is dead")
+                self.assert_placed(cluster, copies=3, up=4)
+                done = [job for job in repairs(cluster.history()) if job["from"] == victim.address]
+                self.assertEqual(sorted(job["group"] for job in done), sorted(int(path.name.split("-")[0]) for path in before))
+                self.assertIn(f"note: node {victim.address} is dead", cluster.ctl("status"))
+                cluster.ctl("health")
+                victim.start()
+                report = self.assert_placed(cluster, copies=3, up=5)
+                self.assertFalse(set(before) & set(victim.stored()))
+                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 5)
+            self.assert_rows(cluster)
+
+    def test_FailoverInEachStep(self):
+        with self.cluster() as cluster:
+            cluster.create(4, "--repair-after=4s")
+            self.put_rows(cluster)
+            controllers = cluster.holders(0)
+            victim = next(cluster[number] for number in (1, 2, 3, 4) if cluster[number] not in controllers)
+            with cluster.load():
+                cluster.ctl("node", "pause")
+                victim.destroy()
+                job = wait_for(lambda: repairs(cluster.report()["jobs"]), "a repair is planned")[0]
+                self.assertEqual((job["from"], job["paused"], job["reason_text"]), (victim.address, True, "the node is dead"))
+                self.assertNotIn(job["group"], cluster.at(job["to"]).replicas())
+
+                def current():
+                    return next((other for other in cluster.report()["jobs"] if other["id"] == job["id"]), None)
+                for step in STEPS:
+                    self.assertEqual(current()["step"], step)
+                    leader = cluster.holders(0)[0].replicas()[0]
+                    cluster.ctl("node", "step", str(job["id"]))
+                    os.kill(leader, signal.SIGKILL)
+                    wait_for(lambda step=step: (current() or {}).get("step") != step, f"the step {step} ends")
+                self.assertEqual([other["step"] for other in cluster.history() if other["id"] == job["id"]], ["done"])
+                self.assertEqual({other["step"] for other in repairs(cluster.report()["jobs"])}, {"start"})
+                cluster.ctl("node", "resume")
+                self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+
+    def test_ReplacedDisks(self):
+        with self.cluster() as cluster:
+            cluster.create(3)
+            self.put_rows(cluster)
+            with cluster.load():
+                # One replica's directory: its group takes it back.
+                machine = cluster[2]
+                machine.kill()
+                shutil.rmtree(machine.stored()[1])
+                machine.start()
+                wait_for(lambda: cluster.run("health").returncode == 0, "the emptied replica votes again")
+                # The whole disk of the node that bootstrapped: no waiting time, and no second cluster.
+                cluster[1].destroy()
+                cluster[1].start()
+                wait_for(lambda: any(job["reason"] == "node_removed" for job in cluster.history()), "a replacement")
+                report = self.assert_placed(cluster, copies=3, up=3)
+                self.assertEqual(len(report["nodes"]), 3)
+                # A replica that hangs on a live node.
+                cluster.ctl("node", "set", "--repair-after=4s")
+                hung = cluster[3].replicas()[1]
+                os.kill(hung, signal.SIGSTOP)
+                wait_for(lambda: [job for job in repairs(cluster.history()) if job["step"] == "done"], "it is replaced")
+                os.kill(hung, signal.SIGKILL)
+                self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+
+    def test_MassFailureWaits(self):
+        with self.cluster() as cluster:
+            cluster.create(7, "--repair-after=5s", "--shards=16", "--replicas=5")
+            self.put_rows(cluster)
+            victims = cluster.holders(1)[:2]
+            for victim in victims:
+                victim.kill()
+            wait_for(lambda: all(cluster.node(victim)["silent_ms"] > 9000 for victim in victims), "the waiting time passes")
+            report = cluster.report()
+            self.assertEqual((report["health"], repairs(report["jobs"] + report["history"])), ("degraded", []))
+            self.assertIn("2 of 7 nodes are silent at once", cluster.ctl("status"))
+            cluster.ctl("node", "remove", victims[0].host)
+            self.assert_placed(cluster, copies=5, up=5)
+            self.assert_rows(cluster, ",".join(node["name"] for node in cluster.report()["nodes"]))
+
+    def test_LostMajorityNeedsTheOperator(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--repair-after=3s", "--shards=4")
+            self.put_rows(cluster)
+            survivor = cluster[3]
+            for number in (1, 2):
+                cluster[number].kill()
+                shutil.rmtree(cluster[number].stored()[1])
+                cluster[number].start()
+            wait_for(lambda: all(node["state"] == "up" for node in cluster.report()["nodes"]), "the nodes are back")
+            kept = survivor.stored()
+            self.assert_fails(cluster.run("node", "wait", "--wait-timeout=8s"), 7, "group 1")
+            self.assertTrue(cluster.ctl("status").startswith("unavailable: group 1 has no leader"))
+            self.assertEqual(survivor.stored(), kept)
+            self.assertEqual([group["id"] for group in cluster.report()["groups"]], [0, 1])
+            # The controllers lose their majority too, with both machines.
+            for number in (1, 2):
+                cluster[number].destroy()
+            cluster.ctl_flags = [f"--controllers={survivor.address}"]
+            self.assertTrue(cluster.run("status").stdout.startswith("unavailable: the controllers have no leader"))
+            survivor.stop()
+            for program, data in zip(("shardctrler", "shardkv"), kept, strict=True):
+                subprocess.run([f"{cluster.bin}/{program}", "recover", f"--data={data}", "--confirm=recover"], check=True,
+                               capture_output=True, timeout=60)
+            survivor.start()
+            self.assert_rows(cluster, survivor.address)
+            cluster.ctl("node", "remove", cluster[1].host, cluster[2].host)
+            token = cluster.ctl("node", "token")
+            for number in (4, 5):
+                cluster[number].start(f"--join={survivor.host}", f"--token={token}")
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster, cluster[4].address)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,224 @@
+"""A cluster of `shardkv node` processes. Each machine is a loopback address of its own, with the default port."""
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import secrets
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+SOURCE = Path(__file__).resolve().parents[3]
+T = TypeVar("T")
+
+
+def wait_for(condition: Callable[[], T], what: str, seconds: float = 90) -> T:
+    """Returns the first true result. The limit only ends a test that hangs."""
+    end = time.monotonic() + seconds
+    while not (result := condition()):
+        assert time.monotonic() < end, f"not within {seconds} s: {what}"
+        time.sleep(0.05)
+    return result
+
+
+def is_alive(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
+
+
+class Machine:
+    def __init__(self, cluster: Nodes, number: int) -> None:
+        self.cluster = cluster
+        self.host = f"{cluster.network}.{number}"
+        self.address = f"{self.host}:7400"
+        self.data = cluster.work / f"node{number}"
+        self.log = cluster.work / f"node{number}.log"
+        self.flags: list[str] = []
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def command(self, *flags: str) -> list[str]:
+        return [f"{self.cluster.bin}/shardkv", "node", f"--data={self.data}", f"--listen={self.host}",
+                *self.cluster.common_flags, *flags]
+
+    def start(self, *flags: str) -> Machine:
+        """Without flags, it uses those of the last start, or else joins with the cluster's token."""
+        self.flags = list(flags) or self.flags or [f"--join={self.cluster.join}", f"--token={self.cluster.token}"]
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(self.command(*self.flags), stderr=log, env=self.cluster.environment)
+        return self
+
+    def refuses(self, *flags: str) -> subprocess.CompletedProcess[str]:
+        """Runs a start that is expected to fail."""
+        return subprocess.run(self.command(*flags), env=self.cluster.environment, capture_output=True, text=True,
+                              timeout=60, check=False)
+
+    def replicas(self) -> dict[int, int]:
+        """The process of each group that has one here."""
+        found = {}
+        with contextlib.suppress(OSError, AttributeError):
+            pid = self.process.pid
+            for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+                with contextlib.suppress(OSError):
+                    for word in Path(f"/proc/{child}/cmdline").read_text().split("\0"):
+                        if word.startswith(f"--data={self.data}/replicas/"):
+                            found[int(Path(word).name.split("-")[0])] = int(child)
+        return found
+
+    def stored(self) -> list[Path]:
+        return sorted(path for path in (self.data / "replicas").glob("*") if path.is_dir())
+
+    def stop(self) -> int:
+        self.process.terminate()
+        code = self.process.wait(90)
+        self.process = None
+        return code
+
+    def kill(self) -> None:
+        """A power failure."""
+        if self.process is not None:
+            self.process.send_signal(signal.SIGSTOP)
+            pid = self.process.pid
+            children = []
+            with contextlib.suppress(OSError):
+                children = [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+            for child in children:
+                os.kill(child, signal.SIGKILL)
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+            wait_for(lambda: not any(map(is_alive, children)), "the replicas are gone")
+
+    def destroy(self) -> None:
+        self.kill()
+        shutil.rmtree(self.data)
+
+    def logged(self, *words: str) -> bool:
+        return any(all(word in line for word in words) for line in self.log.read_text().splitlines())
+
+
+class Nodes:
+    def __init__(self, build: str | Path, *common_flags: str) -> None:
+        self.build = Path(build).resolve()
+        self.bin = self.build / "bin"
+        self.work = Path(tempfile.mkdtemp(prefix="shardkv-nodes-"))
+        self.network = f"127.{secrets.randbelow(250) + 2}.{secrets.randbelow(256)}"
+        self.token = secrets.token_hex(16)
+        self.common_flags = ["--cpu-priority=0", "--memory=1GiB", *common_flags]
+        self.profile = self.work / "config" / "shardkv"
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("SHARDKV_")}
+        self.environment["XDG_CONFIG_HOME"] = str(self.profile.parent)
+        self.machines = {number: Machine(self, number) for number in range(1, 10)}
+        self.join = ",".join(self[number].host for number in (1, 2, 3))
+        self.addresses = ",".join(self[number].address for number in (1, 2, 3))
+        self.ctl_flags: list[str] = []
+
+    def __getitem__(self, number: int) -> Machine:
+        return self.machines[number]
+
+    def __enter__(self) -> Nodes:  # noqa: PYI034
+        return self
+
+    def __exit__(self, kind: object, *error: object) -> None:
+        if kind is not None:
+            print(self.run("status", "--timeout=2s").stdout, self.run("node", "jobs", "--history", "--timeout=2s").stdout)
+            for log in sorted(self.work.glob("*.log")):
+                lines = [line for line in log.read_text().splitlines() if " shard." not in line and " move." not in line]
+                print(f"---- {log.name}", *lines[-40:], sep="\n")
+        for machine in self.machines.values():
+            machine.kill()
+        if not os.environ.get("KEEP_WORK"):
+            shutil.rmtree(self.work)
+
+    def create(self, count: int = 3, *init_flags: str) -> None:
+        """Starts a secure cluster, and waits until it has nothing left to do."""
+        for number in range(1, count + 1):
+            self[number].start()
+        self.ctl("init", f"--join={self.join}", f"--token={self.token}", *init_flags)
+        self.settle(count)
+
+    def run(self, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([f"{self.bin}/shardctl", *self.ctl_flags, *arguments], env=self.environment,
+                              capture_output=True, text=True, timeout=600, check=False, **options)
+
+    def ctl(self, *arguments: str) -> str:
+        done = self.run("--timeout=30s", *arguments)
+        assert done.returncode == 0, f"shardctl {' '.join(arguments)}: {done.returncode}: {done.stderr}"
+        return done.stdout.strip()
+
+    def report(self) -> dict[str, Any]:
+        return json.loads(self.ctl("node", "list", "--json"))
+
+    def history(self) -> list[dict[str, Any]]:
+        return self.report()["history"]
+
+    def node(self, machine: Machine) -> dict[str, Any]:
+        return next((node for node in self.report()["nodes"] if node["name"] == machine.address), {})
+
+    def settle(self, up: int, seconds: float = 180) -> dict[str, Any]:
+        """Waits until the cluster has `up` live nodes, is healthy and has nothing to move."""
+        def settled() -> dict[str, Any] | None:
+            report = self.report()
+            time.sleep(0.1)
+            return report if report["settled"] and sum(node["state"] == "up" for node in report["nodes"]) == up else None
+        return wait_for(settled, f"a settled cluster of {up} nodes", seconds)
+
+    def at(self, address: str) -> Machine:
+        return next(machine for machine in self.machines.values() if machine.address == address)
+
+    def holders(self, group: int) -> list[Machine]:
+        """The machines with a replica of the group, its leader first."""
+        replicas = next(item for item in self.report()["groups"] if item["id"] == group)["replicas"]
+        return [self.at(replica["node"]) for replica in sorted(replicas, key=lambda replica: replica["role"] != "leader")]
+
+    def tls_files(self) -> dict[str, str]:
+        if not self.profile.exists():
+            return {}
+        return {"tls_ca_file": f"{self.profile}/ca.pem", "tls_certificate_file": f"{self.profile}/root.pem",
+                "tls_key_file": f"{self.profile}/root.key"}
+
+    def connect(self, controllers: str | None = None, **options: Any) -> Any:
+        os.environ["SHARDKV_LIBRARY"] = f"{self.build}/lib/libshardkv.so"
+        sys.path.insert(0, f"{SOURCE}/client/python")
+        import shardkv
+        return shardkv.connect(controllers or self.addresses, open_timeout=30, timeout=30, **(self.tls_files() | options))
+
+    @contextlib.contextmanager
+    def load(self, controllers: str | None = None, **options: Any) -> Iterator[Any]:
+        """Increments counters in all shards meanwhile. Every call must succeed, and count exactly once."""
+        keys = [f"load/{secrets.token_hex(4)}/{number}" for number in range(200)]
+        counts = dict.fromkeys(keys, 0)
+        failures: list[BaseException] = []
+        stop = threading.Event()
+
+        def work(own: list[str]) -> None:
+            try:
+                while not stop.is_set():
+                    for key in own:
+                        counts[key] += 1
+                        assert db.incr(key) == counts[key], f"{key} is not {counts[key]}"
+                        stop.wait(0.01)
+            except Exception as error:  # noqa: BLE001
+                failures.append(error)
+
+        with self.connect(controllers, **options) as db:
+            threads = [threading.Thread(target=work, args=(keys[first::2],)) for first in (0, 1)]
+            for thread in threads:
+                thread.start()
+            try:
+                yield db
+            finally:
+                stop.set()
+                for thread in threads:
+                    thread.join()
+            assert not failures, f"calls failed: {failures!r}"
+            assert [int(row.value) for row in db.get_many(keys)] == list(counts.values())
