@@ -103,10 +103,9 @@ void json_reply(struct rpc_call *call, const struct json_reply *reply)
     }
     json_decref(reply->body);
     response.json = buf_view(&json);
-    if (reply->leader != NULL) {
+    if (reply->route != NULL) {
         response.header.has_route = true;
-        (void)snprintf(response.header.route.leader_address,
-                       sizeof(response.header.route.leader_address), "%s", reply->leader);
+        response.header.route = *reply->route;
     }
     if (reply->error == 0 && reply->key != NULL) {
         join_mac(reply->key, reply->request_mac, response.json, mac);

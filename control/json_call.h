@@ -29,9 +29,9 @@ int json_request_parse(struct bytes request, struct msg_json_request *out, json_
 
 struct json_reply {
     int error;
-    const char *text;           /* NULL: the error's own */
-    json_t *body;               /* taken; may be NULL */
-    const char *leader;         /* with ERR_NOT_LEADER; may be NULL */
+    const char *text;              /* NULL: the error's own */
+    json_t *body;                  /* taken; may be NULL */
+    const struct msg_route *route; /* to the controllers; may be NULL */
     const struct join_key *key; /* signs the response to the request with `request_mac`; or NULL */
     struct bytes request_mac;
 };

@@ -92,7 +92,7 @@ static void refuse(struct watch_hub *hub, struct watcher *watcher, int error, co
     struct msg_watch_response response = {0};
     msg_response_header_set(&response.header, error, why);
     if (error == ERR_NOT_LEADER) {
-        response.header.has_route = true;
+        watch_list_controllers(hub->node, &response.header);
         snprintf(response.header.route.leader_address, sizeof(response.header.route.leader_address),
                  "%s", hub->leader_address);
     }

@@ -110,34 +110,51 @@ static uint32_t port_offset(const struct init *init)
     return init->token != NULL ? TOPOLOGY_PORT_ENROLL : 0;
 }
 
-/* Writes the address of a member if there is one, or else that of the node that initializes. */
+/* Returns the answer of a member if there is one, or else that of the node that initializes. It may
+ * be a failure. */
+static struct probe probe_all(struct init *init)
+{
+    struct probe best = {0};
+    probe_nodes(init->rpc, port_offset(init), init->probes, init->probe_count);
+    for (size_t i = 0; i < init->probe_count; i++) {
+        const struct probe *probe = &init->probes[i];
+        if (probe->error == ERR_UNSUPPORTED || (probe->error == 0 && probe->is_member)) {
+            return *probe;
+        }
+        if (i == 0 ||
+            (probe->error == 0 && (best.error != 0 || strcmp(best.node, best.seed) != 0))) {
+            best = *probe;
+        }
+    }
+    if (best.error == 0 && strcmp(best.node, best.seed) != 0) {
+        memcpy(best.address, best.seed, sizeof(best.address));
+        probe_nodes(init->rpc, port_offset(init), &best, 1);
+    }
+    return best;
+}
+
 static int find_target(struct init *init, char out[ADDRESS_BYTES_MAX])
 {
-    const struct probe *probes = init->probes;
     uint64_t until_ns = ctl_deadline_ns(init->ctl);
-    for (out[0] = '\0';; thread_rest(PAUSE_NS, PAUSE_NS)) {
-        probe_nodes(init->rpc, port_offset(init), init->probes, init->probe_count);
-        for (size_t i = 0; i < init->probe_count && !init->was_initialized; i++) {
-            if (probes[i].error == ERR_UNSUPPORTED) {
-                return ctl_fail(init->ctl, CTL_NOT_DONE,
-                                "%s is not a node; a cluster that is run by hand needs no init, "
-                                "but 'shardctl node adopt'",
-                                probes[i].address);
-            }
-            if (probes[i].error == 0) {
-                bool is_target = probes[i].is_member || strcmp(probes[i].node, probes[i].seed) == 0;
-                memcpy(out, is_target ? probes[i].address : probes[i].seed, ADDRESS_BYTES_MAX);
-                init->was_initialized = probes[i].is_member;
-            }
-        }
-        if (out[0] != '\0') {
+    for (;; thread_rest(PAUSE_NS, PAUSE_NS)) {
+        const struct probe probe = probe_all(init);
+        if (probe.error == 0) {
+            memcpy(out, probe.address, ADDRESS_BYTES_MAX);
+            init->was_initialized = probe.is_member;
             return CTL_DONE;
         }
+        if (probe.error == ERR_UNSUPPORTED) {
+            return ctl_fail(init->ctl, CTL_NOT_DONE,
+                            "%s is not a node; a cluster that is run by hand needs no init, but "
+                            "'shardctl node adopt'",
+                            probe.address);
+        }
         if (clock_now_ns(init->ctl->clock) >= until_ns) {
-            return ctl_fail(init->ctl, CTL_UNREACHABLE,
-                            "no node answers (%s: %s); start them first, and use the same kind of "
-                            "credentials as they do: --token, your own certificates, or none",
-                            probes[0].address, probes[0].text);
+            return ctl_fail(
+                init->ctl, CTL_UNREACHABLE,
+                "node %s does not answer (%s); start it first, and use the same kind of "
+                "credentials as it does: --token, your own certificates, or none",
+                probe.address, probe.text);
         }
     }
 }

@@ -42,9 +42,11 @@ static int set_mode_of(struct placement *placement, struct request *request, siz
     if (mode == TOPOLOGY_DRAINED && node->mode == TOPOLOGY_REMOVING) {
         return 0; /* it is emptied anyway */
     }
+    if (last == NULL && placement->view.nodes[index].silent_ms < PLAN_SILENT_MS) {
+        return ERR_BUSY; /* a new leader does not know yet whether the node is alive */
+    }
     if (mode == TOPOLOGY_DRAINED && last == NULL) {
-        bool may_report = placement->view.nodes[index].silent_ms < PLAN_SILENT_MS;
-        return placement__refuse(request, may_report ? ERR_BUSY : ERR_INVALID,
+        return placement__refuse(request, ERR_INVALID,
                                  "node %s is silent, so there is nothing to drain", node->address);
     }
     node->mode = mode;

@@ -188,7 +188,9 @@ static int reclaim_replicas(struct placement *placement, const struct heartbeat 
             group != NULL ? group_view_member(group, stored->id) : NULL;
         char address[ADDRESS_BYTES_MAX];
         topology_address(node->address, stored->port_offset, address);
-        if (member != NULL && member->is_member && strcmp(member->address, address) == 0 &&
+        /* The view of a group that has just been retired still shows its members. */
+        if (member != NULL && member->is_member && group->is_joined && group->members_committed &&
+            strcmp(member->address, address) == 0 &&
             topology_find_replica(topology, stored->group_id, stored->id) == NULL) {
             topology_add_replica(topology, stored);
             changed = true;

@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "shardctrler/watch.h"
 
 #include <semaphore.h>
 #include <stdarg.h>
@@ -151,12 +152,14 @@ static void finish(struct placement *placement, struct request *request, int err
 {
     struct node_status status;
     node_status(placement->options.node, &status);
-    bool redirects = error == ERR_NOT_LEADER || error == ERR_LEADER_LOST;
+    struct msg_response_header header = {0};
+    watch_list_controllers(placement->options.node, &header);
+    memcpy(header.route.leader_address, status.leader_address, sizeof(status.leader_address));
     json_reply(request->call, &(struct json_reply){
                                   .error = error,
                                   .text = request->text[0] != '\0' ? request->text : NULL,
                                   .body = request->reply,
-                                  .leader = redirects ? status.leader_address : NULL,
+                                  .route = &header.route,
                                   .key = request->is_signed ? &request->key : NULL,
                                   .request_mac = request->message.mac,
                               });

@@ -27,7 +27,7 @@ class NodesTest(unittest.TestCase):
 
     def assert_rows(self, cluster: Nodes, controllers: str | None = None, **options) -> None:
         with cluster.connect(controllers, **options) as db:
-            self.assertEqual([row.value if isinstance(row.value, str) else row.value.decode() for row in db.get_many(ROWS)], list(ROWS.values()))
+            self.assertEqual([str(row) for row in db.get_many(ROWS)], list(ROWS.values()))
 
     def assert_placed(self, cluster: Nodes, copies: int, up: int) -> dict:
         """Waits for the cluster to settle. Every group then has its voters, and no disk has anything else."""

@@ -80,7 +80,7 @@ class Adoption(NodesTest):
 
                 cluster.ctl_flags[0] = f"--controllers={cluster.addresses}"
                 self.assertEqual(old_ctl("get", "row/7"), f"{7:0100}")
-                self.assertIn("safe to stop", cluster.ctl("node", "adopt", "--wait-timeout=180s"))
+                self.assertIn("safe to stop", cluster.ctl("node", "adopt", "--wait-timeout=120s"))
                 for key in list(hand.processes):
                     hand.stop(key)
                 report = self.assert_placed(cluster, copies=3, up=3)
@@ -92,7 +92,7 @@ class Adoption(NodesTest):
                 cluster.settle(4)
                 cluster.holders(0)[0].kill()
                 self.assert_placed(cluster, copies=3, up=3)
-                self.assertEqual(db.count("row/"), 2000)
+                self.assertEqual(db.count(prefix="row/"), 2000)
             self.assert_rows(cluster, **client_options)
             old_ctl("put", "old", "client")
             self.assertEqual(json.loads(cluster.ctl("auth", "status", "--json"))["enabled"], bool(tls("root")))

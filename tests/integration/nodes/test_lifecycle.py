@@ -50,6 +50,8 @@ class Lifecycle(NodesTest):
                 report = self.assert_placed(cluster, copies=3, up=3)
                 self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 3)
             self.assert_rows(cluster, cluster[5].address)
+            self.assertEqual([job["kind"] for job in cluster.history()].count("retire"), 2)
+            self.assertNotIn("adoption", [job["reason"] for job in cluster.history()])
             cluster[1].start()
             wait_for(lambda: cluster[1].logged("node.refused", "removed"), "the removed node is refused")
             self.assertEqual(len(cluster.report()["nodes"]), 3)
@@ -57,6 +59,7 @@ class Lifecycle(NodesTest):
     def test_ClientOutlivesItsAddresses(self):
         with self.cluster() as cluster:
             cluster.create(3)
+            self.put_rows(cluster)
             with cluster.load() as db:
                 for number in (4, 5, 6):
                     cluster[number].start()
@@ -70,7 +73,7 @@ class Lifecycle(NodesTest):
                 # Only a client that reaches the new controllers can scan after another change.
                 cluster[7].start(f"--join={cluster[5].host}", f"--token={cluster.token}")
                 cluster.settle(4)
-                self.assertEqual(db.count("load/"), 200)
+                self.assertEqual(db.count(prefix="row/"), 2000)
 
     def test_ReplicationFactorAndZones(self):
         with self.cluster() as cluster:

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import secrets
@@ -194,7 +195,7 @@ class Nodes:
 
     @contextlib.contextmanager
     def load(self, controllers: str | None = None, **options: Any) -> Iterator[Any]:
-        """Increments counters in all shards meanwhile. Every call must succeed, and count exactly once."""
+        """Appends to keys in all shards meanwhile. Every call must succeed, and take effect exactly once."""
         keys = [f"load/{secrets.token_hex(4)}/{number}" for number in range(200)]
         counts = dict.fromkeys(keys, 0)
         failures: list[BaseException] = []
@@ -203,9 +204,10 @@ class Nodes:
         def work(own: list[str]) -> None:
             try:
                 while not stop.is_set():
-                    for key in own:
+                    for key in itertools.takewhile(lambda _: not stop.is_set(), own):
                         counts[key] += 1
-                        assert db.incr(key) == counts[key], f"{key} is not {counts[key]}"
+                        db.append(key, "x")
+                        assert len(db.get(key).value) == counts[key], f"{key} has not {counts[key]} bytes"
                         stop.wait(0.01)
             except Exception as error:  # noqa: BLE001
                 failures.append(error)
@@ -221,4 +223,4 @@ class Nodes:
                 for thread in threads:
                     thread.join()
             assert not failures, f"calls failed: {failures!r}"
-            assert [int(row.value) for row in db.get_many(keys)] == list(counts.values())
+            assert [len(row.value) if row else 0 for row in db.get_many(keys)] == list(counts.values())
