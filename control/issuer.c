@@ -155,7 +155,7 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
     bool usable = ca != NULL && ca_key != NULL && key != NULL && EVP_PKEY_is_a(ca_key, "EC") &&
                   X509_get0_subject_key_id(ca) != NULL;
     X509 *certificate = usable
-                            ? begin_certificate(subject->host != NULL ? node_name : subject->user,
+                            ? begin_certificate(subject->user != NULL ? subject->user : node_name,
                                                 key, now_ms, subject->ttl_ms)
                             : NULL;
     int error = certificate != NULL ? 0 : ERR_INVALID;

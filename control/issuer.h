@@ -17,8 +17,8 @@ struct issuer {
 };
 
 struct issuer_subject {
-    const char *user; /* for a client's certificate, */
-    const char *host; /* or for a node's; the other one is NULL */
+    const char *user; /* NULL for a node */
+    const char *host; /* at which it accepts connections; NULL for a mere client */
     struct bytes public_key;
     uint64_t ttl_ms;
 };

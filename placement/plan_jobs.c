@@ -389,7 +389,10 @@ static void advance_retire(struct round *round, struct topology_job *job,
     if (!topology_job_runs(round->topology, job)) {
         return;
     }
-    if (group->is_joined && !group->is_leaving) {
+    if (group->is_joined && !group->is_leaving && group->leader_id == 0) {
+        /* Its shards cannot move, and a pending leave would keep the operator from abandoning it. */
+        enter(round, job, JOB_STEP_CANCELED);
+    } else if (group->is_joined && !group->is_leaving) {
         act(round, ACTION_LEAVE, group->id, 0);
     } else if (group->is_released && group->leader_id != 0 && !group->is_migrating) {
         enter(round, job, JOB_STEP_DONE);

@@ -95,12 +95,15 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
 {
     const char *serial = NULL;
     const char *dir = NULL;
+    const char *host = NULL;
     uint64_t ttl_ns = 0;
     const struct flag rows[] = {
         {"serial", FLAG_STRING, &serial, 0, 0, false, NULL, "HEX",
          "Instead of FILE: every certificate with this serial number."},
         {"dir", FLAG_STRING, &dir, 0, 0, false, NULL, "DIR",
          "With issue: where to write the files, instead of the current directory."},
+        {"host", FLAG_STRING, &host, 0, 0, false, NULL, "HOST",
+         "With issue: also accept connections at this host, as a MapReduce worker does."},
         {"ttl", FLAG_DURATION, &ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false, NULL, "TIME",
          "With issue: how long the certificate is valid; 365d unless given."},
     };
@@ -135,11 +138,13 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         const char *argument = count > 1 ? words[1] : NULL;
         bool issues = strcmp(words[0], "issue") == 0;
-        if (issues ? serial != NULL : dir != NULL || ttl_ns != 0) {
-            code = ctl_usage(ctl, "--dir and --ttl are for issue, and --serial is not");
+        if (issues ? serial != NULL : dir != NULL || host != NULL || ttl_ns != 0) {
+            code = ctl_usage(ctl, "--dir, --host and --ttl are for issue, and --serial is not");
         } else if (issues) {
-            code = issue_certificate(ctl, argument, dir != NULL ? dir : ".",
-                                     ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS);
+            const struct issue_options options = {
+                argument, host, dir != NULL ? dir : ".",
+                ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS};
+            code = issue_certificate(ctl, &options);
         } else {
             code = run(ctl, words[0], argument, serial);
         }

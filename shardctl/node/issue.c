@@ -49,8 +49,10 @@ static int save(struct ctl *ctl, const char *dir, const char *user, const struct
     return CTL_DONE;
 }
 
-int issue_certificate(struct ctl *ctl, const char *user, const char *dir, uint64_t ttl_ns)
+int issue_certificate(struct ctl *ctl, const struct issue_options *options)
 {
+    const char *user = options->user;
+    const char *dir = options->dir;
     json_t *name = user != NULL ? json_string(user) : NULL;
     if (name == NULL || user[0] == '\0' || strlen(user) > USER_BYTES_MAX ||
         strchr(user, '/') != NULL || strcmp(user, "ca") == 0) {
@@ -69,14 +71,20 @@ int issue_certificate(struct ctl *ctl, const char *user, const char *dir, uint64
         issuer_create_key(&key);
     }
     error = error != 0 && !is_new ? error : issuer_public_key(buf_view(&key), &public_key);
-    int code = error != 0
-                   ? ctl_fail(ctl, CTL_NOT_DONE,
-                              "%s/%s is not a readable private key; move it away", dir, key_name)
-                   : report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE,
-                                 json_pack("{s:O, s:I, s:o}", "user", name, "ttl_ms",
-                                           (json_int_t)(ttl_ns / NS_PER_MS), "public_key",
-                                           json_of_buf(&public_key)),
-                                 &reply);
+    json_t *body = json_pack("{s:O, s:s, s:I, s:o}", "user", name, "host",
+                             options->host != NULL ? options->host : "", "ttl_ms",
+                             (json_int_t)(options->ttl_ns / NS_PER_MS), "public_key",
+                             json_of_buf(&public_key));
+    int code = CTL_DONE;
+    if (error != 0) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "%s/%s is not a readable private key; move it away", dir,
+                        key_name);
+    } else if (body == NULL) {
+        code = ctl_usage(ctl, "--host must be a DNS name, an IPv4 address or [IPv6]");
+    } else {
+        code = report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE, json_incref(body), &reply);
+    }
+    json_decref(body);
     code = code != CTL_DONE ? code : save(ctl, dir, user, is_new ? &key : NULL, reply);
     json_decref(name);
     json_decref(reply);

@@ -4,8 +4,15 @@
 
 #include "shardctl/ctl.h"
 
+struct issue_options {
+    const char *user;
+    const char *host; /* NULL: the certificate is only for a client */
+    const char *dir;
+    uint64_t ttl_ns;
+};
+
 /* Writes ca.pem, USER.pem and USER.key to `dir`. An existing key is kept, so that a running client
  * loads the new certificate by itself. Returns the exit code. */
-int issue_certificate(struct ctl *ctl, const char *user, const char *dir, uint64_t ttl_ns);
+int issue_certificate(struct ctl *ctl, const struct issue_options *options);
 
 #endif

@@ -48,10 +48,11 @@ void report_activity(const json_t *report, char *out, size_t size)
 {
     size_t jobs = json_array_size(json_object_get(report, "jobs"));
     size_t migrations = json_array_size(json_object_get(report, "migrations"));
-    const json_t *reasons = json_object_get(report, "reasons");
-    /* If placement waits, the last reason says why. */
-    const char *reason = json_string_value(json_array_get(reasons, json_array_size(reasons) - 1));
-    reason = reason != NULL ? reason : first_text(report, "notes");
+    const char *reason = json_text(report, "waiting");
+    reason = reason[0] != '\0' ? reason : first_text(report, "reasons");
+    if (json_flag(json_object_get(report, "settings"), "paused")) {
+        reason = "jobs are paused until 'shardctl node resume'";
+    }
     (void)snprintf(out, size, "%zu job%s and %zu migration%s in progress%s%s", jobs,
                    jobs == 1 ? "" : "s", migrations, migrations == 1 ? "" : "s",
                    reason != NULL ? "; " : "", reason != NULL ? reason : "");

@@ -163,8 +163,8 @@ static int certify(struct placement *placement, struct request *request,
         return placement__refuse(request, ERR_INVALID,
                                  "the public key is invalid, or the name has over 64 characters");
     }
-    log_event(LOG_INFO, "certificate.issued", "%s=%s", subject.host != NULL ? "host" : "user",
-              subject.host != NULL ? subject.host : subject.user);
+    log_event(LOG_INFO, "certificate.issued", "user=\"%s\" host=\"%s\"",
+              subject.user != NULL ? subject.user : "", subject.host != NULL ? subject.host : "");
     request->reply = request->reply != NULL ? request->reply : json_object();
     (void)json_object_set_new(request->reply, "certificate", json_of_buf(&certificate));
     (void)json_object_set_new(request->reply, "ca", json_of_buf(&topology->ca_certificate));
@@ -201,7 +201,7 @@ int placement__certify_node(struct placement *placement, struct request *request
     return error != 0 ? error : certify(placement, request, subject);
 }
 
-static int check_token(const struct placement *placement, struct request *request, bool for_admin)
+static int check_token(struct placement *placement, struct request *request, bool for_admin)
 {
     const struct topology *topology = &placement->topology;
     for (size_t i = 0; i < topology->tokens.count; i++) {
@@ -224,7 +224,10 @@ static int check_token(const struct placement *placement, struct request *reques
         request->is_signed = true;
         return 0;
     }
-    log_event(LOG_WARN, "placement.token_refused", "forwarded_by=%s", rpc_call_peer(request->call));
+    if (log_rate_limit(&placement->token_warned_ns, clock_now_ns(clock_system()), NS_PER_S)) {
+        log_event(LOG_WARN, "placement.token_refused", "forwarded_by=%s",
+                  rpc_call_peer(request->call));
+    }
     return placement__refuse(request, ERR_DENIED, "the join token is not valid for this cluster");
 }
 
@@ -267,10 +270,26 @@ static bool may_issue(const struct placement *placement, struct request *request
     return may;
 }
 
+/* Such a certificate would be a server's. */
+static bool names_a_node(const struct topology *topology, const char *name)
+{
+    struct servers servers = {0};
+    for (size_t i = 0; i < topology->nodes.count; i++) {
+        servers_add(&servers, topology->nodes.items[i].address);
+    }
+    bool names =
+        servers_know(&servers, &(struct rpc_caller){.is_certified = true, .common_name = name});
+    servers_deinit(&servers);
+    return names;
+}
+
 int placement__issue(struct placement *placement, struct request *request)
 {
     const char *user = json_text(request->body, "user");
+    const char *given_host = json_text(request->body, "host");
     uint64_t ttl_ms = json_uint(request->body, "ttl_ms");
+    char address[ADDRESS_BYTES_MAX] = "";
+    char host[ADDRESS_BYTES_MAX];
     if (!may_issue(placement, request)) {
         return placement__refuse(request, ERR_DENIED,
                                  "only an administrator or a controller's machine may issue "
@@ -279,27 +298,28 @@ int placement__issue(struct placement *placement, struct request *request)
     if (ttl_ms == 0 || ttl_ms > ISSUER_TTL_MS_MAX) {
         return placement__refuse(request, ERR_INVALID, "the TTL must be from 1ms to 3650d");
     }
-    struct roles roles;
-    struct servers servers = {0};
-    read_roles(placement, &roles);
-    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
-        servers_add(&servers, placement->topology.nodes.items[i].address);
-    }
-    bool exists = roles_find_user(&roles, user) != NULL;
-    bool is_host =
-        servers_know(&servers, &(struct rpc_caller){.is_certified = true, .common_name = user});
-    servers_deinit(&servers);
-    roles_deinit(&roles);
-    if (is_host) {
+    if (given_host[0] != '\0' &&
+        topology_parse_address(bytes_of_string(given_host), address) != 0) {
         return placement__refuse(request, ERR_INVALID,
-                                 "'%.64s' names a node's host, so its certificate would be a "
-                                 "server's; choose another user name",
-                                 user);
+                                 "the host must be a DNS name, an IPv4 address or [IPv6]");
     }
+    topology_host(address, host);
+    if (names_a_node(&placement->topology, host[0] != '\0' ? host : user)) {
+        return placement__refuse(request, ERR_INVALID,
+                                 "'%.64s' names a node's host, so the certificate would be a "
+                                 "server's; use another name, such as a DNS alias",
+                                 host[0] != '\0' ? host : user);
+    }
+    struct roles roles;
+    read_roles(placement, &roles);
+    bool exists = roles_find_user(&roles, user) != NULL;
+    roles_deinit(&roles);
     if (!exists) {
         return placement__refuse(request, ERR_NOT_FOUND,
                                  "there is no user '%.64s'; create it with 'shardctl user add'",
                                  user);
     }
-    return certify(placement, request, (struct issuer_subject){.user = user, .ttl_ms = ttl_ms});
+    return certify(placement, request,
+                   (struct issuer_subject){
+                       .user = user, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
 }

@@ -70,6 +70,7 @@ struct placement {
     uint64_t view_ns;
     uint64_t next_round_ns;
     uint64_t next_group_change_ns;
+    uint64_t token_warned_ns;
 };
 
 /* placement.c */

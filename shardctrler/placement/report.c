@@ -494,6 +494,7 @@ int placement__report(struct placement *placement, struct request *request)
         jobs_json(&report, topology->jobs.items, topology->jobs.count), "history",
         jobs_json(&report, topology->history.items, topology->history.count), "migrations",
         migrations_json(placement), "samples", samples_json(placement->observer));
+    (void)json_object_set_new(request->reply, "waiting", json_string(placement->plan.waiting));
     free(report.totals);
     return 0;
 }

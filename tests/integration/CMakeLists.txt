@@ -82,6 +82,20 @@ skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin}
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
 
+# ---- Clusters of nodes. Each runs up to 30 servers, whose heartbeats have deadlines of seconds, so they run alone.
+function(nodes_tests tier file class)
+    foreach(name ${ARGN})
+        skv_test(nodes.${name} ${tier} TIMEOUT 600 PROPERTIES RUN_SERIAL TRUE
+            COMMAND ${PYTHON3} ${here}/nodes/${file} ${SHARDKV_RELEASE_DIR} ${class}.test_${name})
+    endforeach()
+endfunction()
+nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
+    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics)
+nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
+    LostMajorityNeedsTheOperator AbandonedGroup)
+nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa Workers StatusPage)
+nodes_tests(full test_security.py Security ReplaceBuiltInCa)
+
 # ---- The status page
 skv_test_program(web_host SOURCES web/web_host.c USES agent-web)
 foreach(name Http Access Page)

@@ -18,6 +18,7 @@ source, build = sys.argv[1:]
 REPLICA = ["base", "raft/core", "raft/wal", "proto"]
 NODE = [*REPLICA, "raft/replica", "policy", "rpc", "auth"]
 CLIENT = ["base", "proto", "rpc"]
+CONTROL = [*CLIENT, "client", "placement"]
 ROOMS = {
     "base": [],
     "interpose": ["base"],
@@ -25,6 +26,7 @@ ROOMS = {
     "raft/wal": ["base", "raft/core"],
     "proto": ["base"],
     "policy": ["base", "proto"],
+    "placement": ["base", "proto"],
     "rpc": ["base"],
     "auth": ["base", "proto", "policy", "rpc"],
     "raft/replica": REPLICA,
@@ -34,15 +36,17 @@ ROOMS = {
     "monitor": [*NODE, "interpose", "raft/node", "server"],
     "agent/web": [*NODE, "interpose", "raft/node", "server", "monitor"],
     "client": CLIENT,
+    "control": CONTROL,
     "formats": ["base", "proto"],
     "backup": [*CLIENT, "client"],
-    "shardctrler": [*NODE, "raft/node"],
+    "agent": [*NODE, *CONTROL, "interpose", "raft/node", "server", "monitor", "control", "api", "agent/web"],
+    "shardctrler": [*NODE, *CONTROL, "raft/node", "control"],
     "shardkv/store": ["base", "interpose", "proto"],
     "shardkv/machine": [*NODE, "interpose", "raft/node", "shardkv/store"],
     "shardkv/service": [*NODE, "interpose", "raft/node", "shardkv/store", "shardkv/machine"],
     "shardkv/move": [*NODE, "interpose", "raft/node", "client", "shardkv/store", "shardkv/machine", "shardkv/service"],
     "mapreduce": [*CLIENT, "client", "backup"],
-    "shardctl": [*CLIENT, "client", "policy", "auth", "formats", "backup"],
+    "shardctl": [*CONTROL, "control", "policy", "auth", "formats", "backup"],
 }
 HEADERS = {
     "base": "base/error.h",
@@ -51,6 +55,9 @@ HEADERS = {
     "raft/wal": "raft/wal/wal.h",
     "proto": "proto/config.h",
     "policy": "policy/roles.h",
+    "placement": "placement/plan.h",
+    "control": "control/issuer.h",
+    "agent": "agent/agent.h",
     "rpc": "rpc/rpc.h",
     "auth": "auth/auth.h",
     "raft/replica": "raft/replica/replica.h",

@@ -1,6 +1,7 @@
 """What a cluster of nodes does when machines and disks fail, and what it refrains from."""
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -137,6 +138,26 @@ class Repair(NodesTest):
                 cluster[number].start(f"--join={survivor.host}", f"--token={token}")
             self.assert_placed(cluster, copies=3, up=3)
             self.assert_rows(cluster, cluster[4].address)
+
+    def test_AbandonedGroup(self):
+        with self.cluster() as cluster:
+            cluster.create(4, "--repair-after=3s", "--shards=16", "--replicas=1")
+            self.put_rows(cluster)
+            cluster.ctl("backup", f"{cluster.work}/backup")
+            victim = cluster.holders(2)[0]
+            victim.destroy()
+            self.assert_fails(cluster.run("node", "remove", victim.host, "--wait-timeout=8s"), 7, "group 2")
+            self.assertTrue(cluster.ctl("status").startswith("unavailable: group 2 has no leader"))
+            cluster.ctl("moves", "cancel")  # the group may have begun to retire before it was seen to be lost
+            cluster.ctl("leave", "2", "--force")
+            cluster.ctl("config", "rebuild", "--force", "--without=2")
+            for shard, owner in enumerate(json.loads(cluster.ctl("query", "--json"))["owners"]):
+                if owner == 0:
+                    cluster.ctl("move", str(shard), str((1, 3, 4)[shard % 3]))
+            wait_for(lambda: not cluster.node(victim), "the node is forgotten")
+            self.assert_placed(cluster, copies=1, up=3)
+            cluster.ctl("restore", f"{cluster.work}/backup", "--overwrite")
+            self.assert_rows(cluster)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """Join tokens, certificates and authorization in a cluster of nodes."""
 from __future__ import annotations
 
+import contextlib
 import json
 import stat
 import subprocess
@@ -147,6 +148,63 @@ class Security(NodesTest):
             cluster.ctl("user", "add", cluster[4].host, "--role=node")
             self.assert_placed(cluster, copies=3, up=4)
             self.assertFalse(cluster.profile.exists())
+
+    def test_ReplaceBuiltInCa(self):
+        with self.cluster() as cluster:
+            cluster.create(3)
+            certs, used = cluster.work / "certs", cluster.work / "used"
+            for arguments in (["authority"], ["client", "root"],
+                              *(["server", f"n{number}", cluster[number].host] for number in (1, 2, 3))):
+                subprocess.run([f"{SOURCE}/deploy/certs.sh", *arguments, f"--dir={certs}"], check=True, capture_output=True,
+                               timeout=60)
+            used.mkdir()
+            new_ca = (certs / "ca.pem").read_text()
+            (used / "ca.pem").write_text((cluster.profile / "ca.pem").read_text() + new_ca)
+            old = [f"--controllers={cluster.addresses}", f"--tls-ca={used}/ca.pem", *tls_flags(cluster.profile, "root")[1:]]
+            cluster.ctl_flags = old
+
+            def restart_all(files_of):
+                for number in (1, 2, 3):
+                    cluster[number].stop()
+                    cluster[number].start(f"--join={cluster.join}", f"--tls-ca={used}/ca.pem", *files_of(number)[1:])
+                    wait_for(lambda number=number: cluster.run("health", cluster[number].address).returncode == 0, "it is back")
+            cluster.ctl("put", "a", "b")
+            restart_all(lambda number: tls_flags(cluster[number].data / "tls", "node"))
+            restart_all(lambda number: tls_flags(certs, f"n{number}"))
+            cluster.ctl_flags = [f"--controllers={cluster.addresses}", *tls_flags(certs, "root")]
+            (used / "ca.pem").write_text(new_ca)
+            restart_all(lambda number: tls_flags(certs, f"n{number}"))
+            self.assertEqual(cluster.ctl("get", "a"), "b")
+            self.assertEqual(cluster.run(*old, "get", "a", "--timeout=1s").returncode, 6)
+
+    def test_Workers(self):
+        with self.cluster() as cluster, contextlib.ExitStack() as stack:
+            cluster.create(3, "--shards=12")
+            certs = cluster.work / "certs"
+            cluster.ctl("role", "add", "workers")
+            cluster.ctl("role", "grant-permission", "workers", "readwrite")
+            for number in (8, 9):
+                user, host = f"worker{number}", cluster[number].host
+                cluster.ctl("user", "add", user, "--role=workers")
+                self.assert_fails(cluster.run("cert", "issue", user, f"--dir={certs}", f"--host={cluster[1].host}"), 1, "alias")
+                cluster.ctl("cert", "issue", user, f"--dir={certs}", f"--host={host}")
+                (cluster.work / user).mkdir()
+                log = stack.enter_context((cluster.work / f"{user}.log").open("wb"))
+                worker = stack.enter_context(subprocess.Popen(
+                    [f"{cluster.bin}/shardkv-worker", f"--controllers={cluster.addresses}", f"--address={host}:7400", "--slots=1",
+                     f"--dir={cluster.work}/{user}", "--no-sandbox", *tls_flags(certs, user)], stderr=log,
+                    env=cluster.environment | {"WORKER": str(number)}))
+                stack.callback(worker.kill)
+            self.put_rows(cluster)
+            # Each task waits until both workers have run one, so reducers must fetch from the other worker.
+            program = cluster.work / "copy.sh"
+            program.write_text(f"""#!/bin/sh
+touch {cluster.work}/ran-$WORKER
+timeout 60 sh -c 'until [ -e {cluster.work}/ran-8 ] && [ -e {cluster.work}/ran-9 ]; do sleep 0.1; done' && exec cat
+""")
+            program.chmod(0o755)
+            cluster.ctl("job", "run", str(program), "--input=key:row/", "--output=key:out/", "--parts=2")
+            self.assertEqual(cluster.ctl("count", "out/"), "2000")
 
     def test_StatusPage(self):
         with self.cluster() as cluster, Browser() as browser:
