@@ -677,7 +677,8 @@ static void role_changed(void *context, enum node_role role, uint64_t term, uint
     uint32_t shard_count = config_machine_shard_count(service->machine);
     if (shard_count == 0) {
         propose_create(service);
-    } else if (shard_count != service->options.shard_count) {
+    } else if (shard_count != service->options.shard_count &&
+               config_machine_topology(service->machine, NULL) == 0) { /* nodes pass no --shards */
         log_event(LOG_WARN, "shards.flag.ignored",
                   "given=%u cluster=%u reason=\"fixed when the cluster was created\"",
                   service->options.shard_count, shard_count);

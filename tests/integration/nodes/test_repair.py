@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -150,7 +151,9 @@ class Repair(NodesTest):
             self.assertTrue(cluster.ctl("status").startswith("unavailable: group 2 has no leader"))
             cluster.ctl("moves", "cancel")  # the group may have begun to retire before it was seen to be lost
             cluster.ctl("leave", "2", "--force")
-            cluster.ctl("config", "rebuild", "--force", "--without=2")
+            rebuild = ("config", "rebuild", "--force", "--without=2")
+            phrase = re.search(r"Type '(.* without 4 shards)'", cluster.run(*rebuild, input="").stderr)[1]
+            self.assertEqual(cluster.run(*rebuild, input=phrase + "\n").returncode, 0)
             for shard, owner in enumerate(json.loads(cluster.ctl("query", "--json"))["owners"]):
                 if owner == 0:
                     cluster.ctl("move", str(shard), str((1, 3, 4)[shard % 3]))

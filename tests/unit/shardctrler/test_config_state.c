@@ -637,6 +637,40 @@ static void test_encode_decode_keeps_everything_and_any_flip_is_found(void **sta
     buf_deinit(&again);
 }
 
+static int set_topology(struct fixture *fixture, uint64_t version, const char *topology)
+{
+    struct buf body = {0};
+    put_varint(&body, version);
+    buf_append_bytes(&body, bytes_of_string(topology));
+    int error = run(fixture, CONFIG_COMMAND_SET_TOPOLOGY, buf_view(&body)).header.error;
+    buf_deinit(&body);
+    return error;
+}
+
+static void test_topology_is_swapped_by_version_and_survives_a_snapshot(void **state)
+{
+    struct fixture *fixture = *state;
+    assert_int_equal(set_topology(fixture, 0, "early"), ERR_INVALID);
+    raise_level(fixture, CONFIG_LEVEL_V0_2);
+    struct buf without = {0};
+    config_state_encode(&fixture->state, &without);
+    assert_int_equal(set_topology(fixture, 0, "first"), 0);
+    assert_int_equal(set_topology(fixture, 0, "stale"), ERR_VERSION_MISMATCH);
+    assert_int_equal(set_topology(fixture, 1, "second"), 0);
+    assert_int_equal(set_topology(fixture, 3, "ahead"), ERR_VERSION_MISMATCH);
+
+    struct buf with = {0};
+    config_state_encode(&fixture->state, &with);
+    assert_int_equal(config_state_decode(buf_view(&without), &fixture->state), 0);
+    assert_int_equal(fixture->state.topology_version, 0);
+    assert_int_equal(fixture->state.topology.size, 0);
+    assert_int_equal(config_state_decode(buf_view(&with), &fixture->state), 0);
+    assert_int_equal(fixture->state.topology_version, 2);
+    assert_true(bytes_equal(buf_view(&fixture->state.topology), bytes_of_string("second")));
+    buf_deinit(&with);
+    buf_deinit(&without);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -676,6 +710,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(
             test_restore_gives_up_nothing_that_was_not_named_or_is_newer, setup, teardown),
         cmocka_unit_test_setup_teardown(test_encode_decode_keeps_everything_and_any_flip_is_found,
+                                        setup, teardown),
+        cmocka_unit_test_setup_teardown(test_topology_is_swapped_by_version_and_survives_a_snapshot,
                                         setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
