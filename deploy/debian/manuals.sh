@@ -13,6 +13,20 @@ page() { # program, what it is, more options of help2man...
 page shardkv "run one replica of a shardkv replica group"
 page shardkv-worker "run MapReduce tasks for a shardkv cluster"
 page shardctrler "run one replica of the shardkv shard controller"
+# help2man would pass --help before the subcommand.
+help2man --no-info --section=1 --manual="shardkv" --name="run one machine of a shardkv cluster" \
+    --help-option="node --help" --version-string="$("$bin/shardkv" --version | cut -d' ' -f2)" "$bin/shardkv" |
+    sed -e 's/^\.TH SHARDKV /.TH SHARDKV-NODE /' -e 's/^shardkv \\- /shardkv-node \\- /' >"$out/shardkv-node.1"
+cat >>"$out/shardkv-node.1" <<'END'
+.SH FILES
+.TP
+.I /etc/shardkv/node.conf
+The settings of shardkv\-node.service. Only root and the group shardkv can read them.
+.SH "SEE ALSO"
+.BR shardctl (1),
+.BR shardkv (1),
+.BR shardctrler (1)
+END
 
 # Each command of shardctl has more to say than the list of them.
 {

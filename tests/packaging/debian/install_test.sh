@@ -15,15 +15,30 @@ use_packages() {
     ip link set lo up
     echo "== the units"
     local said unit
-    said=$(systemd-analyze verify --man=no shardctrler.service shardkv@1.service 2>&1) && [ -z "$said" ] || fail "$said"
-    for unit in shardctrler.service shardkv@.service; do
+    said=$(systemd-analyze verify --man=no shardkv-node.service shardctrler.service shardkv@1.service 2>&1) && [ -z "$said" ] || fail "$said"
+    for unit in shardkv-node.service shardctrler.service shardkv@.service; do
         systemd-analyze security --offline=true --threshold=30 "/lib/systemd/system/$unit" | tail -n 1
     done
-    systemctl enable shardctrler shardkv@1
+    [ "$(systemctl is-enabled shardkv-node)" = disabled ] || fail "the node is enabled before it has settings"
+    systemctl enable shardkv-node shardctrler shardkv@1
+
+    echo "== a node, as install.md sets it up"
+    local token before
+    token=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
+    printf '%s\n' "join = 127.0.0.1" "token = $token" "cpu-priority = 0" >>/etc/shardkv/node.conf
+    before=$(cat /etc/shardkv/node.conf)
+    dpkg -i /packages/shardkv_*.deb >/dev/null
+    [ "$(cat /etc/shardkv/node.conf)" = "$before" ] || fail "an upgrade has changed node.conf"
+    [ "$(stat -c '%U:%G %a' /etc/shardkv/node.conf)" = "root:shardkv 640" ] || fail "node.conf is not private"
+    start_unit shardkv-node.service node
+    shardctl init --join=127.0.0.1 --token="$token" --replicas=1 || fail "no cluster: $(tail -n 3 /tmp/node.log)"
+    shardctl put greeting hello
 
     echo "== a cluster from the examples"
-    start_unit shardctrler.service shardctrler.conf shardctrler
-    start_unit shardkv@.service group.conf 1
+    copy_example shardctrler.conf shardctrler
+    copy_example group.conf 1
+    start_unit shardctrler.service shardctrler
+    start_unit shardkv@.service 1
     export SHARDKV_CONTROLLERS=127.0.0.1:7000 SHARDKV_CLUSTER=prod
     until shardctl join 1=127.0.0.1:7100 --wait; do
         [ $SECONDS -lt 60 ] || fail "the group cannot join: $(tail -n 3 /tmp/*.log)"
@@ -41,14 +56,19 @@ with shardkv.connect('127.0.0.1:7000', cluster='prod') as db:
     dpkg --purge shardkv shardctl python3-shardkv libshardkv-dev libshardkv0 >/dev/null
     [ ! -e /usr/bin/shardkv ] || fail "the programs are still there"
     [ "$(stat -c %U /var/lib/shardkv/1/identity)" = shardkv ] || fail "the data is gone, or not that of the user shardkv"
+    [ -e /var/lib/shardkv/node/node.json ] || fail "the node's data is gone"
+    [ ! -e /etc/shardkv/node.conf ] || fail "the token is still there"
 }
 
-start_unit() { # FILE EXAMPLE NAME: what systemd would do with it, as the only replica
-    local unit=/lib/systemd/system/$1 name=$3 user
+copy_example() { # EXAMPLE NAME: as the only replica
+    sed -E 's/^(peers = 1=|controllers = )a(:[0-9]+).*/\1127.0.0.1\2/' "/usr/share/doc/shardkv/examples/$1" \
+        >"/etc/shardkv/$2.conf"
+}
+
+start_unit() { # FILE NAME: what systemd would do with it
+    local unit=/lib/systemd/system/$1 name=$2 user
     setting() { sed -n "s/%i/$name/; s/^$1=//p" "$unit"; }
     user=$(setting User)
-    sed -E 's/^(peers = 1=|controllers = )a(:[0-9]+).*/\1127.0.0.1\2/' "/usr/share/doc/shardkv/examples/$2" \
-        >"/etc/shardkv/$name.conf"
     install -d -o "$user" -m "$(setting StateDirectoryMode)" "/var/lib/$(setting StateDirectory)"
     # shellcheck disable=SC2046  # words are what is wanted
     setpriv --reuid "$user" --regid "$user" --clear-groups $(setting ExecStart) 2>"/tmp/$name.log" &

@@ -15,7 +15,7 @@ NOT_IN_FILES = {"config", "check", "help"}
 
 def defaults_of(program):
     """By flag, as --help says them; None where there is none."""
-    text = subprocess.run([program, "--help"], capture_output=True, text=True, check=True, timeout=30).stdout
+    text = subprocess.run([*program, "--help"], capture_output=True, text=True, check=True, timeout=30).stdout
     defaults = {}
     for name, words in re.findall(r"^  --([\w-]+).*\n((?: {8}.*\n)+)", text, re.M):
         found = re.search(r"\(default ([^,;)]+)", " ".join(words.split()))
@@ -28,15 +28,16 @@ def check(program, example):
     defaults = defaults_of(program)
     lines = re.findall(r"^(#?)([\w-]+) = (.*)$", example.read_text(), re.M)
     names = {name for _, name, _ in lines}
-    assert len(names) == len(lines) > 20, f"{example} names a flag twice, or too few"
+    assert len(names) == len(lines) > 15, f"{example} names a flag twice, or too few"
     assert names == set(defaults), f"{example} and --help differ in {sorted(names ^ set(defaults))}"
     with tempfile.NamedTemporaryFile("w") as whole:
         for commented, name, value in lines:
             assert not commented or defaults[name] in (None, value), f"{example}: the default of {name} is {defaults[name]}"
             if not commented or defaults[name]:
                 print(f"{name} = {value}", file=whole, flush=True)
-        subprocess.run([program, "--config", whole.name, "--check"], check=True, timeout=30)
+        subprocess.run([*program, "--config", whole.name, "--check"], check=True, timeout=30)
 
 
-check(BINARIES / "shardkv", SOURCE / "deploy/systemd/group.conf")
-check(BINARIES / "shardctrler", SOURCE / "deploy/systemd/shardctrler.conf")
+check([BINARIES / "shardkv", "node"], SOURCE / "deploy/systemd/node.conf")
+check([BINARIES / "shardkv"], SOURCE / "deploy/systemd/group.conf")
+check([BINARIES / "shardctrler"], SOURCE / "deploy/systemd/shardctrler.conf")

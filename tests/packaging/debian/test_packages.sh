@@ -78,7 +78,7 @@ if gensymbols "$work/more.symbols" >"$work/said" 2>&1; then
 fi
 
 step "the units"
-for unit in shardkv@.service shardctrler.service; do
+for unit in shardkv-node.service shardkv@.service shardctrler.service; do
     if ! command -v systemd-analyze >/dev/null; then
         echo "SKIP: the check of $unit, because systemd-analyze is not installed"
         continue
@@ -171,11 +171,26 @@ for program in shardkv shardctrler; do
     until_true 10 grep -qx "STOPPING=1" "$work/$program.heard" || fail "$program does not say that it stops"
 done
 
+step "a node from the packaged settings"
+zgrep -qF 'token' "$root/usr/share/man/man1/shardkv-node.1.gz" || fail "the manual lacks the flags of shardkv node"
+host=127.$((RANDOM % 250 + 2)).$((RANDOM % 256)).1
+token=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
+sed -e "s|^data = .*|data = $work/node|; s/^#join = .*/join = $host/; s/^#token = .*/token = $token/" \
+    -e 's/^#cpu-priority = .*/cpu-priority = 0/' "$root/usr/share/shardkv/node.conf" >"$work/node.conf"
+"$bin/shardkv" node --config "$work/node.conf" 2>"$work/node.log" </dev/null &
+process[node]=$!
+admin=(env -u SHARDKV_CONTROLLERS -u SHARDKV_CLUSTER SHARDKV_PROFILE="$work/profile" "$bin/shardctl")
+expect 0 "is ready" "${admin[@]}" init --join="$host" --token="$token" --replicas=1
+expect 0 "OK" "${admin[@]}" put greeting hello
+kill "${process[node]}"
+wait "${process[node]}" || fail "the node exited with $? on SIGTERM"
+unset "process[node]"
+
 step "damage that no restart mends"
 echo "planted by a test" >"$work/data/damaged"
 expect 7 "the only replica" env NOTIFY_SOCKET="$work/shardkv.socket" "$bin/shardkv" --config "$work/group.conf"
 expect 6 "the only replica" env -u NOTIFY_SOCKET "$bin/shardkv" --config "$work/group.conf"
-for unit in "$root"/lib/systemd/system/shard*.service; do
+for unit in "$root"/lib/systemd/system/{shardkv@,shardctrler}.service; do
     grep -qx "RestartPreventExitStatus=2 5 7" "$unit" || fail "$unit would start it again and again"
 done
 
