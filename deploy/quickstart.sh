@@ -1,23 +1,25 @@
 #!/usr/bin/env bash
 # Builds shardkv and runs a cluster on this machine.
 #
-#   deploy/quickstart.sh [start]   install missing packages, build, start 3 controllers and 2 groups of 3 replicas on
-#                                  loopback, and run the demo. Later starts keep the data and verify it
+#   deploy/quickstart.sh [start]   install missing packages, build, start a cluster of nodes on loopback, and run the
+#                                  demo. Later starts keep the data and verify it
 #   deploy/quickstart.sh stop      stop all servers and keep the data
 #   deploy/quickstart.sh status    show the cluster's status
 #   deploy/quickstart.sh clean     stop all servers, and delete data and logs
 #
-# The demo loads this machine's package database, kills a leader, and adds a third group while a client writes. After
-# each step it verifies that no write was lost or duplicated. The cluster keeps running afterwards.
+# The demo starts three nodes and loads this machine's package database. While a client writes, it adds a fourth node,
+# kills another and waits for the repair. It verifies that no write was lost or duplicated. The cluster keeps running
+# afterwards, without TLS.
 #
-# Environment: SHARDKV_QUICKSTART_DIR (default var/quickstart), SHARDKV_QUICKSTART_PORT (first port, default 7000).
+# Environment: SHARDKV_QUICKSTART_DIR (default var/quickstart), SHARDKV_QUICKSTART_PORT (first port, default 7000),
+# SHARDKV_QUICKSTART_BUILD (a finished build directory to use instead of building).
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
 dir=${SHARDKV_QUICKSTART_DIR:-$root/var/quickstart}
 # Later commands find the cluster where it was started.
 port=${SHARDKV_QUICKSTART_PORT:-$(cat "$dir/port" 2>/dev/null || echo 7000)}
-build=$root/build/release
+build=${SHARDKV_QUICKSTART_BUILD:-$root/build/release}
 bin=$build/bin
 data=$root/deploy/quickstart_data.py
 cluster=quickstart
@@ -30,84 +32,86 @@ die() {
     exit 1
 }
 
-# Replica i of a group listens on port + 100 * group + i; group 0 are the controllers.
+# Node N plays a machine with the address 127.0.0.N.
+node_address() { echo "127.0.0.$1:$((port + 1))"; }
+
+# A data directory with explicit groups keeps them. Replica i of a group listens on port + 100 * group + i, and group 0
+# are the controllers.
+has_explicit_groups() { [ -d "$dir/data/g0-1" ]; }
 address() { echo "127.0.0.1:$((port + 100 * $1 + $2))"; }
 addresses() { echo "$(address "$1" 1),$(address "$1" 2),$(address "$1" 3)"; }
 peers() { echo "1=$(address "$1" 1),2=$(address "$1" 2),3=$(address "$1" 3)"; }
 
-export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=$cluster
-SHARDKV_CONTROLLERS=$(addresses 0)
+# The user's settings and profile belong to other clusters.
+unset SHARDKV_TLS_CA SHARDKV_TLS_CERT SHARDKV_TLS_KEY SHARDKV_JOIN SHARDKV_JOIN_TOKEN SHARDKV_METRICS SHARDKV_WEB
+export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=$cluster SHARDKV_PROFILE=$dir/profile
+if has_explicit_groups; then
+    SHARDKV_CONTROLLERS=$(addresses 0)
+else
+    SHARDKV_CONTROLLERS=$(node_address 1),$(node_address 2),$(node_address 3)
+fi
 ctl() { "$bin/shardctl" "$@"; }
 
 # ---- processes -----------------------------------------------------------------------------------------------
 
-pid_file() { echo "$dir/run/g$1-$2.pid"; }
+# A process is named nodeN, or gGROUP-ID with explicit groups.
+pid_of() { cat "$dir/run/$1.pid" 2>/dev/null; }
 
-is_running() { # group id
+is_running() { # name
     local pid
-    pid=$(cat "$(pid_file "$1" "$2")" 2>/dev/null) || return 1
+    pid=$(pid_of "$1") || return 1
     # The number may have gone to another program since.
     grep -qs "shardkv\|shardctrler" "/proc/$pid/comm"
 }
 
-start_replica() { # group id
-    local program=shardkv extra=(--group "$1" --controllers "$SHARDKV_CONTROLLERS")
-    if [ "$1" = 0 ]; then
-        program=shardctrler extra=(--shards 64)
-    fi
-    is_running "$1" "$2" && return 0
+start_process() { # name program argument...
+    local name=$1 program=$2
+    shift 2
+    is_running "$name" && return 0
     mkdir -p "$dir/run" "$dir/log" "$dir/data"
     echo "$port" >"$dir/port"
-    setsid "$bin/$program" --cluster $cluster --id "$2" --listen "$(address "$1" "$2")" \
-        --peers "$(peers "$1")" --data "$dir/data/g$1-$2" "${extra[@]}" \
-        >>"$dir/log/g$1-$2.log" 2>&1 </dev/null &
-    echo $! >"$(pid_file "$1" "$2")"
+    setsid "$bin/$program" "$@" --data "$dir/data/$name" >>"$dir/log/$name.log" 2>&1 </dev/null &
+    echo $! >"$dir/run/$name.pid"
     disown # it outlives this script, which has nothing to say about its end
 }
 
-start_group() {
-    local id
-    for id in 1 2 3; do start_replica "$1" $id; done
+start_node() { # number
+    local web=()
+    [ "$1" != 1 ] || web=(--web "127.0.0.1:$port")
+    start_process "node$1" shardkv node --listen "$(node_address "$1")" --join "$SHARDKV_CONTROLLERS" --insecure \
+        --memory 1GiB --cpu-priority 0 "${web[@]}"
 }
 
-# Waits until every replica of the group answers; says which log to read when one ended.
-wait_group() {
-    local id tries
-    for id in 1 2 3; do
-        for tries in $(seq 1 150); do
-            if ctl health "$(address "$1" $id)" >/dev/null 2>&1; then continue 2; fi
-            is_running "$1" $id || die "a server exited: $(tail -n 1 "$dir/log/g$1-$id.log") (full log: $dir/log/g$1-$id.log)"
-            sleep 0.2
-        done
-        die "replica $id of group $1 does not answer; see $dir/log/g$1-$id.log"
+# Waits until the command succeeds. If the process exits first, says which log to read.
+wait_process() { # name command...
+    local name=$1 deadline=$((SECONDS + 60))
+    shift
+    until "$@" >/dev/null 2>&1; do
+        sleep 0.2
+        is_running "$name" || die "a server exited: $(tail -n 1 "$dir/log/$name.log") (full log: $dir/log/$name.log)"
+        [ $SECONDS -lt $deadline ] || die "$name is not ready after a minute; see $dir/log/$name.log"
     done
 }
 
-all_replicas() { # "group id" of every pid file
-    local file name
-    for file in "$dir"/run/g*.pid; do
-        [ -e "$file" ] || continue
-        name=$(basename "$file" .pid)
-        echo "${name:1}" | tr - ' '
-    done
-}
+wait_node() { wait_process "node$1" ctl health "$(node_address "$1")"; }
 
+# A node stops its own replicas. Explicit groups stop before their controllers.
 stop_all() {
-    local group id pids=() pid
-    while read -r group id; do
-        if is_running "$group" "$id"; then
-            pid=$(cat "$(pid_file "$group" "$id")")
+    local name pids=() pid
+    while read -r name; do
+        if is_running "$name"; then
+            pid=$(pid_of "$name")
             kill -TERM "$pid"
             pids+=("$pid")
         fi
-        rm -f "$(pid_file "$group" "$id")"
-    done < <(all_replicas | sort -rn) # groups before controllers
+        rm -f "$dir/run/$name.pid"
+    done < <(find "$dir/run" -name '*.pid' -printf '%f\n' 2>/dev/null | sed 's/\.pid$//' | sort -r)
     for pid in "${pids[@]}"; do
-        for _ in $(seq 1 150); do
+        for _ in $(seq 1 300); do
             kill -0 "$pid" 2>/dev/null || continue 2
             sleep 0.1
         done
-        echo "process $pid did not stop within 15 s; killing it" >&2
+        echo "process $pid did not stop within 30 s; killing it" >&2
         kill -KILL "$pid" 2>/dev/null || true
     done
     echo "stopped ${#pids[@]} processes"
@@ -129,24 +133,42 @@ build_all() {
     note "programs are in $bin"
 }
 
-start_cluster() {
-    local groups=(0 1 2) group
-    [ -e "$dir/joined-3" ] && groups+=(3)
-    say "Start 3 controllers and $((${#groups[@]} - 1)) groups of 3 replicas"
-    for group in "${groups[@]}"; do start_group "$group"; done
-    for group in "${groups[@]}"; do wait_group "$group"; done
-    note "$((3 * ${#groups[@]})) processes; logs are in $dir/log"
+start_nodes() {
+    local numbers=(1 2 3) number
+    [ ! -d "$dir/data/node4" ] || numbers+=(4)
+    say "Start ${#numbers[@]} nodes"
+    for number in "${numbers[@]}"; do start_node "$number"; done
+    if [ ! -e "$dir/initialized" ]; then
+        # If another program has a node's port, init must not reach that program.
+        for number in "${numbers[@]}"; do
+            wait_process "node$number" grep -q "not initialized\|node.bootstraps" "$dir/log/node$number.log"
+        done
+        ctl init --shards 64 >"$dir/log/init.log" 2>&1 || die "cannot create the cluster: $(tail -n 1 "$dir/log/init.log")"
+        touch "$dir/initialized"
+    fi
+    wait_process node1 ctl health
+    ctl node list | sed 's/^/   /'
+    note "logs are in $dir/log"
 }
 
-# A tour that was broken off may have joined some of them already.
-join_groups() { # group...
-    local group wanted=()
-    for group in "$@"; do
-        ctl query --json | "$data" has-group "$group" || wanted+=("$group=$(addresses "$group")")
+start_explicit_groups() {
+    local groups=(0 1 2) group id program
+    [ ! -d "$dir/data/g3-1" ] || groups+=(3)
+    say "Start 3 controllers and $((${#groups[@]} - 1)) groups of 3 replicas"
+    for group in "${groups[@]}"; do
+        program=(shardkv --group "$group" --controllers "$SHARDKV_CONTROLLERS")
+        [ "$group" != 0 ] || program=(shardctrler --shards 64)
+        for id in 1 2 3; do
+            start_process "g$group-$id" "${program[@]}" --cluster $cluster --id $id \
+                --listen "$(address "$group" $id)" --peers "$(peers "$group")"
+        done
     done
-    [ ${#wanted[@]} -eq 0 ] || ctl join --wait "${wanted[@]}" >"$dir/log/join.log" 2>&1 ||
+    for group in "${groups[@]}"; do
+        for id in 1 2 3; do wait_process "g$group-$id" ctl health "$(address "$group" $id)"; done
+    done
+    PATH=$bin:$PATH "$root/deploy/join-once.sh" "1=$(addresses 1)" "2=$(addresses 2)" >"$dir/log/join.log" 2>&1 ||
         die "cannot add the groups: $(tail -n 1 "$dir/log/join.log")"
-    ctl status --json | "$data" shards
+    note "$dir holds a cluster with explicit groups; to get nodes, delete it with 'deploy/quickstart.sh clean'"
 }
 
 # ---- the tour ---------------------------------------------------------------------------------------------------
@@ -171,25 +193,6 @@ load_packages() {
     "$data" normal package/ <"$dir/packages.jsonl" >"$dir/packages.wanted"
     ctl load "$dir/packages.jsonl" 2>&1 | sed 's/^/   /'
     verify_packages
-}
-
-leader_of() { # group -> replica id
-    ctl status --json | "$data" leader "$1"
-}
-
-kill_leader() {
-    local group=1 id before after n
-    say "Test failover: kill the leader of group $group"
-    id=$(leader_of $group)
-    before=$(date +%s%N)
-    kill -KILL "$(cat "$(pid_file $group "$id")")"
-    # Sixteen keys meet both groups; the slowest is the one that waits for the new leader.
-    for n in $(seq 16); do ctl put "quickstart/after-kill-$n" yes >/dev/null; done
-    after=$(date +%s%N)
-    note "replica $id was killed; 16 puts to all groups took $(((after - before) / 1000000)) ms, election included"
-    verify_packages
-    start_replica $group "$id"
-    note "replica $id has restarted; replica $(leader_of $group) is the leader"
 }
 
 # One program for all appends, so that what it waits for is the cluster.
@@ -217,38 +220,78 @@ verify_writer() {
     "$data" appends "$dir/writer.acknowledged" "${values[@]}" || die "appends were lost, duplicated or reordered"
 }
 
-move_shards() {
-    say "Scale out: add a third group and migrate shards while a client appends"
-    start_group 3
-    wait_group 3
+start_writer() {
+    local k
     for k in 0 1 2 3 4 5 6 7; do ctl put "quickstart/writer-$k" "" >/dev/null; done
     rm -f "$dir/writer.stop"
     : >"$dir/writer.acknowledged"
     trap 'touch "$dir/writer.stop" 2>/dev/null || true' EXIT # also when interrupted: it would go on for ever
     writer &
-    local writer_pid=$!
+    writer_pid=$!
     wait_appends 40
-    join_groups 3
-    touch "$dir/joined-3"
+}
+
+stop_writer() {
     wait_appends 40
     touch "$dir/writer.stop"
-    wait $writer_pid || die "the writer failed: $(tail -n 1 "$dir/log/writer.log")"
+    wait "$writer_pid" || die "the writer failed: $(tail -n 1 "$dir/log/writer.log")"
     verify_writer
     note "the slowest append took $(tail -n 1 "$dir/log/writer.log") ms"
     verify_packages
 }
 
+# Waits until so many nodes are up, and the cluster has nothing left to move.
+settle() { # count
+    local deadline=$((SECONDS + 300))
+    until ctl node list --json | "$data" settled "$1"; do
+        [ $SECONDS -lt $deadline ] || die "the cluster has not settled after 5 minutes; see 'deploy/quickstart.sh status'"
+        sleep 0.3
+    done
+    ctl node list | sed 's/^/   /'
+}
+
+add_node() {
+    say "Scale out: add a fourth node while a client appends"
+    start_writer
+    start_node 4
+    wait_node 4
+    settle 4
+    ctl status --json | "$data" shards
+    stop_writer
+}
+
+kill_node() {
+    local pid replicas
+    say "Test failover and repair: kill node 3 and its replicas while a client appends"
+    ctl node set --repair-after 3s >/dev/null
+    start_writer
+    pid=$(pid_of node3)
+    mapfile -t replicas < <(grep -ls "^PPid:.$pid$" /proc/[0-9]*/status | cut -d/ -f3)
+    kill -KILL "$pid" "${replicas[@]}"
+    note "the other replicas elect leaders; after 3 s, the cluster re-creates the lost replicas on the other nodes"
+    settle 3
+    stop_writer
+    ctl node set --repair-after 5m >/dev/null
+
+    say "Restart node 3, which gets its share of the replicas again"
+    start_node 3
+    settle 4
+    verify_packages
+}
+
 tour() {
-    say "Assign the 64 shards to the two groups"
-    join_groups 1 2
     load_packages
-    kill_leader
-    move_shards
+    add_node
+    kill_node
     touch "$dir/toured"
 }
 
 farewell() {
     say "The cluster is up (this took $(($(date +%s) - started_at)) s)"
+    local last="shardctl node list" page=" The status page is at http://127.0.0.1:$port/."
+    if has_explicit_groups; then
+        last="shardctl leave 3 --wait" page=
+    fi
     cat <<TEXT
    Try it:
 
@@ -258,9 +301,10 @@ farewell() {
      shardctl get greeting
      shardctl get package/bash
      shardctl status
-     shardctl leave 3 --wait
+     $last
 
-   Stop it with 'deploy/quickstart.sh stop'; its data stays in $dir.
+   Stop it with 'deploy/quickstart.sh stop'; its data stays in $dir.${page:+
+  $page}
 TEXT
 }
 
@@ -269,12 +313,14 @@ TEXT
 case "${1:-start}" in
 start)
     mkdir -p "$dir"
-    build_all
-    start_cluster
+    [ -n "${SHARDKV_QUICKSTART_BUILD:-}" ] || build_all
+    if has_explicit_groups; then start_explicit_groups; else start_nodes; fi
     if [ -e "$dir/toured" ]; then
         say "Verify the data of the previous run"
         verify_packages
         verify_writer
+    elif has_explicit_groups; then
+        load_packages
     else
         tour
     fi

@@ -3,9 +3,8 @@
 
     quickstart_data.py packages            this Debian's package database as JSON lines: {"key": "package/<name>", "value": record}
     quickstart_data.py normal PREFIX       JSON lines from standard input: those whose key starts with PREFIX, sorted, in one form
-    quickstart_data.py leader GROUP        the leading replica's id, from `shardctl status --json` on standard input
-    quickstart_data.py shards              the number of shards of each group, from the same input
-    quickstart_data.py has-group GROUP     exit code 0 when the config on standard input (`shardctl query --json`) has the group
+    quickstart_data.py shards              the number of shards of each group, from `shardctl status --json` on standard input
+    quickstart_data.py settled COUNT       exit code 0 if `shardctl node list --json` on standard input shows COUNT nodes up and nothing to move
     quickstart_data.py writer STOP         appends numbered tokens to eight keys, one after the other, until the file STOP is there; prints
                                            "key token outcome" for each, and on standard error how long the slowest took in ms
     quickstart_data.py appends ACKNOWLEDGED VALUE...
@@ -43,24 +42,15 @@ def normal(prefix):
         print(json.dumps({"key": key, "value": value}, sort_keys=True))
 
 
-def leader(group):
-    for entry in json.load(sys.stdin)["groups"]:
-        if entry["id"] == group:
-            for replica in entry["replicas"]:
-                if replica.get("role") == "leader":
-                    print(replica["id"])
-                    return
-    sys.exit(f"group {group} has no leader at the moment")
-
-
 def shards() -> None:
     groups = json.load(sys.stdin)["groups"]
     print("  ", ", ".join(f"group {group['id']} serves {group['shards']} shards" for group in groups))
 
 
-def has_group(group):
-    config = json.load(sys.stdin)
-    sys.exit(0 if any(g["id"] == group for g in config["groups"]) else 1)
+def settled(count: int) -> None:
+    report = json.loads(sys.stdin.read() or "{}")  # empty while the controllers elect a leader
+    up = sum(node["state"] == "up" for node in report.get("nodes", []))
+    sys.exit(0 if report.get("settled") and up == count else 1)
 
 
 def writer(stop):
@@ -117,10 +107,8 @@ def main():
         packages()
     elif command == "normal":
         normal(arguments[0])
-    elif command == "leader":
-        leader(int(arguments[0]))
-    elif command == "has-group":
-        has_group(int(arguments[0]))
+    elif command == "settled":
+        settled(int(arguments[0]))
     elif command == "shards":
         shards()
     elif command == "writer":

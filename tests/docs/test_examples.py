@@ -29,7 +29,7 @@ from pages import ROOT, blocks
 sys.path.append(str(ROOT / "tests/support/python"))
 import node_package
 from checks import run_tests
-from cluster import Cluster
+from nodes import Nodes
 
 # These install or build the project, or control the quickstart's cluster.
 EXEMPT = {
@@ -41,7 +41,7 @@ EXEMPT = {
     "(cd client/node && npm ci && npm pack)",  # node_package.install runs these two.
     "npm install ./client/node/shardkv-*.tgz",
 }
-QUICKSTART_CONTROLLERS = re.compile(r"127\.0\.0\.1:7001(,127\.0\.0\.1:700[23])*")
+QUICKSTART_CONTROLLERS = re.compile(r"127\.0\.0\.1:7001(,127\.0\.0\.[23]:7001)*")
 FILE_NAME = re.compile(r"(?:#!.*\n)?(?:#|//) (\w+\.(?:c|cpp|py|go|mjs))\n")
 LINK_AND_RUN = "-o example $(pkg-config --cflags --libs shardkv) && ./example"
 PROGRAMS = {
@@ -108,7 +108,7 @@ def prepare(work):
         "PYTHONPATH": str(ROOT / "client/python"),
         "SHARDKV_LIBRARY": str(BUILD / "lib/libshardkv.so"),
         "TMPDIR": str(work),
-        "no_grpc_proxy": "127.0.0.1",
+        "no_grpc_proxy": "127.0.0.0/8",
     }
 
 
@@ -149,12 +149,18 @@ class Examples(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(Cluster(str(BUILD / "bin")))
+        cls.cluster = cluster = cls.enterClassContext(Nodes(BUILD, "--insecure"))
+        cluster.environment["SHARDKV_CONTROLLERS"] = cluster.addresses
+        for number in (1, 2, 3, 4):  # as the quickstart leaves them
+            cluster[number].start(f"--join={cluster.join}")
+        cluster.ctl("init", "--cluster=quickstart", "--shards=64")
+        cluster.settle(4)
 
     @classmethod
     def add(cls, path):
         def test(self):
-            page = QUICKSTART_CONTROLLERS.sub(self.cluster.controllers, path.read_text(encoding="utf-8"))
+            page = QUICKSTART_CONTROLLERS.sub(lambda found: self.cluster.addresses if found[1] else self.cluster[1].address,
+                                              path.read_text(encoding="utf-8"))
             if "$ grpcurl " in page and not shutil.which("grpcurl"):
                 self.skipTest("grpcurl is missing; tests/run.sh installs it with micromamba")
             self.assertGreater(run_page(page, self.cluster.environment), 0)
