@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""deploy/kubernetes.yml in a real API server, strictly validated. Its controllers make the pods; these are then run as
-their specs say, here, without containers: the cluster has to come up, and keeps a row while a pod is replaced.
+"""The manifest with explicit groups in a real API server, strictly validated. Its controllers make the pods; these are
+then run as their specs say, here, without containers: the cluster has to come up, and keeps a row while a pod is replaced.
 
     manifests_test.py BIN_DIR
 
@@ -112,7 +112,7 @@ class Kubernetes:
         processes.start(
             "controllers",
             [programs["kube-controller-manager"], f"--kubeconfig={work}/config", "--leader-elect=false"]
-            + ["--controllers=statefulset-controller,job-controller,disruption-controller"],
+            + ["--controllers=statefulset-controller,job-controller,disruption-controller,deployment-controller,replicaset-controller"],
         )
 
     def ctl(self, *arguments, check=True):
@@ -123,6 +123,9 @@ class Kubernetes:
         if check and result.returncode != 0:
             raise AssertionError(f"kubectl {' '.join(arguments)}: {result.stderr}")
         return result
+
+    def apply(self, path):
+        return self.ctl("apply", "--server-side", "--validate=strict", "-f", str(path)).stdout
 
     def pods(self):
         return json.loads(self.ctl("get", "pods", "-n", NAMESPACE, "-o", "json").stdout)["items"]
@@ -155,10 +158,15 @@ class Pod:
             self.host = f"{spec['spec']['hostname']}.{spec['spec']['subdomain']}.{NAMESPACE}.svc"
 
 
+def generate(work, *options):
+    path = pathlib.Path(work, "generated.yml")
+    path.write_bytes(subprocess.run([SOURCE / "deploy/gen-kubernetes.py", *options], check=True, capture_output=True).stdout)
+    return path
+
+
 def run(bin_dir, work, programs, processes):
     kubernetes = Kubernetes(programs, processes, work)
-    manifests = str(SOURCE / "deploy/kubernetes.yml")
-    print(kubernetes.ctl("apply", "--server-side", "--validate=strict", "-f", manifests).stdout)
+    print(kubernetes.apply(generate(work, "--groups=3")))
     specs = until(60, "all pods are made", lambda: len(kubernetes.pods()) == PODS + 1 and kubernetes.pods())
 
     selector = json.loads(kubernetes.ctl("get", "service", "shardkv", "-n", NAMESPACE, "-o", "json").stdout)["spec"]["selector"]
@@ -198,7 +206,7 @@ def run(bin_dir, work, programs, processes):
     assert ctl("get", "greeting").stdout.rstrip("\n") == "hello"
 
 
-def main():
+def main(test):
     bin_dir = pathlib.Path(sys.argv[1]).resolve()
     if sys.argv[2:] != ["inside"]:
         apart = ["unshare", "--net", "--mount"] + ([] if os.getuid() == 0 else ["--user", "--map-root-user"])
@@ -207,7 +215,7 @@ def main():
         work = tempfile.mkdtemp()
         try:
             os.environ["SHARDKV_KUBERNETES_DIR"] = os.path.dirname(find_programs(work)["etcd"])
-            result = subprocess.run(apart + [sys.executable, __file__, str(bin_dir), "inside"], check=False)
+            result = subprocess.run(apart + [sys.executable, sys.argv[0], str(bin_dir), "inside"], check=False)
         finally:
             shutil.rmtree(work)
         sys.exit(result.returncode)
@@ -218,7 +226,7 @@ def main():
     try:
         pathlib.Path(work, "hosts").write_text("127.0.0.1 localhost\n", encoding="utf-8")
         subprocess.run(["mount", "--bind", f"{work}/hosts", "/etc/hosts"], check=True)
-        run(bin_dir, work, find_programs(work), processes)
+        test(bin_dir, work, find_programs(work), processes)
         passed = True
     finally:
         for name in list(processes.running):
@@ -231,4 +239,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(run)
