@@ -5,11 +5,11 @@
 # It asks with the server's own certificate at its own address; SHARDKV_HEALTH_ADDRESS=HOST:PORT names another.
 set -uo pipefail
 
-find_server() { # sets `process` and `arguments`
+find_server() { # SUBCOMMAND_PATTERN: sets `process` and `arguments`
     for process in /proc/[0-9]*; do
         [ "$process/ns/mnt" -ef /proc/self/ns/mnt ] || continue # with --pid=host others are seen, too
         mapfile -d '' arguments 2>/dev/null <"$process/cmdline" || continue
-        [[ "${arguments[0]:-}" =~ (^|/)(shardkv|shardctrler)$ && "${arguments[1]:-}" != recover ]] && return
+        [[ "${arguments[0]:-}" =~ (^|/)(shardkv|shardctrler)$ && "${arguments[1]:-}" != recover && "${arguments[1]:-}" =~ $1 ]] && return
     done
     return 1
 }
@@ -27,7 +27,8 @@ setting() { # NAME: as the server takes it, of the command line, the environment
     echo "$value"
 }
 
-if ! find_server; then
+# A node comes first, because the replicas that it runs come and go.
+if ! find_server '^node$' && ! find_server '.*'; then
     echo "no server runs in this container"
     exit 0
 fi
@@ -43,6 +44,16 @@ done
 listen=$(setting listen | sed 's/^0\.0\.0\.0:/127.0.0.1:/; s/^\[::\]:/[::1]:/')
 own=$(setting peers | tr , '\n' | sed -n "s/^ *$(setting id)=//p")
 [ "$own" != "$listen" ] || own=
+if [ "${arguments[1]:-}" = node ]; then
+    data=$(setting data)
+    listen=$(grep -oP '"address":"\K[^"]+' "$data/node.json" | head -n 1) # the controllers' addresses come later
+    if [ -z "$(setting tls-ca)" ] && [ -e "$data/tls/node.pem" ]; then
+        flags+=("--tls-ca=$data/tls/ca.pem" "--tls-cert=$data/tls/node.pem" "--tls-key=$data/tls/node.key")
+    elif grep -q '"tls":"built-in-ca"' "$data/node.json"; then
+        echo "the node waits for its certificate"
+        exit 0
+    fi
+fi
 read -r -a addresses <<<"${SHARDKV_HEALTH_ADDRESS:-$listen $own}"
 for address in "${addresses[@]}"; do
     said=$(shardctl health "$address" "${flags[@]}" --lag=0 --timeout=3s --json)

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Does a rolling restart while clients keep running, to change the version or the flags. It cannot change
-# --lease-reads, which must be the same on all replicas of a group.
+# --lease-reads, which must be the same on all replicas of a group. It is for clusters that are configured by hand; for
+# nodes, see docs/operations/upgrade.md.
 #
 #   deploy/rolling.sh --systemd             restart each server with: ssh HOST sudo systemctl restart UNIT
 #   deploy/rolling.sh --compose FILE        re-create each server in FILE from the current image. With several
@@ -93,6 +94,14 @@ done
 for tool in shardctl python3; do
     command -v $tool >/dev/null || usage "$tool is not in the PATH"
 done
+
+# Restarting a unit of the wrong kind would start servers that the nodes have replaced.
+if shardctl node list --json 2>/dev/null | python3 -c '
+import json, sys
+
+sys.exit(not any(node["replicas"] or node["controller"] for node in json.load(sys.stdin).get("nodes", [])))' 2>/dev/null; then
+    usage "this cluster runs on nodes: for each one, run 'shardctl node drain NAME', restart it, and run 'shardctl node wait'"
+fi
 
 # ---- the servers ---------------------------------------------------------------------------------------------------
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# The image and the compose files on a real engine, as docs/operations/containers.md tells people to use them: build, up, kill, stop
-# and up again, the profile `watch`, a new version server by server, three machines. Skipped (exit 77) where no engine
-# runs; none is started, since that changes the machine's firewall and routes. Whatever else runs there is left alone: the
-# test has names, loopback addresses and images of its own.
+# The image and the compose files on a real engine, as docs/operations/containers.md tells people to use them: nodes; then explicit
+# groups: up, kill, stop and up again, the profile `watch`, a new version server by server, three machines.
+# Skipped (exit 77) where no engine runs; none is started, since that changes the machine's firewall and routes.
+# Whatever else runs there is left alone: the test has names, loopback addresses and images of its own.
 #
 #   compose_test.sh SOURCE_DIR BIN_DIR
 set -euo pipefail
@@ -117,18 +117,76 @@ run_healthy -v "$work/tls:/tls:ro" -w /tls -e SHARDKV_ID=1 $SHARDKV_IMAGE \
 # Without a majority, and not the first process.
 run_healthy --init $SHARDKV_IMAGE /usr/local/bin/shardkv --cluster c --group 1 --id 2 --data /var/lib/shardkv \
     --peers 1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103 --controllers 127.0.0.1:7000
+run_healthy $SHARDKV_IMAGE shardkv node --data /var/lib/shardkv --cpu-priority=0
 for container in "${containers[@]}"; do
     [[ "$(docker exec "$container" shardkv-health-check)" = *" answers" ]] || fail "the check has found no server"
 done
+token=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
+run_healthy -e SHARDKV_JOIN_TOKEN="$token" -e SHARDKV_JOIN=127.0.0.1 $SHARDKV_IMAGE \
+    shardkv node --data /var/lib/shardkv/node --cpu-priority=0
+docker exec "${containers[-1]}" shardctl init --replicas=1
+[[ "$(docker exec "${containers[-1]}" shardkv-health-check)" = *":7400 answers" ]] || fail "the check has not asked the node"
 docker kill --signal STOP "${containers[0]}" >/dev/null
 wait_for 30 "a server that stands still is unhealthy" is_judged "${containers[0]}" unhealthy
 docker rm -f -v "${containers[@]}" >/dev/null
 containers=()
 
-echo "== up, and write"
+for n in $(seq 200); do printf '{"key":"k%d","value":"v%d"}\n' "$n" "$n"; done >"$work/rows.jsonl"
+
+echo "== nodes: up, and write from a container and from this machine"
+nodes_file=$source_dir/deploy/nodes/docker-compose.yml
+nodes() { docker-compose -f "$nodes_file" "$@" </dev/null; }
+admin() { nodes run --rm -T shardctl "$@"; }
+await_init() { [ "$(timeout 180 docker wait "$(nodes ps -a -q init)")" = 0 ] || fail "init has failed"; }
+stored_token() { nodes exec -T node-2 cat /run/shardkv/token.conf; }
+up "$nodes_file"
+await_init
+admin put inside yes
+nodes run --rm -T --entrypoint tar shardctl -c -C /var/lib/shardkv/.config shardkv | tar -x -C "$work"
+! SHARDKV_CONTROLLERS=$SHARDKV_HOST:7400 shardctl --timeout 2s get inside || fail "plaintext is served"
+groups_controllers=$SHARDKV_CONTROLLERS
+unset SHARDKV_CONTROLLERS
+export SHARDKV_PROFILE=$work/shardkv
+ctl load "$work/rows.jsonl"
+wait_for 120 "the nodes are healthy" are_healthy 3
+
+echo "== nodes: kill one, and replace its volume with a new token"
+nodes kill node-1
+check_rows
+nodes rm -f node-1
+docker volume rm "${COMPOSE_PROJECT_NAME}_node-1"
+before=$(stored_token)
+! SHARDKV_JOIN_TOKEN=short nodes run --rm -T -e SHARDKV_JOIN_TOKEN token || fail "a short token is accepted"
+[ "$(stored_token)" = "$before" ] || fail "a short token has replaced the stored one"
+ctl node revoke-tokens
+token=$(admin node token)
+SHARDKV_JOIN_TOKEN=$token nodes run --rm -T -e SHARDKV_JOIN_TOKEN token
+up "$nodes_file"
+[ "$(stored_token)" = "token = $token" ] || fail "the new token is not stored"
+wait_for 120 "the nodes are healthy" are_healthy 3
+await_init
+ctl node wait --wait-timeout 2m
+
+echo "== nodes: a rolling restart, then down and up"
+ctl node drain "$SHARDKV_HOST:7500"
+nodes up -d --no-deps --force-recreate node-2
+ctl node wait --wait-timeout 2m
+nodes stop
+for container in $(nodes ps -a -q); do
+    [ "$(docker inspect -f '{{.State.ExitCode}}' "$container")" = 0 ] || fail "container $container has not exited with 0"
+done
+nodes down
+up "$nodes_file"
+await_init
+check_rows
+[ "$(admin get inside)" = yes ] || fail "the administrator's credentials or the row are gone"
+nodes down -v
+unset SHARDKV_PROFILE
+export SHARDKV_CONTROLLERS=$groups_controllers
+
+echo "== explicit groups: up, and write"
 up "$file"
 wait_for 60 "the groups are joined" ctl wait >/dev/null 2>&1
-for n in $(seq 200); do printf '{"key":"k%d","value":"v%d"}\n' "$n" "$n"; done >"$work/rows.jsonl"
 ctl load "$work/rows.jsonl"
 docker-compose -f "$file" exec -T group1-1 shardctl put inside yes </dev/null
 [ "$(ctl get inside)" = yes ] || fail "what was put in a container is not there"

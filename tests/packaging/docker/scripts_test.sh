@@ -75,6 +75,8 @@ expect 2 "--restart needs a value" "$deploy/rolling.sh" --restart
 expect 2 "unknown argument '--now'" "$deploy/rolling.sh" --now
 status c:7100
 expect 2 "no server & 'd:7100'" "$deploy/rolling.sh" --systemd --dry-run --skip d:7100
+echo '{"nodes": [{"name": "a:7400", "replicas": 3, "controller": true}]}' >"$work/status"
+expect 2 "runs on nodes & node drain" "$deploy/rolling.sh" --systemd
 expect 0 "Exit codes:" "$deploy/rolling.sh" --help
 
 "$deploy/gen-compose.py" >"$work/compose.yml"
@@ -93,8 +95,13 @@ expect 2 "--machines & --this & together" "$deploy/gen-compose.py" --machines a,
 expect 2 "give 3 different ones" "$deploy/gen-compose.py" --machines a,b,a --this 1
 expect 2 "'b c' & name & address" "$deploy/gen-compose.py" --machines "a,b c,d" --this 1
 
+"$deploy/gen-kubernetes.py" --nodes 3 >"$work/nodes.yml"
+expect 0 "" cmp "$work/nodes.yml" "$deploy/kubernetes.yml"
+expect 0 "shardkv-node-2.shardkv-node.kv.svc:7400" "$deploy/gen-kubernetes.py" --nodes 5 --namespace kv
+expect 2 "2 is not & 3 to 99" "$deploy/gen-kubernetes.py" --nodes 2
+expect 2 "--groups & not allowed & --nodes" "$deploy/gen-kubernetes.py" --nodes 3 --groups 3
 "$deploy/gen-kubernetes.py" >"$work/kubernetes.yml"
-expect 0 "" cmp "$work/kubernetes.yml" "$deploy/kubernetes.yml"
+expect 0 "" cmp "$work/kubernetes.yml" <("$deploy/gen-kubernetes.py" --groups 3)
 expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --groups 7 --namespace kv
 count() { grep -c "$1" "$work/kubernetes.yml"; }
 expect 0 "" test "$(count ' image: ')" = "$(count 'imagePullPolicy: IfNotPresent')"
