@@ -202,9 +202,9 @@ writer() {
 
 # Until the writer has done so many more.
 wait_appends() {
-    local from tries
+    local from
     from=$(wc -l <"$dir/writer.acknowledged")
-    for tries in $(seq 300); do
+    for _ in $(seq 300); do
         [ $(($(wc -l <"$dir/writer.acknowledged") - from)) -ge "$1" ] && return
         sleep 0.1
     done
