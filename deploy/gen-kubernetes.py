@@ -297,9 +297,7 @@ spec:
       containers:
         - name: init
           {container}
-          command: [sh, -c]
-          # Once the token is revoked, init fails, and only the saved credentials show that the cluster exists.
-          args: ["shardctl init --shards=256 --timeout=2m || shardctl node list"]
+          command: [shardctl, init, --shards=256, --timeout=2m]
           env:
             - {{name: SHARDKV_PROFILE, value: /var/lib/shardkv/profile}}
             {token}

@@ -168,9 +168,7 @@ spec:
           imagePullPolicy: IfNotPresent
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           envFrom: [{configMapRef: {name: shardkv-node}}]
-          command: [sh, -c]
-          # Once the token is revoked, init fails, and only the saved credentials show that the cluster exists.
-          args: ["shardctl init --shards=256 --timeout=2m || shardctl node list"]
+          command: [shardctl, init, --shards=256, --timeout=2m]
           env:
             - {name: SHARDKV_PROFILE, value: /var/lib/shardkv/profile}
             - name: SHARDKV_JOIN_TOKEN

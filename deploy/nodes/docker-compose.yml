@@ -87,11 +87,10 @@ services:
     <<: *container
     restart: on-failure:10
     init: true  # lets the shell receive the stop signal
-    # Once the token is revoked, init fails, and only the saved credentials show that the cluster exists.
     command:
       - sh
       - -c
-      - SHARDKV_JOIN_TOKEN=$$(sed 's/^token = //' /run/shardkv/token.conf) shardctl init --cluster=compose || shardctl node list
+      - SHARDKV_JOIN_TOKEN=$$(sed 's/^token = //' /run/shardkv/token.conf) shardctl init --cluster=compose
     volumes: ["admin:/var/lib/shardkv", "token:/run/shardkv:ro"]  # the image's home directory holds the profile
     depends_on: [node-1, node-2, node-3]
 

@@ -182,7 +182,8 @@ static int call_init(struct init *init, const char *target, json_t **reply)
     json_decref(call.body);
     buf_deinit(&public_key);
     *reply = call.reply;
-    if (error == 0 || error == ERR_EXISTS) {
+    bool is_revoked = error == ERR_DENIED && init->was_initialized && init->token != NULL;
+    if (error == 0 || error == ERR_EXISTS || is_revoked) {
         return CTL_DONE; /* then the saved profile may still work */
     }
     if (error == ERR_DENIED || error == ERR_INVALID) {

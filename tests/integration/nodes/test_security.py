@@ -42,8 +42,13 @@ class Security(NodesTest):
             cluster.environment = environment | {"SHARDKV_PROFILE": f"{cluster.work}/other"}
             self.assert_fails(cluster.run("init", f"--join={cluster.join}", f"--token={later}"), 1, "already initialized")
             self.assertEqual(list((cluster.work / "other").iterdir()), [])
-            cluster.environment = environment
+            other, cluster.environment = cluster.environment, environment
             cluster.ctl("node", "revoke-tokens")
+            init = ("init", f"--join={cluster.join}", f"--token={cluster.token}")
+            self.assertIn("already initialized", cluster.ctl(*init))
+            cluster.environment = other
+            self.assert_fails(cluster.run(*init), 1, "does not grant")
+            cluster.environment = environment
             assert_refused(cluster.token, "not valid")
             self.assertEqual(len(cluster.report()["nodes"]), 3)
             # A host must not get the permissions of a user with its name.
