@@ -5,11 +5,11 @@
 #include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
+#include "proto/methods.h"
+#include "proto/shard_hash.h"
 #include "shardctl/completion.h"
 #include "shardctl/node/profile.h"
 #include "shardctl/words.h"
-#include "proto/methods.h"
-#include "proto/shard_hash.h"
 #include <errno.h>
 #include <poll.h>
 #include <signal.h>
@@ -390,8 +390,7 @@ void ctl_disconnect(struct ctl *ctl)
         rpc_destroy(ctl->rpc);
     }
     ctl->identity = (struct cluster_identity){0};
-    free(ctl->controller_members);
-    ctl->controller_members = NULL;
+    ctl->controller_members[0] = '\0';
     ctl->controller = NULL;
     ctl->rpc = NULL;
 }
@@ -462,8 +461,9 @@ static void note_members(struct ctl *ctl, const struct msg_route *route)
         buf_printf(&list, "%s%s", i > 0 ? "," : "", route->addresses[i]);
     }
     buf_append(&list, "", 1);
-    free(ctl->controller_members);
-    ctl->controller_members = (char *)list.data;
+    (void)snprintf(ctl->controller_members, sizeof(ctl->controller_members), "%s",
+                   (const char *)list.data);
+    buf_deinit(&list);
 }
 
 int ctl_query_more(struct ctl *ctl, struct msg_query_request query, struct msg_query_response *out)

@@ -46,8 +46,8 @@ struct ctl {
     const char *profile;                  /* the directory of the TLS files, if it supplied them */
     bool ignores_profile;
     /* In a cluster of nodes, `controllers` lists nodes, and this is the controllers' addresses as of
-     * the last query. Otherwise NULL. */
-    char *controller_members;
+     * the last query. Otherwise "". An array, because copies of this struct query on their own. */
+    char controller_members[GROUP_REPLICAS_MAX * ADDRESS_BYTES_MAX];
 };
 
 enum { CTL_COMMON_FLAG_COUNT = 8, CTL_FLAGS_MAX = 24 };
@@ -62,7 +62,7 @@ struct ctl_spec {
     const struct flag *flags;
     size_t flag_count;
     int positional_min, positional_max;
-    const char *examples; /* complete command lines separated by "\n" */
+    const char *examples;           /* complete command lines separated by "\n" */
     const char *const *subcommands; /* CTL_NAMES, or NULL; accepted in any letter case */
     bool subcommand_needs_argument; /* a single argument is not a subcommand */
 };

@@ -216,8 +216,8 @@ void view_take_with(struct ctl *ctl, struct config *config, uint64_t timeout_ns,
                     struct view *out)
 {
     *out = (struct view){.config = config};
-    add_controllers(out,
-                    ctl->controller_members != NULL ? ctl->controller_members : ctl->controllers);
+    add_controllers(out, ctl->controller_members[0] != '\0' ? ctl->controller_members
+                                                            : ctl->controllers);
     for (uint32_t i = 0; i < config->group_count; i++) {
         add_group(out, &config->groups[i]);
     }

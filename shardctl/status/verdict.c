@@ -72,7 +72,7 @@ json_t *verdict_create(struct ctl *ctl, const struct view *view)
     json_t *report = NULL;
     list_outages(view, reasons);
     bool is_unavailable = json_array_size(reasons) > 0;
-    if (ctl->controller_members != NULL) {
+    if (ctl->controller_members[0] != '\0') {
         ctl->quiet = true;
         (void)report_fetch(ctl, &report);
         ctl->quiet = false;
