@@ -6,6 +6,8 @@ skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short integration TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --skip ca-rotation)
+skv_test(mixed.Nodes integration TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --nodes)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --faults ca-rotation)
 

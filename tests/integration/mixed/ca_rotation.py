@@ -6,13 +6,13 @@ import subprocess
 import time
 from pathlib import Path
 
-from cluster import PATIENCE_S, Cluster, Shardctl, expect, wait_until
+from cluster import PATIENCE_S, ManualCluster, Shardctl, expect, wait_until
 
 CERTS_SH = Path(__file__).resolve().parents[3] / "deploy" / "certs.sh"
 CLIENT_RELOAD_S = 11  # the library reads its files every ten seconds
 
 
-def run_step(cluster: Cluster, step: str) -> None:
+def run_step(cluster: ManualCluster, step: str) -> None:
     """Runs one step of `certs.sh rotate`, and waits until all servers have loaded the result."""
     reloads = [(server, server.log.read_bytes().count(b"tls.renewed")) for server in cluster.servers()]
     done = subprocess.run([CERTS_SH, "--dir", cluster.directory / "certs", "rotate", step], capture_output=True, check=False)
@@ -24,7 +24,7 @@ def run_step(cluster: Cluster, step: str) -> None:
                       PATIENCE_S), f"a server did not reload its certificates after 'rotate {step}'")
 
 
-def rotate(cluster: Cluster) -> None:
+def rotate(cluster: ManualCluster) -> None:
     old_certificate = cluster.directory / "old-root.pem"
     old_certificate.write_bytes((cluster.directory / "certs" / "root.pem").read_bytes())
     old_ctl = Shardctl(cluster.bin_dir, cluster.ctl.environment | {"SHARDKV_TLS_CERT": str(old_certificate)})

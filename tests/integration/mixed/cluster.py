@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import functools
 import json
 import os
 import re
@@ -11,11 +12,11 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, Protocol
 
 from keys import SHARD_COUNT
 from network import HOST_COUNT, Network
@@ -25,6 +26,9 @@ import shardkv
 PATIENCE_S = 120  # for anything that must happen eventually
 CONTROLLERS = 0  # their group ID
 USERS = ("root", "tenant", "worker", "analyst")
+TLS_VARIABLES = ("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY")
+EVENT = re.compile(r"^\S+ \w+ ((?:\w+=\S+ )*)([\w.]+)(.*)", re.MULTILINE)
+FIELD = re.compile(r'(\w+)="?([^\s"]*)')
 
 # The parent-death signal follows the thread that forked, so one long-lived thread starts all processes.
 _spawner = ThreadPoolExecutor(1)
@@ -101,6 +105,18 @@ class Shardctl:
         return json.loads(self.until_done(*arguments, "--json").out)
 
 
+class Process(Protocol):
+    """A server or a node."""
+
+    address: str
+    bin_dir: Path
+    process: subprocess.Popen[bytes] | None
+    log_offset: int
+
+    @property
+    def log(self) -> Path: ...
+
+
 @dataclass
 class Server:
     group: int
@@ -140,43 +156,62 @@ def plain_environment(name: str, controllers: str) -> dict[str, str]:
     return inherited | {"SHARDKV_CLUSTER": name, "SHARDKV_CONTROLLERS": controllers}
 
 
+def tls_files(directory: Path, name: str) -> list[str]:
+    return [str(directory / file) for file in ("ca.pem", f"{name}.pem", f"{name}.key")]
+
+
 SMALL_LOG = ["--segment-size=256KiB", "--log-cache-size=1MiB", "--cpu-priority=0", "--disk-reserve=0"]
 SMALL_CACHES = ["--block-cache-size=1MiB", "--row-cache-size=1MiB"]
 SMALL_BUDGET = ["--memory=128MiB"]  # the replica resizes its caches under load
 
 
 class Cluster:
+    """What the workloads use. ManualCluster starts each replica itself; NodeCluster leaves that to `shardkv node`."""
+
     def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
         self.directory = directory
+        self.certs = directory / "certs"
+        self.scratch_certs = self.certs
         self.network = network
         self.bin_dir = bin_dir
         self.server_bin_dir = server_bin_dir  # of groups that are created from now on
         self.timeout_s = timeout_s  # of a client's calls
-        self.groups: dict[int, Group] = {}
-        self.stall_library: Path | None = None  # preloaded into the servers
+        self.controllers = ""  # the addresses that clients list
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self.ca_lock = threading.Lock()  # held during a CA rotation, and while a workload needs the CA unchanged
         self._lock = threading.RLock()
-        self._free_hosts = list(range(HOST_COUNT))
-        self._next_group = CONTROLLERS
         self._worker: subprocess.Popen[bytes] | None = None
-        self._make_certificates()
-        controllers = self._new_group([f"--shards={SHARD_COUNT}", "--flush-log-size=1MiB"])
-        self.controllers = ",".join(server.address for server in controllers.servers)
-        self._environment = plain_environment("mixed", self.controllers)
-        self.ctl = Shardctl(bin_dir, self._environment_of("root"))
+
+    def create(self) -> None:
+        """Starts the first servers, and returns when every shard has a group."""
+        raise NotImplementedError
+
+    def servers(self) -> Sequence[Process]:
+        raise NotImplementedError
+
+    def metrics_addresses(self) -> list[str]:
+        """Together, they serve the metrics of all data replicas."""
+        raise NotImplementedError
+
+    def renew_guest(self) -> None:
+        """Writes a new key to guest.key, and a certificate without permissions to guest.pem."""
+        raise NotImplementedError
+
+    def owners(self) -> list[int]:
+        owners: list[int] = self.ctl.json("query")["owners"]
+        return owners
 
     # ---- identities
 
-    def _make_certificates(self) -> None:
-        (self.directory / "certs").mkdir()
+    def _make_certificates(self, directory: Path) -> None:
+        directory.mkdir()
 
         def make(name: str, *more: str) -> None:
             subprocess.run(
                 ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
                  "-days", "30", "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.pem", *more],
-                cwd=self.directory / "certs", check=True, capture_output=True)
+                cwd=directory, check=True, capture_output=True)
 
         make("ca")
         signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"]
@@ -187,10 +222,14 @@ class Cluster:
             make(user, *signed, *(["-addext", "subjectAltName=IP:127.0.0.1"] if user == "worker" else []))
 
     def _tls_files(self, name: str) -> list[str]:
-        return [str(self.directory / "certs" / file) for file in ("ca.pem", f"{name}.pem", f"{name}.key")]
+        return tls_files(self.certs, name)
 
     def _environment_of(self, name: str) -> dict[str, str]:
-        return self._environment | dict(zip(("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY"), self._tls_files(name)))
+        return plain_environment("mixed", self.controllers) | dict(zip(TLS_VARIABLES, self._tls_files(name)))
+
+    @functools.cached_property
+    def ctl(self) -> Shardctl:
+        return self.ctl_of("root")
 
     def ctl_of(self, user: str) -> Shardctl:
         return Shardctl(self.bin_dir, self._environment_of(user))
@@ -199,6 +238,80 @@ class Cluster:
         ca, certificate, key = self._tls_files(user)
         return shardkv.connect(self.controllers, cluster="mixed", timeout=self.timeout_s, open_timeout=PATIENCE_S,
                                tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key, reads=reads)
+
+    # ---- processes
+
+    def start_worker(self) -> None:
+        if self._worker is not None:
+            return
+        (self.directory / "worker").mkdir()
+        command = [str(self.bin_dir / "shardkv-worker"), "--slots=2", f"--dir={self.directory / 'worker'}",
+                   f"--address={self.network.new_address(None)}"]
+        with open(self.directory / "worker.log", "ab") as log:
+            self._worker = spawn(command, self._environment_of("worker"), log, log)
+
+    def check_processes(self) -> None:
+        with self._lock:
+            for server in self.servers():
+                if server.process is not None and server.process.poll() is not None:
+                    last = "\n".join(server.log.read_text(errors="replace").splitlines()[-4:])
+                    raise Violation(f"server {server} exited by itself with {server.process.returncode}:\n{last}")
+            expect(self._worker is None or self._worker.poll() is None, "the MapReduce worker exited; see worker.log")
+
+    def read_logs(self) -> None:
+        """Counts the events that the servers have logged since the last call."""
+        with self._lock:
+            for server in self.servers():
+                self._read_log(server)
+
+    def _read_log(self, server: Process) -> None:
+        with contextlib.suppress(FileNotFoundError), open(server.log, "rb") as log:
+            log.seek(server.log_offset)
+            text = log.read()
+            text = text[:text.rfind(b"\n") + 1]
+            server.log_offset += len(text)
+            for context, event, details in EVENT.findall(text.decode(errors="replace")):
+                self.event_counts[event] += 1
+                self._on_event(server, event, dict(FIELD.findall(context + details)))
+
+    def _on_event(self, server: Process, event: str, fields: dict[str, str]) -> None:
+        expect(event != "move.mismatch", f"a shard's copy differed from its source; see {server.log}")
+        if event == "snapshot.restored" and fields.get("group") != str(CONTROLLERS):
+            self.history_dropped_at = time.monotonic()
+
+    def close(self) -> None:
+        with self._lock:
+            processes = [self._worker, *(server.process for server in self.servers())]
+            self._worker = None
+            for server in self.servers():
+                server.process = None
+        for process in filter(None, processes):
+            process.kill()
+            process.wait()
+
+
+class ManualCluster(Cluster):
+    def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
+        super().__init__(directory, network, bin_dir, server_bin_dir, timeout_s)
+        self.groups: dict[int, Group] = {}
+        self.stall_library: Path | None = None  # preloaded into the servers
+        self._free_hosts = list(range(HOST_COUNT))
+        self._next_group = CONTROLLERS
+        self._make_certificates(self.certs)
+        controllers = self._new_group([f"--shards={SHARD_COUNT}", "--flush-log-size=1MiB"])
+        self.controllers = ",".join(server.address for server in controllers.servers)
+
+    def create(self) -> None:
+        self.start_controllers()
+        self.join(self.start_group(buffer_mib=2))
+
+    def metrics_addresses(self) -> list[str]:
+        return [server.metrics for group in self.data_groups() for server in group.servers]
+
+    def renew_guest(self) -> None:
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                        "-keyout", "guest.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",
+                        "-addext", "basicConstraints=CA:FALSE", "-out", "guest.pem"], cwd=self.certs, check=True, capture_output=True)
 
     # ---- groups
 
@@ -261,10 +374,6 @@ class Cluster:
     def servers(self) -> list[Server]:
         with self._lock:
             return [server for group in self.groups.values() for server in group.servers]
-
-    def owners(self) -> list[int]:
-        owners: list[int] = self.ctl.json("query")["owners"]
-        return owners
 
     def leader(self, group: Group) -> Server | None:
         result = self.ctl("member", "list", group.name, "--json", "--timeout=2s")
@@ -343,55 +452,14 @@ class Cluster:
                 stack.callback(path.unlink)
             yield
 
-    def start_worker(self) -> None:
-        if self._worker is not None:
-            return
-        (self.directory / "worker").mkdir()
-        command = [str(self.bin_dir / "shardkv-worker"), "--slots=2", f"--dir={self.directory / 'worker'}",
-                   f"--address={self.network.new_address(None)}"]
-        with open(self.directory / "worker.log", "ab") as log:
-            self._worker = spawn(command, self._environment_of("worker"), log, log)
-
-    def check_processes(self) -> None:
-        with self._lock:
-            for server in self.servers():
-                if server.process is not None and server.process.poll() is not None:
-                    last = "\n".join(server.log.read_text(errors="replace").splitlines()[-4:])
-                    raise Violation(f"server {server} exited by itself with {server.process.returncode}:\n{last}")
-            expect(self._worker is None or self._worker.poll() is None, "the MapReduce worker exited; see worker.log")
-
-    def read_logs(self) -> None:
-        """Counts the events that the servers have logged since the last call."""
-        with self._lock:
-            for server in self.servers():
-                with contextlib.suppress(FileNotFoundError), open(server.log, "rb") as log:
-                    log.seek(server.log_offset)
-                    text = log.read()
-                    text = text[:text.rfind(b"\n") + 1]
-                    server.log_offset += len(text)
-                    events = re.findall(r"^\S+ \w+ (?:\w+=\S+ )*([\w.]+)", text.decode(errors="replace"), re.MULTILINE)
-                    self.event_counts.update(events)
-                    expect("move.mismatch" not in events, f"a shard's copy differed from its source; see {server.log}")
-                    if server.group != CONTROLLERS and "snapshot.restored" in events:
-                        self.history_dropped_at = time.monotonic()
-
-    def close(self) -> None:
-        with self._lock:
-            processes = [self._worker, *(server.process for server in self.servers())]
-            self._worker = None
-            for server in self.servers():
-                server.process = None
-        for process in filter(None, processes):
-            process.kill()
-            process.wait()
-
 
 @contextlib.contextmanager
 def scratch_cluster(source: Cluster, directory: Path) -> Iterator[Shardctl]:
     """An empty cluster of one controller and one replica, with another number of shards than `source`."""
     controller, replica = source.network.new_address(None), source.network.new_address(None)
-    environment = source._environment_of("scratch") | plain_environment("scratch", controller)
-    ctl = Shardctl(source.bin_dir, source.ctl.environment | plain_environment("scratch", controller))
+    environment, root = (plain_environment("scratch", controller) | dict(zip(TLS_VARIABLES, tls_files(source.scratch_certs, name)))
+                         for name in ("scratch", "root"))
+    ctl = Shardctl(source.bin_dir, root)
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     with contextlib.ExitStack() as stack:

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from cluster import CONTROLLERS, Group, Server
 from keys import SHARD_COUNT
-from network import HOST_COUNT
 from workload import Round, now
 
 STALLS = ["blocked-log", "stuck-apply"]  # these need Cluster.stall_library
@@ -25,18 +24,12 @@ class Faults:
         self.round = round_
         self.cluster = round_.cluster
         self.ctl = round_.cluster.ctl
+        self.injecting = round_.injecting
         self.members = [group.id for group in self.cluster.data_groups()]  # joined, and not leaving
         self.departed: list[Group] = []
 
     def is_possible(self, name: str) -> bool:
         return {"join": len(self.members) < GROUPS_MAX, "leave": len(self.members) > GROUPS_MIN}.get(name, True)
-
-    @contextlib.contextmanager
-    def injecting(self, name: str, detail: str) -> Iterator[None]:
-        self.round.note(f"{name}: {detail}", show=True)
-        self.round.count(name)
-        with self.round.matrix.active(name):
-            yield
 
     @contextlib.contextmanager
     def victim(self, rng: random.Random) -> Iterator[tuple[Group, Server]]:
@@ -123,11 +116,9 @@ class Faults:
         with self.victim(rng) as (group, server):
             shape = rng.choice(["isolated", "isolated", "one link", "group isolated"])
             inside = [peer.host for peer in group.servers] if shape == "group isolated" else [server.host]
-            outside = [host for host in range(HOST_COUNT) if host not in inside]
-            if shape == "one link":
-                outside = [group.servers[server.id % 3].host]
-            links = [link for a in inside for b in outside for link in ((a, b), (b, a))]
-            with self.injecting("partition", f"{server}, {shape}"), self.cluster.network.cut(links):
+            network, other = self.cluster.network, group.servers[server.id % 3].host
+            cut = network.cut([(server.host, other), (other, server.host)]) if shape == "one link" else network.isolated(inside)
+            with self.injecting("partition", f"{server}, {shape}"), cut:
                 time.sleep(rng.uniform(1.5, 4))
 
     def wipe(self, rng: random.Random) -> None:

@@ -24,11 +24,11 @@ def _xxh64_short(data: bytes) -> int:
     return state ^ state >> 32
 
 
-def _tag_of(shard: int) -> str:
-    return next(str(n) for n in itertools.count() if _xxh64_short(b"%d" % n) % SHARD_COUNT == shard)
+def tag_of(shard: int, shard_count: int = SHARD_COUNT) -> str:
+    return next(str(n) for n in itertools.count() if _xxh64_short(b"%d" % n) % shard_count == shard)
 
 
-TAGS = [_tag_of(shard) for shard in range(SHARD_COUNT)]
+TAGS = [tag_of(shard) for shard in range(SHARD_COUNT)]
 
 
 def key_in(shard: int, prefix: str, name: object) -> str:

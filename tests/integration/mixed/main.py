@@ -21,6 +21,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parent / "workloads"))
 
 import faults  # noqa: E402
 import network  # noqa: E402
+import node_faults  # noqa: E402
 import quick  # noqa: E402
 import scenarios  # noqa: E402
 from api_calls import ApiCalls  # noqa: E402
@@ -28,13 +29,14 @@ from api_streams import ApiStreams  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
-from cluster import PATIENCE_S, Cluster, Violation, expect  # noqa: E402
+from cluster import PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
 from loads import Loads  # noqa: E402
 from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
+from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -59,19 +61,22 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
 PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")
+EXIT_SKIPPED = 77
 REPORTED_EVENTS = ("log.compact", "snapshot.restored", "shard.installed", "txn.settled")
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}. Faults: {', '.join(FAULTS)}.")
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}. Faults: {', '.join(FAULTS)}. "
+                                     f"Faults with --nodes: {', '.join(node_faults.NAMES)}.")
     add = parser.add_argument
     add("--build", type=Path, default=Path("build/release"), help="build directory with bin/ and lib/ (build/release)")
     add("--quick", action="store_true", help="one short round with a few fixed faults and no wall-clock bounds")
+    add("--nodes", action="store_true", help="run on `shardkv node` processes, with faults of whole machines")
     add("--seed", type=int, help=f"seed of the first round (the time of day; {quick.SEED} with --quick)")
     add("--minutes", type=float, default=0, help="total duration; with 0, one round injects each fault once (0)")
     add("--round-minutes", type=float, default=15, help="start again from an empty cluster after this long (15)")
     add("--workloads", default=",".join(WORKLOADS), help="comma-separated workloads to run (all)")
-    add("--faults", default=",".join(FAULTS), help="comma-separated faults to inject (all)")
+    add("--faults", help="comma-separated faults to inject (all)")
     add("--skip", default="", help="comma-separated workloads and faults to leave out")
     add("--old", type=Path, metavar="DIR", help="start each round on the servers in DIR/bin, and upgrade under load")
     add("--require-overlap", action="store_true", help="fail if a pair never overlapped; implied by 30 minutes or more")
@@ -88,9 +93,13 @@ def parse_arguments() -> argparse.Namespace:
                 parser.error(f"unknown name '{name}'; choose from {', '.join(known)}")
         return given
 
-    skipped = names(arguments.skip, [*WORKLOADS, *FAULTS])
+    if arguments.nodes and (arguments.quick or arguments.old):
+        parser.error("--nodes cannot be combined with --quick or --old")
+    known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
+    skipped = names(arguments.skip, [*WORKLOADS, *known])
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
-    arguments.faults = [name for name in names(arguments.faults, FAULTS) if name not in skipped]
+    chosen = known if arguments.faults is None else names(arguments.faults, known)
+    arguments.faults = [name for name in chosen if name not in skipped]
     if arguments.quick:
         if arguments.faults != FAULTS or arguments.minutes or arguments.old or arguments.require_overlap:
             parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes, --old or --require-overlap")
@@ -123,9 +132,7 @@ def start_thread(round_: Round, name: str, target: object, *arguments: object, f
 
 def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: contextlib.ExitStack) -> None:
     cluster = round_.cluster
-    cluster.stall_library = arguments.stall_library
-    cluster.start_controllers()
-    cluster.join(cluster.start_group(buffer_mib=2))
+    cluster.create()
     enable_authorization(cluster)
     db = cleanup.enter_context(cluster.connect())
 
@@ -139,6 +146,8 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         set_up(name)
     if arguments.quick:
         quick.prepare(round_)
+    elif arguments.nodes:
+        node_faults.prepare(round_)
     else:
         scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
     for name in arguments.workloads:
@@ -150,6 +159,9 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
                for workload in running for thread in range(workload.threads)]
     if arguments.quick:
         quick.QuickSchedule(round_, running).run()
+    elif arguments.nodes:
+        machines = node_faults.NodeFaults(round_)
+        machines.run(arguments.faults, seconds)
     else:
         Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
 
@@ -171,6 +183,8 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
                 expect(workload.progress > 0, "made no progress")
                 workload.finish()
     check_final_state(round_)
+    if arguments.nodes:
+        machines.settle()
 
 
 def check_final_state(round_: Round) -> None:
@@ -188,8 +202,11 @@ def check_final_state(round_: Round) -> None:
 def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matrix, seed: int, seconds: float) -> bool:
     directory = Path(tempfile.mkdtemp(prefix=f"shardkv-mixed-{seed}-", dir=arguments.dir)).resolve()
     print(f"== round with seed {seed} in {directory}", flush=True)
-    cluster = Cluster(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin",
-                      timeout_s=PATIENCE_S if arguments.quick else 3)
+    kind = NodeCluster if arguments.nodes else ManualCluster
+    cluster = kind(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin",
+                   timeout_s=PATIENCE_S if arguments.quick else 3)
+    if isinstance(cluster, ManualCluster):
+        cluster.stall_library = arguments.stall_library
     round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)
     cleanup = contextlib.ExitStack()
     try:
@@ -216,13 +233,13 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
 
 
 def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> str:
-    command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}"]
+    command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", *(["--nodes"] if arguments.nodes else [])]
     if arguments.quick:
         return shlex.join([*command, "--quick", "--workloads=" + ",".join(arguments.workloads)])
     command.append(f"--minutes={seconds / 60:.3g}")
     if seconds > 15 * 60:
         command.append(f"--round-minutes={arguments.round_minutes:g}")
-    if skipped := [name for name in [*WORKLOADS, *FAULTS] if name not in arguments.workloads + arguments.faults]:
+    if skipped := [name for name in [*WORKLOADS, *arguments.known_faults] if name not in arguments.workloads + arguments.faults]:
         command.append("--skip=" + ",".join(skipped))
     if arguments.old:
         command.append(f"--old={arguments.old}")
@@ -237,7 +254,7 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
             print("FAILED: a long run needs them; pass --skip=partition to run without.")
             return False
         arguments.faults.remove("partition")
-    exclusive = [name for name in arguments.faults if name in scenarios.NAMES and name != "lull"]
+    exclusive = [name for name in arguments.faults if name in scenarios.NAMES + node_faults.NAMES and name != "lull"]
     matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES],
                     exclusive + (["upgrade"] if arguments.old else []))
     deadline, seed = now() + arguments.minutes * 60, arguments.seed
@@ -258,6 +275,9 @@ def main() -> None:
     arguments = parse_arguments()
     if not arguments.quick:
         network.enter_namespace()
+    if arguments.nodes and not network.is_in_namespace():
+        print("SKIPPED: --nodes needs network namespaces, which the kernel refuses.")
+        sys.exit(EXIT_SKIPPED)
     for name in [name for name in os.environ if name.lower().endswith("_proxy") or name == "SHARDKV_TOKEN"]:
         del os.environ[name]
     signal.signal(signal.SIGTERM, signal.default_int_handler)

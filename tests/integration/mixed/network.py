@@ -36,6 +36,11 @@ def enter_namespace() -> None:
         os.execvp(_UNSHARE[0], [*_UNSHARE, sys.executable, *sys.argv])
 
 
+def is_in_namespace() -> bool:
+    own = os.readlink("/proc/self/ns/net")
+    return os.environ.get(_INSIDE, own) != own
+
+
 def _ip(commands: Iterable[str], prefix: Iterable[str] = ()) -> None:
     subprocess.run([*prefix, "ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
 
@@ -44,8 +49,7 @@ class Network:
     """Hosts are numbered from 0. Create it on the main thread: the namespaces last as long as that thread."""
 
     def __init__(self) -> None:
-        own = os.readlink("/proc/self/ns/net")
-        self.can_partition = os.environ.get(_INSIDE, own) != own
+        self.can_partition = is_in_namespace()
         self._holders: list[subprocess.Popen[bytes]] = []
         self._ports = itertools.cycle(range(10000, 30000))
         if self.can_partition:
@@ -62,7 +66,9 @@ class Network:
         _ip([f"link add host{host} type veth peer name eth0 netns {holder.pid}",
              f"address add 10.77.{host}.1/24 dev host{host}", f"link set host{host} up"])
         _ip(["link set lo up", f"address add {self.ip(host)}/24 dev eth0", "link set eth0 up",
-             f"route add default via 10.77.{host}.1"], self.command_prefix(host))
+             f"route add default via 10.77.{host}.1",
+             "rule add priority 2 lookup local", "rule del priority 0"],  # so that `muted` can come first
+            self.command_prefix(host))
 
     def ip(self, host: int | None) -> str:
         """Host None is the test's own loopback."""
@@ -86,6 +92,22 @@ class Network:
             yield
         finally:
             _ip(f"rule del {rule}" for rule in rules)
+
+    @contextlib.contextmanager
+    def muted(self, host: int, port: int | None = None, towards: int | None = None) -> Iterator[None]:
+        """Drops what a host sends, also to clients and to itself. It still receives."""
+        assert self.can_partition
+        rule = "priority 1 blackhole" + (f" ipproto tcp sport {port}" if port else "")
+        rule += f" to {self.ip(towards)}" if towards is not None else ""
+        _ip([f"rule add {rule} iif lo"], self.command_prefix(host))
+        try:
+            yield
+        finally:
+            _ip([f"rule del {rule} iif lo"], self.command_prefix(host))
+
+    def isolated(self, hosts: list[int]) -> contextlib.AbstractContextManager[None]:
+        """Cuts the hosts off from all others."""
+        return self.cut([link for a in hosts for b in range(HOST_COUNT) if b not in hosts for link in ((a, b), (b, a))])
 
     def close(self) -> None:
         for holder in self._holders:

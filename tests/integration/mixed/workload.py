@@ -157,6 +157,13 @@ class Round:
         finally:
             self._fault_ends[-1] = now()
 
+    @contextlib.contextmanager
+    def injecting(self, name: str, detail: str) -> Iterator[None]:
+        self.note(f"{name}: {detail}", show=True)
+        self.count(name)
+        with self.matrix.active(name):
+            yield
+
     def disturbed_s(self, since: float) -> float:
         """How much of the time from `since` until now had faults."""
         with self._lock:

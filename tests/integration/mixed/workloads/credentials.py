@@ -4,7 +4,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import random
-import subprocess
 
 from cluster import PATIENCE_S, expect
 from keys import SHARD_COUNT, key_in
@@ -25,7 +24,7 @@ class Credentials(Workload):
     def set_up(self) -> None:
         self.ctl.until_done("user", "add", "guest", "--role=tenant", done_if="already")
         self.ctl.until_done("user", "grant-role", "guest", "tenant", done_if="already")
-        self.certs = self.cluster.directory / "certs"
+        self.certs = self.cluster.certs
         self.resources = contextlib.ExitStack()
         self.guest: shardkv.Client | None = None
         self.watch: shardkv.Watch | None = None
@@ -36,9 +35,7 @@ class Credentials(Workload):
         self.resources.enter_context(self.cluster.ca_lock)
         upgraded = now() > self.round.upgraded_since
         self.ending = self.ENDINGS[self.progress % len(self.ENDINGS)] if upgraded else "replacement"
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-                        "-keyout", "guest.key", "-subj", "/CN=shared", "-CA", "ca.pem", "-CAkey", "ca.key",
-                        "-addext", "basicConstraints=CA:FALSE", "-out", "guest.pem"], cwd=self.certs, check=True, capture_output=True)
+        self.cluster.renew_guest()
         self.issued_at = now()
         token = self.ctl.json("user", "token", "guest", *([f"--ttl={self.ttl_s}s"] if self.ending == "expiry" else []))["token"]
         self.ended_at = now() + self.ttl_s

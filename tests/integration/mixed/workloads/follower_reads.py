@@ -25,12 +25,11 @@ class FollowerReads(Registers):
     def served(self) -> int:
         """The number of gets that the running servers have served as followers."""
         total = 0
-        for group in self.cluster.data_groups():
-            for server in group.servers:
-                with contextlib.closing(http.client.HTTPConnection(server.metrics, timeout=PATIENCE_S)) as connection:
-                    connection.request("GET", "/metrics")
-                    found = re.search(rb"^shardkv_follower_read_total (\S+)", connection.getresponse().read(), re.MULTILINE)
-                    total += int(float(found[1])) if found else 0
+        for address in self.cluster.metrics_addresses():
+            with contextlib.closing(http.client.HTTPConnection(address, timeout=PATIENCE_S)) as connection:
+                connection.request("GET", "/metrics")
+                found = re.findall(rb"^shardkv_follower_read_total(?:{.*})? (\S+)", connection.getresponse().read(), re.MULTILINE)
+                total += sum(int(float(count)) for count in found)
         return total
 
     def finish(self) -> None:

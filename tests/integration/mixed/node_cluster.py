@@ -1,0 +1,195 @@
+"""A cluster of `shardkv node` processes, each in a network namespace, with TLS from a join token and the built-in CA."""
+from __future__ import annotations
+
+import collections
+import contextlib
+import secrets
+import shutil
+import signal
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+from cluster import (
+    CONTROLLERS,
+    PATIENCE_S,
+    SMALL_LOG,
+    Cluster,
+    Process,
+    Shardctl,
+    expect,
+    plain_environment,
+    spawn,
+)
+from keys import SHARD_COUNT
+from network import Network
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+import nodes
+
+MACHINES_MIN, MACHINES_MAX = 3, 5
+ADDRESS_COUNT = MACHINES_MAX + 1
+# Three machines then have three groups, and more machines have four. A multiple keeps the tags of keys.py in distinct shards.
+SHARDS = 2 * SHARD_COUNT
+
+
+class Machine(nodes.Machine):
+    """One machine's life. A later machine may have the same address, but has a new directory and log."""
+
+    def __init__(self, cluster: NodeCluster, host: int, number: int) -> None:
+        self.namespace = host
+        self.host = cluster.network.ip(host)
+        self.address = f"{self.host}:7400"
+        self.metrics = f"{self.host}:9400"
+        self.bin_dir = cluster.bin_dir
+        self.data = cluster.directory / f"node{number}"
+        self.log = self.data.with_suffix(".log")
+        self.log_offset = 0
+        self.process = None
+        self.flags = []
+        self.led_term = 0  # the last term in which its controller was the leader
+        self.expected_exits = 0  # of its controller
+
+    def __str__(self) -> str:
+        return f"{self.data.name} ({self.host})"
+
+
+class NodeCluster(Cluster):
+    def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
+        super().__init__(directory, network, bin_dir, server_bin_dir, timeout_s)
+        self.scratch_certs = directory / "scratch-certs"  # the built-in CA certifies only nodes and users
+        self._make_certificates(self.scratch_certs)
+        # Clients keep this list for the whole round. Some of its addresses have no machine.
+        self.controllers = ",".join(f"{network.ip(host)}:7400" for host in range(ADDRESS_COUNT))
+        self.machines: list[Machine] = []
+        # From the logs:
+        self.instance_ids: dict[int, str] = {}  # by group
+        self.step_terms: dict[tuple[int, str], int] = {}  # the controllers' term in which a job first entered a step
+        self.group_events: collections.Counter[tuple[int, str]] = collections.Counter()
+        self._free_hosts = list(range(ADDRESS_COUNT))
+        self._machine_count = 0
+        self._issue_lock = threading.Lock()
+
+    def create(self) -> None:
+        shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith("--cpu-priority")]
+        shared += ["election-timeout=500ms", "flush-log-size=1MiB"]
+        (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
+        (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", ""]))
+        flags = ["--join=" + ",".join(map(self.network.ip, range(MACHINES_MIN))), f"--token={secrets.token_hex(16)}"]
+        for _ in range(MACHINES_MIN):
+            self._add(flags)
+        first = Shardctl(self.bin_dir, plain_environment("mixed", self.controllers) | {"SHARDKV_PROFILE": str(self.certs)})
+        result = first("init", *flags, f"--shards={SHARDS}")
+        expect(result.code == 0, f"init failed: {result}")
+        self.ctl.until_done("user", "add", "shared", done_if="already")
+
+    def servers(self) -> list[Machine]:
+        with self._lock:
+            return list(self.machines)
+
+    def metrics_addresses(self) -> list[str]:
+        return [machine.metrics for machine in self.servers()]
+
+    # ---- identities
+
+    def _tls_files(self, name: str) -> list[str]:
+        """The workload that needs a certificate has created its user."""
+        with self._issue_lock:
+            if name != "root" and not (self.certs / f"{name}.pem").exists():
+                self.ctl.until_done("cert", "issue", name, f"--dir={self.certs}")
+        return super()._tls_files(name)
+
+    def renew_guest(self) -> None:
+        self.ctl.until_done("cert", "issue", "shared", f"--dir={self.certs}")
+        for suffix in (".key", ".pem"):
+            (self.certs / f"shared{suffix}").replace(self.certs / f"guest{suffix}")
+
+    # ---- machines
+
+    def add(self) -> Machine:
+        token = self.ctl.json("node", "token")["token"]
+        return self._add(["--join=" + ",".join(machine.host for machine in self.servers()), f"--token={token}"])
+
+    def _add(self, flags: list[str]) -> Machine:
+        self._machine_count += 1
+        machine = Machine(self, self._free_hosts.pop(0), self._machine_count)
+        machine.flags = flags
+        self.start(machine)
+        with self._lock:
+            self.machines.append(machine)
+        return machine
+
+    def start(self, machine: Machine) -> None:
+        command = [*self.network.command_prefix(machine.namespace), str(self.bin_dir / "shardkv"), "node",
+                   f"--data={machine.data}", f"--listen={machine.host}", f"--metrics={machine.metrics}", "--cpu-priority=0",
+                   "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
+                   f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]
+        with open(machine.log, "ab") as log:
+            machine.process = spawn(command, plain_environment("mixed", ""), log, log)
+
+    def stop(self, machine: Machine) -> None:
+        with self._lock:
+            process, machine.process = machine.process, None
+        assert process is not None
+        self.history_dropped_at = time.monotonic()
+        process.send_signal(signal.SIGTERM)
+        code = process.wait(PATIENCE_S)
+        self.history_dropped_at = time.monotonic()
+        expect(code == 0, f"{machine} exited with {code} on SIGTERM")
+
+    def destroy(self, machine: Machine) -> None:
+        """Kills whatever runs on the machine, and deletes its disk."""
+        with self._lock:
+            machine.kill()
+            self.history_dropped_at = time.monotonic()
+            self._read_log(machine)
+            self.machines.remove(machine)
+        shutil.rmtree(machine.data)
+        self._free_hosts.append(machine.namespace)
+
+    def close(self) -> None:
+        with self._lock:
+            for machine in self.machines:
+                with contextlib.suppress(ProcessLookupError):
+                    machine.kill()
+        super().close()
+
+    # ---- observations
+
+    def report(self) -> dict[str, Any]:
+        report: dict[str, Any] = self.ctl.json("node", "list")
+        return report
+
+    def at(self, address: str) -> Machine:
+        """The machine of a node's or a replica's address."""
+        return next(machine for machine in self.servers() if machine.host == address.partition(":")[0])
+
+    def controller_leader(self) -> Machine:
+        """According to the logs, which need no quorum."""
+        self.read_logs()
+        return max(self.servers(), key=lambda machine: machine.led_term)
+
+    def check_instance_id(self, group: int, instance_id: str, source: object) -> None:
+        first = self.instance_ids.setdefault(group, instance_id)
+        expect(instance_id == first, f"group {group} was bootstrapped twice: {source} has instance ID {instance_id}, not {first}")
+
+    def _on_event(self, server: Process, event: str, fields: dict[str, str]) -> None:
+        super()._on_event(server, event, fields)
+        assert isinstance(server, Machine)
+        group = int(fields.get("group", -1))
+        self.group_events[group, event] += 1
+        if event in ("replica.founded", "replica.joins"):
+            self.check_instance_id(group, fields["foundation"], server)
+        elif event == "raft.role" and group == CONTROLLERS and fields["role"] == "leader":
+            server.led_term = int(fields["term"])
+        elif event == "placement.job":
+            key = (int(fields["id"]), fields["step"])
+            self.step_terms[key] = min(server.led_term, self.step_terms.get(key, server.led_term))
+        elif event == "node.replica_deleted" and group != CONTROLLERS:
+            self.history_dropped_at = time.monotonic()
+        elif event == "node.replica_exited":
+            server.expected_exits -= 1
+            expect(group == CONTROLLERS and fields["exit_code"] == str(128 + signal.SIGKILL) and server.expected_exits >= 0,
+                   f"a replica of group {group} exited by itself with {fields['exit_code']}; see {server.log}")

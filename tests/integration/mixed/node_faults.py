@@ -1,0 +1,230 @@
+"""Faults of whole machines in a cluster of nodes. They run one at a time, and each ends with a settled cluster."""
+from __future__ import annotations
+
+import math
+import random
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from bulk import Bulk
+from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
+from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
+from repair_failover import RepairFailover
+from workload import Round, now
+
+# In the order of a round's first pass, which needs the fewest additional machines.
+NAMES = ["add-machine", "replication-factor", "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+SEED_ROWS = 5000
+T = TypeVar("T")
+
+
+def prepare(round_: Round) -> None:
+    bulk = round_.workloads[Bulk.name]
+    assert isinstance(bulk, Bulk)
+    bulk.load_seed_rows(SEED_ROWS)
+
+
+def data_groups(report: dict[str, Any]) -> set[int]:
+    return {group["id"] for group in report["groups"]} - {CONTROLLERS}
+
+
+class NodeFaults:
+    def __init__(self, round_: Round) -> None:
+        assert isinstance(round_.cluster, NodeCluster)
+        self.round = round_
+        self.cluster = round_.cluster
+        self.ctl = round_.cluster.ctl
+        self.copies = 3
+
+    def run(self, names: list[str], seconds: float) -> None:
+        deadline, rng = now() + seconds, self.round.random("schedule")
+        self.settle()
+        pending = [name for name in NAMES if name in names]
+        while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
+            if names:
+                name = pending.pop(0) if pending else rng.choice(names)
+                with self.round.disturbance():
+                    getattr(self, name.replace("-", "_"))(random.Random(rng.random()))
+
+    # ---- checks
+
+    def wait(self, condition: Callable[[], T | None], what: str | Callable[[], str]) -> T:
+        deadline = now() + PATIENCE_S
+        while not (result := condition()):
+            expect(not self.round.aborted.is_set(), "the round has failed")
+            if now() > deadline:
+                raise Violation(f"not within {PATIENCE_S} s: {what() if callable(what) else what}\n"
+                                f"{self.ctl('status').out}{self.ctl('node', 'jobs', '--history').out}")
+            time.sleep(0.2)
+        return result
+
+    def flaw_of(self, report: dict[str, Any]) -> str | None:
+        """Why the cluster is not in its final state."""
+        machines = {machine.address: machine for machine in self.cluster.servers()}
+        up = {node["name"] for node in report["nodes"] if node["state"] == "up" and node["mode"] == "active"}
+        if not report["settled"] or report["health"] != "healthy" or up != set(machines):
+            return f"the cluster is {report['health']}, settled is {report['settled']}, and {sorted(up)} are up"
+        for group in report["groups"]:
+            voters = {replica["node"] for replica in group["replicas"] if replica["role"] in ("leader", "voter") and replica["up"]}
+            if not len(voters & up) == len(group["replicas"]) == self.copies:
+                return f"group {group['id']} has the replicas {group['replicas']}"
+        for address, machine in machines.items():
+            assigned = {f"{group['id']}-{replica['id']}" for group in report["groups"] for replica in group["replicas"]
+                        if replica["node"] == address}
+            stored = {path.name for path in [*machine.stored(), *machine.data.glob("trash/*")]}
+            if stored != assigned:
+                return f"{machine} stores {sorted(stored)} instead of {sorted(assigned)}"
+        return None
+
+    def settle(self) -> dict[str, Any]:
+        """Waits until every group is on distinct live machines, and no machine stores anything else."""
+        report: dict[str, Any] = {}
+
+        def is_final() -> bool:
+            report.update(self.cluster.report())
+            return self.flaw_of(report) is None
+
+        self.wait(is_final, lambda: f"a settled cluster: {self.flaw_of(report)}")
+        self.cluster.read_logs()
+        status = self.ctl.json("status")
+        for group in [{"id": CONTROLLERS, "replicas": status["controllers"]}, *status["groups"]]:
+            for replica in group["replicas"]:
+                if "foundation" in replica:
+                    self.cluster.check_instance_id(group["id"], replica["foundation"], replica["address"])
+        unknown = {group["id"] for group in report["groups"]} - set(self.cluster.instance_ids)
+        expect(not unknown, f"the groups {unknown} have no instance ID")
+        return report
+
+    def expect_job(self, since: dict[str, Any], report: dict[str, Any], **wanted: object) -> None:
+        """A job with these fields was completed between the two reports."""
+        known = {job["id"] for job in since["history"]}
+        jobs = [job for job in report["history"] if job["id"] not in known]
+        expect(any(job["step"] == "done" and wanted.items() <= job.items() for job in jobs), f"no job with {wanted} in {jobs}")
+
+    def expect_replaced(self, machine: Machine, since: dict[str, Any], report: dict[str, Any]) -> None:
+        for group in since["groups"]:
+            if any(replica["node"] == machine.address for replica in group["replicas"]):
+                self.expect_job(since, report, group=group["id"], reason="node_dead", **{"from": machine.address})
+
+    # ---- helpers
+
+    def node(self, machine: Machine) -> dict[str, Any]:
+        return next((node for node in self.cluster.report()["nodes"] if node["name"] == machine.address), {})
+
+    def await_death(self, machine: Machine) -> None:
+        """The waiting time is short only meanwhile, so that a slow test machine rarely causes other repairs."""
+        self.ctl.until_done("node", "set", "--repair-after=4s")
+        self.wait(lambda: self.node(machine)["state"] == "dead", f"{machine} is declared dead")
+        self.ctl.until_done("node", "set", "--repair-after=5m")
+
+    def remove(self, address: str) -> None:
+        self.round.group_left_at = math.inf
+        self.ctl.until_done("node", "remove", address, f"--wait-timeout={PATIENCE_S}s", done_if="there is no node")
+        self.round.group_left_at = now()
+
+    def destroy_and_repair(self, machine: Machine, once_dead: Callable[[], None] = lambda: None) -> None:
+        """The machine's address drops all packets until the repair has ended. The operator then removes the node."""
+        before = self.cluster.report()
+        with self.cluster.network.muted(machine.namespace):
+            self.cluster.destroy(machine)
+            self.await_death(machine)
+            once_dead()
+            self.expect_replaced(machine, before, self.settle())
+        self.remove(machine.address)
+        self.settle()
+
+    def grow_to(self, count: int) -> None:
+        if (missing := count - len(self.cluster.machines)) <= 0:
+            return
+        with self.round.injecting("add-machine", f"from {count - missing} to {count} machines"):
+            before = self.cluster.report()
+            added = [self.cluster.add().address for _ in range(missing)]
+
+            def are_used() -> bool:
+                return set(added) <= {node["name"] for node in self.cluster.report()["nodes"] if node["replicas"] > 0}
+
+            self.wait(are_used, f"{added} receive replicas")
+            report = self.settle()
+            if len(data_groups(before)) == MACHINES_MIN:
+                self.expect_job(before, report, kind="create")
+
+    # ---- faults
+
+    def add_machine(self, rng: random.Random) -> None:
+        if len(self.cluster.machines) == MACHINES_MAX:
+            self.remove_machine(rng)
+        self.grow_to(MACHINES_MAX)
+
+    def remove_machine(self, rng: random.Random) -> None:
+        """Shrinks the cluster to its smallest size, which retires a group."""
+        self.grow_to(MACHINES_MIN + 1)
+        before = self.cluster.report()
+        while len(self.cluster.machines) > MACHINES_MIN:
+            machine = rng.choice(self.cluster.machines)
+            with self.round.injecting("remove-machine", str(machine)):
+                self.remove(machine.address)
+                expect(not self.node(machine), f"{machine} is still listed after its removal")
+                self.cluster.stop(machine)
+                self.cluster.destroy(machine)
+                report = self.settle()
+        self.expect_job(before, report, kind="retire")
+
+    def destroy(self, rng: random.Random) -> None:
+        for has_leader in (False, True):
+            self.grow_to(MACHINES_MAX)
+            leader = self.cluster.controller_leader()
+            machine = leader if has_leader else rng.choice([other for other in self.cluster.machines if other is not leader])
+            with self.round.injecting("destroy", f"{machine}, the controller leader" if has_leader else str(machine)):
+                self.destroy_and_repair(machine)
+
+    def repair_failover(self, rng: random.Random) -> None:
+        self.grow_to(MACHINES_MAX)
+        machine = self.cluster.controller_leader()
+
+        def step_through_repairs() -> None:
+            for of_controllers in (True, False):
+                RepairFailover(self, rng, machine, of_controllers).run()
+            self.ctl.until_done("node", "resume")
+
+        with self.round.injecting("repair-failover", f"destroys {machine}, the controller leader"):
+            self.ctl.until_done("node", "pause")
+            self.destroy_and_repair(machine, step_through_repairs)
+
+    def isolate(self, rng: random.Random) -> None:
+        """Clients still reach the machine, and its replicas still run after they have been replaced."""
+        self.grow_to(MACHINES_MIN + 1)
+        machine, before = rng.choice(self.cluster.machines), self.cluster.report()
+        stale = set(machine.stored())
+
+        def is_replaced() -> bool:
+            return all(replica["node"] != machine.address for group in self.cluster.report()["groups"] for replica in group["replicas"])
+
+        with self.round.injecting("isolate", str(machine)):
+            with self.cluster.network.isolated([machine.namespace]):
+                self.await_death(machine)
+                self.wait(is_replaced, f"the replicas of {machine} are replaced")
+                self.expect_replaced(machine, before, self.cluster.report())
+                expect(stale <= set(machine.stored()), f"{machine} has deleted replicas while it was isolated")
+            self.wait(lambda: self.node(machine)["replicas"] > 0, f"{machine} receives replicas again")
+            self.settle()
+            expect(stale.isdisjoint(machine.stored()), f"{machine} keeps replicas that were replaced")
+
+    def drain(self, rng: random.Random) -> None:
+        leading = [node["name"] for node in self.cluster.report()["nodes"] if node["leaders"] > 0]
+        machine = self.cluster.at(rng.choice(leading)) if leading else self.cluster.controller_leader()
+        with self.round.injecting("drain", str(machine)):
+            self.ctl.until_done("node", "drain", machine.address)
+            node, stored = self.node(machine), set(machine.stored())
+            expect(node["mode"] == "drained", f"after a drain, {machine} is {node}")
+            self.cluster.stop(machine)
+            self.cluster.start(machine)
+            self.settle()
+            expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
+
+    def replication_factor(self, _rng: random.Random) -> None:
+        self.grow_to(5)
+        for self.copies in (5, 3):
+            with self.round.injecting("replication-factor", str(self.copies)):
+                self.ctl.until_done("node", "set", f"--replicas={self.copies}")
+                self.settle()
