@@ -64,6 +64,9 @@ static const char *default_text(int code, enum skv_outcome outcome)
 void api_status_of(int code, enum skv_outcome outcome, const char *text, struct rpc_status *out)
 {
     ASSERT(code > 0);
+    if (code == SKV_DENIED && auth_denial_is_of_forwarder(text)) {
+        code = SKV_UNAVAILABLE; /* this server has left the cluster; another would serve the call */
+    }
     out->error = -code;
     out->trailer_count = 1;
     if (outcome == SKV_UNKNOWN) {

@@ -202,13 +202,14 @@ static void key_text(struct bytes key, char out[100])
     snprintf(out + used, 100 - used, "%s", i < key.size ? "..." : "");
 }
 
+#define BAD_FORWARDER "' forwarded the call, but is not a server of this cluster"
+
 static void who_text(const struct who *who, char out[120])
 {
     if (who->certificate_fault != NULL) {
         snprintf(out, 120, "the certificate of '%.80s' %s", who->name, who->certificate_fault);
     } else if (who->bad_forwarder) {
-        snprintf(out, 120, "'%.50s' forwarded the call, but is not a server of this cluster",
-                 who->name);
+        snprintf(out, 120, "'%.50s" BAD_FORWARDER, who->name);
     } else if (who->expired_token) {
         snprintf(out, 120, "the token of user '%.80s' has expired", who->name);
     } else if (who->has_left) {
@@ -235,6 +236,14 @@ bool auth_denial_is_unauthenticated(const char *text)
         }
     }
     return false;
+}
+
+bool auth_denial_is_of_forwarder(const char *text)
+{
+    /* Only after the first name: a key may contain the same words. */
+    const char *name = text != NULL ? strchr(text, '\'') : NULL;
+    const char *rest = name != NULL ? strchr(name + 1, '\'') : NULL;
+    return rest != NULL && strncmp(rest, BAD_FORWARDER, strlen(BAD_FORWARDER)) == 0;
 }
 
 /* Clients that read from a key on ask for what is behind the last key before it: the longest one that ends with 0xff. */

@@ -104,6 +104,8 @@ void auth_identity_init(struct auth_identity *identity, struct auth *auth,
 void auth_identity_deinit(struct auth_identity *identity);
 /* Whether the text of an ERR_DENIED reports bad credentials rather than a missing permission. */
 bool auth_denial_is_unauthenticated(const char *text);
+/* Whether it refuses the server that forwarded the call, rather than the caller. */
+bool auth_denial_is_of_forwarder(const char *text);
 /* The audit log is to name each key that is written. False for NULL. */
 bool auth_audits_writes(const struct auth *auth);
 /* Whether one who was let in to a method may still go on with it: for streams on which only the

@@ -1,6 +1,7 @@
 """Join tokens, certificates and authorization in a cluster of nodes."""
 from __future__ import annotations
 
+import contextlib
 import json
 import stat
 import subprocess
@@ -104,6 +105,14 @@ class Security(NodesTest):
             cluster.ctl("node", "remove", plain.host)
             wait_for(lambda: cluster.run(*tls_flags(plain.data / "tls", "node"), "query").returncode == 1,
                      "a removed node's certificate is refused")
+
+            # That is not the caller's fault, and another node would serve the call.
+            with contextlib.closing(KeyValue(plain.address, credentials)) as api:
+                wait_for(lambda: api.start("Get", key=b"orders/1").exception(), "the group refuses the removed node")
+                for call in (lambda: api("Get", key=b"orders/1"), lambda: list(api.stream("Scan", prefix=b"orders/1"))):
+                    with self.assertRaises(grpc.RpcError) as refusal:
+                        call()
+                    self.assertEqual(refusal.exception.code(), grpc.StatusCode.UNAVAILABLE, refusal.exception.details())
 
     def test_Renewal(self):
         with self.cluster() as cluster:
