@@ -168,6 +168,8 @@ SMALL_BUDGET = ["--memory=128MiB"]  # the replica resizes its caches under load
 class Cluster:
     """What the workloads use. ManualCluster starts each replica itself; NodeCluster leaves that to `shardkv node`."""
 
+    worker_slots: tuple[int, ...] = (2,)  # of each MapReduce worker
+
     def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
         self.directory = directory
         self.certs = directory / "certs"
@@ -181,7 +183,7 @@ class Cluster:
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self.ca_lock = threading.Lock()  # held during a CA rotation, and while a workload needs the CA unchanged
         self._lock = threading.RLock()
-        self._worker: subprocess.Popen[bytes] | None = None
+        self._workers: list[subprocess.Popen[bytes]] = []
 
     def create(self) -> None:
         """Starts the first servers, and returns when every shard has a group."""
@@ -242,13 +244,15 @@ class Cluster:
     # ---- processes
 
     def start_worker(self) -> None:
-        if self._worker is not None:
+        if self._workers:
             return
-        (self.directory / "worker").mkdir()
-        command = [str(self.bin_dir / "shardkv-worker"), "--slots=2", f"--dir={self.directory / 'worker'}",
-                   f"--address={self.network.new_address(None)}"]
-        with open(self.directory / "worker.log", "ab") as log:
-            self._worker = spawn(command, self._environment_of("worker"), log, log)
+        for number, slots in enumerate(self.worker_slots):
+            directory = self.directory / f"worker{number}"
+            directory.mkdir()
+            command = [str(self.bin_dir / "shardkv-worker"), f"--slots={slots}", f"--dir={directory}",
+                       f"--address={self.network.new_address(None)}"]
+            with open(self.directory / "worker.log", "ab") as log:
+                self._workers.append(spawn(command, self._environment_of("worker"), log, log))
 
     def check_processes(self) -> None:
         with self._lock:
@@ -256,7 +260,7 @@ class Cluster:
                 if server.process is not None and server.process.poll() is not None:
                     last = "\n".join(server.log.read_text(errors="replace").splitlines()[-4:])
                     raise Violation(f"server {server} exited by itself with {server.process.returncode}:\n{last}")
-            expect(self._worker is None or self._worker.poll() is None, "the MapReduce worker exited; see worker.log")
+            expect(all(worker.poll() is None for worker in self._workers), "a MapReduce worker exited; see worker.log")
 
     def read_logs(self) -> None:
         """Counts the events that the servers have logged since the last call."""
@@ -281,8 +285,8 @@ class Cluster:
 
     def close(self) -> None:
         with self._lock:
-            processes = [self._worker, *(server.process for server in self.servers())]
-            self._worker = None
+            processes = [*self._workers, *(server.process for server in self.servers())]
+            self._workers = []
             for server in self.servers():
                 server.process = None
         for process in filter(None, processes):

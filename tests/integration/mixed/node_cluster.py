@@ -57,6 +57,8 @@ class Machine(nodes.Machine):
 
 
 class NodeCluster(Cluster):
+    worker_slots = (1, 1)  # they fetch from each other, with certificates of the built-in CA
+
     def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
         super().__init__(directory, network, bin_dir, server_bin_dir, timeout_s)
         self.scratch_certs = directory / "scratch-certs"  # the built-in CA certifies only nodes and users
@@ -98,7 +100,8 @@ class NodeCluster(Cluster):
         """The workload that needs a certificate has created its user."""
         with self._issue_lock:
             if name != "root" and not (self.certs / f"{name}.pem").exists():
-                self.ctl.until_done("cert", "issue", name, f"--dir={self.certs}")
+                host = [f"--host={self.network.ip(None)}"] if name == "worker" else []
+                self.ctl.until_done("cert", "issue", name, f"--dir={self.certs}", *host)
         return super()._tls_files(name)
 
     def renew_guest(self) -> None:

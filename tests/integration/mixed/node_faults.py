@@ -11,7 +11,7 @@ from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
 from repair_failover import RepairFailover
-from workload import Round, now
+from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["add-machine", "replication-factor", "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
@@ -50,13 +50,16 @@ class NodeFaults:
     # ---- checks
 
     def wait(self, condition: Callable[[], T | None], what: str | Callable[[], str]) -> T:
-        deadline = now() + PATIENCE_S
+        began = now()
         while not (result := condition()):
             expect(not self.round.aborted.is_set(), "the round has failed")
-            if now() > deadline:
+            if now() > began + PATIENCE_S:
                 raise Violation(f"not within {PATIENCE_S} s: {what() if callable(what) else what}\n"
                                 f"{self.ctl('status').out}{self.ctl('node', 'jobs', '--history').out}")
             time.sleep(0.2)
+        if now() > began + SLOW_STEP_S:
+            self.round.note(f"waited {now() - began:.0f} s: {what() if callable(what) else what}\n"
+                            f"{self.ctl('node', 'jobs', '--history').out}", show=True)
         return result
 
     def flaw_of(self, report: dict[str, Any]) -> str | None:
