@@ -9,6 +9,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#define POLL_QUIET_NS (10 * NS_PER_S)
 #define POLL_IDLE_NS  (2 * NS_PER_S)
 #define POLL_JOB_NS   (250 * NS_PER_MS)
 #define POLL_STEP_NS  (40 * NS_PER_MS) /* most steps end within STEP_QUICK_MS */
@@ -210,12 +211,36 @@ static uint64_t start_call(struct observation model, const struct watched_group 
     return observer->last_call_id;
 }
 
+/* A follower without traffic that has applied everything. Its leader reports when that changes. */
+static bool is_quiet(const struct watched_group *group, const struct watched_replica *replica)
+{
+    const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
+    if (group->poll_interval_ns != POLL_IDLE_NS || leader == NULL || leader == replica ||
+        leader->status == NULL || replica->status == NULL ||
+        replica->status->term != leader->status->term ||
+        replica->status->applied < leader->status->commit) {
+        return false;
+    }
+    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
+        if (replica->traffic.reads[i] > 0) {
+            return false;
+        }
+    }
+    for (uint32_t i = 0; i < leader->status->member_count; i++) {
+        if (leader->status->members[i].id == replica->id) {
+            return leader->status->members[i].active;
+        }
+    }
+    return false;
+}
+
 static void poll_group(struct observer *observer, struct watched_group *group, uint64_t now_ns)
 {
     for (size_t i = 0; i < group->replicas.count; i++) {
         struct watched_replica *replica = &group->replicas.items[i];
         bool is_leader = replica->id == group->leader_id;
-        bool is_due = now_ns - replica->polled_ns >= group->poll_interval_ns - NS_PER_MS * 10 ||
+        uint64_t interval_ns = is_quiet(group, replica) ? POLL_QUIET_NS : group->poll_interval_ns;
+        bool is_due = now_ns - replica->polled_ns >= interval_ns - NS_PER_MS * 10 ||
                       (is_leader && replica->polled_ns < group->acted_ns);
         if (replica->poll_id != 0 || !is_due) {
             continue;

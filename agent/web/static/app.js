@@ -24,7 +24,7 @@ const SAMPLE_GAP_MS = 7000; // a longer pause between samples interrupts a chart
 const MISSING = '–';
 
 const HEALTH = new Map([
-  ['healthy', { title: 'Healthy', tone: 'good', meaning: 'All shards are served, and no machine or replica is missing.' }],
+  ['healthy', { title: 'Healthy', tone: 'good', meaning: 'All shards are served, and no replica is missing.' }],
   ['degraded', { title: 'Degraded', tone: 'warn', meaning: 'All shards are served, but a machine or replica is missing.' }],
   ['unavailable', { title: 'Unavailable', tone: 'bad', meaning: 'Some shards are not served, or the controllers have no leader.' }],
 ]);

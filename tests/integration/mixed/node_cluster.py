@@ -76,7 +76,7 @@ class NodeCluster(Cluster):
 
     def create(self) -> None:
         shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith("--cpu-priority")]
-        shared += ["election-timeout=500ms", "flush-log-size=1MiB"]
+        shared += ["flush-log-size=1MiB"]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
         (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", ""]))
         flags = ["--join=" + ",".join(map(self.network.ip, range(MACHINES_MIN))), f"--token={secrets.token_hex(16)}"]

@@ -217,6 +217,15 @@ class Lifecycle(NodesTest):
             wait_for(lambda: cluster[1].replicas().get(1, process) != process, "the replica is restarted")
             cluster.ctl("put", "a", "b")
 
+    def test_OwnTiming(self):
+        with self.cluster() as cluster:
+            # With the node's own heartbeat interval, this timeout would be invalid.
+            (cluster.work / "server.conf").write_text("election-timeout = 200ms\r\n")
+            cluster[1].start(f"--server-config={cluster.work}/server.conf")
+            cluster.ctl("put", "a", "b", f"--controllers={cluster[1].address}")
+            self.assertEqual({path.name[0]: "heartbeat" in path.read_text() for path in cluster[1].data.glob("replicas/*.conf")},
+                             {"0": True, "1": False})
+
 
 if __name__ == "__main__":
     main()

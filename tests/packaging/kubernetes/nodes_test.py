@@ -87,7 +87,7 @@ class Kubelet:
             else:
                 value = pod["metadata"][variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.")]
             environment[variable["name"]] = value
-        words = [expand(word) for word in command or container["command"] + container["args"]]
+        words = [expand(word) for word in command or container["command"] + container.get("args", [])]
         return self.networks.get(pod["metadata"]["name"], []) + words, environment | {"PATH": f"{self.bin_dir}:{os.environ['PATH']}"}
 
     def start(self, name):

@@ -130,15 +130,20 @@ class Nodes:
         return self
 
     def __exit__(self, kind: object, *error: object) -> None:
-        if kind is not None:
-            print(self.run("status", "--timeout=2s").stdout, self.run("node", "jobs", "--history", "--timeout=2s").stdout)
-            for log in sorted(self.work.glob("*.log")):
-                lines = [line for line in log.read_text().splitlines() if " shard." not in line and " move." not in line]
-                print(f"---- {log.name}", *lines[-40:], sep="\n")
-        for machine in self.machines.values():
-            machine.kill()
+        try:
+            if kind is not None:
+                self.print_state()
+        finally:
+            for machine in self.machines.values():
+                machine.kill()
         if not os.environ.get("KEEP_WORK"):
             shutil.rmtree(self.work)
+
+    def print_state(self) -> None:
+        print(self.run("status", "--timeout=2s").stdout, self.run("node", "jobs", "--history", "--timeout=2s").stdout)
+        for log in sorted(self.work.glob("*.log")):
+            lines = [line for line in log.read_text().splitlines() if " shard." not in line and " move." not in line]
+            print(f"---- {log.name}", *lines[-40:], sep="\n")
 
     def create(self, count: int = 3, *init_flags: str) -> None:
         """Starts a secure cluster, and waits until it has nothing left to do."""
