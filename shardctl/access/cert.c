@@ -104,8 +104,8 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
          "With issue: where to write the files, instead of the current directory."},
         {"host", FLAG_STRING, &host, 0, 0, false, NULL, "HOST",
          "With issue: also accept connections at this host, as a MapReduce worker does."},
-        {"ttl", FLAG_DURATION, &ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false, NULL, "TIME",
-         "With issue: how long the certificate is valid; 365d unless given."},
+        {"ttl", FLAG_DURATION, &ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false, NULL,
+         "TIME", "With issue: how long the certificate is valid; 365d unless given."},
     };
     const struct ctl_spec spec = {
         .name = "cert",
@@ -141,9 +141,9 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
         if (issues ? serial != NULL : dir != NULL || host != NULL || ttl_ns != 0) {
             code = ctl_usage(ctl, "--dir, --host and --ttl are for issue, and --serial is not");
         } else if (issues) {
-            const struct issue_options options = {
-                argument, host, dir != NULL ? dir : ".",
-                ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS};
+            const struct issue_options options = {argument, host, dir != NULL ? dir : ".",
+                                                  ttl_ns != 0 ? ttl_ns
+                                                              : 365 * ISSUER_DAY_MS * NS_PER_MS};
             code = issue_certificate(ctl, &options);
         } else {
             code = run(ctl, words[0], argument, serial);
