@@ -3,12 +3,14 @@
  *   Controller.*   NOT_LEADER, with the addresses of the leader and of all controllers
  *   Admin.Status   the cluster's identity, with the role "node"
  *   KeyValue.*     forwarded, as by any server (api/api.h)
+ *   reflection     as by a controller
  *
  * Handlers run on RPC threads. */
 #include "agent/agent_internal.h"
 
 #include "api/api.h"
 #include "base/threads/worker.h"
+#include "monitor/reflection.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -257,6 +259,7 @@ static int add_methods(struct frontend *frontend)
     error = error != 0 ? error
                        : rpc_server_add_unary(server, METHOD_ADMIN_STATUS, handle_status, agent);
     error = error != 0 ? error : agent__add_join_methods(agent, server);
+    error = error != 0 ? error : reflection_add_methods(server, METHOD_BY_CONTROLLERS);
     return error != 0 ? error : api_add_methods(frontend->api, server);
 }
 

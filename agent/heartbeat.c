@@ -224,10 +224,9 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     if (!is_refused) {
         agent__set_problem(agent, "node.no_contact", "no contact with the controllers: %s", text);
     } else if (json_uint(agent->state, "cluster_uid") != 0) {
-        agent__set_problem(agent, "node.refused",
-                           "the cluster refuses this node. If it was removed, stop it; to join "
-                           "again, empty its --data. The reason: %s",
-                           text);
+        agent__set_problem(
+            agent, "node.refused",
+            "the cluster refuses this node. If it was removed, stop it. The reason: %s", text);
     } else {
         agent__set_problem(agent, "node.refused",
                            "the cluster refuses this node; with your own CA, run 'shardctl user "
@@ -235,6 +234,32 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
                            text);
     }
     return is_refused && json_uint(agent->state, "cluster_uid") != 0 ? REFUSED_NS : RETRY_NS;
+}
+
+/* After `recover`, the old controllers may return with a majority of their own. They would replace
+ * and delete the recovered replicas, so a node never returns to controllers that it has left. */
+static int check_instance(struct agent *agent, struct json_call *call)
+{
+    json_t *instance = json_object_get(call->reply, "instance_id");
+    if (!json_is_array(json_object_get(agent->state, "instances"))) {
+        (void)json_object_set_new(agent->state, "instances", json_array());
+    }
+    json_t *seen = json_object_get(agent->state, "instances");
+    size_t count = json_array_size(seen);
+    size_t index = 0;
+    while (index < count && !json_equal(json_array_get(seen, index), instance)) {
+        index++;
+    }
+    if (index == count && json_integer_value(instance) != 0) {
+        (void)json_array_append_new(seen, json_copy(instance));
+    }
+    if (index + 1 >= count) {
+        return 0;
+    }
+    json_decref(call->reply);
+    (void)snprintf(call->text, sizeof(call->text),
+                   "the controllers from before a recovery answer; switch off their machines");
+    return ERR_UNAVAILABLE;
 }
 
 uint64_t agent__heartbeat(struct agent *agent)
@@ -246,6 +271,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     request_renewal(agent, call.body);
     int error = json_call(agent->controllers, &call);
+    error = error != 0 ? error : check_instance(agent, &call);
     if (error != 0) {
         return take_failure(agent, error, call.text);
     }

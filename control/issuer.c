@@ -144,9 +144,8 @@ void issuer_create_ca(uint64_t now_ms, struct buf *certificate, struct buf *key)
 int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subject, uint64_t now_ms,
                 struct buf *out)
 {
-    /* A user's name has no spaces, so a node's common name never selects a user. */
     char node_name[COMMON_NAME_BYTES_MAX + 1];
-    (void)snprintf(node_name, sizeof(node_name), "node %s",
+    (void)snprintf(node_name, sizeof(node_name), ISSUER_NODE_PREFIX "%s",
                    subject->host != NULL ? subject->host : "");
     BIO *bio = bio_of(issuer->certificate);
     X509 *ca = PEM_read_bio_X509(bio, NULL, NULL, NULL);

@@ -10,6 +10,8 @@
 #define ISSUER_TTL_MS_MAX (3650 * ISSUER_DAY_MS)
 
 #define ISSUER_ADMIN "root" /* the user that `shardctl init` creates */
+/* Begins a node's common name. A user's name has no spaces, so that never selects a user. */
+#define ISSUER_NODE_PREFIX "node "
 
 struct issuer {
     struct bytes certificate;

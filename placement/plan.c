@@ -123,12 +123,17 @@ static bool is_silent(const struct node_state *state)
     return state->view->silent_ms >= PLAN_SILENT_MS;
 }
 
-/* A node whose disk was replaced returns under a new ID. Its former self will not report again. */
+/* A node whose disk was replaced returns under a new ID, and supersedes its former self. If the old
+ * disk returns, such as after a failed mount, the two change places again. */
 static void remove_if_superseded(struct round *round, struct node_state *state)
 {
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
         if (round->nodes[i].is_up &&
             strcmp(round->nodes[i].node->address, state->node->address) == 0) {
+            struct topology_node *successor = round->nodes[i].node;
+            if (successor->mode == TOPOLOGY_REMOVING) {
+                successor->mode = TOPOLOGY_ACTIVE;
+            }
             state->node->mode = TOPOLOGY_REMOVING;
             round->plan->changed = true;
             return;
@@ -238,7 +243,7 @@ static void forget_removed_nodes(struct round *round)
                        "it without deleting them, stop it",
                        node->address);
         } else if (is_empty) {
-            ARRAY_REMOVE(&topology->nodes, i);
+            topology_remove_node(topology, i);
             round->plan->changed = true;
         }
     }

@@ -77,7 +77,8 @@ struct group_view {
 };
 
 struct cluster_view {
-    uint64_t now_ms; /* Unix time */
+    uint64_t now_ms;      /* Unix time */
+    uint64_t instance_id; /* of the controllers; `recover` changes it */
     uint32_t shard_count;
     const struct node_view *nodes; /* parallel to topology.nodes */
     /* By ascending id: the controllers, each joined group, and each group with replicas in the

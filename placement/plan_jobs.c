@@ -488,9 +488,27 @@ static void advance(struct round *round, size_t index)
     }
 }
 
+/* Recovered controllers may have forgotten that a new group has joined and received shards, so they
+ * must not delete it for failing to start. Without its job, it is retired only if it is empty. */
+static void cancel_creations_after_recovery(struct round *round)
+{
+    struct topology *topology = round->topology;
+    if (topology->instance_id == round->view->instance_id) {
+        return;
+    }
+    for (size_t i = 0; i < topology->jobs.count; i++) {
+        if (topology->jobs.items[i].kind == JOB_CREATE) {
+            enter(round, &topology->jobs.items[i], JOB_STEP_CANCELED);
+        }
+    }
+    topology->instance_id = round->view->instance_id;
+    round->plan->changed = true;
+}
+
 void plan__advance_jobs(struct round *round)
 {
     struct topology *topology = round->topology;
+    cancel_creations_after_recovery(round);
     for (size_t i = 0; i < topology->jobs.count; i++) {
         if (!is_finished(&topology->jobs.items[i])) {
             advance(round, i);

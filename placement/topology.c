@@ -28,6 +28,7 @@ void topology_deinit(struct topology *topology)
     ARRAY_DEINIT(&topology->jobs);
     ARRAY_DEINIT(&topology->history);
     ARRAY_DEINIT(&topology->retired);
+    ARRAY_DEINIT(&topology->removed);
     ARRAY_DEINIT(&topology->tokens);
     buf_deinit(&topology->ca_certificate);
     buf_deinit(&topology->ca_key);
@@ -112,6 +113,25 @@ void topology_remove_replica(struct topology *topology, uint64_t group_id, uint6
     if (topology_find_replica(topology, group_id, id) != NULL) {
         ARRAY_REMOVE(&topology->replicas, replica_slot(topology, group_id, id));
     }
+}
+
+void topology_remove_node(struct topology *topology, size_t index)
+{
+    if (topology->removed.count == TOPOLOGY_REMOVED_MAX) {
+        ARRAY_REMOVE(&topology->removed, 0);
+    }
+    ARRAY_PUSH(&topology->removed, topology->nodes.items[index].id);
+    ARRAY_REMOVE(&topology->nodes, index);
+}
+
+bool topology_was_removed(const struct topology *topology, uint64_t node_id)
+{
+    for (size_t i = 0; i < topology->removed.count; i++) {
+        if (topology->removed.items[i] == node_id) {
+            return true;
+        }
+    }
+    return false;
 }
 
 bool topology_is_retired(const struct topology *topology, uint64_t group_id)

@@ -22,6 +22,7 @@ enum {
     TOPOLOGY_HISTORY_MAX = 100,
     TOPOLOGY_TOKENS_MAX = 64,
     TOPOLOGY_RETIRED_MAX = 4096,
+    TOPOLOGY_REMOVED_MAX = 1024,
     TOPOLOGY_ZONE_BYTES_MAX = 64, /* with the NUL */
     TOPOLOGY_TOKEN_KEY_BYTES = 32,
 
@@ -131,6 +132,7 @@ struct topology_token {
 
 struct topology {
     uint64_t cluster_uid; /* random; unlike an instance ID, it survives `recover` */
+    uint64_t instance_id; /* of the controllers that planned the jobs */
     struct topology_settings settings;
     uint64_t last_group_id;
     uint64_t last_replica_id;
@@ -140,6 +142,7 @@ struct topology {
     ARRAY(struct topology_job) jobs;         /* by ascending id */
     ARRAY(struct topology_job) history;      /* finished jobs, oldest first */
     ARRAY(uint64_t) retired;                 /* groups whose data may be deleted */
+    ARRAY(uint64_t) removed;                 /* nodes that may not enroll again */
     ARRAY(struct topology_token) tokens;
     struct buf ca_certificate; /* PEM; empty without a built-in CA */
     struct buf ca_key;
@@ -162,6 +165,8 @@ struct topology_node *topology_add_node(struct topology *topology,
 void topology_add_replica(struct topology *topology, const struct topology_replica *replica);
 void topology_remove_replica(struct topology *topology, uint64_t group_id, uint64_t id);
 bool topology_is_retired(const struct topology *topology, uint64_t group_id);
+void topology_remove_node(struct topology *topology, size_t index);
+bool topology_was_removed(const struct topology *topology, uint64_t node_id);
 
 bool topology_job_runs(const struct topology *topology, const struct topology_job *job);
 /* Whether the replica's node should run it. False while its job waits to be started. If

@@ -74,6 +74,11 @@ void topology_encode(const struct topology *topology, struct buf *out)
     for (size_t i = 0; i < topology->retired.count; i++) {
         put_varint(out, topology->retired.items[i]);
     }
+    put_varint(out, topology->removed.count);
+    for (size_t i = 0; i < topology->removed.count; i++) {
+        put_varint(out, topology->removed.items[i]);
+    }
+    put_varint(out, topology->instance_id);
     put_varint(out, topology->tokens.count);
     for (size_t i = 0; i < topology->tokens.count; i++) {
         const struct topology_token *token = &topology->tokens.items[i];
@@ -196,6 +201,10 @@ int topology_decode(struct bytes bytes, struct topology *out)
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_RETIRED_MAX); left > 0; left--) {
         ARRAY_PUSH(&out->retired, get_varint(&reader));
     }
+    for (uint32_t left = get_between(&reader, 0, TOPOLOGY_REMOVED_MAX); left > 0; left--) {
+        ARRAY_PUSH(&out->removed, get_varint(&reader));
+    }
+    out->instance_id = get_varint(&reader);
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_TOKENS_MAX); left > 0; left--) {
         struct topology_token token = {0};
         struct bytes key = get_bytes(&reader, sizeof(token.key));

@@ -268,6 +268,11 @@ static int run(struct init *init)
     code = code != CTL_DONE
                ? code
                : report_await(init->ctl, is_ready, init, init->wait_timeout_ns, &report);
+    if (code == CTL_DONE && init->ctl->tls_ca != NULL && !json_flag(report, "authorization")) {
+        code = ctl_fail(init->ctl, CTL_NOT_DONE,
+                        "the cluster is already initialized, but authorization is off; to turn it "
+                        "on, see 'shardctl auth --help'");
+    }
     if (code == CTL_DONE) {
         print_result(init, report);
     }

@@ -172,6 +172,15 @@ static int certify(struct placement *placement, struct request *request,
     return 0;
 }
 
+bool placement__authorizes(const struct placement *placement)
+{
+    struct roles roles;
+    read_roles(placement, &roles);
+    bool enabled = roles.enabled;
+    roles_deinit(&roles);
+    return enabled;
+}
+
 /* A certificate authenticates the user that its host is named after. */
 static int check_host(const struct placement *placement, struct request *request,
                       const char *address)
@@ -263,9 +272,12 @@ static bool may_issue(const struct placement *placement, struct request *request
     node_status(placement->options.node, &status);
     const struct rpc_caller *caller = rpc_call_caller(request->call);
     bool may = auth_still_admits(placement->options.auth, METHOD_CONTROLLER_CHANGE_NODES, caller);
+    /* A worker's certificate may name a host that has become a node since. */
+    bool is_node =
+        caller->token[0] == '\0' && caller->common_name != NULL &&
+        strncmp(caller->common_name, ISSUER_NODE_PREFIX, strlen(ISSUER_NODE_PREFIX)) == 0;
     for (uint32_t i = 0; i < status.raft.membership.count && !may; i++) {
-        may = caller->token[0] == '\0' &&
-              placement__caller_is(request, status.raft.membership.members[i].address);
+        may = is_node && placement__caller_is(request, status.raft.membership.members[i].address);
     }
     return may;
 }

@@ -86,8 +86,14 @@ static int check_membership(const struct placement *placement, struct request *r
     if (cluster_uid != 0 && cluster_uid != topology->cluster_uid) {
         return placement__refuse(request, ERR_WRONG_CLUSTER, "the node belongs to another cluster");
     }
-    if (known == NULL && cluster_uid != 0) {
+    if (topology_was_removed(topology, node->id)) {
         return placement__refuse(request, ERR_NOT_FOUND, "the node was removed from the cluster");
+    }
+    if (known == NULL && cluster_uid != 0) {
+        return placement__refuse(
+            request, ERR_NOT_FOUND,
+            "the controllers do not know the node; if they were recovered, its "
+            "replicas may still be needed");
     }
     if (known == NULL && topology->nodes.count == TOPOLOGY_NODES_MAX) {
         return placement__refuse(request, ERR_TABLE_FULL, "the cluster has its maximum of %d nodes",

@@ -101,6 +101,7 @@ int placement__bootstrap(struct placement *placement, struct request *request,
                          const struct topology_node *node) MUST_USE;
 /* Publishes the list of hosts now, so that a new node is not refused in the meantime. */
 int placement__update_hosts(struct placement *placement) MUST_USE;
+bool placement__authorizes(const struct placement *placement);
 /* Adds a certificate for the request's `public_key` to its reply. */
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address) MUST_USE;

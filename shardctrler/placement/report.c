@@ -486,11 +486,11 @@ int placement__report(struct placement *placement, struct request *request)
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
     request->reply = json_pack(
-        "{s:s, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
-        placement->options.cluster, "health", health_names[report.health], "reasons",
-        report.reasons[UNAVAILABLE], "notes", report.reasons[HEALTHY], "settled",
-        is_settled(&report), "settings", settings_json(&topology->settings), "nodes",
-        nodes_json(&report), "groups", groups, "jobs",
+        "{s:s, s:b, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
+        placement->options.cluster, "authorization", placement__authorizes(placement), "health",
+        health_names[report.health], "reasons", report.reasons[UNAVAILABLE], "notes",
+        report.reasons[HEALTHY], "settled", is_settled(&report), "settings",
+        settings_json(&topology->settings), "nodes", nodes_json(&report), "groups", groups, "jobs",
         jobs_json(&report, topology->jobs.items, topology->jobs.count), "history",
         jobs_json(&report, topology->history.items, topology->history.count), "migrations",
         migrations_json(placement), "samples", samples_json(placement->observer));

@@ -48,6 +48,7 @@ void placement__observe(struct placement *placement)
     }
     placement->view_ns = clock_now_ns(clock_system());
     placement->view.now_ms = placement__wall_ms();
+    placement->view.instance_id = node_foundation(placement->options.node);
     placement->view.shard_count = placement->config->shard_count;
     observe_nodes(placement, placement->view_ns);
     const struct observer_input input = {&placement->topology, placement->config,

@@ -94,8 +94,8 @@ endfunction()
 nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
     ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics OwnTiming)
 nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
-    LostMajorityNeedsTheOperator AbandonedGroup)
-nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa Workers StatusPage)
+    LostMajorityNeedsTheOperator OldControllersReturn AbandonedGroup)
+nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa)
 
 # ---- The status page

@@ -1,6 +1,7 @@
 """What a cluster of nodes does when machines and disks fail, and what it refrains from."""
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import re
@@ -139,6 +140,33 @@ class Repair(NodesTest):
                 cluster[number].start(f"--join={survivor.host}", f"--token={token}")
             self.assert_placed(cluster, copies=3, up=3)
             self.assert_rows(cluster, cluster[4].address)
+
+    def test_OldControllersReturn(self):
+        with self.cluster() as cluster:
+            for number in (1, 2, 3):
+                cluster[number].start("--insecure", f"--join={cluster.join}")
+            cluster.ctl_flags = [f"--controllers={cluster.addresses}"]
+            cluster.ctl("init", "--shards=4")
+            cluster.settle(3)
+            for number in (1, 2, 3):
+                cluster[number].kill()
+            survivor = cluster[3]
+            for program, data in zip(("shardctrler", "shardkv"), survivor.stored(), strict=True):
+                subprocess.run([f"{cluster.bin}/{program}", "recover", f"--data={data}", "--confirm=recover"], check=True,
+                               capture_output=True, timeout=60)
+            survivor.start()
+            cluster.ctl_flags = [f"--controllers={survivor.address}"]
+            cluster.ctl("node", "remove", "--no-wait", cluster[1].host, cluster[2].host)
+            wait_for(lambda: cluster.node(survivor)["state"] == "up", "the recovered controller hears of its node")
+            survivor.stop()
+            # The old majority is back, and the recovered controller cannot start.
+            for number in (1, 2):
+                cluster[number].start()
+            cluster.ctl("node", "list", f"--controllers={cluster[1].address},{cluster[2].address}")
+            with (survivor.stored()[0] / "lock").open("a") as lock:
+                fcntl.lockf(lock, fcntl.LOCK_EX)
+                survivor.start()
+                wait_for(lambda: "before a recovery" in cluster.run("health", survivor.address).stderr, "the node refuses them")
 
     def test_AbandonedGroup(self):
         with self.cluster() as cluster:

@@ -143,6 +143,19 @@ class Security(NodesTest):
                 self.assert_placed(cluster, copies=3, up=3)
                 self.assertEqual(cluster[3].stored(), stored)
 
+    def test_OwnCaAddedLater(self):
+        with self.cluster() as cluster:
+            certs = cluster.work / "certs"
+            for arguments in (["authority"], ["client", "ann"], ["server", "n1", cluster[1].host]):
+                subprocess.run([f"{SOURCE}/deploy/certs.sh", *arguments, f"--dir={certs}"], check=True, capture_output=True,
+                               timeout=60)
+            cluster.ctl_flags = [f"--controllers={cluster[1].address}"]
+            cluster[1].start("--insecure")
+            cluster.ctl("put", "a", "b")
+            cluster[1].stop()
+            cluster[1].start(*tls_flags(certs, "n1"))
+            self.assert_fails(cluster.run("init", *tls_flags(certs, "ann")), 1, "authorization is off")
+
     def test_OwnCa(self):
         with self.cluster() as cluster:
             certs = cluster.work / "certs"

@@ -166,8 +166,11 @@ static void observe(struct world *world)
     for (size_t i = 0; i < world->groups.count; i++) {
         view_group(world, world->groups.items[i]);
     }
-    world->view = (struct cluster_view){world->now_ms, world->shard_count, world->node_views.items,
-                                        world->group_views.items, world->group_views.count};
+    world->view = (struct cluster_view){.now_ms = world->now_ms,
+                                        .shard_count = world->shard_count,
+                                        .nodes = world->node_views.items,
+                                        .groups = world->group_views.items,
+                                        .group_count = world->group_views.count};
 }
 
 static void execute_actions(struct world *world)

@@ -282,6 +282,59 @@ static void test_long_pause_does_not_time_out_a_job(void **state)
     assert_int_equal(scene.topology.history.items[0].step, JOB_STEP_CANCELED);
 }
 
+static void test_old_disk_that_returns_supersedes_its_replacement(void **state)
+{
+    (void)state;
+    add_nodes("aaaa");
+    add_group("123");
+    struct topology_node *nodes = scene.topology.nodes.items;
+    memcpy(nodes[3].address, nodes[2].address, sizeof(nodes[3].address));
+    silence(3, PLAN_SILENT_MS);
+    assert_int_equal(plan_jobs(JOB_REPLACE), 1);
+    assert_int_equal(nodes[2].mode, TOPOLOGY_REMOVING);
+    silence(3, 0);
+    silence(4, PLAN_SILENT_MS);
+    for (int round = 0; round < 3; round++) {
+        assert_int_equal(plan_jobs(JOB_REMOVE), 0);
+        assert_int_equal(nodes[2].mode, TOPOLOGY_ACTIVE);
+    }
+    assert_true(topology_was_removed(&scene.topology, 4));
+    assert_false(topology_was_removed(&scene.topology, 3));
+}
+
+/* Returns whether a group whose creation has timed out may be deleted. */
+static bool may_delete_unstarted_group(uint64_t instance_id)
+{
+    add_nodes("aaa");
+    add_group("123");
+    add_group("123");
+    scene.groups[1].is_joined = false;
+    scene.groups[1].is_released = true;
+    scene.groups[1].leader_id = 0;
+    const struct topology_job job = {
+        .id = 1, .kind = JOB_CREATE, .step = JOB_STEP_START, .group_id = 1, .step_ms = 1};
+    ARRAY_PUSH(&scene.topology.jobs, job);
+    scene.topology.last_job_id = scene.topology.last_group_id = 1;
+    scene.view.instance_id = instance_id;
+    for (int round = 0; round < 3 && !topology_is_retired(&scene.topology, 1); round++) {
+        (void)plan_jobs(JOB_CREATE);
+        scene.view.now_ms += AFTER_MS;
+    }
+    return topology_is_retired(&scene.topology, 1);
+}
+
+static void test_group_that_cannot_start_is_deleted(void **state)
+{
+    (void)state;
+    assert_true(may_delete_unstarted_group(0));
+}
+
+static void test_recovered_controllers_keep_a_group_that_may_have_joined(void **state)
+{
+    (void)state;
+    assert_false(may_delete_unstarted_group(7));
+}
+
 #define CASE(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -301,6 +354,9 @@ int main(void)
         CASE(test_balancing_leaves_a_difference_of_one),
         CASE(test_paused_drain_acts_only_on_a_single_step),
         CASE(test_long_pause_does_not_time_out_a_job),
+        CASE(test_old_disk_that_returns_supersedes_its_replacement),
+        CASE(test_group_that_cannot_start_is_deleted),
+        CASE(test_recovered_controllers_keep_a_group_that_may_have_joined),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -23,6 +23,8 @@ static void encode_sample(struct buf *out)
     job.step = JOB_STEP_DONE;
     ARRAY_PUSH(&topology.history, job);
     ARRAY_PUSH(&topology.retired, 7);
+    ARRAY_PUSH(&topology.removed, 6);
+    topology.instance_id = 5;
     ARRAY_PUSH(&topology.tokens, (struct topology_token){{1, 2, 3}, 1000, true});
     buf_printf(&topology.ca_certificate, "certificate");
     buf_printf(&topology.ca_key, "key");
