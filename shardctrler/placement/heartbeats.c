@@ -31,6 +31,42 @@ struct heartbeat *placement__find_heartbeat(const struct placement *placement, u
     return found ? &placement->heartbeats.items[slot] : NULL;
 }
 
+static struct heartbeat *note_heartbeat(struct placement *placement, const json_t *body)
+{
+    uint64_t node_id = json_uint(body, "id");
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (placement__find_heartbeat(placement, node_id) == NULL) {
+        ARRAY_INSERT(&placement->heartbeats, heartbeat_slot(placement, node_id),
+                     (struct heartbeat){.node_id = node_id});
+    }
+    struct heartbeat *last = placement__find_heartbeat(placement, node_id);
+    if (last->heard_ns == 0 || last->run_id != json_uint(body, "run") ||
+        now_ns - last->heard_ns >= PLAN_SILENT_MS * NS_PER_MS) {
+        last->up_since_ns = now_ns;
+        placement->next_round_ns = 0;
+    }
+    last->heard_ns = now_ns;
+    last->run_id = json_uint(body, "run");
+    last->disk_free_bytes = json_uint(body, "disk_free_bytes");
+    last->disk_full = json_flag(body, "disk_full");
+    const char *version = json_text(body, "version");
+    (void)snprintf(last->version, sizeof(last->version), "%s",
+                   strlen(version) < sizeof(last->version) ? version : "");
+    last->stored.count = 0;
+    const json_t *stored = json_object_get(body, "replicas");
+    for (size_t i = 0; i < json_array_size(stored); i++) {
+        const json_t *item = json_array_get(stored, i);
+        uint64_t port = json_uint(item, "port");
+        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS) {
+            ARRAY_PUSH(&last->stored,
+                       (struct stored_replica){{json_uint(item, "group"), json_uint(item, "id"),
+                                                node_id, (uint32_t)port},
+                                               json_uint(item, "bytes")});
+        }
+    }
+    return last;
+}
+
 /* ---- registration ---- */
 
 static int read_node(struct request *request, struct topology_node *out)
@@ -133,6 +169,8 @@ int placement__register(struct placement *placement, struct request *request)
     if (known == NULL) {
         log_event(LOG_INFO, "placement.node_joined", "address=%s", node.address);
         (void)topology_add_node(topology, &node);
+        /* A node that has just enrolled must not look silent, or its former self would supersede it. */
+        (void)note_heartbeat(placement, request->body);
     } else {
         node.mode = has_restarted ? TOPOLOGY_ACTIVE : known->mode;
         node.drained_run_id = known->drained_run_id;
@@ -144,42 +182,6 @@ int placement__register(struct placement *placement, struct request *request)
 }
 
 /* ---- the node's disk ---- */
-
-static struct heartbeat *note_heartbeat(struct placement *placement, const json_t *body)
-{
-    uint64_t node_id = json_uint(body, "id");
-    uint64_t now_ns = clock_now_ns(clock_system());
-    if (placement__find_heartbeat(placement, node_id) == NULL) {
-        ARRAY_INSERT(&placement->heartbeats, heartbeat_slot(placement, node_id),
-                     (struct heartbeat){.node_id = node_id});
-    }
-    struct heartbeat *last = placement__find_heartbeat(placement, node_id);
-    if (last->heard_ns == 0 || last->run_id != json_uint(body, "run") ||
-        now_ns - last->heard_ns >= PLAN_SILENT_MS * NS_PER_MS) {
-        last->up_since_ns = now_ns;
-        placement->next_round_ns = 0;
-    }
-    last->heard_ns = now_ns;
-    last->run_id = json_uint(body, "run");
-    last->disk_free_bytes = json_uint(body, "disk_free_bytes");
-    last->disk_full = json_flag(body, "disk_full");
-    const char *version = json_text(body, "version");
-    (void)snprintf(last->version, sizeof(last->version), "%s",
-                   strlen(version) < sizeof(last->version) ? version : "");
-    last->stored.count = 0;
-    const json_t *stored = json_object_get(body, "replicas");
-    for (size_t i = 0; i < json_array_size(stored); i++) {
-        const json_t *item = json_array_get(stored, i);
-        uint64_t port = json_uint(item, "port");
-        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS) {
-            ARRAY_PUSH(&last->stored,
-                       (struct stored_replica){{json_uint(item, "group"), json_uint(item, "id"),
-                                                node_id, (uint32_t)port},
-                                               json_uint(item, "bytes")});
-        }
-    }
-    return last;
-}
 
 /* After `shardctrler recover`, the topology may be older than the nodes' disks. */
 static int reclaim_replicas(struct placement *placement, const struct heartbeat *last)

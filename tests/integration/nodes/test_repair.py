@@ -84,6 +84,14 @@ class Repair(NodesTest):
                 wait_for(lambda: any(job["reason"] == "node_removed" for job in cluster.history()), "a replacement")
                 report = self.assert_placed(cluster, copies=3, up=3)
                 self.assertEqual(len(report["nodes"]), 3)
+                # Another disk, so quickly that the controller leader has not missed the node yet.
+                machine = cluster.holders(0)[-1]
+                last_job = max(job["id"] for job in cluster.history())
+                machine.destroy()
+                machine.start()
+                wait_for(lambda: any(job["reason"] == "node_removed" and job["id"] > last_job for job in cluster.history()),
+                         "another replacement")
+                self.assert_placed(cluster, copies=3, up=3)
                 # A replica that hangs on a live node.
                 cluster.ctl("node", "set", "--repair-after=4s")
                 hung = cluster[3].replicas()[1]
