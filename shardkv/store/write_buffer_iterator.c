@@ -39,7 +39,7 @@ void table_list_deinit(struct table_list *list)
     list->count = 0;
 }
 
-/* Whether no key between `prefix` and `end` lacks the prefix. */
+/* Whether `end` is at most the next prefix, which after a carry ends with zeros. */
 static bool ends_within(struct bytes prefix, struct bytes end)
 {
     uint8_t next[STORE_PREFIX_BYTES];
@@ -48,7 +48,7 @@ static bool ends_within(struct bytes prefix, struct bytes end)
     while (size > 0 && ++next[size - 1] == 0) {
         size--;
     }
-    return size == 0 || (end.size > 0 && bytes_compare(end, bytes_of(next, size)) <= 0);
+    return size == 0 || (end.size > 0 && bytes_compare(end, bytes_of(next, prefix.size)) <= 0);
 }
 
 bool write_buffer_view_covers(const struct store_view *view, struct bytes first,
