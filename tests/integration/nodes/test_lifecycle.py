@@ -217,6 +217,19 @@ class Lifecycle(NodesTest):
             wait_for(lambda: cluster[1].replicas().get(1, process) != process, "the replica is restarted")
             cluster.ctl("put", "a", "b")
 
+    def test_ManyShards(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=1024")
+            self.put_rows(cluster)
+            owners = json.loads(cluster.ctl("query", "--json"))["owners"]
+            for shard in (255, 256, 1023):  # where the number carries into its second byte
+                cluster.ctl("move", str(shard), str(owners[shard] % 3 + 1))
+            cluster.ctl("wait")
+            cluster.ctl("scrub", "--wait", "--timeout=2m")
+            cluster.ctl("backup", f"{cluster.work}/backup")
+            self.assert_rows(cluster)
+            self.assertFalse(any(cluster[number].logged("node.replica_exited") for number in (1, 2, 3)))
+
     def test_OwnTiming(self):
         with self.cluster() as cluster:
             # With the node's own heartbeat interval, this timeout would be invalid.

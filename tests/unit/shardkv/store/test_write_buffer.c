@@ -10,8 +10,8 @@
 
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "support/fake_store.h"
 #include "shardkv/store/write_buffer.h"
+#include "support/fake_store.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -234,13 +234,15 @@ static void test_write_buffer_answers_as_a_plain_store(void **state)
 static void test_write_buffer_view_of_prefixes_answers_as_a_full_view(void **state)
 {
     (void)state;
-    const struct store_prefixes prefixes = {.items = {{'p', 'r', 'e'}, {'x', 'y', 'z'}}, .count = 2};
+    const struct store_prefixes prefixes = {.items = {{'p', 'r', 'e'}, {'x', 'y', 'z'}},
+                                            .count = 2};
     uint32_t rows = 0;
     for (uint64_t seed = 1; seed <= SEEDS; seed++) {
         struct pair pair;
         pair_init(&pair, seed);
         for (uint32_t round = 0; round < 100; round++) {
-            struct store_view *a = pair.buffer.ops->view_open_prefixes(pair.buffer.store, &prefixes);
+            struct store_view *a =
+                pair.buffer.ops->view_open_prefixes(pair.buffer.store, &prefixes);
             struct store_view *b = pair.plain.ops->view_open(pair.plain.store);
             for (uint64_t i = rng_below(&pair.rng, 30); i > 0; i--) {
                 step(&pair);
@@ -255,6 +257,29 @@ static void test_write_buffer_view_of_prefixes_answers_as_a_full_view(void **sta
     assert_true(rows > 0);
 }
 
+/* As for shard 255, whose range ends at the prefix of shard 256. */
+static void test_write_buffer_view_of_a_prefix_with_a_carry_reads_its_range(void **state)
+{
+    (void)state;
+    struct pair pair;
+    pair_init(&pair, 1);
+    const struct store *stores[] = {&pair.buffer, &pair.plain};
+    for (size_t i = 0; i < 2; i++) {
+        struct store_batch *batch = stores[i]->ops->batch_create(stores[i]->store);
+        stores[i]->ops->batch_put(batch, bytes_of("d\0\377k", 4), bytes_of_string("inside"));
+        stores[i]->ops->batch_put(batch, bytes_of("d\1\0k", 4), bytes_of_string("outside"));
+        assert_int_equal(stores[i]->ops->write(stores[i]->store, batch), 0);
+        stores[i]->ops->batch_destroy(batch);
+    }
+    struct store_view *view = pair.buffer.ops->view_open_prefixes(
+        pair.buffer.store, &(struct store_prefixes){.items = {{'d', 0, 255}}, .count = 1});
+    assert_int_equal(compare_ranges(&pair.buffer, view, &pair.plain, NULL, bytes_of("d\0\377", 3),
+                                    bytes_of("d\1\0", 3)),
+                     1);
+    pair.buffer.ops->view_close(pair.buffer.store, view);
+    pair_deinit(&pair);
+}
+
 /* Returns how many rows the view sent to the store below. */
 static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
 {
@@ -262,7 +287,8 @@ static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
     struct store below = fake_store_as_store(fake);
     struct store store;
     assert_int_equal(
-        write_buffer_open(&below, &(struct write_buffer_options){.without_thread = true}, &store), 0);
+        write_buffer_open(&below, &(struct write_buffer_options){.without_thread = true}, &store),
+        0);
     struct store_batch *batch = store.ops->batch_create(store.store);
     uint8_t *value = mem_calloc(value_bytes, 1);
     for (uint32_t i = 0; i < row_count; i++) {
@@ -592,6 +618,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_write_buffer_answers_as_a_plain_store),
+        cmocka_unit_test(test_write_buffer_view_of_a_prefix_with_a_carry_reads_its_range),
         cmocka_unit_test(test_write_buffer_view_of_prefixes_answers_as_a_full_view),
         cmocka_unit_test(test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_copy),
         cmocka_unit_test(test_write_buffer_tables_grow_with_the_bytes_flushed),
