@@ -10,8 +10,8 @@
 
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "shardkv/store/write_buffer.h"
 #include "support/fake_store.h"
+#include "shardkv/store/write_buffer.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -234,15 +234,13 @@ static void test_write_buffer_answers_as_a_plain_store(void **state)
 static void test_write_buffer_view_of_prefixes_answers_as_a_full_view(void **state)
 {
     (void)state;
-    const struct store_prefixes prefixes = {.items = {{'p', 'r', 'e'}, {'x', 'y', 'z'}},
-                                            .count = 2};
+    const struct store_prefixes prefixes = {.items = {{'p', 'r', 'e'}, {'x', 'y', 'z'}}, .count = 2};
     uint32_t rows = 0;
     for (uint64_t seed = 1; seed <= SEEDS; seed++) {
         struct pair pair;
         pair_init(&pair, seed);
         for (uint32_t round = 0; round < 100; round++) {
-            struct store_view *a =
-                pair.buffer.ops->view_open_prefixes(pair.buffer.store, &prefixes);
+            struct store_view *a = pair.buffer.ops->view_open_prefixes(pair.buffer.store, &prefixes);
             struct store_view *b = pair.plain.ops->view_open(pair.plain.store);
             for (uint64_t i = rng_below(&pair.rng, 30); i > 0; i--) {
                 step(&pair);
@@ -287,8 +285,7 @@ static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
     struct store below = fake_store_as_store(fake);
     struct store store;
     assert_int_equal(
-        write_buffer_open(&below, &(struct write_buffer_options){.without_thread = true}, &store),
-        0);
+        write_buffer_open(&below, &(struct write_buffer_options){.without_thread = true}, &store), 0);
     struct store_batch *batch = store.ops->batch_create(store.store);
     uint8_t *value = mem_calloc(value_bytes, 1);
     for (uint32_t i = 0; i < row_count; i++) {
