@@ -3,7 +3,7 @@
 
     nodes_test.py BIN_DIR
 
-The test stands in for the kubelet: it runs each pod's command and readiness probe in a network namespace of its own, with a
+The test simulates the kubelet: it runs each pod's command and readiness probe in a network namespace of its own, with a
 directory for each volume claim. Nothing tests scheduling or the security context. See manifests_test.py for what it needs."""
 
 import base64
