@@ -225,5 +225,7 @@ mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers Inter
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)
 
+add_subdirectory(redis)
+
 # These have real leases and timeouts of a few seconds.
 set_tests_properties(cluster.Rights examples mapreduce.SlowIsNotHung PROPERTIES RUN_SERIAL ON)

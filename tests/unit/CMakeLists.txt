@@ -121,6 +121,7 @@ unit_tests(shardkv/machine test-groups-fixture shardctrler)
 unit_tests(shardkv/service test-service-fixture)
 unit_tests(shardkv/move test-kv-harness shardctrler)
 unit_tests(mapreduce mapreduce)
+unit_tests(redis redis)
 unit_tests(bench test-bench)
 unit_tests(lin test-lin-brute test-lin-generate)
 

@@ -1,0 +1,9 @@
+# The Redis gateway. No other module depends on it.
+pkg_check_modules(EVENT REQUIRED IMPORTED_TARGET libevent_core)         # libevent-dev
+pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1 lua5.1-cjson)     # liblua5.1-0-dev, lua-cjson-dev
+pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)             # libhiredis-dev
+pkg_check_modules(SSL REQUIRED IMPORTED_TARGET libssl)                  # libssl-dev
+
+skv_room(NAME redis
+    USES base proto client
+    LIBRARIES PkgConfig::EVENT PkgConfig::LUA PkgConfig::HIREDIS PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::XXHASH m)

@@ -1,0 +1,29 @@
+/* The tables of commands. Each is defined beside its commands, and ends with an empty entry. */
+#ifndef REDIS_COMMANDS_GROUPS_H
+#define REDIS_COMMANDS_GROUPS_H
+
+#include "redis/commands/command.h"
+
+/* X(table, title). Neighbors with the same title form one section of the reference page. */
+/* clang-format off */
+#define COMMAND_GROUPS(X) \
+    /* keys and strings */ \
+    \
+    /* lists */ \
+    \
+    /* hashes, sets and sorted sets */ \
+    \
+    /* streams and pub/sub */ \
+    \
+    /* scripts */ \
+    \
+    /* the connection and the server */ \
+    \
+    /* transactions */ \
+    X(multi_commands, "Transactions")
+/* clang-format on */
+
+#define COMMAND_GROUP_DECLARE(table, title) extern const struct command(table)[];
+COMMAND_GROUPS(COMMAND_GROUP_DECLARE)
+
+#endif

@@ -1,0 +1,8 @@
+/* `shardkv-redis import`: copies a running Redis into a gateway, and verifies the copy. */
+#ifndef REDIS_IMPORT_IMPORT_H
+#define REDIS_IMPORT_IMPORT_H
+
+/* argv[0] is "import". Returns the exit code. It does not use the event loop. */
+int import_main(int argc, char **argv);
+
+#endif

@@ -1,0 +1,31 @@
+/* The cluster as one user sees it: a libshardkv client that fibers can wait for. Connections with the
+ * same credentials share a store. */
+#ifndef REDIS_STORAGE_STORE_H
+#define REDIS_STORAGE_STORE_H
+
+#include "base/bytes.h"
+#include "client/shardkv.h"
+
+/* Open the client with these limits. */
+enum { STORE_OUTSTANDING_MAX = 16384, STORE_OUTSTANDING_BYTES_MAX = 256 * 1024 * 1024 };
+
+struct store;
+
+/* Takes `client`, and gives one reference. `timeout_ms` limits each wait for the cluster. */
+struct store *store_create(struct skv_client *client, uint32_t timeout_ms);
+struct store *store_ref(struct store *store);
+/* The last one closes the client in the background. NULL is fine. */
+void store_unref(struct store *store);
+struct skv_client *store_client(const struct store *store);
+uint32_t store_timeout_ms(const struct store *store);
+
+/* Suspends. As skv_run_many, for any count; a command's timeout of 0 means the store's. Free each
+ * result with skv_result_free. */
+int store_run(struct store *store, const struct skv_command *commands, size_t count,
+              struct skv_result *results);
+
+enum { STORE_ERROR_BYTES = 512 };
+/* The Redis error for an operation that was not done, such as "NOPERM user 'ann' has no ...". */
+void store_error_text(const struct store *store, int code, char text[STORE_ERROR_BYTES]);
+
+#endif

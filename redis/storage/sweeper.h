@@ -1,0 +1,31 @@
+/* Deletes pages that no head refers to, in the background.
+ *
+ * A page that is unreachable from its key's current head can only become reachable while the lease
+ * of its commit exists: a commit either writes its pages atomically with the head, or writes the lease
+ * first and is conditional on it. So the sweeper lists the pages, then reads their leases, then reads
+ * the head, and deletes the unreachable pages that had no lease. */
+#ifndef REDIS_STORAGE_SWEEPER_H
+#define REDIS_STORAGE_SWEEPER_H
+
+#include "redis/storage/store.h"
+
+/* Starts a throttled pass over all keys every `interval_ms`. It finds what expiry, overwrites and
+ * crashed gateways have left. */
+void sweeper_start(uint64_t interval_ms);
+/* Offers a user's permissions for those passes, until the store is removed. Takes no reference. */
+void sweeper_add_store(struct store *store);
+void sweeper_remove_store(struct store *store);
+
+/* None of these suspends. Each copies its arguments, and may be ignored if too much is queued. */
+
+/* Deletes a row that is known to be garbage, after a grace period for readers of the previous head. */
+void sweeper_delete_row(struct store *store, struct bytes row_key);
+/* Sweeps one key after that period. */
+void sweeper_sweep_key(struct store *store, struct bytes head);
+/* Reports a commit to a key that has pages. The sweeper checks it when `ttl_ms` has passed (0: no
+ * TTL), and in each pass, even if no user may scan its database. */
+void sweeper_track_key(struct store *store, struct bytes head, uint64_t ttl_ms);
+/* Reports a write that did not read the key. If the key is tracked, it is swept. */
+void sweeper_key_replaced(struct store *store, struct bytes head);
+
+#endif

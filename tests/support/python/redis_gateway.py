@@ -1,0 +1,132 @@
+"""Gateways and real Redis servers on loopback, and a client that returns replies without interpreting them."""
+import contextlib
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+from ports import free_ports
+
+BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
+
+
+@dataclass(frozen=True)
+class Error:
+    text: str
+
+
+def encode(*arguments):
+    parts = [argument if isinstance(argument, bytes) else str(argument).encode() for argument in arguments]
+    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
+
+
+class Client(contextlib.AbstractContextManager):
+    """A status is a str, a bulk string is bytes, and an error is an Error. A RESP3 type is (type character, value)."""
+
+    def __init__(self, port, host="127.0.0.1", tls=None, timeout=90):
+        self.socket = socket.create_connection((host, port), timeout)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
+        self.file = self.socket.makefile("rb")
+
+    def __exit__(self, *error):
+        self.close()
+
+    def __call__(self, *arguments):
+        self.send(*arguments)
+        return self.read()
+
+    def close(self):
+        self.file.close()
+        self.socket.close()
+
+    def send(self, *arguments):
+        self.socket.sendall(encode(*arguments))
+
+    def pipeline(self, commands):
+        self.socket.sendall(b"".join(encode(*command) for command in commands))
+        return [self.read() for _ in commands]
+
+    def read(self):
+        line = self.file.readline()
+        if not line.endswith(b"\r\n"):
+            raise ConnectionError("the server closed the connection")
+        kind, text = chr(line[0]), line[1:-2].decode(errors="replace")
+        if kind in "+-:":
+            return {"+": str, "-": Error, ":": int}[kind](text)
+        if kind == "_" or (kind in "$*" and text == "-1"):
+            return None
+        value = text
+        if kind in "$=":
+            value = self.file.read(int(text) + 2)[:-2]
+            if len(value) != int(text):
+                raise ConnectionError("the server closed the connection")
+        elif kind in "*~>%":
+            value = [self.read() for _ in range(int(text) * (2 if kind == "%" else 1))]
+        return value if kind in "$*" else (kind, value)
+
+
+class Server(contextlib.AbstractContextManager):
+    """A subclass sets `command`. The process exits with the test, however the test exits."""
+
+    def __init__(self, environment=None):
+        self.port = free_ports(1)[0]
+        self.environment = environment
+        self.work = tempfile.mkdtemp(prefix="shardkv-redis-")
+        self.process = None
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *error):
+        code = self.process and self.process.poll()
+        self.kill()
+        log = self.log()
+        shutil.rmtree(self.work)
+        assert not code, f"{self.command[0]} exited with {code}:\n{log[-8000:]}"
+
+    def start(self):
+        with open(os.path.join(self.work, "log"), "ab") as log:
+            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", *self.command], env=self.environment,
+                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        deadline = time.monotonic() + 60
+        while True:
+            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", self.port)):
+                return
+            assert self.process.poll() is None and time.monotonic() < deadline, self.log()
+            time.sleep(0.02)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+    def log(self):
+        with open(os.path.join(self.work, "log"), errors="replace") as log:
+            return log.read()
+
+    def client(self, **options):
+        return Client(self.port, **options)
+
+
+class Gateway(Server):
+    """`cluster.environment` names the controllers. SHARDKV_REDIS_PROGRAM selects a build with a sanitizer."""
+
+    def __init__(self, cluster, *flags):
+        super().__init__(cluster.environment)
+        program = os.environ.get("SHARDKV_REDIS_PROGRAM", os.path.join(BIN_DIR, "shardkv-redis"))
+        self.command = [program, f"--listen=127.0.0.1:{self.port}", *flags]
+
+
+class Redis(Server):
+    def __init__(self, *flags):
+        super().__init__()
+        self.command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.work, "--save", "", *flags]
