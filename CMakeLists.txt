@@ -20,8 +20,8 @@ include(cmake/Rooms.cmake)         # skv_room(), skv_binary()
 
 # The house, from the ground up. A room may use only rooms above it; skv_room() gives each target only the
 # include directories of the rooms it names, so an upward include does not compile.
-set(rooms base interpose raft/core raft/wal proto policy placement rpc auth raft/replica raft/node server monitor
-    client control api formats backup agent/web agent shardctrler shardkv mapreduce shardctl redis)
+set(rooms base interpose raft/core raft/wal proto policy placement rpc auth raft/replica raft/node server
+    monitor/http monitor client control api formats backup agent/web agent shardctrler shardkv mapreduce shardctl redis)
 if(NOT SHARDKV_PROGRAMS)
     set(rooms base proto rpc client)
 endif()

@@ -3,7 +3,7 @@
 
 #include "agent/web/metrics.h"
 #include "agent/web/web.h"
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 #include "proto/methods.h"
 
 #define REPORT_NS (2 * NS_PER_S)

@@ -6,7 +6,7 @@
 #include "base/metrics.h"
 #include "monitor/health.h"
 #include "monitor/node_metrics.h"
-#include "monitor/process_metrics.h"
+#include "monitor/http/process_metrics.h"
 #include "monitor/reflection.h"
 
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 #ifndef MONITOR_MONITOR_H
 #define MONITOR_MONITOR_H
 
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 #include "proto/methods.h"
 #include "server/server_main.h"
 

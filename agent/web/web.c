@@ -3,7 +3,7 @@
 #include "agent/web/web.h"
 
 #include "agent/web/static_files.h"
-#include "monitor/http.h"
+#include "monitor/http/http.h"
 #include "proto/methods.h"
 
 #include <arpa/inet.h>

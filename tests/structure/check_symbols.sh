@@ -45,7 +45,7 @@ while read -r object; do
         fi
     fi
     if grep -q '^MHD_' <<<"$symbols"; then
-        if [ "$room" = monitor ]; then monitor_seen=1; else complain "$room refers to libmicrohttpd in $object"; fi
+        if [ "$room" = monitor/http ]; then monitor_seen=1; else complain "$room refers to libmicrohttpd in $object"; fi
     fi
     if grep -qE '^pb_' <<<"$symbols" && [ "$room" != proto ]; then
         complain "$room refers to nanopb in $object"

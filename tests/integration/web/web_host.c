@@ -15,7 +15,7 @@
 #include "agent/web/web.h"
 #include "auth/certificate.h"
 #include "base/assert.h"
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 
 #include <limits.h>
 #include <stdatomic.h>

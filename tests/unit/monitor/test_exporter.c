@@ -2,7 +2,7 @@
 #include "support/base_test.h"
 
 #include "base/bytes.h"
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 
 #include <arpa/inet.h>
 #include <netinet/in.h>

@@ -3,7 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/vfs/vfs.h"
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 #include "support/rpc/certificates.h"
 
 #include <arpa/inet.h>

@@ -4,7 +4,7 @@
 #include "agent/web/exposition.h"
 #include "agent/web/metrics.h"
 #include "base/clock.h"
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 
 #include <netinet/in.h>
 #include <sys/socket.h>

@@ -7,7 +7,7 @@
 
 struct process_metrics {
     const char *version;
-    const char *data; /* the directory whose disk is looked at */
+    const char *data; /* the directory whose disk is reported, or NULL */
     uint16_t port;    /* connections to it are counted */
     double started_unix_s;
 };

@@ -1,7 +1,7 @@
 /* See exporter.h. */
-#include "monitor/exporter.h"
+#include "monitor/http/exporter.h"
 
-#include "monitor/http.h"
+#include "monitor/http/http.h"
 
 #include <stdlib.h>
 #include <string.h>

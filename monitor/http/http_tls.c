@@ -1,6 +1,6 @@
 /* See http_tls.h. Credentials are kept until the end, because an open session may still use them.
  * Each renewal of the files adds one set. */
-#include "monitor/http_tls.h"
+#include "monitor/http/http_tls.h"
 
 #include "base/log.h"
 #include "base/vfs/vfs.h"

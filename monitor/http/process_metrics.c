@@ -1,6 +1,6 @@
 /* See process_metrics.h. The names that begin with process_ are those that Prometheus' own
  * libraries give. */
-#include "monitor/process_metrics.h"
+#include "monitor/http/process_metrics.h"
 
 #include "base/metrics.h"
 
@@ -119,5 +119,7 @@ void process_metrics_text(const struct process_metrics *process, struct buf *out
     memory_text(out);
     processor_text(out);
     files_text(process->port, out);
-    disk_text(process->data, out);
+    if (process->data != NULL) {
+        disk_text(process->data, out);
+    }
 }

@@ -1,8 +1,8 @@
 /* See http.h. This file creates the listener, because libmicrohttpd does not report why it cannot
  * bind an address. */
-#include "monitor/http.h"
+#include "monitor/http/http.h"
 
-#include "monitor/http_tls.h"
+#include "monitor/http/http_tls.h"
 
 #include <errno.h>
 #include <gnutls/abstract.h>

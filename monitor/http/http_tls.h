@@ -1,10 +1,10 @@
-/* The TLS side of monitor/http.h. The files are read again for each connection, so renewed ones
+/* The TLS side of monitor/http/http.h. The files are read again for each connection, so renewed ones
  * apply at once. While they are unusable, or the key does not match the certificate, the previous
  * ones stay in use. */
 #ifndef MONITOR_HTTP_TLS_H
 #define MONITOR_HTTP_TLS_H
 
-#include "monitor/http.h"
+#include "monitor/http/http.h"
 
 #include <gnutls/gnutls.h>
 
