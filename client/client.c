@@ -12,6 +12,7 @@
 #include "client/client_rpc.h"
 #include "client/request_id.h"
 #include "client/embedded.h"
+#include "client/login_check.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -562,6 +563,30 @@ static int adopt_identity(struct skv_client *client, uint64_t deadline_ns, bool 
     return error;
 }
 
+/* Sends a query, and discards the answer. */
+static int await_controller(struct skv_client *client, uint64_t deadline_ns, char *why,
+                            size_t why_size)
+{
+    struct buf request;
+    struct buf reply = {0};
+    encode_query(client, &request);
+    int error = controller_client_call_wait(client->controllers, METHOD_CONTROLLER_QUERY, &request,
+                                            deadline_ns, &reply, why, why_size);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    if (error != 0 && why[0] == '\0') {
+        (void)snprintf(why, why_size, "%s", err_text(error));
+    }
+    return error;
+}
+
+int client_check_login(struct skv_client *client, uint32_t timeout_ms, char *why, size_t why_size)
+{
+    uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
+    why[0] = '\0';
+    return client__code(await_controller(client, deadline_ns, why, why_size));
+}
+
 /* If no controller reports its identity at first, waits for one to answer a query and asks again.
  * That answer is discarded, because it may be a foreign controller's. */
 static int identify(struct skv_client *client, uint64_t deadline_ns, char *why, size_t why_size)
@@ -571,16 +596,7 @@ static int identify(struct skv_client *client, uint64_t deadline_ns, char *why, 
     if (error != 0 || known) {
         return error;
     }
-    struct buf request;
-    struct buf reply = {0};
-    encode_query(client, &request);
-    error = controller_client_call_wait(client->controllers, METHOD_CONTROLLER_QUERY, &request,
-                                        deadline_ns, &reply, why, why_size);
-    buf_deinit(&request);
-    buf_deinit(&reply);
-    if (error != 0 && why[0] == '\0') {
-        (void)snprintf(why, why_size, "%s", err_text(error));
-    }
+    error = await_controller(client, deadline_ns, why, why_size);
     return error != 0 ? error : adopt_identity(client, deadline_ns, &known, why, why_size);
 }
 

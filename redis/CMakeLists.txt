@@ -5,5 +5,6 @@ pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)             # libhir
 pkg_check_modules(SSL REQUIRED IMPORTED_TARGET libssl)                  # libssl-dev
 
 skv_room(NAME redis
-    USES base proto client
+    USES base proto client monitor/http
     LIBRARIES PkgConfig::EVENT PkgConfig::LUA PkgConfig::HIREDIS PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::XXHASH m)
+skv_binary(NAME shardkv-redis SOURCES main.c USES redis)

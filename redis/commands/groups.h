@@ -18,6 +18,7 @@
     /* scripts */ \
     \
     /* the connection and the server */ \
+    X(connection_commands, "Connection") \
     \
     /* transactions */ \
     X(multi_commands, "Transactions")

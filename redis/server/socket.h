@@ -1,0 +1,37 @@
+/* A client's non-blocking socket, with or without TLS. The process must ignore SIGPIPE. */
+#ifndef REDIS_SERVER_SOCKET_H
+#define REDIS_SERVER_SOCKET_H
+
+#include "base/bytes.h"
+
+#include <openssl/types.h>
+
+enum { SOCKET_ADDRESS_BYTES = 80, SOCKET_KEEPALIVE_S = 60 };
+
+struct client_socket {
+    int fd;
+    SSL *tls;   /* or NULL */
+    bool ended; /* the client will send no more */
+    bool failed;
+    bool full;             /* the last write must be continued when the socket is writable */
+    bool read_needs_write; /* TLS: so must the last read */
+    bool has_buffered;     /* TLS: a read may return data although the socket is not readable */
+    char peer[SOCKET_ADDRESS_BYTES];
+    char local[SOCKET_ADDRESS_BYTES];
+};
+
+/* Takes `fd`. */
+void client_socket_open(struct client_socket *socket, int fd, bool use_tls);
+void client_socket_close(struct client_socket *socket);
+bool client_socket_is_handshaking(const struct client_socket *socket);
+
+/* These return the number of bytes transferred, and update the flags. */
+size_t client_socket_read(struct client_socket *socket, uint8_t *data, size_t size);
+size_t client_socket_write(struct client_socket *socket, struct bytes bytes);
+/* Ends the output. Later reads are only good for discarding input. */
+void client_socket_shutdown(struct client_socket *socket);
+
+/* Writes "HOST:PORT", and returns the port. */
+uint16_t socket_local_address(int fd, char text[SOCKET_ADDRESS_BYTES]);
+
+#endif
