@@ -9,6 +9,7 @@
 
 #include "base/assert.h"
 #include "base/rng.h"
+#include "client/batching.h"
 #include "client/client_rpc.h"
 #include "client/request_id.h"
 #include "client/embedded.h"
@@ -52,6 +53,12 @@ struct started {
 /* The client whose completions this thread is delivering: what its callbacks start is sent after
  * the round, as one block, by the pump that is under way. */
 static _Thread_local struct skv_client *delivering;
+static _Thread_local uint64_t delivered_reply_id;
+
+uint64_t client_reply_id(void)
+{
+    return delivered_reply_id;
+}
 
 int client__code(int error)
 {
@@ -190,6 +197,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
             .value_size = completion->value.size,
         };
         if (may_call) {
+            delivered_reply_id = completion->batch_id;
             started->done(started->context, &result);
         }
         blob_unref(completion->owner);

@@ -139,6 +139,7 @@ struct router_completion {
     enum err_outcome outcome;
     int error; /* enum err, 0 when all is well; of DONE: NOT_FOUND of a get only */
     uint64_t version;
+    uint64_t batch_id;  /* of DONE: the batch whose reply had the result */
     struct bytes value; /* of a get: lives as long as `owner` */
     struct blob *owner; /* given: blob_unref; may be NULL */
 };
@@ -166,6 +167,7 @@ struct router_stats {
     uint64_t batches;       /* sent */
     uint64_t retries;       /* commands sent again */
     uint64_t reroutes;      /* ... to another group or leader, told by a server */
+    uint64_t throttled;     /* refusals by a rate limit */
     uint64_t config_number; /* newest config known in full */
     uint32_t outstanding;
 };

@@ -98,6 +98,7 @@ struct command {
     enum err_outcome outcome;
     int error;
     uint64_t version;
+    uint64_t answered_batch_id;
     struct bytes value;
     struct blob *owner;
     uint8_t bytes[]; /* key, value; with OP_OPTION_REQUEST also the request tag */

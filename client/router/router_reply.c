@@ -296,9 +296,11 @@ static void settle_one(struct router *router, struct settlement *settlement,
     case ERR_OVERFLOW:
     case ERR_INVALID:
     case ERR_TOO_LARGE:
+        command->answered_batch_id = settlement->batch->id;
         end_answered(router, command, result, settlement->owner);
         break;
     case ERR_BUSY:
+        router->stats.throttled += result_wait_ms(result->error, result->version) > 0;
         if (command->gives_way) {
             router__end(router, command,
                         command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_BUSY);

@@ -1,0 +1,37 @@
+#include "client/batching.h"
+
+#include "client/client_internal.h"
+
+int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
+                          uint32_t count, skv_done_fn done, void *const *contexts,
+                          uint32_t *started)
+{
+    uint32_t single_key_count = 0;
+    while (single_key_count < count && commands[single_key_count].op != SKV_TXN) {
+        single_key_count++;
+    }
+    if (single_key_count == 0) {
+        int error = client__start(client, commands, CLIENT_DEFERS, done, contexts[0]);
+        *started = error == 0;
+        return client__code(error);
+    }
+    atomic_uint taken = 0;
+    int error = client__start_together(client, commands, NULL, single_key_count, CLIENT_DEFERS,
+                                       done, contexts, &taken);
+    *started = taken;
+    return client__code(error);
+}
+
+void client_flush(struct skv_client *client)
+{
+    client__pump(client);
+}
+
+uint64_t client_throttled_count(struct skv_client *client)
+{
+    struct router_stats stats;
+    pthread_mutex_lock(&client->mutex);
+    router_stats(client->router, &stats);
+    pthread_mutex_unlock(&client->mutex);
+    return stats.throttled;
+}

@@ -1,0 +1,23 @@
+/* For an event loop that starts many commands in one iteration, such as the Redis gateway's. */
+#ifndef CLIENT_BATCHING_H
+#define CLIENT_BATCHING_H
+
+#include "client/shardkv.h"
+
+/* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
+ * Returns SKV_OK, or why the first command cannot start. */
+int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
+                          uint32_t count, skv_done_fn done, void *const *contexts,
+                          uint32_t *started);
+/* May run callbacks on the calling thread. */
+void client_flush(struct skv_client *client);
+
+/* In the callback of a get that is done: a nonzero number for the message that answered it. A
+ * replica reads all gets of a message at one log index, and refuses keys that a transaction has
+ * locked. So a client's gets with the same number are one linearizable read. */
+uint64_t client_reply_id(void);
+
+/* How often a rate limit has delayed a command of this client. */
+uint64_t client_throttled_count(struct skv_client *client);
+
+#endif
