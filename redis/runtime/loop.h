@@ -5,6 +5,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <sys/time.h>
 
 struct event_base;
 
@@ -31,5 +32,10 @@ void loop_post(struct loop_task *task);
 
 uint64_t loop_monotonic_ms(void);
 int64_t loop_unix_ms(void);
+
+static inline struct timeval loop_timeval(uint64_t duration_ms)
+{
+    return (struct timeval){(time_t)(duration_ms / 1000), (suseconds_t)(duration_ms % 1000 * 1000)};
+}
 
 #endif

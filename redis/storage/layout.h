@@ -38,6 +38,7 @@ bool layout_set_prefix(const char *prefix);
 const char *layout_prefix(void);
 
 bool layout_key_fits(struct bytes key);
+uint64_t layout_hash(uint32_t db, struct bytes key); /* for tables in memory */
 /* These append. The head of a prefix of a key is a prefix of that key's head. */
 void layout_head(struct buf *out, uint32_t db, struct bytes key);
 void layout_auxiliary_prefix(struct buf *out, struct bytes head);

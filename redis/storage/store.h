@@ -23,6 +23,19 @@ uint32_t store_timeout_ms(const struct store *store);
  * result with skv_result_free. */
 int store_run(struct store *store, const struct skv_command *commands, size_t count,
               struct skv_result *results);
+/* The same for gets. Those with equal `reply_ids` are one linearizable read (client/batching.h). */
+int store_read(struct store *store, const struct skv_command *commands, size_t count,
+               struct skv_result *results, uint64_t *reply_ids);
+
+/* How many commands may share a transaction. A rate limit counts cluster operations, and never admits
+ * a transaction with too many shards. So the number starts low, grows with each operation, and is 1
+ * while the user is being throttled. */
+size_t store_combine_limit(const struct store *store);
+
+/* In results, it replaces SKV_DENIED if the reason is a storage quota. */
+enum { STORE_QUOTA_FULL = 1000 };
+/* Whether the code means that the cluster did not answer in time. */
+bool store_is_outage(int code);
 
 enum { STORE_ERROR_BYTES = 512 };
 /* The Redis error for an operation that was not done, such as "NOPERM user 'ann' has no ...". */

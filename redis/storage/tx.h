@@ -93,6 +93,15 @@ struct object *tx_changed_at(const struct tx *tx, size_t index);
  * or an auxiliary row. Copies its arguments. `ttl_ms` may be 0. */
 void tx_put_row(struct tx *tx, struct bytes row_key, struct bytes value, uint64_t ttl_ms);
 
+/* ---- for the dispatcher ---- */
+
+/* Lets this run start from heads that the gateway has just written, which saves a read. */
+void tx_expect_writes(struct tx *tx);
+/* Whether further commands should go into another transaction, to keep the commit small. */
+bool tx_is_full(const struct tx *tx);
+/* The version that was read; 0: the key was absent. UINT64_MAX: this run has changed the object. */
+uint64_t object_version(struct object *object);
+
 /* ---- objects ---- */
 
 /* The pointers are valid until object_reset or object_changed. */

@@ -1,0 +1,128 @@
+#include "redis/runtime/fiber.h"
+
+#include "base/assert.h"
+#include "base/bytes.h"
+#include "base/containers/array.h"
+#include "redis/runtime/loop.h"
+
+#include <event2/event.h>
+#include <sys/mman.h>
+#include <ucontext.h>
+
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/common_interface_defs.h>
+#define ANNOUNCE_SWITCH(saved, bottom, size) __sanitizer_start_switch_fiber(saved, bottom, size)
+#define CONFIRM_SWITCH(saved, bottom, size)  __sanitizer_finish_switch_fiber(saved, bottom, size)
+#else
+#define ANNOUNCE_SWITCH(saved, bottom, size) ((void)(saved), (void)(bottom), (void)(size))
+#define CONFIRM_SWITCH(saved, bottom, size)  ((void)(saved), (void)(bottom), (void)(size))
+#endif
+
+enum { GUARD_BYTES = 64 * 1024, IDLE_FIBERS_MAX = 1024 };
+
+struct fiber {
+    struct loop_task start;
+    struct loop_task wake;
+    fiber_fn run; /* NULL once it has returned */
+    void *context;
+    void *stack;
+    ucontext_t registers;
+};
+
+static ucontext_t loop_registers;
+static const void *loop_stack;
+static size_t loop_stack_bytes;
+static struct fiber *current;
+static ARRAY(struct fiber *) idle;
+
+static void resume(void *context)
+{
+    struct fiber *fiber = context;
+    void *saved = NULL;
+    ASSERT(current == NULL);
+    current = fiber;
+    ANNOUNCE_SWITCH(&saved, fiber->stack, FIBER_STACK_BYTES);
+    swapcontext(&loop_registers, &fiber->registers);
+    CONFIRM_SWITCH(saved, NULL, NULL);
+    current = NULL;
+    if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
+        ARRAY_PUSH(&idle, fiber);
+    } else if (fiber->run == NULL) {
+        munmap(fiber->stack, FIBER_STACK_BYTES);
+        free(fiber);
+    }
+}
+
+void fiber_suspend(void)
+{
+    void *saved = NULL;
+    ASSERT(current != NULL);
+    ANNOUNCE_SWITCH(&saved, loop_stack, loop_stack_bytes);
+    swapcontext(&current->registers, &loop_registers);
+    CONFIRM_SWITCH(saved, NULL, NULL);
+}
+
+static void fiber_main(void)
+{
+    CONFIRM_SWITCH(NULL, &loop_stack, &loop_stack_bytes);
+    for (;;) {
+        current->run(current->context);
+        current->run = NULL;
+        fiber_suspend();
+    }
+}
+
+static void fiber_init(struct fiber *fiber)
+{
+    fiber->start = (struct loop_task){.run = resume, .context = fiber};
+    fiber->wake = fiber->start;
+    fiber->stack = mem_reserve(FIBER_STACK_BYTES);
+    (void)madvise(fiber->stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
+    int error = mprotect(fiber->stack, GUARD_BYTES, PROT_NONE);
+    ASSERT(error == 0);
+    getcontext(&fiber->registers);
+    fiber->registers.uc_stack = (stack_t){.ss_sp = fiber->stack, .ss_size = FIBER_STACK_BYTES};
+    makecontext(&fiber->registers, fiber_main, 0);
+    /* Otherwise the address sanitizer clears the whole stack's shadow at each switch. */
+    fiber->registers.uc_stack = (stack_t){0};
+}
+
+void fiber_start(fiber_fn run, void *context)
+{
+    struct fiber *fiber = idle.count > 0 ? idle.items[--idle.count] : mem_calloc(1, sizeof(*fiber));
+    if (fiber->stack == NULL) {
+        fiber_init(fiber);
+    }
+    fiber->run = run;
+    fiber->context = context;
+    loop_defer(&fiber->start);
+}
+
+struct fiber *fiber_current(void)
+{
+    return current;
+}
+
+void fiber_wake(struct fiber *fiber)
+{
+    loop_post(&fiber->wake);
+}
+
+static void on_timer(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    (void)events;
+    fiber_wake(context);
+}
+
+void fiber_sleep_ms(uint64_t duration_ms)
+{
+    if (duration_ms == 0) {
+        fiber_wake(current);
+    } else {
+        struct timeval delay = loop_timeval(duration_ms);
+        int error = event_base_once(loop_base(), -1, EV_TIMEOUT, on_timer, current, &delay);
+        ASSERT(error == 0);
+    }
+    fiber_suspend();
+}

@@ -1,0 +1,139 @@
+/* Keeps a transaction from starving.
+ *
+ * A gateway with a hot key always has a commit in flight, so another gateway's read of that key is
+ * always outdated when its commit arrives. After repeated conflicts, the loser therefore appends a
+ * claim to the head, which needs no version. Other writers wait until the claim is gone, or for its
+ * duration by their own clocks. Among claims, the lowest ticket goes first. Any write of the head
+ * removes its claims. They are advisory: correctness depends only on the versions. */
+#include "redis/storage/transaction/internal.h"
+
+#include "base/codec.h"
+#include "base/rng.h"
+#include "redis/runtime/loop.h"
+
+enum {
+    CONFLICTS_BEFORE_CLAIM = 2,
+    CONFLICTS_BEFORE_CLAIMING_ALL = 6,
+    CLAIM_MS_MIN = 20,
+    CLAIM_MS_MAX = 10000,
+};
+
+struct claim {
+    uint64_t ticket; /* Unix time in milliseconds, then 16 random bits; 0: none */
+    uint32_t duration_ms;
+};
+
+static bool has_own_claim(const struct tx_entry *entry)
+{
+    for (size_t at = 0; at < entry->claims.size; at += HEAD_CLAIM_BYTES) {
+        if (load_u64(entry->claims.data + at) == entry->tx->retries->ticket) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void take_ticket(struct tx_retries *retries)
+{
+    if (retries->ticket == 0) {
+        uint64_t ticket = (uint64_t)loop_unix_ms() << 16;
+        ticket = ticket > retries->awaited_ticket ? ticket : retries->awaited_ticket + 1;
+        retries->ticket = ticket + (rng_seed_from_system() & 0xffff);
+    }
+}
+
+static void claim(struct tx *tx, const struct tx_list *entries)
+{
+    struct tx_retries *retries = tx->retries;
+    take_ticket(retries);
+    uint64_t duration_ms =
+        CLAIM_MS_MIN + (2 + retries->conflicts) * (loop_monotonic_ms() - tx->started_ms);
+    uint8_t value[HEAD_CLAIM_BYTES];
+    store_u64(value, retries->ticket);
+    store_u32(value + 8, duration_ms < CLAIM_MS_MAX ? (uint32_t)duration_ms : CLAIM_MS_MAX);
+    struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
+    struct skv_result *results = tx_alloc(tx, entries->count * sizeof(*results));
+    for (size_t i = 0; i < entries->count; i++) {
+        const struct tx_entry *entry = entries->items[i];
+        const struct txn_step steps[] = {
+            {.kind = TXN_IF_PRESENT, .key = entry->row_key},
+            {.kind = TXN_APPEND, .key = entry->row_key, .value = bytes_of(value, sizeof(value))},
+        };
+        commands[i] = tx__pack(tx, steps, 2);
+    }
+    (void)store_run(tx->store, commands, entries->count, results);
+}
+
+void tx__conflict(struct tx *tx, struct tx_entry *entry)
+{
+    tx->retries->conflicts++;
+    if (entry == NULL) {
+        tx__retry(tx);
+    }
+    head_cache_put(entry, 0);
+    /* With a claim already in place, the cause is usually another transaction's claim. */
+    if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIM && !has_own_claim(entry)) {
+        struct tx_list entries = {0};
+        tx__push(tx, &entries, entry);
+        for (size_t i = 0; i < tx->reads.count; i++) {
+            struct tx_entry *other = tx->reads.items[i];
+            if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIMING_ALL && other != entry &&
+                other->version != 0 && !other->watched && !has_own_claim(other)) {
+                tx__push(tx, &entries, other);
+            }
+        }
+        claim(tx, &entries);
+    }
+    tx__retry(tx);
+}
+
+void tx__respect_claims(struct tx *tx)
+{
+    struct tx_retries *retries = tx->retries;
+    struct claim first = {.ticket = retries->ticket != 0 ? retries->ticket : UINT64_MAX};
+    struct tx_entry *claimed = NULL;
+    for (size_t i = 0; i < tx->changes.count; i++) {
+        struct tx_entry *entry = tx->changes.items[i];
+        for (size_t at = 0; at < entry->claims.size; at += HEAD_CLAIM_BYTES) {
+            const uint8_t *data = entry->claims.data + at;
+            if (load_u64(data) < first.ticket) {
+                first = (struct claim){load_u64(data), load_u32(data + 8)};
+                claimed = entry;
+            }
+        }
+    }
+    if (claimed != NULL && first.ticket != retries->awaited_ticket) {
+        retries->awaited_ticket = first.ticket;
+        retries->awaited_since_ms = loop_monotonic_ms();
+        retries->conflicts++;
+        take_ticket(retries); /* later claims no longer delay this transaction */
+    }
+    uint64_t duration_ms = first.duration_ms < CLAIM_MS_MAX ? first.duration_ms : CLAIM_MS_MAX;
+    if (claimed != NULL && loop_monotonic_ms() < retries->awaited_since_ms + duration_ms) {
+        do {
+            tx__wait(tx, retries->awaited_since_ms);
+        } while (loop_monotonic_ms() < retries->awaited_since_ms + duration_ms &&
+                 !tx__is_stale(claimed));
+        tx__retry(tx);
+    }
+}
+
+void tx__drop_claims(struct tx *tx, void *context)
+{
+    (void)context;
+    struct skv_command *commands = tx_alloc(tx, tx->reads.count * sizeof(*commands));
+    size_t count = 0;
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        const struct tx_entry *entry = tx->reads.items[i];
+        if (!entry->changed && !entry->is_intent && has_own_claim(entry)) {
+            const struct txn_step steps[] = {
+                tx__version_step(entry),
+                {.kind = TXN_PUT_KEEP_TTL,
+                 .key = entry->row_key,
+                 .value = bytes_of(entry->stored.data, entry->stored.size - entry->claims.size)},
+            };
+            commands[count++] = tx__pack(tx, steps, 2);
+        }
+    }
+    (void)store_run(tx->store, commands, count, tx_alloc(tx, count * sizeof(struct skv_result)));
+}

@@ -1,0 +1,95 @@
+/* Keeps the pages of an object's trees in auxiliary rows of its key. */
+#include "redis/storage/transaction/internal.h"
+
+#include "base/rng.h"
+
+/* Pages can be megabytes each, so the memory limit is checked after this many. */
+enum { LOAD_WINDOW = 128 };
+
+static struct bytes auxiliary_key(struct tx_entry *entry, enum row_kind kind, struct page_id id)
+{
+    struct buf *key = tx__buffer();
+    layout_auxiliary(key, entry->row_key, kind, id);
+    return tx_copy(entry->tx, buf_view(key));
+}
+
+struct bytes tx__commit_row(struct tx_entry *entry, enum row_kind kind, uint32_t number)
+{
+    while (entry->tx->commit_id == 0) {
+        entry->tx->commit_id = rng_seed_from_system();
+    }
+    return auxiliary_key(entry, kind, (struct page_id){entry->tx->commit_id, number});
+}
+
+static void *pager_alloc(void *context, size_t size)
+{
+    return tx_alloc(((struct tx_entry *)context)->tx, size);
+}
+
+/* A page is deleted only after its head has changed. */
+static _Noreturn void page_is_missing(struct tx_entry *entry)
+{
+    if (!tx__is_stale(entry)) {
+        tx__corrupt(entry);
+    }
+    tx__conflict(entry->tx, entry);
+}
+
+static void pager_load(void *context, const struct page_id *ids, size_t count, struct bytes *pages)
+{
+    struct tx_entry *entry = context;
+    for (size_t at = 0; at < count;) {
+        struct skv_command gets[LOAD_WINDOW];
+        struct bytes *targets[LOAD_WINDOW];
+        size_t miss_count = 0;
+        for (; at < count && miss_count < LOAD_WINDOW; at++) {
+            struct bytes key = auxiliary_key(entry, ROW_PAGE, ids[at]);
+            pages[at] = tx_copy(entry->tx, page_cache_get(key));
+            if (pages[at].size == 0) {
+                gets[miss_count] = tx__command(SKV_GET, key);
+                targets[miss_count++] = &pages[at];
+            }
+        }
+        const struct skv_result *results = tx__read(entry->tx, gets, miss_count, NULL);
+        for (size_t i = 0; i < miss_count; i++) {
+            if (results[i].value_size == 0) {
+                page_is_missing(entry);
+            }
+            *targets[i] = bytes_of(results[i].value, results[i].value_size);
+            page_cache_put(bytes_of(gets[i].key, gets[i].key_size), *targets[i]);
+        }
+    }
+}
+
+static struct page_id pager_store(void *context, struct bytes page)
+{
+    struct tx_entry *entry = context;
+    struct tx *tx = entry->tx;
+    uint32_t number = (uint32_t)tx->pages.count + 1;
+    tx__push(tx, &tx->pages,
+             tx__step(tx, TXN_PUT, tx__commit_row(entry, ROW_PAGE, number), page, 0));
+    entry->has_new_pages = true;
+    return (struct page_id){tx->commit_id, number};
+}
+
+static void pager_release(void *context, struct page_id id, bool with_descendants)
+{
+    struct tx_entry *entry = context;
+    struct tx *tx = entry->tx;
+    entry->needs_sweep |= with_descendants;
+    tx__push(tx, &tx->garbage,
+             tx__step(tx, TXN_DELETE, auxiliary_key(entry, ROW_PAGE, id), BYTES_EMPTY, 0));
+}
+
+static void pager_fail(void *context, enum tree_failure failure)
+{
+    struct tx_entry *entry = context;
+    if (failure == TREE_CORRUPT) {
+        tx__corrupt(entry);
+    }
+    tx_abort(entry->tx, "ERR the element is too large: the limit is about %d MB",
+             TREE_ENTRY_BYTES_MAX / 1000000);
+}
+
+const struct tree_pager tx__pager = {pager_alloc, pager_load, pager_store, pager_release,
+                                     pager_fail};
