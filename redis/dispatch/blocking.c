@@ -143,6 +143,7 @@ void block_park(struct session_state *state)
         session_resume(&state->session);
     } else if (state->block.interests == NULL) {
         begin(state);
+        state->session.transport->progress(state->session.connection);
     } else if (state->block.canceled) {
         cancel(state, NULL);
     } else if (state->block.woken) {

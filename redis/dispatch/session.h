@@ -12,7 +12,7 @@ struct session_transport {
     size_t (*unsent_bytes)(void *connection);
     /* Stops reading, and closes the connection: after the unsent bytes if `flush` is set. */
     void (*close)(void *connection, bool flush);
-    /* Requests have completed, so `queued_bytes` has dropped. */
+    /* Requests have completed, so `queued_bytes` has dropped; or the session has blocked. */
     void (*progress)(void *connection);
 };
 
