@@ -1,6 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/clock.h"
 #include "base/log_stderr.h"
+#include "redis/commands/server/reference.h"
 #include "redis/import/import.h"
 #include "redis/runtime/loop.h"
 #include "redis/script/script.h"
@@ -32,6 +33,10 @@ int main(int argc, char **argv)
     const char *first = argc > 1 ? argv[1] : "";
     if (strcmp(first, "import") == 0) {
         return import_main(argc - 1, argv + 1);
+    }
+    if (strcmp(first, "commands") == 0 && argc == 2) {
+        reference_print(stdout);
+        return fflush(stdout) == 0 && !ferror(stdout) ? EXIT_SUCCESS : EXIT_FAILURE;
     }
     if (strcmp(first, "--version") == 0) {
         printf("shardkv-redis %s\n", SHARDKV_VERSION);

@@ -19,6 +19,10 @@
     \
     /* the connection and the server */ \
     X(connection_commands, "Connection") \
+    X(client_commands, "Connection") \
+    X(info_commands, "Server") \
+    X(config_commands, "Server") \
+    X(introspection_commands, "Server") \
     \
     /* transactions */ \
     X(multi_commands, "Transactions")

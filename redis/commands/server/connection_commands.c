@@ -1,47 +1,17 @@
 /* Commands that set up and test a connection. */
-#include "redis/commands/server/connection_commands.h"
-
 #include "base/metrics.h"
 #include "redis/commands/arguments.h"
 #include "redis/commands/groups.h"
+#include "redis/commands/server/common.h"
+#include "redis/commands/server/introspection.h"
 #include "redis/pubsub/pubsub.h"
 #include "redis/server/gateway.h"
 #include "redis/server/warning.h"
 #include "redis/storage/layout.h"
 
-#include <ctype.h>
 #include <stdlib.h>
-#include <string.h>
-
-enum { LABEL_BYTES_MAX = 4096 };
 
 METRIC(redis_auth_failures_count, COUNTER, "failed authentication attempts")
-
-struct redis_connection *call_connection(struct call *call)
-{
-    if (call->session->connection == NULL) {
-        reply_error(call->reply, "ERR the connection is closed");
-    }
-    return call->session->connection;
-}
-
-bool call_set_label(struct call *call, char **label, struct bytes value, const char *subject)
-{
-    if (value.size > LABEL_BYTES_MAX) {
-        reply_error(call->reply, "ERR %s cannot exceed %d bytes.", subject, LABEL_BYTES_MAX);
-        return false;
-    }
-    for (size_t i = 0; i < value.size; i++) {
-        if (!isgraph(value.data[i])) {
-            reply_error(call->reply,
-                        "ERR %s cannot contain spaces, newlines or special characters.", subject);
-            return false;
-        }
-    }
-    free(*label);
-    *label = value.size > 0 ? memcpy(mem_calloc(value.size + 1, 1), value.data, value.size) : NULL;
-    return true;
-}
 
 static void run_ping(struct call *call)
 {
@@ -235,6 +205,7 @@ enum {
 
 const struct command connection_commands[] = {
     {"acl", NULL, .arity = -2},
+    {"acl|help", call_list_subcommands, .arity = 2},
     {"acl|whoami", run_whoami, 2, .flags = COMMAND_NO_SCRIPT},
     {"auth", run_auth, -2, HANDSHAKE,
      .difference =

@@ -1,0 +1,186 @@
+/* CONFIG. It reports the gateway's behavior under Redis's parameter names. Clients can change only
+ * the parameters of Redis's memory encodings, which have no effect here. */
+#include "base/clock.h"
+#include "redis/commands/arguments.h"
+#include "redis/commands/groups.h"
+#include "redis/commands/pattern.h"
+#include "redis/commands/server/common.h"
+#include "redis/commands/server/introspection.h"
+#include "redis/server/listener.h"
+#include "redis/server/options.h"
+#include "redis/storage/layout.h"
+
+struct parameter {
+    const char *names[2]; /* the second is an older alias, or NULL */
+    const char *text;     /* the value; if NULL, read() or `number` */
+    uint64_t (*read)(void);
+    int64_t number;
+    bool settable;
+};
+
+static uint64_t read_port(void)
+{
+    return gateway_options()->listen_tls.key == NULL ? redis_listener_port() : 0;
+}
+
+static uint64_t read_tls_port(void)
+{
+    return gateway_options()->listen_tls.key != NULL ? redis_listener_port() : 0;
+}
+
+static uint64_t read_clients_max(void)
+{
+    return connections_totals().clients_max;
+}
+
+static uint64_t read_client_memory(void)
+{
+    return gateway_options()->client_bytes_max;
+}
+
+static uint64_t read_total_client_memory(void)
+{
+    return gateway_options()->all_clients_bytes_max;
+}
+
+static uint64_t read_script_timeout(void)
+{
+    return gateway_options()->script_timeout_ns / NS_PER_MS;
+}
+
+static struct parameter parameters[] = {
+    {{"appendfsync"}, .text = "always"},
+    {{"appendonly"}, .text = "yes"},
+    {{"busy-reply-threshold", "lua-time-limit"}, .read = read_script_timeout},
+    {{"client-query-buffer-limit"}, .read = read_client_memory},
+    {{"cluster-enabled"}, .text = "no"},
+    {{"databases"}, .number = LAYOUT_DATABASES},
+    {{"maxclients"}, .read = read_clients_max},
+    {{"maxmemory"}, .number = 0},
+    {{"maxmemory-clients"}, .read = read_total_client_memory},
+    {{"maxmemory-policy"}, .text = "noeviction"},
+    {{"min-replicas-to-write", "min-slaves-to-write"}, .number = 0},
+    {{"notify-keyspace-events"}, .text = ""},
+    {{"port"}, .read = read_port},
+    {{"proto-max-bulk-len"}, .number = PARSER_BULK_BYTES_MAX},
+    {{"replica-read-only", "slave-read-only"}, .text = "yes"},
+    {{"save"}, .text = ""},
+    {{"tcp-keepalive"}, .number = SOCKET_KEEPALIVE_S},
+    {{"timeout"}, .number = 0},
+    {{"tls-port"}, .read = read_tls_port},
+
+    {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .settable = true},
+    {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .settable = true},
+    {{"list-compress-depth"}, .number = 0, .settable = true},
+    {{"list-max-listpack-size", "list-max-ziplist-size"}, .number = -2, .settable = true},
+    {{"set-max-intset-entries"}, .number = 512, .settable = true},
+    {{"stream-node-max-bytes"}, .number = 4096, .settable = true},
+    {{"stream-node-max-entries"}, .number = 100, .settable = true},
+    {{"zset-max-listpack-entries", "zset-max-ziplist-entries"}, .number = 128, .settable = true},
+    {{"zset-max-listpack-value", "zset-max-ziplist-value"}, .number = 64, .settable = true},
+};
+
+/* Name number N is parameters[N / 2].names[N % 2]. */
+enum { NAME_COUNT = 2 * (sizeof(parameters) / sizeof(parameters[0])) };
+
+static const char *name_at(size_t number)
+{
+    return parameters[number / 2].names[number % 2];
+}
+
+static struct parameter *find_parameter(struct bytes name)
+{
+    for (size_t i = 0; i < NAME_COUNT; i++) {
+        if (name_at(i) != NULL && argument_is(name, name_at(i))) {
+            return &parameters[i / 2];
+        }
+    }
+    return NULL;
+}
+
+static struct bytes value_of(struct tx *tx, const struct parameter *parameter)
+{
+    if (parameter->text != NULL) {
+        return bytes_of_string(parameter->text);
+    }
+    return text_of_integer(tx, parameter->read != NULL ? (int64_t)parameter->read()
+                                                       : parameter->number);
+}
+
+static void run_get(struct call *call)
+{
+    bool selected[NAME_COUNT] = {0};
+    size_t count = 0;
+    for (size_t argument = 2; argument < call->argc; argument++) {
+        struct bytes pattern = call_lowercase(call, argument);
+        for (size_t i = 0; i < NAME_COUNT; i++) {
+            if (!selected[i] && name_at(i) != NULL &&
+                pattern_matches(pattern, bytes_of_string(name_at(i)))) {
+                selected[i] = true;
+                count++;
+            }
+        }
+    }
+    reply_map(call->reply, count);
+    for (size_t i = 0; i < NAME_COUNT; i++) {
+        if (selected[i]) {
+            reply_text(call->reply, name_at(i));
+            reply_bulk(call->reply, value_of(call->tx, &parameters[i / 2]));
+        }
+    }
+}
+
+static bool check_assignment(struct call *call, size_t index)
+{
+    struct bytes name = call->argv[index];
+    const struct parameter *parameter = find_parameter(name);
+    if (parameter == NULL) {
+        reply_error(call->reply,
+                    "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
+                    ARGUMENT_TEXT(name));
+        return false;
+    }
+    int64_t number = 0;
+    struct bytes value = call_lowercase(call, index + 1);
+    if (parameter->settable ? text_to_integer(value, &number)
+                            : bytes_equal(value, value_of(call->tx, parameter))) {
+        return true;
+    }
+    reply_error(call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
+                ARGUMENT_TEXT(name),
+                parameter->settable ? "argument couldn't be parsed into an integer"
+                                    : "shardkv-redis cannot change this setting");
+    return false;
+}
+
+static void run_set(struct call *call)
+{
+    if (call->argc % 2 != 0) {
+        reply_error(call->reply, ERROR_SYNTAX);
+        return;
+    }
+    for (size_t i = 2; i < call->argc; i += 2) {
+        if (!check_assignment(call, i)) {
+            return;
+        }
+    }
+    for (size_t i = 2; i < call->argc; i += 2) {
+        struct parameter *parameter = find_parameter(call->argv[i]);
+        if (parameter->settable) {
+            text_to_integer(call->argv[i + 1], &parameter->number);
+        }
+    }
+    reply_ok(call->reply);
+}
+
+const struct command config_commands[] = {
+    {"config", NULL, .arity = -2},
+    {"config|get", run_get, -3, COMMAND_NO_SCRIPT,
+     .difference =
+         "Has only the parameters that describe the gateway, and the encoding thresholds."},
+    {"config|help", call_list_subcommands, .arity = 2},
+    {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
+     .difference = "Accepts only unchanged values, and encoding thresholds such as "
+                   "`hash-max-listpack-entries`, which have no effect."},
+    {0},
+};
