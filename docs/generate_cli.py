@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Generates docs/reference/cli.md and docs/reference/cli/ from the programs' --help output."""
+"""Generates cli.md, cli/ and redis-commands.md in docs/reference/ from the programs' output."""
 from __future__ import annotations
 
 import argparse
@@ -17,12 +17,13 @@ SERVERS = {
     "Data server": ["shardkv", "shardkv recover"],
     "Shard controller": ["shardctrler", "shardctrler recover"],
     "MapReduce worker": ["shardkv-worker"],
+    "Redis gateway": ["shardkv-redis", "shardkv-redis import"],
 }
 SYNTAX = """\
 - Write a flag as `--name=value` or `--name value`, before or after the arguments. `--` ends the flags.
 - Turn a boolean flag on with `--name` and off with `--no-name`.
 - Durations need a unit: `250ms`, `10s`, `5m`, `1h`. Sizes are in bytes unless they have a unit: `64KiB`, `1GiB`.
-- `shardkv` and `shardctrler` also read `name = value` lines from the file named by `--config`.
+- `shardkv`, `shardctrler` and `shardkv-redis` also read `name = value` lines from the file named by `--config`.
 - The command line overrides the environment, which overrides the config file."""
 
 
@@ -54,11 +55,15 @@ def is_too_long(text: str) -> bool:
     return len(text.split()) >= WORD_LIMIT
 
 
+def read_output(binaries: Path, command: str) -> str:
+    program, *arguments = command.split()
+    return subprocess.run([str(binaries / program), *arguments], stdin=subprocess.DEVNULL,
+                          capture_output=True, encoding="utf-8", check=True, timeout=30).stdout
+
+
 def read_help(binaries: Path, command: str) -> str:
     """Returns a command's help without the entries that all commands share."""
-    program, *arguments = command.split()
-    text = subprocess.run([str(binaries / program), *arguments, "--help"], stdin=subprocess.DEVNULL,
-                          capture_output=True, encoding="utf-8", check=True, timeout=30).stdout
+    text = read_output(binaries, f"{command} --help")
     text = re.sub(r"(\nFlags:)?\n  --help\n.*", "", text)
     return re.sub(r"\n+Global flags \(.*\n(  .*\n)+", "\n\n", text).rstrip()
 
@@ -89,7 +94,8 @@ def generate(binaries: Path) -> dict[Path, str]:
                      "These pages contain the help of every `shardctl` command and of the server programs.\n"
                      "See also [Exit codes](exit-codes.md).", "\n".join(table),
                      "## Flag syntax", SYNTAX, "## Global flags of shardctl", f"```text\n{global_flags[1]}```")
-    return {REFERENCE / "cli.md": index, **{REFERENCE / page.path: page.render() for page in pages}}
+    return {REFERENCE / "cli.md": index, REFERENCE / "redis-commands.md": read_output(binaries, "shardkv-redis commands"),
+            **{REFERENCE / page.path: page.render() for page in pages}}
 
 
 def main() -> int:

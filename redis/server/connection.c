@@ -1,4 +1,4 @@
-/* See connection.h. Events and the session's callbacks only buffer bytes and defer serve(), which
+/* See connection.h. Events and the session's callbacks only move bytes and defer serve(), which
  * does everything else. A pipeline therefore costs one read and one write.
  *
  * A client that sends faster than its commands run is slowed down by not reading from it. But many
@@ -258,10 +258,18 @@ static void finish_requests(struct redis_connection *connection)
     }
 }
 
+/* More replies of the same pipeline may be ready before the next turn, and can share the write. */
+static bool postpones_write(const struct redis_connection *connection)
+{
+    size_t size = byte_queue_size(&connection->output);
+    return size > 0 && size < SMALL_BUFFER_BYTES && !connection->socket.full &&
+           connection->state == CONNECTION_OPEN && connection->session->queued_bytes > 0;
+}
+
 static void write_replies(struct redis_connection *connection)
 {
     struct bytes unsent = queue_view(&connection->output);
-    if (unsent.size == 0 || connection->socket.full) {
+    if (unsent.size == 0 || connection->socket.full || connection->state == CONNECTION_CLOSED) {
         return;
     }
     size_t size = client_socket_write(&connection->socket, unsent);
@@ -297,7 +305,7 @@ static void update_events(struct redis_connection *connection)
     if (connection->socket.full || connection->socket.read_needs_write) {
         error |= event_add(connection->writable, NULL);
     }
-    if (connection->parsed_bytes >= TURN_BYTES_MAX ||
+    if (connection->parsed_bytes >= TURN_BYTES_MAX || postpones_write(connection) ||
         (connection->reading && connection->socket.has_buffered)) {
         error |= event_add(connection->next_turn, &(struct timeval){0});
     }
@@ -322,7 +330,7 @@ static void serve(void *context)
     if (connection->state < CONNECTION_FLUSHING) {
         finish_requests(connection);
     }
-    if (connection->state < CONNECTION_LINGERING) {
+    if (!postpones_write(connection)) {
         write_replies(connection);
     }
     if (connection->state == CONNECTION_FLUSHING && byte_queue_size(&connection->output) == 0) {
@@ -367,6 +375,7 @@ static void on_event(evutil_socket_t fd, short events, void *context)
         (connection->reading && connection->socket.has_buffered)) {
         read_requests(connection);
     }
+    write_replies(connection);
     connection->parsed_bytes = 0;
     loop_defer(&connection->task);
 }

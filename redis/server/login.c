@@ -31,6 +31,7 @@ struct login {
     uint8_t digest[SHA256_DIGEST_LENGTH]; /* of the token */
     char user[USER_BYTES_MAX + 1];
     struct store *store; /* NULL until the token has been accepted */
+    uint64_t serial;     /* higher for tokens that were accepted later */
     size_t references;
     uint64_t released_ms;
     bool verifying;
@@ -173,6 +174,8 @@ static const char *run_check(struct login *login, struct credentials_check *chec
 
 static const char *adopt_client(struct login *login, struct skv_client *client)
 {
+    static uint64_t last_serial;
+    login->serial = ++last_serial;
     login->store = create_store(client);
     metric_set(&redis_logins, ++store_count);
     if (store_count <= LOGINS_MAX) {
@@ -283,7 +286,9 @@ const char *login_user(const struct login *login)
     return login != NULL ? login->user : LOGIN_DEFAULT_USER;
 }
 
-bool login_is_same_user(const struct login *a, const struct login *b)
+bool login_may_manage(const struct login *login, const struct login *other)
 {
-    return a == b || (a != NULL && b != NULL && strcmp(a->user, b->user) == 0);
+    return login == other ||
+           (login != NULL && other != NULL && strcmp(login->user, other->user) == 0 &&
+            login->serial > other->serial);
 }

@@ -25,6 +25,7 @@ const char *login_acquire(struct bytes user, struct bytes token, struct login **
 void login_release(struct login *login);
 struct store *login_store(const struct login *login);
 const char *login_user(const struct login *login);
-bool login_is_same_user(const struct login *a, const struct login *b);
+/* Whether both belong to one user. A replaced token cannot manage its successor's connections. */
+bool login_may_manage(const struct login *login, const struct login *other);
 
 #endif

@@ -8,7 +8,7 @@ endif()
 if(SHARDKV_FUZZ)
     # libFuzzer sees which way an input goes only through code compiled for it.
     foreach(library base raft-core raft-wal raft-replica raft-node proto policy client formats shardctrler shardkv-store
-            shardkv-machine shardkv-service shardkv-move test-lin)
+            shardkv-machine shardkv-service shardkv-move redis test-lin)
         target_compile_options(${library} PRIVATE -fsanitize=fuzzer-no-link)
     endforeach()
 endif()
@@ -54,3 +54,4 @@ skv_fuzz(kv 6000 test-fake-store)
 skv_fuzz(snapshot 20000 raft-replica test-fake-vfs)
 skv_fuzz(replica 4000 test-node-harness)
 skv_fuzz(service 6000 test-service-host test-fake-store)
+skv_fuzz(resp 100000 redis)

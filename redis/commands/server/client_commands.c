@@ -37,7 +37,7 @@ static bool text_matches(const struct bytes *wanted, const char *text)
 static bool matches(const struct client_filter *filter, const struct redis_connection *connection)
 {
     if (connection->state >= CONNECTION_FLUSHING ||
-        !login_is_same_user(filter->caller->login, connection->login) ||
+        !login_may_manage(filter->caller->login, connection->login) ||
         (filter->skip_caller && connection == filter->caller)) {
         return false;
     }

@@ -18,7 +18,7 @@ import grpc
 
 ROOT = Path(__file__).resolve().parents[3]
 BUILD, PROBE = (Path(path).resolve() for path in sys.argv[1:3])
-sys.path += [str(ROOT / "client/python"), str(ROOT / "tests/support")]
+sys.path += [str(ROOT / path) for path in ("client/python", "tests/support", "tests/support/python")]
 os.environ["SHARDKV_LIBRARY"] = str(BUILD / "lib/libshardkv.so")
 
 from secured_cluster import HANG_S, Cluster, Server, eventually, finish  # noqa: E402

@@ -12,7 +12,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 BUILD = Path(sys.argv[1]).resolve()
-sys.path += [str(ROOT / path) for path in ("tests/support", "tests/support/python", "tests/integration/access", "client/python")]
+sys.path += [str(ROOT / path) for path in ("tests/support", "tests/support/python", "client/python")]
 
 import node_package  # noqa: E402
 import secured_cluster  # noqa: E402

@@ -8,10 +8,12 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ports import free_ports
 
-import shardkv
+if TYPE_CHECKING:
+    import shardkv
 
 HANG_S = 60
 CA_CONFIG = """[ca]
@@ -118,14 +120,18 @@ class Cluster:
             server.peers = servers
         return servers
 
-    def spawn(self, name: str, program: str, *arguments: str, stderr: object = subprocess.PIPE) -> subprocess.Popen:
-        """An empty `name` runs the program without TLS."""
+    def environment(self, name: str) -> dict[str, str]:
+        """An empty `name` means no TLS."""
         environment = {key: value for key, value in os.environ.items() if not key.startswith("SHARDKV_")} | {
             "SHARDKV_CLUSTER": "access", "SHARDKV_CONTROLLERS": addresses(self.controllers)}
         if name:
-            environment |= {"SHARDKV_TLS_CA": "ca.pem", "SHARDKV_TLS_CERT": f"{name}.pem", "SHARDKV_TLS_KEY": f"{name}.key"}
+            environment |= {"SHARDKV_TLS_CA": f"{self.dir}/ca.pem", "SHARDKV_TLS_CERT": f"{self.dir}/{name}.pem",
+                            "SHARDKV_TLS_KEY": f"{self.dir}/{name}.key"}
+        return environment
+
+    def spawn(self, name: str, program: str, *arguments: str, stderr: object = subprocess.PIPE) -> subprocess.Popen:
         self.processes.append(subprocess.Popen(
-            ["setpriv", "--pdeathsig=KILL", str(self.bin_dir / program), *arguments], cwd=self.dir, env=environment,
+            ["setpriv", "--pdeathsig=KILL", str(self.bin_dir / program), *arguments], cwd=self.dir, env=self.environment(name),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True))
         return self.processes[-1]
 
@@ -139,6 +145,8 @@ class Cluster:
                 "tls_key_file": str(self.dir / f"{name}.key")}
 
     def connect(self, name: str, token: str = "") -> shardkv.Client:
+        import shardkv  # only tests that connect need the library
+
         return shardkv.connect(token=token or None, **self.options(name))
 
     def join(self, servers: list[Server]) -> None:

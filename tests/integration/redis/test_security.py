@@ -1,0 +1,247 @@
+"""TLS towards Redis clients, and AUTH with shardkv's users, permissions and quotas."""
+import contextlib
+import shutil
+import socket
+import ssl
+import tempfile
+import unittest
+from pathlib import Path
+from types import SimpleNamespace
+
+from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
+from secured_cluster import Cluster, eventually
+from server_checks import client_list, exchange, info, metric
+
+WRONGPASS = Error("WRONGPASS invalid username-password pair or user is disabled.")
+NOAUTH = Error("NOAUTH Authentication required.")
+
+
+def setUpModule():
+    global cluster, replica, gateway, metrics_port, tokens
+    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
+    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
+    cluster.controllers = cluster.new_group(0, 1)
+    cluster.controllers[0].start()
+    [replica] = cluster.new_group(1, 1)
+    cluster.join([replica])
+    for command in ("user add root --role=admin", "auth enable", "role add shop", "role grant-permission shop readwrite redis:0:shop:",
+                    "role add view", "role grant-permission view read redis:"):
+        cluster.ctl(command)
+    tokens = {"ann": add_user("ann"), "viewer": add_user("viewer", "view")}
+    metrics_port = free_ports(1)[0]
+    # With an administrator's certificate, any fallback to the gateway's own identity would show.
+    gateway = unittest.enterModuleContext(gateway_as("root", f"--metrics=127.0.0.1:{metrics_port}"))
+
+
+def gateway_as(name, *flags):
+    return Gateway(SimpleNamespace(environment=cluster.environment(name)), *flags)
+
+
+def add_user(name, role="shop"):
+    cluster.ctl(f"user add {name} --role={role}")
+    token = cluster.ctl(f"user token {name}")
+    cluster.await_rules()
+    return token
+
+
+class SecurityTest(unittest.TestCase):
+    def connect(self, token=None, server=None, **options):
+        client = self.enterContext((server or gateway).client(**options))
+        if token:
+            self.assertEqual(client("AUTH", token), "OK")
+        return client
+
+    def assert_error(self, reply, pattern):
+        self.assertIsInstance(reply, Error)
+        self.assertRegex(reply.text, pattern)
+
+
+class Authentication(SecurityTest):
+    def test_only_a_valid_token_gives_access(self):
+        client, token = self.connect(), tokens["ann"]
+        self.assert_error(client("HELLO", 3), "^NOAUTH")
+        for password in ("", " ", "\n", " " * 70, "\0" + token, token + "\0", "-", "root", "ann." + "0" * 64, "root" + token[3:]):
+            with self.subTest(password):
+                replies = client.pipeline([("AUTH", password), ("HELLO", 3, "AUTH", "default", password), ("GET", "shop:a")])
+                self.assertEqual(replies, [WRONGPASS, WRONGPASS, NOAUTH])
+        self.assertEqual(client("AUTH", "root", token), WRONGPASS)
+        self.assertEqual(client("AUTH", "ann", token), "OK")
+        self.assertEqual(client.pipeline([("AUTH", ""), ("ACL", "WHOAMI"), ("RESET",), ("PING",)]), [WRONGPASS, b"ann", "RESET", NOAUTH])
+        self.assertEqual(client("HELLO", 3, "AUTH", "default", token, "SETNAME", "a")[0], "%")
+        self.assertNotIn(token[4:], gateway.log())
+
+    def test_limits_are_small_until_auth(self):
+        self.assertIn(b"unauthenticated multibulk length", exchange(gateway, b"*11\r\n"))
+        self.assertIn(b"unauthenticated bulk length", exchange(gateway, b"AUTH a\r\n*1\r\n$16385\r\n"))
+        self.assertEqual(self.connect().pipeline([("AUTH", tokens["ann"]), ("SET", "shop:large", "x" * 3000000)]), ["OK", "OK"])
+        with self.assertRaises(ConnectionError):
+            self.connect().socket.sendall(encode("x" * 100, "x" * 100) * 400000)
+
+    def test_a_pipeline_changes_users_in_order(self):
+        write = ("SET", "shop:order", 1)
+        replies = self.connect(tokens["ann"]).pipeline([write, ("AUTH", tokens["viewer"]), write, ("AUTH", tokens["ann"]), write])
+        self.assert_error(replies.pop(2), "^NOPERM")
+        self.assertEqual(replies, ["OK"] * 4)
+
+    def test_connections_share_a_login(self):
+        token = add_user("pool")
+        before = metric(metrics_port, "shardkv_redis_logins")
+        clients = [self.connect() for _ in range(12)]
+        for i, client in enumerate(clients):
+            client.send("AUTH", token if i % 2 else f"pool.{i:064}")
+        self.assertEqual([client.read() for client in clients], [WRONGPASS, "OK"] * 6)
+        self.assertEqual(metric(metrics_port, "shardkv_redis_logins"), before + 1)
+
+    def test_replaced_and_expired_tokens_stop_working(self):
+        old = add_user("temporary")
+        client, blocked = self.connect(old), self.connect(old)
+        self.assertEqual(client("SET", "shop:secret", 1), "OK")
+        blocked.send("BLPOP", "shop:never", 0)
+        eventually(lambda: info(client)["blocked_clients"] == "1")
+        successor = self.connect(cluster.ctl("user token temporary"))
+        cluster.await_rules()
+        self.assertEqual(self.connect()("AUTH", old), WRONGPASS)
+        self.assert_error(client("GET", "shop:secret"), "^NOPERM")
+        self.assert_error(blocked.read(), "^NOPERM")
+        self.assertEqual(client("CLIENT", "KILL", "ID", successor("CLIENT", "ID")), 0)
+        expiring = cluster.ctl("user token temporary --ttl=1s")
+        eventually(lambda: client("AUTH", expiring) == WRONGPASS)
+
+    def test_the_gateway_needs_no_user_of_its_own(self):
+        for name in ("nobody", replica.name):
+            with self.subTest(name), gateway_as(name) as server:
+                self.assertEqual(self.connect(server=server).pipeline([("AUTH", ""), ("PING",)]), [WRONGPASS, NOAUTH])
+                self.assertEqual(self.connect(tokens["ann"], server)("SET", "shop:a", 1), "OK")
+
+    def test_anonymous_clients_act_as_the_gateways_user(self):
+        (cluster.dir / "token").write_text(tokens["viewer"])
+        server = self.enterContext(gateway_as("root", "--allow-anonymous", f"--token-file={cluster.dir}/token"))
+        self.assertEqual(self.connect(tokens["ann"], server)("SET", "shop:public", 1), "OK")
+        client = self.connect(server=server)
+        self.assertEqual(client("GET", "shop:public"), b"1")
+        self.assert_error(client("DEL", "shop:public"), "^NOPERM")
+
+    def test_auth_fails_while_the_cluster_accepts_any_token(self):
+        cluster.ctl("auth disable")
+        self.addCleanup(cluster.ctl, "auth enable")
+        client = self.connect()
+        self.assert_error(client("AUTH", "root." + "0" * 64), "shardctl auth enable")
+        self.assertEqual(client("GET", "shop:a"), NOAUTH)
+
+    def test_only_known_tokens_work_without_controllers(self):
+        server = self.enterContext(gateway_as("root", "--timeout=1s"))
+        client = self.connect(server=server)
+        eventually(lambda: client("AUTH", tokens["ann"]) == "OK")
+        cluster.controllers[0].kill()
+        self.addCleanup(cluster.await_rules)
+        self.addCleanup(cluster.controllers[0].start)
+        client.send("AUTH", tokens["viewer"])
+        eventually(lambda: self.connect(server=server)("AUTH", tokens["ann"]) == "OK")
+        self.assert_error(client.read(), "^CLUSTERDOWN")
+
+
+class Permissions(SecurityTest):
+    def test_a_prefix_covers_large_collections(self):
+        client, viewer = self.connect(tokens["ann"]), self.connect(tokens["viewer"])
+        members = [b"%0100d" % i for i in range(5000)]
+        self.assertEqual(client("RPUSH", "shop:list", *members), 5000)
+        self.assert_error(client("RPUSH", "other", *members), "^NOPERM")
+        self.assert_error(client("RENAME", "shop:list", "other"), "^NOPERM")
+        self.assertEqual(client("RENAME", "shop:list", "shop:{moved}"), "OK")
+        self.assert_error(viewer("LPOP", "shop:{moved}"), "^NOPERM")
+        self.assertEqual(viewer("LRANGE", "shop:{moved}", 0, -1), members)
+        self.assertEqual(client("KEYS", "shop:{*"), [b"shop:{moved}"])
+        self.assert_error(client("FLUSHALL"), "^NOPERM")
+        self.assertEqual(client("DEL", "shop:{moved}"), 1)
+
+    def test_a_refusal_affects_only_its_own_command(self):
+        replies = self.connect(tokens["ann"]).pipeline([("INCR", "shop:n"), ("SET", "other", 1), ("INCR", "shop:n"), ("GET", "other"),
+                                                        ("SELECT", 1), ("GET", "shop:n")])
+        self.assertEqual(replies[::2], [1, 2, "OK"])
+        for reply in replies[1::2]:
+            self.assert_error(reply, "^NOPERM")
+
+    def test_multi_and_scripts_are_refused_as_a_whole(self):
+        client = self.connect(tokens["ann"])
+        script = "redis.call('SET', KEYS[1], 1); return redis.call('SET', KEYS[2], 1)"
+        self.assert_error(client.pipeline([("MULTI",), ("SET", "shop:x", 1), ("SET", "other", 1), ("EXEC",)])[-1], "NOPERM")
+        self.assert_error(client("EVAL", script, 2, "shop:x", "other"), "NOPERM")
+        self.assert_error(client("EVAL", "return redis.call('GET', 'other')", 0), "NOPERM")
+        self.assertEqual(client("EXISTS", "shop:x"), 0)
+        self.assertEqual(client("EVALSHA", client("SCRIPT", "LOAD", script), 2, "shop:x", "shop:y"), "OK")
+        self.assertEqual(client.pipeline([("MULTI",), ("INCR", "shop:x"), ("INCR", "shop:y"), ("EXEC",)])[-1], [2, 2])
+
+    def test_a_read_only_user_reads_several_keys_atomically(self):
+        keys = [f"shop:read:{i}" for i in range(8)]
+        self.connect(tokens["ann"]).pipeline([("SET", key, 1) for key in keys])
+        viewer = self.connect(tokens["viewer"])
+        self.assert_error(viewer("SET", keys[0], 2), "^NOPERM")
+        self.assertEqual(viewer("MGET", *keys), [b"1"] * 8)
+        self.assertEqual(viewer.pipeline([("MULTI",), *[("GET", key) for key in keys], ("EXEC",)])[-1], [b"1"] * 8)
+        self.assertEqual(viewer("EVAL", "return redis.call('MGET', unpack(KEYS))", 8, *keys), [b"1"] * 8)
+
+    def test_client_commands_reach_only_the_same_user(self):
+        blocked, ann, viewer = (self.connect(tokens[name]) for name in ("ann", "ann", "viewer"))
+        number = blocked("CLIENT", "ID")
+        blocked.send("BLPOP", "shop:nothing", 0)
+        eventually(lambda: client_list(ann, "ID", number)[0]["flags"] == "b")
+        self.assertEqual({each["user"] for each in client_list(viewer)}, {"viewer"})
+        commands = [("CLIENT", "UNBLOCK", number), ("CLIENT", "KILL", "USER", "ann", "ID", number)]
+        self.assertEqual(viewer.pipeline(commands), [0, 0])
+        self.assertEqual(ann.pipeline(commands), [1, 1])
+
+    def test_storage_quota(self):
+        client = self.connect(tokens["ann"])
+        self.assertEqual(client("RPUSH", "shop:full:list", *["x" * 1000] * 300), 300)
+        cluster.ctl("quota set --prefix=redis:0:shop:full: --bytes=200KiB")
+        eventually(lambda: self.assert_error(client("SET", "shop:full:more", 1), "quota"))
+        self.assertEqual(client.pipeline([("SET", "shop:free", 1), ("LLEN", "shop:full:list"), ("DEL", "shop:full:list")]), ["OK", 300, 1])
+
+    def test_rate_quota(self):
+        token = add_user("slow")
+        cluster.ctl("quota set --user=slow --ops=2/s")
+        client = self.connect(server=self.enterContext(gateway_as("root", "--timeout=1s")))
+        eventually(lambda: client("AUTH", token) == "OK")
+        read = ("MGET", *[f"shop:rate:{i}" for i in range(50)])
+        eventually(lambda: self.assert_error(client(*read), "quota"))
+        self.assertEqual(self.connect(tokens["ann"])(*read), [None] * 50)
+
+
+class Tls(SecurityTest):
+    def start(self, *flags):
+        cluster.issue("listen", "127.0.0.1")
+        self.context = ssl.create_default_context(cafile=cluster.dir / "ca.pem")
+        self.server = self.enterContext(gateway_as("nobody", f"--listen-tls-cert={cluster.dir}/listen.pem",
+                                                   f"--listen-tls-key={cluster.dir}/listen.key", *flags))
+
+    def connect_tls(self):
+        return self.connect(tokens["ann"], self.server, tls=self.context)
+
+    def test_a_large_pipeline_survives_a_half_close(self):
+        self.start()
+        self.assertNotIn(b"NOAUTH", exchange(self.server, b"PING\r\n"))
+        client = self.connect_tls()
+        values = [b"%d" % i * 5000 for i in range(2000)]
+        client.socket.sendall(b"".join(encode("ECHO", value) for value in values))
+        socket.socket.shutdown(client.socket, socket.SHUT_WR)
+        self.assertTrue([client.read() for _ in values] == values)
+        self.assertRaises(ConnectionError, client.read)
+
+    def test_a_ca_makes_client_certificates_mandatory(self):
+        self.start(f"--listen-tls-ca={cluster.dir}/ca.pem")
+        self.assertRaises((ssl.SSLError, ConnectionError), self.connect_tls)
+        self.context.load_cert_chain(cluster.dir / "root.pem", cluster.dir / "root.key")
+        self.assertEqual(self.connect_tls().pipeline([("RESET",), ("PING",)]), ["RESET", NOAUTH])
+
+    def test_a_renewed_certificate_applies_once_its_key_matches(self):
+        self.start()
+        old = self.connect_tls()
+        cluster.issue("renewed", "127.0.0.1")
+        for suffix, name in (("pem", "listen"), ("key", "renewed")):
+            shutil.copy(cluster.dir / f"renewed.{suffix}", cluster.dir / f"listen.{suffix}")
+            self.assertEqual(self.connect_tls().socket.getpeercert()["subject"], ((("commonName", name),),))
+        self.assertEqual(old("PING"), "PONG")
+
+
+if __name__ == "__main__":
+    unittest.main()
