@@ -29,6 +29,11 @@ int64_t session_multi_count(const struct session *session)
     return multi->open ? (int64_t)multi->queue.count : -1;
 }
 
+size_t session_multi_bytes(const struct session *session)
+{
+    return ((const struct session_state *)session)->multi.queue.bytes;
+}
+
 static void run_multi(struct call *call)
 {
     if (state_of(call)->multi.open) {
