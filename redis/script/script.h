@@ -1,0 +1,10 @@
+/* Lua scripts. A script runs in the gateway, inside the transaction of its EVAL command. */
+#ifndef REDIS_SCRIPT_SCRIPT_H
+#define REDIS_SCRIPT_SCRIPT_H
+
+#include <stdint.h>
+
+/* Sets the limits of one script. Call it at startup. */
+void script_configure(uint64_t timeout_ms, uint64_t memory_bytes);
+
+#endif
