@@ -27,6 +27,14 @@ void client_flush(struct skv_client *client)
     client__pump(client);
 }
 
+uint32_t client_shard_count(struct skv_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    uint32_t count = router_shard_count(client->router);
+    pthread_mutex_unlock(&client->mutex);
+    return count;
+}
+
 uint64_t client_throttled_count(struct skv_client *client)
 {
     struct router_stats stats;

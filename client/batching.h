@@ -17,6 +17,7 @@ void client_flush(struct skv_client *client);
  * locked. So a client's gets with the same number are one linearizable read. */
 uint64_t client_reply_id(void);
 
+uint32_t client_shard_count(struct skv_client *client);
 /* How often a rate limit has delayed a command of this client. */
 uint64_t client_throttled_count(struct skv_client *client);
 

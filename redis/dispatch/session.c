@@ -1,8 +1,9 @@
 /* A session's queue of requests, and the checks that come before a command runs. */
-#include "redis/dispatch/internal.h"
+#include "redis/dispatch/session.h"
 
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "redis/dispatch/internal.h"
 #include "redis/pubsub/pubsub.h"
 
 #include <stdio.h>

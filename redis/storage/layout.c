@@ -105,8 +105,8 @@ static uint64_t get_hex(struct reader *reader, size_t count)
 {
     uint64_t value = 0;
     for (size_t i = 0; i < count; i++) {
-        const char *digit = memchr(digits, get_u8(reader), 16);
-        reader->failed |= digit == NULL;
+        const char *digit = memchr(digits, get_u8(reader), sizeof(digits));
+        reader->failed |= digit == NULL || *digit == '\0';
         value = value << 4 | (digit != NULL ? (uint64_t)(digit - digits) : 0);
     }
     return value;

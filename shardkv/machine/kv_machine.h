@@ -84,7 +84,8 @@ uint64_t kv_machine_keep_requests(struct kv_machine *machine);
 uint64_t kv_machine_applied_time_ms(struct kv_machine *machine);
 
 /* Answers a block of reads (checked before by block_check) as of now: appends what a
- * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. */
+ * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. Clients rely on all its reads
+ * seeing the same log index (client/batching.h). */
 int kv_machine_read(struct kv_machine *machine, struct bytes block, struct buf *result) MUST_USE;
 /* The same on a follower, which cannot advance log time. A get whose result could change by log time
  * `horizon_ms` is answered with ERR_NOT_LEADER. */

@@ -16,6 +16,8 @@
 #include "redis/storage/transaction/internal.h"
 
 #include "base/metrics.h"
+#include "client/batching.h"
+#include "proto/shard_hash.h"
 #include "redis/runtime/loop.h"
 
 #define PENDING   bytes_of_string("pending")
@@ -60,9 +62,29 @@ static struct skv_command resolution(struct tx_entry *entry, struct intent_value
 
 /* ---- the committing transaction ---- */
 
+/* A backup can contain a later write to one group and miss an earlier write to another, unless a
+ * cross-shard transaction comes between them (docs/internals/snapshots.md). So the decision is committed
+ * and deleted together with a condition, which always holds, in each shard that has intents. */
+static size_t add_fence(struct tx *tx, const struct large_commit *commit, struct txn_step *steps)
+{
+    uint32_t shard_count = client_shard_count(store_client(tx->store));
+    bool *seen = memset(tx_alloc(tx, shard_count), 0, shard_count);
+    size_t count = 0;
+    for (size_t i = 0; i < commit->count && count < TXN_SHARDS_MAX - 1; i++) {
+        struct tx_entry *entry = commit->locks[i].entry;
+        uint32_t shard = shard_of_key(entry->row_key, shard_count);
+        if (!seen[shard]) {
+            seen[shard] = true;
+            steps[count++] = (struct txn_step){.kind = TXN_IF_VERSION,
+                                               .key = tx__commit_row(entry, ROW_PAGE, 0)};
+        }
+    }
+    return count;
+}
+
 static void write_decision(struct tx *tx, struct large_commit *commit, bool final)
 {
-    const struct txn_step steps[] = {
+    struct txn_step steps[2 + TXN_SHARDS_MAX] = {
         {.kind = TXN_IF_VERSION, .key = commit->decision_key, .version = commit->decision_version},
         {.kind = final ? TXN_PUT : TXN_PUT_TTL,
          .key = commit->decision_key,
@@ -70,13 +92,14 @@ static void write_decision(struct tx *tx, struct large_commit *commit, bool fina
          .ttl_ms = final ? 0 : PENDING_MS},
     };
     commit->renewed_ms = loop_monotonic_ms();
-    struct skv_result result = tx__write(tx, steps, 2);
+    struct skv_result result =
+        tx__write(tx, steps, 2 + (final ? add_fence(tx, commit, steps + 2) : 0));
     if (result.code == SKV_VERSION_MISMATCH) {
         tx__retry(tx);
     } else if (result.outcome != SKV_DONE) {
         tx_fail(tx, final ? result.outcome : SKV_NOT_DONE, result.code);
     }
-    commit->decision_version = result.version;
+    commit->decision_version = final ? commit->decision_version : result.version;
 }
 
 static void keep_pending(struct tx *tx, struct large_commit *commit)
@@ -204,7 +227,8 @@ static void finish(struct tx *tx, void *context)
     if (raced && commit->committed && has_intents_left(tx, commit)) {
         return;
     }
-    (void)tx__write(tx, &(struct txn_step){.kind = TXN_DELETE, .key = commit->decision_key}, 1);
+    struct txn_step steps[1 + TXN_SHARDS_MAX] = {{.kind = TXN_DELETE, .key = commit->decision_key}};
+    (void)tx__write(tx, steps, 1 + (commit->committed ? add_fence(tx, commit, steps + 1) : 0));
 }
 
 /* An intent needs the old value and TTL, even of a key that the body only overwrote. */
@@ -222,6 +246,12 @@ static void load_old_values(struct tx *tx)
     }
     tx__fetch(tx, &unloaded);
     tx__resolve_intents(tx, &unloaded);
+    for (size_t i = 0; i < unloaded.count; i++) {
+        struct tx_entry *entry = unloaded.items[i];
+        struct head head;
+        entry->claims = head_decode(entry->stored, &head) ? head.claims : BYTES_EMPTY;
+    }
+    tx__respect_claims(tx);
     tx__load_ttls(tx);
 }
 
