@@ -19,6 +19,12 @@ static const struct reference_row general_differences[] = {
                  "Sentinel mode."},
     {"Unknown outcome", "If the gateway cannot learn within `--timeout` whether a write was "
                         "committed, it closes the connection."},
+    {"Expiry", "The cluster's clock decides. A key never expires early, but an outage of its group "
+               "delays the expiry."},
+    {"Blocked clients", "They are served in order on each gateway, but not across gateways. A "
+                        "command that closely follows a push can take the element first."},
+    {"Rate limits", "They count cluster operations. A command can need several, and combined "
+                    "commands share them."},
     {"Eviction", "Keys are never evicted."},
     {"Access control", "shardkv's users, permissions and quotas replace ACLs. Key `K` of database "
                        "0 is the shardkv key `redis:0:K`."},
@@ -29,6 +35,9 @@ static const struct reference_row general_differences[] = {
 static const struct reference_row limits[] = {
     {"Databases", "16"},
     {"Key", "4,000 bytes, where a zero byte counts twice"},
+    {"Element of a collection", "about 8 MB"},
+    {"Memory for running one command, transaction or script", "1 GiB"},
+    {"Missing keys in one read by a user without write permission", "1,024"},
     {"Argument or reply", "512 MiB"},
     {"Arguments of a command", "8,388,608"},
     {"Inline command", "64 KiB"},
