@@ -12,6 +12,12 @@
     /* lists */ \
     \
     /* hashes, sets and sorted sets */ \
+    X(hash_commands, "Hashes") \
+    X(set_commands, "Sets") \
+    X(zset_commands, "Sorted sets") \
+    X(zset_range_commands, "Sorted sets") \
+    X(zset_pop_commands, "Sorted sets") \
+    X(zset_algebra_commands, "Sorted sets") \
     \
     /* streams and pub/sub */ \
     \
