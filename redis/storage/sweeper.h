@@ -15,6 +15,9 @@ void sweeper_start(uint64_t interval_ms);
 /* Offers a user's permissions for those passes, until the store is removed. Takes no reference. */
 void sweeper_add_store(struct store *store);
 void sweeper_remove_store(struct store *store);
+/* Suspends. For a graceful shutdown: finishes the queued work without the grace period, but returns
+ * when loop_monotonic_ms reaches the deadline. */
+void sweeper_flush(uint64_t deadline_ms);
 
 /* None of these suspends. Each copies its arguments, and may be ignored if too much is queued. */
 
