@@ -167,7 +167,8 @@ void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count)
     ASSERT(count <= LOAD_BATCH_NODES);
     struct page_id ids[LOAD_BATCH_NODES];
     struct bytes pages[LOAD_BATCH_NODES];
-    for (size_t i = 0; i < count; i++) {
+    ids[0] = nodes[0]->id; /* outside the loop, or gcc warns that `ids` may be uninitialized */
+    for (size_t i = 1; i < count; i++) {
         ids[i] = nodes[i]->id;
     }
     tree->pager->load(tree->context, ids, count, pages);
