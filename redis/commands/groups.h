@@ -10,6 +10,8 @@
     /* keys and strings */ \
     \
     /* lists */ \
+    X(list_commands, "Lists") \
+    X(list_end_commands, "Lists") \
     \
     /* hashes, sets and sorted sets */ \
     X(hash_commands, "Hashes") \
