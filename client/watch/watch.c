@@ -301,6 +301,23 @@ int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size)
     return client__code(error);
 }
 
+void watch_report_opening(struct skv_watch *watch)
+{
+    pthread_mutex_lock(&watch->room->mutex);
+    watch->reports_opening = true;
+    watch->found_nothing = true;
+    pthread_mutex_unlock(&watch->room->mutex);
+}
+
+uint64_t watch_position(struct skv_watch *watch)
+{
+    ASSERT(watch->part_count == 1);
+    pthread_mutex_lock(&watch->room->mutex);
+    uint64_t position = watch->parts[0].given;
+    pthread_mutex_unlock(&watch->room->mutex);
+    return position;
+}
+
 size_t watch_next_bytes(struct skv_watch *watch)
 {
     pthread_mutex_lock(&watch->room->mutex);

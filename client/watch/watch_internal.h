@@ -81,6 +81,7 @@ struct skv_watch {
     void (*ready)(void *context);
     void *ready_context;
     bool found_nothing;
+    bool reports_opening;
     uint32_t calling; /* `ready` runs */
     pthread_cond_t changed;
     int refusal; /* what a server had against it last; 0: nothing */

@@ -219,6 +219,9 @@ static void part_begun(struct watch_part *part, const struct msg_watch_keys_resp
         part->prepared = message->prepared;
         watch->unplaced--;
         pthread_cond_signal(&watch->changed);
+        if (watch->unplaced == 0 && watch->reports_opening) {
+            watch__wake(watch, ready);
+        }
     } else if (message->lost) {
         add_change(part, &(struct msg_key_change){.number = message->after}, SKV_CHANGE_LOST,
                    ready);

@@ -11,6 +11,11 @@ int watch_start(struct skv_client *client, const struct skv_watch_options *given
 /* SKV_OK: every shard's leader has accepted the watch. SKV_UNAVAILABLE: not yet. Any other code is
  * a leader's refusal, with `why`. */
 int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size);
+/* Also calls `ready` when the watch gets its position, or is denied. Either may have happened
+ * already, so check watch_connection_state afterwards. */
+void watch_report_opening(struct skv_watch *watch);
+/* For an open watch of one shard: the changes that it has yet to return have higher versions. */
+uint64_t watch_position(struct skv_watch *watch);
 /* The key and value bytes of the next change. 0: none has arrived, or it is SKV_CHANGE_LOST. */
 size_t watch_next_bytes(struct skv_watch *watch);
 
