@@ -318,6 +318,11 @@ uint64_t watch_position(struct skv_watch *watch)
     return position;
 }
 
+bool watch_change_is_cross_shard(const struct skv_watch *watch)
+{
+    return watch_given_txn(watch) != 0;
+}
+
 size_t watch_next_bytes(struct skv_watch *watch)
 {
     pthread_mutex_lock(&watch->room->mutex);

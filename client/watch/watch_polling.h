@@ -4,6 +4,8 @@
 
 #include "client/shardkv.h"
 
+#include <stdbool.h>
+
 /* As skv_watch_open, but returns at once. Unless it resumes from a token, the watch has no position
  * until watch_connection_state has returned SKV_OK. */
 int watch_start(struct skv_client *client, const struct skv_watch_options *given,
@@ -16,6 +18,8 @@ int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size);
 void watch_report_opening(struct skv_watch *watch);
 /* For an open watch of one shard: the changes that it has yet to return have higher versions. */
 uint64_t watch_position(struct skv_watch *watch);
+/* Whether a cross-shard transaction made the change that skv_watch_next has just returned. */
+bool watch_change_is_cross_shard(const struct skv_watch *watch);
 /* The key and value bytes of the next change. 0: none has arrived, or it is SKV_CHANGE_LOST. */
 size_t watch_next_bytes(struct skv_watch *watch);
 

@@ -22,6 +22,8 @@
     X(zset_algebra_commands, "Sorted sets") \
     \
     /* streams and pub/sub */ \
+    X(subscribe_commands, "Pub/sub") \
+    X(publish_commands, "Pub/sub") \
     \
     /* scripts */ \
     \

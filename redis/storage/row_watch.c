@@ -147,7 +147,10 @@ static void deliver_changes(struct row_watch *watch)
             return;
         }
         bytes += change->key_size + change->value_size;
-        events += 1 + deliver(watch, &(struct row_event){ROW_WATCH_CHANGE, .change = change});
+        struct row_event event = {.kind = ROW_WATCH_CHANGE,
+                                  .change = change,
+                                  .is_cross_shard = watch_change_is_cross_shard(watch->source)};
+        events += 1 + deliver(watch, &event);
     }
     schedule(watch);
 }
