@@ -1,6 +1,6 @@
 # The Redis gateway. No other module depends on it.
 pkg_check_modules(EVENT REQUIRED IMPORTED_TARGET libevent_core)         # libevent-dev
-pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1 lua5.1-cjson)     # liblua5.1-0-dev, lua-cjson-dev
+pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1 lua5.1-cjson lua5.1-bitop) # liblua5.1-0-dev, lua-cjson-dev, lua-bitop-dev
 pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)             # libhiredis-dev
 pkg_check_modules(SSL REQUIRED IMPORTED_TARGET libssl)                  # libssl-dev
 

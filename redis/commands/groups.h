@@ -26,6 +26,7 @@
     X(publish_commands, "Pub/sub") \
     \
     /* scripts */ \
+    X(script_commands, "Scripts") \
     \
     /* the connection and the server */ \
     X(connection_commands, "Connection") \

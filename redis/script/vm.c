@@ -1,0 +1,289 @@
+#include "redis/script/vm.h"
+
+#include "base/assert.h"
+#include "base/clock.h"
+#include "base/containers/array.h"
+#include "base/rng.h"
+#include "redis/runtime/fiber.h"
+#include "redis/runtime/loop.h"
+#include "redis/script/libraries.h"
+#include "redis/script/script.h"
+
+#include <inttypes.h>
+
+enum {
+    STATES_MAX = 128,
+    IDLE_BYTES_MAX = 4 * 1024 * 1024, /* of a state in the pool; this bounds its compiled scripts */
+    IDLE_BUFFER_BYTES_MAX = 64 * 1024,
+    LARGE_SCRIPTS_MAX = 4, /* together, scripts may use this multiple of the memory limit */
+    HOOK_INSTRUCTIONS = 200,
+    WORK_PER_CHECK = 16 * 1024,
+    SLICE_NS = 2 * 1000 * 1000,
+    KILLABLE_NS = 50 * 1000 * 1000,
+    /* The charge for a command that waited. It makes an endless loop of reads reach the limit. */
+    WAITING_COMMAND_NS = 50 * 1000,
+};
+
+struct waiter {
+    struct fiber *fiber;
+    struct vm *vm;
+};
+
+static uint64_t limit_ms = 5000;
+static uint64_t limit_bytes = 256 * 1024 * 1024;
+static struct vm states[STATES_MAX];
+static size_t state_count;
+static size_t total_bytes;
+static ARRAY(struct vm *) idle;
+static ARRAY(struct waiter *) waiters;
+static struct rng seeds;
+
+void script_configure(uint64_t timeout_ms, uint64_t memory_bytes)
+{
+    limit_ms = timeout_ms;
+    limit_bytes = memory_bytes;
+    rng_init(&seeds, rng_seed_from_system());
+}
+
+struct vm *vm_of(lua_State *lua)
+{
+    void *vm = NULL;
+    lua_getallocf(lua, &vm);
+    return vm;
+}
+
+/* ---- time ---- */
+
+/* A slice is a period in which a fiber keeps the loop from polling. It can span many short scripts.
+ * A deferred task ends it, so a change of its number shows that the fiber has suspended. */
+static uint64_t slice_number;
+static uint64_t slice_started_ns;
+
+static void end_slice(void *context)
+{
+    (void)context;
+    slice_number++;
+}
+
+static void start_clock(struct vm *vm)
+{
+    static struct loop_task task = {.run = end_slice};
+    static const struct fiber *owner;
+    vm->checked_ns = clock_now_ns(clock_system());
+    if (!task.queued || owner != fiber_current()) {
+        owner = fiber_current();
+        slice_started_ns = vm->checked_ns;
+        loop_defer(&task);
+    }
+}
+
+static void check_time(struct vm *vm)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    vm->used_ns += now_ns - vm->checked_ns;
+    vm->checked_ns = now_ns;
+    vm->work = 0;
+    if (now_ns - slice_started_ns >= SLICE_NS) {
+        fiber_sleep_ms(0);
+        start_clock(vm);
+    }
+    if (vm->defer_abort) {
+        return;
+    }
+    if (vm->killed) {
+        tx_abort(vm->call.tx, "ERR Script killed by user with SCRIPT KILL...");
+    }
+    if (vm->used_ns / NS_PER_MS >= limit_ms) {
+        tx_abort(vm->call.tx,
+                 "ERR the script exceeded the time limit of %" PRIu64
+                 " ms (--script-timeout), and had no effect",
+                 limit_ms);
+    }
+}
+
+void vm_work(struct vm *vm, size_t amount)
+{
+    vm->work += amount;
+    if (vm->work >= WORK_PER_CHECK) {
+        check_time(vm);
+    }
+}
+
+void vm_run_command(struct vm *vm)
+{
+    uint64_t slice = slice_number;
+    command_run(&vm->call);
+    if (slice != slice_number) {
+        vm->used_ns += WAITING_COMMAND_NS;
+        start_clock(vm);
+    }
+}
+
+bool vm_kill(const struct store *store)
+{
+    bool found = false;
+    for (size_t i = 0; i < state_count; i++) {
+        struct vm *vm = &states[i];
+        if (vm->call.tx != NULL && tx_store(vm->call.tx) == store && vm->used_ns >= KILLABLE_NS) {
+            vm->killed = true;
+            found = true;
+        }
+    }
+    return found;
+}
+
+/* ---- memory ---- */
+
+void vm_require_memory(struct vm *vm, size_t bytes)
+{
+    if (bytes > limit_bytes || vm->bytes + bytes > vm->start_bytes + limit_bytes) {
+        tx_abort(vm->call.tx,
+                 "ERR the script exceeded the memory limit of %" PRIu64
+                 " MiB (--script-memory), and had no effect",
+                 limit_bytes >> 20);
+    }
+    if (vm->bytes + bytes > vm->start_bytes + IDLE_BYTES_MAX &&
+        total_bytes + bytes > LARGE_SCRIPTS_MAX * limit_bytes + state_count * IDLE_BYTES_MAX) {
+        tx_abort(vm->call.tx,
+                 "TRYAGAIN the script had no effect: other scripts are using too much memory");
+    }
+}
+
+/* It never fails, so only a script's own code needs a protected call. */
+static void *allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct vm *vm = context;
+    if (size > old_size && vm->call.tx != NULL) {
+        vm_work(vm, size - old_size);
+        if (!vm->defer_abort) {
+            vm_require_memory(vm, size - old_size);
+        }
+    }
+    vm->bytes = vm->bytes - old_size + size;
+    total_bytes = total_bytes - old_size + size;
+    if (size == 0) {
+        free(block);
+        return NULL;
+    }
+    return mem_realloc(block, size);
+}
+
+/* Lua 5.1 cannot collect inside an allocation, so the hook does it halfway to the limit. */
+static void plan_collection(struct vm *vm)
+{
+    vm->collect_at_bytes = (vm->bytes + vm->start_bytes + limit_bytes) / 2;
+}
+
+static void on_hook(lua_State *lua, lua_Debug *event)
+{
+    struct vm *vm = vm_of(lua);
+    (void)event;
+    if (vm->call.tx == NULL) {
+        return;
+    }
+    check_time(vm);
+    if (vm->bytes > vm->collect_at_bytes) {
+        lua_gc(lua, LUA_GCCOLLECT, 0);
+        plan_collection(vm);
+    }
+}
+
+/* ---- the pool ---- */
+
+static struct vm *acquire(void)
+{
+    if (idle.count > 0) {
+        return idle.items[--idle.count];
+    }
+    if (state_count < STATES_MAX) {
+        return &states[state_count++];
+    }
+    struct waiter waiter = {.fiber = fiber_current()};
+    ARRAY_PUSH(&waiters, &waiter);
+    fiber_suspend();
+    ASSERT(waiter.vm != NULL);
+    return waiter.vm;
+}
+
+static void clean(struct vm *vm)
+{
+    vm->call.tx = NULL;
+    if (!vm->tainted) {
+        lua_settop(vm->lua, 0);
+        if (vm->bytes > IDLE_BYTES_MAX) {
+            lua_gc(vm->lua, LUA_GCCOLLECT, 0);
+            vm->tainted = vm->bytes > IDLE_BYTES_MAX / 2;
+        }
+    }
+    if (vm->tainted || vm->buffer.capacity + vm->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
+        buf_deinit(&vm->buffer);
+        buf_deinit(&vm->reply.buf);
+    }
+    if (vm->tainted) {
+        lua_close(vm->lua);
+        total_bytes -= vm->bytes;
+        *vm = (struct vm){0};
+    }
+}
+
+static void release(struct vm *vm)
+{
+    clean(vm);
+    if (waiters.count == 0) {
+        ARRAY_PUSH(&idle, vm);
+        return;
+    }
+    waiters.items[0]->vm = vm;
+    fiber_wake(waiters.items[0]->fiber);
+    ARRAY_REMOVE(&waiters, 0);
+}
+
+static void prepare(struct vm *vm, const struct call *call)
+{
+    if (vm->lua == NULL) {
+        vm->lua = lua_newstate(allocate, vm);
+        sandbox_open(vm->lua);
+        /* The call hook covers loops in C that call only C functions. */
+        lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT | LUA_MASKCALL, HOOK_INSTRUCTIONS);
+    }
+    vm->call = (struct call){.tx = call->tx,
+                             .session = call->session,
+                             .reply = &vm->reply,
+                             .db = call->db,
+                             .nested = true};
+    vm->reply.resp3 = false;
+    vm->reply.overflow = call->reply->overflow;
+    vm->reply.context = call->reply->context;
+    uint64_t seed = rng_next(&seeds);
+    memcpy(vm->random, &seed, sizeof(vm->random));
+    vm->killed = false;
+    vm->used_ns = 0;
+    vm->start_bytes = vm->bytes;
+    plan_collection(vm);
+    start_clock(vm);
+}
+
+struct attempt {
+    struct vm *vm;
+    void (*body)(struct vm *vm, void *context);
+    void *context;
+};
+
+static void run_attempt(struct tx *tx, void *context)
+{
+    const struct attempt *attempt = context;
+    (void)tx;
+    attempt->body(attempt->vm, attempt->context);
+}
+
+void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context)
+{
+    struct vm *vm = acquire();
+    prepare(vm, call);
+    bool returned = tx_try(call->tx, run_attempt, &(struct attempt){vm, body, context});
+    vm->tainted |= !returned;
+    release(vm);
+    if (!returned) {
+        tx_rethrow(call->tx);
+    }
+}
