@@ -8,6 +8,15 @@
 /* clang-format off */
 #define COMMAND_GROUPS(X) \
     /* keys and strings */ \
+    X(key_commands, "Keys") \
+    X(expiry_commands, "Keys") \
+    X(scan_commands, "Keys") \
+    X(flush_commands, "Keys") \
+    X(sort_commands, "Keys") \
+    X(string_commands, "Strings") \
+    X(lcs_commands, "Strings") \
+    X(bitfield_commands, "Bitmaps") \
+    X(bitmap_commands, "Bitmaps") \
     \
     /* lists */ \
     X(list_commands, "Lists") \
