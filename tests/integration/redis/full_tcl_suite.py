@@ -1,0 +1,161 @@
+"""Runs Redis's own Tcl tests against Redis and the gateway (docs/development/redis-compatibility.md).
+
+Usage: full_tcl_suite.py [UNIT...]
+SHARDKV_REDIS_SOURCE names an unpacked Redis source tree. By default, apt downloads Debian's into build/.
+"""
+import collections
+import hashlib
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import tomllib
+from cluster import Cluster
+from redis_gateway import BIN_DIR, Gateway, Redis
+
+HERE = Path(__file__).resolve().parent
+CACHE = HERE.parents[2] / "build" / "redis-tcl"
+HOOKS = HERE / "tcl_hooks.tcl"
+UNITS = {name: f"unit/type/{name}" for name in ("string", "incr", "hash", "list", "set", "zset", "stream")}
+UNITS |= {name: f"unit/{name}" for name in ("expire", "keyspace", "multi", "pubsub", "scripting", "scan")}
+OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable",
+           "--tags", "-needs:repl -needs:debug -needs:save -needs:config-maxmemory -slow"]
+LEFT_OUT = ("consumer groups", "functions", "server internals")
+FCALL = "FCALL: "
+REQUIRED_SHARE = 0.95
+TEST_TIMEOUT_S = 600
+PASSED = "passed"
+
+
+def download_source(destination):
+    """Uses private lists, so it needs no privileges and leaves the machine's apt state alone."""
+    with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+        work = Path(directory)
+        (work / "lists/partial").mkdir(parents=True)
+        (work / "parts").mkdir()
+        for path in (*Path("/etc/apt").glob("sources.list"), *Path("/etc/apt/sources.list.d").glob("*")):
+            if re.search(r"/debian\b", path.read_text()):
+                text = re.sub(r"(?m)^Types:.*", "Types: deb-src", path.read_text())
+                (work / "parts" / path.name).write_text(re.sub(r"(?m)^deb\s", "deb-src ", text))
+        apt = ["apt-get", "-qq", "-oDir::Etc::SourceList=/dev/null", f"-oDir::Etc::SourceParts={work}/parts",
+               f"-oDir::State::Lists={work}/lists", f"-oDir::Cache={work}"]
+        subprocess.run([*apt, "update"], check=True)
+        subprocess.run([*apt, "source", "redis"], cwd=work, check=True, stdout=subprocess.DEVNULL)
+        next(work.glob("redis-*")).rename(destination)
+
+
+def enter_namespace():
+    """Some tests make a server connect to fixed ports."""
+    source = Path(os.environ.get("SHARDKV_REDIS_SOURCE", CACHE / "source")).resolve()
+    if "SHARDKV_REDIS_SOURCE" not in os.environ and not source.exists():
+        download_source(source)
+    user = [] if os.getuid() == 0 else ["--user", "--map-root-user"]
+    os.execvpe("unshare", ["unshare", "--net", *user, "sh", "-c", 'ip link set lo up && exec "$@"', "sh", sys.executable, "-Bu", *sys.argv],
+               {**os.environ, "SHARDKV_REDIS_SOURCE": str(source), "SHARDKV_TCL_ISOLATED": "1"})
+
+
+def read_results(packets):
+    """Maps each test's name to PASSED or to its error. A repeated name gets a number."""
+    results, seen, running = {}, collections.Counter(), []
+    try:
+        for line in packets:
+            status, _, encoded = line.partition(" ")
+            text = bytes.fromhex(encoded).decode(errors="replace")
+            if status == "testing":
+                seen[text] += 1
+                running.append(text if seen[text] == 1 else f"{text} [{seen[text]}]")
+                results[running[-1]] = "did not finish"
+            elif status in ("ok", "err") and running:
+                results[running.pop()] = PASSED if status == "ok" else text.partition("\n")[2]
+            elif status in ("err", "exception"):
+                print(f"error outside a test: {text[:400]}")
+            elif status == "done" and text != "hooks":
+                break
+    except TimeoutError:
+        print(f"no progress in {TEST_TIMEOUT_S} seconds")
+    return results
+
+
+def run_unit(source, unit, server, *options):
+    """Takes the place of the suite's coordinator, which sends jobs to a client process."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(TEST_TIMEOUT_S)
+        process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1",
+                                    "--port", str(server.port), *OPTIONS, *options, "--client", str(listener.getsockname()[1])], cwd=source)
+        try:
+            with listener.accept()[0] as connection, connection.makefile() as packets:
+                connection.settimeout(TEST_TIMEOUT_S)
+                packets.read(int(packets.readline()))  # the greeting
+                for job in (b"run_code {hooks hooks {source {%s}}}" % bytes(HOOKS), b"run " + UNITS[unit].encode()):
+                    connection.sendall(b"%d\n%s" % (len(job), job))
+                return read_results(packets)
+        finally:
+            process.kill()
+            process.wait()
+
+
+def baseline(source, unit):
+    """The tests that Redis passes. A run with failures is not cached, since load can cause them."""
+    inputs = [subprocess.check_output(["redis-server", "--version"]), HOOKS.read_bytes(), str(OPTIONS).encode(),
+              (source / f"tests/{UNITS[unit]}.tcl").read_bytes()]
+    path = CACHE / f"{unit}-{hashlib.sha256(b''.join(inputs)).hexdigest()[:16]}.json"
+    if path.exists():
+        return json.loads(path.read_text())
+    with Redis("--enable-debug-command", "local") as redis:
+        results = run_unit(source, unit, redis)
+    passed = [name for name, result in results.items() if result == PASSED]
+    assert passed, f"Redis passes no test of {unit}"
+    if len(passed) == len(results):
+        path.write_text(json.dumps(passed))
+    else:
+        print(f"{unit}: Redis itself fails {sorted(results.keys() - passed)}")
+    return passed
+
+
+def classify(unit, names, results):
+    entries = tomllib.loads((HERE / "tcl_failures.toml").read_text()).get(unit, [])
+    assert all(entry["reason"] and entry["kind"] in (*LEFT_OUT, "difference") for entry in entries)
+    kinds = {name: entry["kind"] for entry in entries for name in entry["tests"]}
+    counts = collections.Counter()
+    for name in names:
+        result = results.get(name, "did not run")
+        kind = "functions" if name.startswith(FCALL) else kinds.get(name, "unexpected")
+        counts[PASSED if result == PASSED else kind] += 1
+        if result != PASSED and kind == "unexpected":
+            print(f"FAILED {unit}: {name}\n    {' '.join(result.split())[:300]}")
+        elif result == PASSED and name in kinds:
+            print(f"listed, but passed: {unit}: {name}")
+    return counts
+
+
+def main():
+    units = [name.rpartition("/")[2] for name in sys.argv[1:]] or list(UNITS)
+    if not set(units) <= set(UNITS):
+        sys.exit(f"{__doc__}Units: {' '.join(UNITS)}")
+    CACHE.mkdir(parents=True, exist_ok=True)
+    if "SHARDKV_TCL_ISOLATED" not in os.environ:
+        enter_namespace()
+    source = Path(os.environ["SHARDKV_REDIS_SOURCE"])
+    baselines = {unit: baseline(source, unit) for unit in units}
+    total = collections.Counter()
+    with Cluster(BIN_DIR) as cluster:
+        for unit, names in baselines.items():
+            with Gateway(cluster) as gateway:
+                counts = classify(unit, names, run_unit(source, unit, gateway, "--skiptest", f"/^{FCALL}"))
+            print(f"{unit}: Redis passes {len(names)}; the gateway: {dict(counts)}")
+            total += counts
+    counted = total.total() - sum(total[kind] for kind in LEFT_OUT)
+    print(f"passed {total[PASSED]} of {counted} ({total[PASSED] / counted:.1%}): {dict(total)}")
+    if total["unexpected"]:
+        sys.exit("tcl_failures.toml does not list all failures")
+    if len(baselines) == len(UNITS) and total[PASSED] < REQUIRED_SHARE * counted:
+        sys.exit(f"at least {REQUIRED_SHARE:.0%} must pass")
+
+
+if __name__ == "__main__":
+    main()
