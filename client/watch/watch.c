@@ -318,9 +318,9 @@ uint64_t watch_position(struct skv_watch *watch)
     return position;
 }
 
-bool watch_change_is_cross_shard(const struct skv_watch *watch)
+bool watch_change_is_transactional(const struct skv_watch *watch)
 {
-    return watch_given_txn(watch) != 0;
+    return watch_given_txn(watch) != CHANGE_TXN_NONE;
 }
 
 size_t watch_next_bytes(struct skv_watch *watch)

@@ -18,8 +18,8 @@ int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size);
 void watch_report_opening(struct skv_watch *watch);
 /* For an open watch of one shard: the changes that it has yet to return have higher versions. */
 uint64_t watch_position(struct skv_watch *watch);
-/* Whether a cross-shard transaction made the change that skv_watch_next has just returned. */
-bool watch_change_is_cross_shard(const struct skv_watch *watch);
+/* Whether a transaction made the change that skv_watch_next has just returned. */
+bool watch_change_is_transactional(const struct skv_watch *watch);
 /* The key and value bytes of the next change. 0: none has arrived, or it is SKV_CHANGE_LOST. */
 size_t watch_next_bytes(struct skv_watch *watch);
 

@@ -31,6 +31,9 @@
     X(zset_algebra_commands, "Sorted sets") \
     \
     /* streams and pub/sub */ \
+    X(stream_write_commands, "Streams") \
+    X(stream_read_commands, "Streams") \
+    X(stream_info_commands, "Streams") \
     X(subscribe_commands, "Pub/sub") \
     X(publish_commands, "Pub/sub") \
     \

@@ -46,7 +46,7 @@ void channel_publish(struct tx *tx, struct topic channel, struct bytes payload)
  * full TTL is that of a cross-shard transaction, where the TTL starts at the prepare. */
 static bool is_restored(const struct row_event *event)
 {
-    return event->change->ttl_ms < MESSAGE_TTL_MS && !event->is_cross_shard;
+    return event->change->ttl_ms < MESSAGE_TTL_MS && !event->is_transactional;
 }
 
 bool channel_message_parse(const struct row_event *event, struct channel_message *out)

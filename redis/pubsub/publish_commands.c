@@ -2,7 +2,7 @@
 #include "redis/commands/arguments.h"
 #include "redis/commands/groups.h"
 #include "redis/commands/pattern.h"
-#include "redis/commands/server/common.h"
+#include "redis/commands/server/introspection.h"
 #include "redis/pubsub/directory.h"
 #include "redis/pubsub/message.h"
 
@@ -137,6 +137,7 @@ const struct command publish_commands[] = {
     {"spublish", run_spublish, 3, COMMAND_MAY_WRITE, .difference = "As PUBLISH."},
     {"pubsub", NULL, .arity = -2},
     {"pubsub|channels", run_channels, .arity = -2},
+    {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
      .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "

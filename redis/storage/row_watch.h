@@ -14,7 +14,7 @@ enum row_event_kind {
 struct row_event {
     enum row_event_kind kind;
     const struct skv_change *change; /* ROW_WATCH_CHANGE */
-    bool is_cross_shard;             /* ROW_WATCH_CHANGE: made by such a transaction */
+    bool is_transactional;           /* ROW_WATCH_CHANGE: made by a transaction */
     const char *error;               /* ROW_WATCH_FAILED: a Redis error */
     int code;                        /* ROW_WATCH_FAILED */
 };

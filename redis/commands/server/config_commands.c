@@ -1,5 +1,7 @@
 /* CONFIG. It reports the gateway's behavior under Redis's parameter names. Clients can change only
- * the parameters of Redis's memory encodings, which have no effect here. */
+ * the parameters of Redis's memory encodings. */
+#include "redis/commands/server/config_commands.h"
+
 #include "base/clock.h"
 #include "redis/commands/arguments.h"
 #include "redis/commands/groups.h"
@@ -98,6 +100,11 @@ static struct parameter *find_parameter(struct bytes name)
     return NULL;
 }
 
+int64_t config_stream_node_max_entries(void)
+{
+    return find_parameter(bytes_of_string("stream-node-max-entries"))->number;
+}
+
 static struct bytes value_of(struct tx *tx, const struct parameter *parameter)
 {
     if (parameter->text != NULL) {
@@ -180,7 +187,8 @@ const struct command config_commands[] = {
          "Has only the parameters that describe the gateway, and the encoding thresholds."},
     {"config|help", call_list_subcommands, .arity = 2},
     {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
-     .difference = "Accepts only unchanged values, and encoding thresholds such as "
-                   "`hash-max-listpack-entries`, which have no effect."},
+     .difference =
+         "Accepts only unchanged values, and encoding thresholds such as "
+         "`hash-max-listpack-entries`. Only `stream-node-max-entries` has an effect: see XTRIM."},
     {0},
 };
