@@ -129,6 +129,7 @@ bool tx__is_stale(struct tx_entry *entry);
 void tx__validate(struct tx *tx);
 
 /* ---- object.c ---- */
+struct tx_entry *tx__mark_changed(struct object *object);
 /* Sets entry->encoded, and adds its new pages to tx->pages. */
 void tx__encode(struct tx_entry *entry);
 struct txn_step *tx__step(struct tx *tx, enum txn_step_kind kind, struct bytes key,

@@ -163,7 +163,7 @@ struct tree *object_index(struct object *object)
     return open_tree(object, 1);
 }
 
-static struct tx_entry *mark_changed(struct object *object)
+struct tx_entry *tx__mark_changed(struct object *object)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
     if (!entry->changed) {
@@ -175,7 +175,7 @@ static struct tx_entry *mark_changed(struct object *object)
 
 static void set_expiry(struct object *object, int64_t expire_at_ms, int64_t ttl_ms)
 {
-    struct tx_entry *entry = mark_changed(object);
+    struct tx_entry *entry = tx__mark_changed(object);
     object->expire_at_ms = expire_at_ms;
     entry->ttl_set = true;
     entry->ttl_ms = ttl_ms;
@@ -193,7 +193,7 @@ void object_reset(struct object *object, enum object_type type)
 
 void object_changed(struct object *object)
 {
-    mark_changed(object);
+    tx__mark_changed(object);
     if (object->type != OBJECT_STRING && object->type != OBJECT_STREAM &&
         tree_count(object_tree(object)) == 0) {
         object_reset(object, OBJECT_NONE);

@@ -76,6 +76,7 @@ static void pager_release(void *context, struct page_id id, bool with_descendant
 {
     struct tx_entry *entry = context;
     struct tx *tx = entry->tx;
+    tx__mark_changed(&entry->object); /* the old head must not outlive its page */
     entry->needs_sweep |= with_descendants;
     tx__push(tx, &tx->garbage,
              tx__step(tx, TXN_DELETE, auxiliary_key(entry, ROW_PAGE, id), BYTES_EMPTY, 0));
