@@ -1,0 +1,1 @@
+"""Sends the same random commands to gateways and to Redis, and compares the results."""

@@ -1,0 +1,19 @@
+"""Random commands of every family get the same replies from two gateways as from Redis, and leave the same data."""
+import unittest
+
+from differential.comparison import DifferentialCase
+from differential.replies import elements
+
+
+class Differential(DifferentialCase):
+    def test_every_data_command_matches_redis(self):
+        succeeded = set().union(*(self.compare(seed, steps=1000) for seed in (1, 2)))
+        with self.gateways[0].client() as client:
+            data_commands = {name.decode().upper() for name, _, flags, first_key, *_ in client("COMMAND")
+                             if first_key or {"readonly", "write", "movablekeys"} & set(elements(flags))}
+        self.assertLess({"GET", "ZUNION", "FLUSHDB", "EVAL"}, data_commands)
+        self.assertEqual(data_commands - succeeded, set(), "these never succeeded; extend differential/commands.txt")
+
+
+if __name__ == "__main__":
+    unittest.main()
