@@ -148,8 +148,10 @@ static void run_bzmpop(struct call *call)
 
 const struct command zset_pop_commands[] = {
     {"bzmpop", run_bzmpop, -5, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {.count_at = 2}},
-    {"bzpopmax", run_bzpopmax, -3, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, -2, 1, 0}},
-    {"bzpopmin", run_bzpopmin, -3, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, -2, 1, 0}},
+    {"bzpopmax", run_bzpopmax, -3, COMMAND_WRITE | COMMAND_BLOCKING | COMMAND_NO_SCRIPT,
+     .keys = {1, -2, 1, 0}},
+    {"bzpopmin", run_bzpopmin, -3, COMMAND_WRITE | COMMAND_BLOCKING | COMMAND_NO_SCRIPT,
+     .keys = {1, -2, 1, 0}},
     {"zmpop", run_zmpop, -4, COMMAND_WRITE, .keys = {.count_at = 1}},
     {"zpopmax", run_zpopmax, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
     {"zpopmin", run_zpopmin, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0}},

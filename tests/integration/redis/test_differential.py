@@ -4,6 +4,9 @@ import unittest
 from differential.comparison import DifferentialCase
 from differential.replies import elements
 
+# The gateway lists the consumer-group commands, but always refuses them.
+UNSUPPORTED = {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP", "XPENDING", "XREADGROUP"}
+
 
 class Differential(DifferentialCase):
     def test_every_data_command_matches_redis(self):
@@ -12,7 +15,7 @@ class Differential(DifferentialCase):
             data_commands = {name.decode().upper() for name, _, flags, first_key, *_ in client("COMMAND")
                              if first_key or {"readonly", "write", "movablekeys"} & set(elements(flags))}
         self.assertLess({"GET", "ZUNION", "FLUSHDB", "EVAL"}, data_commands)
-        self.assertEqual(data_commands - succeeded, set(), "these never succeeded; extend differential/commands.txt")
+        self.assertEqual(data_commands - UNSUPPORTED - succeeded, set(), "these never succeeded; extend differential/commands.txt")
 
 
 if __name__ == "__main__":
