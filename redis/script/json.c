@@ -70,6 +70,7 @@ static void estimate_text(lua_State *lua, struct estimate *estimate, int depth)
         }
         estimate_text(lua, estimate, depth + 1);
     }
+    vm_check_time(vm_of(lua));
     bool fills_gaps = estimate->sparse_ratio == 0 || length <= count * estimate->sparse_ratio ||
                       length <= estimate->sparse_safe;
     if (fills_gaps && length > count) {

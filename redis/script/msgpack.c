@@ -92,6 +92,7 @@ static void pack_table(lua_State *lua, int table, int depth)
         int64_t position = key >= 1 && (double)vm_integer_of(key) == key ? (int64_t)key : INT64_MAX;
         length = position > length ? position : length;
     }
+    vm_check_time(vm_of(lua));
     bool is_array = length == count;
     if (count < TAG_FIXARRAY - TAG_FIXMAP) {
         emit_tag(vm_of(lua), (is_array ? TAG_FIXARRAY : TAG_FIXMAP) + (uint64_t)count, 0, 0);

@@ -167,7 +167,7 @@ static void write_keys(lua_State *lua, struct reply *reply, bool with_values)
     for (lua_pushnil(lua); lua_next(lua, table) != 0; lua_pop(lua, 1)) {
         count++;
     }
-    vm_work(vm_of(lua), count);
+    vm_check_time(vm_of(lua));
     (with_values ? reply_map : reply_set)(reply, count);
     for (lua_pushnil(lua); lua_next(lua, table) != 0; lua_settop(lua, table + 1), count--) {
         lua_pushvalue(lua, -2);

@@ -77,7 +77,7 @@ static void start_clock(struct vm *vm)
     }
 }
 
-static void check_time(struct vm *vm)
+void vm_check_time(struct vm *vm)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
     vm->used_ns += now_ns - vm->checked_ns;
@@ -105,7 +105,7 @@ void vm_work(struct vm *vm, size_t amount)
 {
     vm->work += amount;
     if (vm->work >= WORK_PER_CHECK) {
-        check_time(vm);
+        vm_check_time(vm);
     }
 }
 
@@ -181,7 +181,7 @@ static void on_hook(lua_State *lua, lua_Debug *event)
     if (vm->call.tx == NULL) {
         return;
     }
-    check_time(vm);
+    vm_check_time(vm);
     if (vm->bytes > vm->collect_at_bytes) {
         lua_gc(lua, LUA_GCCOLLECT, 0);
         plan_collection(vm);

@@ -39,6 +39,8 @@ struct vm *vm_of(lua_State *lua);
 void vm_run_command(struct vm *vm);
 /* A loop in C reports its work, in steps or bytes. May suspend, or abort the script. */
 void vm_work(struct vm *vm, size_t amount);
+/* The same after work of unknown size, such as traversing a table with many empty slots. */
+void vm_check_time(struct vm *vm);
 /* Aborts the script unless it may use this much more memory. */
 void vm_require_memory(struct vm *vm, size_t bytes);
 /* Aborts this user's slow scripts. False: there is none. */
