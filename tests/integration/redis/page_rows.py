@@ -1,0 +1,50 @@
+"""Access to the rows behind Redis keys (redis/storage/layout.h), and a gateway that reports its work on them."""
+import time
+from collections import Counter
+
+from redis_gateway import Gateway, free_ports
+from server_checks import metric
+
+# 30 of these elements fill a page.
+ELEMENTS = [b"%0128d" % i for i in range(300)]
+
+
+def await_value(read, expected):
+    deadline = time.monotonic() + 120
+    while (value := read()) != expected:
+        assert time.monotonic() < deadline, f"{value} instead of {expected}"
+        time.sleep(0.2)
+
+
+def parse_rows(hex_listing):
+    return {bytes.fromhex(line).decode("latin-1") for line in hex_listing.split()}
+
+
+def list_rows(cluster, prefix):
+    result = cluster.ctl("ls", "--hex", prefix.encode().hex())
+    assert result.returncode == 0, result.stderr
+    return parse_rows(result.stdout)
+
+
+def count_auxiliary(rows):
+    """The number of auxiliary rows by head."""
+    return dict(Counter(row.partition("\0\1")[0] for row in rows if "\0\1" in row))
+
+
+def auxiliary_row(head, kind, commit, number=0):
+    return f"{head}\0\1{{{head}}}{kind}{commit:016x}{number:08x}"
+
+
+class MeteredGateway(Gateway):
+    def __init__(self, cluster, *flags):
+        self.metrics_port = free_ports(1)[0]
+        super().__init__(cluster, f"--metrics=127.0.0.1:{self.metrics_port}", *flags)
+
+    def metric(self, name):
+        return int(metric(self.metrics_port, "shardkv_redis_" + name))
+
+    def await_passes(self, count):
+        """Waits for this many complete passes that start from now on, and for their deletions."""
+        target = self.metric("sweep_passes_total") + 1 + count
+        await_value(lambda: self.metric("sweep_passes_total") >= target, True)
+        await_value(lambda: self.metric("sweep_queued_bytes"), 0)
