@@ -208,13 +208,15 @@ static void run_rpoplpush(struct call *call)
 }
 
 #define SIZE_LIMIT "An element is limited to 8 MB."
+/* Redis 7.0 lets scripts use BLMPOP, but no other blocking list command. */
+enum { CLIENT_BLOCKING = COMMAND_WRITE | COMMAND_BLOCKING | COMMAND_NO_SCRIPT };
 
 const struct command list_end_commands[] = {
-    {"blmove", run_lmove, 6, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, 2, 1, 0}},
+    {"blmove", run_lmove, 6, CLIENT_BLOCKING, .keys = {1, 2, 1, 0}},
     {"blmpop", run_lmpop, -5, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {.count_at = 2}},
-    {"blpop", run_blpop, -3, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, -2, 1, 0}},
-    {"brpop", run_brpop, -3, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, -2, 1, 0}},
-    {"brpoplpush", run_rpoplpush, 4, COMMAND_WRITE | COMMAND_BLOCKING, .keys = {1, 2, 1, 0}},
+    {"blpop", run_blpop, -3, CLIENT_BLOCKING, .keys = {1, -2, 1, 0}},
+    {"brpop", run_brpop, -3, CLIENT_BLOCKING, .keys = {1, -2, 1, 0}},
+    {"brpoplpush", run_rpoplpush, 4, CLIENT_BLOCKING, .keys = {1, 2, 1, 0}},
     {"lmove", run_lmove, 5, COMMAND_WRITE, .keys = {1, 2, 1, 0}},
     {"lmpop", run_lmpop, -4, COMMAND_WRITE, .keys = {.count_at = 1}},
     {"lpop", run_lpop, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
