@@ -119,7 +119,7 @@ size_t connection_memory_bytes(const struct redis_connection *connection)
 {
     const struct session *session = connection->session;
     return byte_queue_size(&connection->input) + byte_queue_size(&connection->output) +
-           (session != NULL ? session->queued_bytes : 0);
+           (session != NULL ? session->queued_bytes + session_multi_bytes(session) : 0);
 }
 
 static void evict(struct redis_connection *connection, const char *limit)

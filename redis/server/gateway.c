@@ -10,6 +10,7 @@
 #include "redis/server/metrics.h"
 #include "redis/server/options.h"
 #include "redis/server/tls.h"
+#include "redis/storage/sweeper.h"
 
 #include <event2/event.h>
 #include <inttypes.h>
@@ -128,6 +129,7 @@ static void drain(void *context)
            loop_monotonic_ms() < deadline_ms) {
         fiber_sleep_ms(DRAIN_POLL_MS);
     }
+    sweeper_flush(deadline_ms);
     log_event(LOG_INFO, "redis.stopped", "interrupted=%" PRIu64, session_totals().running);
     loop_stop();
 }

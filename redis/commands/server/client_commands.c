@@ -115,8 +115,9 @@ static void describe(const struct redis_connection *connection, struct buf *out)
                flags_of(session), session->db);
     buf_printf(out, " sub=%zu psub=%zu ssub=%zu multi=%" PRId64, subscriptions.channels,
                subscriptions.patterns, subscriptions.shard_channels, session_multi_count(session));
-    buf_printf(out, " qbuf=%zu qbuf-free=%zu argv-mem=%zu", byte_queue_size(&connection->input),
-               input->capacity - input->size, session->queued_bytes);
+    buf_printf(out, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu",
+               byte_queue_size(&connection->input), input->capacity - input->size,
+               session->queued_bytes, session_multi_bytes(session));
     buf_printf(out, " obl=%zu oll=0 omem=%zu tot-mem=%zu events=%s%s",
                byte_queue_size(&connection->output), connection->output.buf.capacity,
                connection_memory_bytes(connection), connection->reading ? "r" : "",
@@ -319,7 +320,7 @@ const struct command client_commands[] = {
     {"client|getname", run_getname, 2, .flags = FLAGS},
     {"client|help", call_list_subcommands, .arity = 2},
     {"client|id", run_id, 2, FLAGS, .difference = "IDs are unique only within one gateway."},
-    {"client|info", run_info, 2, FLAGS, .difference = "Omits `multi-mem`, `rbs` and `rbp`."},
+    {"client|info", run_info, 2, FLAGS, .difference = "Omits `rbs` and `rbp`."},
     {"client|kill", run_kill, -3, FLAGS, .difference = SAME_USER},
     {"client|list", run_list, -2, FLAGS, .difference = SAME_USER},
     {"client|setinfo", run_setinfo, 4, .flags = FLAGS},

@@ -3,7 +3,6 @@ import contextlib
 import os
 import resource
 import signal
-import socket
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -181,7 +180,7 @@ class Process(GatewayTest):
 
     def test_bad_settings_are_explained(self):
         self.start()
-        taken = "%s:%d" % self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname()
+        taken = f"127.0.0.1:{self.gateway.port}"
         for flags, code, text in (("--check", 0, "valid"), ("--listen=6379", 2, "HOST:PORT"), ("--key-prefix={a}", 2, "braces"),
                                   ("--listen-tls-ca=a", 2, "--listen-tls-cert"), ("--tls-ca=a", 2, "all three"), ("a", 2, "unexpected"),
                                   (f"--listen={taken}", 1, "in use"), (f"--metrics={taken}", 1, "--metrics"),
