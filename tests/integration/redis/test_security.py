@@ -243,5 +243,24 @@ class Tls(SecurityTest):
         self.assertEqual(old("PING"), "PONG")
 
 
+class Channels(SecurityTest):
+    def test_permissions_apply_to_channels(self):
+        cluster.ctl("role add news")
+        cluster.ctl("role grant-permission news readwrite redis:{channels}:news:")
+        token = add_user("editor", "news")
+        publisher, subscriber, viewer = self.connect(token), self.connect(token), self.connect(tokens["viewer"])
+        for command in (("SUBSCRIBE", "news:a", "secret"), ("PSUBSCRIBE", "new*"), ("PUBLISH", "secret", "x")):
+            self.assert_error(subscriber(*command), "^NOPERM")
+        self.assert_error(viewer("PUBLISH", "news:a", "x"), "^NOPERM")
+        viewer.pipeline([("SUBSCRIBE", "secret"), ("PSUBSCRIBE", "*")])
+        self.assertEqual(subscriber("SUBSCRIBE", "news:a"), [b"subscribe", b"news:a", 1])
+        self.assertEqual(subscriber("PSUBSCRIBE", "news:*"), [b"psubscribe", b"news:*", 2])
+        self.assertEqual(publisher("PUBSUB", "CHANNELS"), [b"news:a"])
+        self.assertEqual(publisher("PUBLISH", "news:a", "hello"), 3)
+        self.assertEqual([client.read()[-1] for client in (subscriber, subscriber, viewer)], [b"hello"] * 3)
+        cluster.ctl("role revoke-permission news redis:{channels}:news:")
+        self.assertRaises(ConnectionError, subscriber.read)
+
+
 if __name__ == "__main__":
     unittest.main()
