@@ -52,6 +52,7 @@ class Blocking(TwoGatewaysTest):
             ]:
                 with self.subTest(pop, same_gateway=server is self.near):
                     clients = [self.block(self.near, *pop.split()) for _ in range(6)]
+                    self.connect(self.near)("DEL", "fifo")  # runs after the check that follows the opening of a watch
                     self.assertEqual(self.connect(server)(*push.split()), 6)
                     self.assertEqual([client.read() for client in clients], [expected(b"%d" % n) for n in range(6)])
 

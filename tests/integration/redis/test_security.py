@@ -258,7 +258,7 @@ class Channels(SecurityTest):
         self.assertEqual(publisher("PUBSUB", "CHANNELS"), [b"news:a"])
         self.assertEqual(publisher("PUBLISH", "news:a", "hello"), 3)
         self.assertEqual([client.read()[-1] for client in (subscriber, subscriber, viewer)], [b"hello"] * 3)
-        cluster.ctl("role revoke-permission news redis:{channels}:news:")
+        cluster.ctl("role revoke-permission news read redis:{channels}:news:")
         self.assertRaises(ConnectionError, subscriber.read)
 
 

@@ -22,6 +22,9 @@ class TwoGatewaysTest(unittest.TestCase):
         self.assertEqual(client(command, name), [command.encode(), name.encode(), 1])
         return client
 
+    def await_count(self, client, channel, count):
+        wait_until(lambda: client("PUBSUB", "NUMSUB", channel)[1] == count, f"{channel} has {count} subscribers")
+
     def blocked_count(self, server):
         with server.client() as client:
             return int(info(client, "clients")["blocked_clients"])

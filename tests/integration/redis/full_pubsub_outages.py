@@ -1,0 +1,41 @@
+"""Pub/sub when a gateway or all replicas stop."""
+import signal
+import unittest
+
+from redis_gateway import Gateway
+from two_gateways import TwoGatewaysTest
+
+
+class Outages(TwoGatewaysTest):
+    def test_only_a_killed_gateways_subscribers_expire(self):
+        client = self.connect(self.near)
+        self.subscribe(self.far, "alive")
+        with Gateway(self.cluster) as killed:
+            self.subscribe(killed, "dead")
+            self.await_count(client, "dead", 1)
+        self.await_count(client, "dead", 0)
+        self.await_count(client, "alive", 1)
+
+    def test_lost_messages_close_the_connection(self):
+        with Gateway(self.cluster) as paused:
+            subscriber, client = self.subscribe(paused, "lost"), self.connect(self.near)
+            paused.process.send_signal(signal.SIGSTOP)
+            self.restart_replicas()
+            client("PUBLISH", "lost", "missed")
+            self.restart_replicas()
+            paused.process.send_signal(signal.SIGCONT)
+            self.assertRaises(ConnectionError, subscriber.read)
+
+    def restart_replicas(self):
+        """A clean stop saves the applied state, so the restart discards the history of changes."""
+        members = {(group, number): self.cluster.processes[f"g{group}r{number}"] for group in (1, 2) for number in (1, 2, 3)}
+        for process in members.values():
+            process.terminate()
+        for process in members.values():
+            process.wait()
+        for member in members:
+            self.cluster.start_member(*member)
+
+
+if __name__ == "__main__":
+    unittest.main()
