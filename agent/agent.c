@@ -224,6 +224,12 @@ static void check_settings(struct agent *agent)
     const char *path = agent->settings.config.path;
     (void)snprintf(agent->address, sizeof(agent->address), "127.0.0.1:%d", TOPOLOGY_PORT_DEFAULT);
     agent->tls = agent->settings.tls;
+    /* Some settings of the gateway need TLS. A check does not open the built-in CA's files. */
+    bool is_secure =
+        agent->settings.has_token || (agent->settings.join_count > 0 && !agent->settings.insecure);
+    if (is_secure && agent->tls.ca == NULL) {
+        agent->tls = (struct rpc_tls_files){"ca.pem", "node.pem", "node.key"};
+    }
     if (create_supervisor(agent)) {
         printf("%s: the settings are valid\n", path != NULL ? path : "shardkv node");
     }

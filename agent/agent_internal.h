@@ -6,6 +6,7 @@
  *     tls/                ca.pem, node.pem and node.key, if the cluster has a built-in CA
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
  *     replicas/G-R.conf   its --config, generated
+ *     gateway.conf        the --config of the Redis gateway, generated
  *     trash/              replicas that are being deleted
  *     roles*              the access rules (auth/rules_file.h) */
 #ifndef AGENT_AGENT_INTERNAL_H

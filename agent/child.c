@@ -22,6 +22,10 @@ static const char *const reserved[] = {
     "cpu-priority", "join-token", NULL,
 };
 
+/* The gateway has the node's certificate, so its clients must never act as its own user. */
+static const char *const anonymous_flags[] = {"allow-anonymous", NULL};
+static const char *const listen_tls_flags[] = {"listen-tls-cert", "listen-tls-key", NULL};
+
 /* Heartbeats are most of an idle replica's work, and a node has several replicas, so it sends them
  * less often than a lone server. It leaves the timing alone if the operator sets any part of it. That
  * includes leases, which must not outlast the election timeout of a replica that is run by hand. */
@@ -42,6 +46,21 @@ static bool is_among(const char *const *flags, const char *name, size_t size)
         }
     }
     return false;
+}
+
+/* Returns the first of `flags` that a settings file names, or empty bytes. A NUL follows the text. */
+static struct bytes find_setting(const struct buf *text, const char *const *flags)
+{
+    const char *line = text->size > 0 ? (const char *)text->data : "";
+    for (; *line != '\0'; line += *line == '\n') {
+        line += strspn(line, " \t\r\xef\xbb\xbf");
+        size_t size = strcspn(line, " \t=\r\n");
+        if (is_among(flags, line, size)) {
+            return bytes_of(line, size);
+        }
+        line += strcspn(line, "\n");
+    }
+    return (struct bytes){0};
 }
 
 /* ---- processes ---- */
@@ -120,22 +139,22 @@ static pid_t spawn(struct words *arguments)
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX])
 {
+    if (child_kind_of(name) == CHILD_GATEWAY) {
+        (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/gateway%s", common->options.dir, suffix);
+        return;
+    }
     (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/replicas/%" PRIu64 "-%" PRIu64 "%s",
                    common->options.dir, name.group_id, name.id, suffix);
 }
 
-static void add_arguments(const struct child_common *common, const struct replica_spec *spec,
-                          struct words *words)
+static void add_replica_arguments(const struct child_common *common,
+                                  const struct replica_spec *spec, struct words *words)
 {
     const struct supervisor_options *options = &common->options;
-    const struct agent_settings *settings = options->settings;
     bool is_controller = spec->name.group_id == 0;
     char text[VFS_PATH_BYTES_MAX];
-    add(words, "%s", common->programs[is_controller]);
     if (!is_controller) {
         add(words, "--group=%" PRIu64, spec->name.group_id);
-        /* The node knows the controllers, wherever they move. */
-        add(words, "--controllers=%s", options->address);
     }
     add(words, "--id=%" PRIu64, spec->name.id);
     add(words, "--cluster=%s", common->cluster != NULL ? common->cluster : "none");
@@ -143,9 +162,7 @@ static void add_arguments(const struct child_common *common, const struct replic
     add(words, "--listen=%s", text);
     child_path(common, spec->name, "", text);
     add(words, "--data=%s", text);
-    add(words, "--log-level=%s", settings->log_level);
-    add(words, "--log-format=%s", settings->log_format);
-    add(words, "--cpu-priority=%" PRIu64, settings->cpu_priority);
+    add(words, "--cpu-priority=%" PRIu64, options->settings->cpu_priority);
     if (spec->peers != NULL) {
         add(words, "--peers=%s", spec->peers);
     }
@@ -153,18 +170,50 @@ static void add_arguments(const struct child_common *common, const struct replic
         add(words, "--new-group");
         add(words, "--shards=%u", spec->shard_count);
     }
+    /* A cluster that has just been secured must not accept plaintext, even briefly. */
+    if (options->tls->ca != NULL && options->settings->tls.ca == NULL) {
+        add(words, "--tls-mode=required");
+    }
+}
+
+static void add_gateway_arguments(const struct supervisor_options *options, const struct buf *extra,
+                                  struct words *words)
+{
+    add(words, "--listen=%s", options->settings->redis_listen);
+    if (options->tls->ca != NULL && find_setting(extra, listen_tls_flags).size == 0) {
+        add(words, "--listen-tls-cert=%s", options->tls->certificate);
+        add(words, "--listen-tls-key=%s", options->tls->key);
+    }
+}
+
+/* `extra` is the text of the operator's settings file. */
+static void add_arguments(const struct child_common *common, const struct replica_spec *spec,
+                          const struct buf *extra, struct words *words)
+{
+    const struct supervisor_options *options = &common->options;
+    const struct agent_settings *settings = options->settings;
+    enum child_kind kind = child_kind_of(spec->name);
+    add(words, "%s", common->programs[kind]);
+    if (kind == CHILD_GATEWAY) {
+        add_gateway_arguments(options, extra, words);
+    } else {
+        add_replica_arguments(common, spec, words);
+    }
+    if (kind != CHILD_CONTROLLER) {
+        /* The node knows the controllers, wherever they move. */
+        add(words, "--controllers=%s", options->address);
+    }
+    add(words, "--log-level=%s", settings->log_level);
+    add(words, "--log-format=%s", settings->log_format);
     if (settings->metrics != NULL) {
-        topology_address(options->address, spec->port_offset + TOPOLOGY_PORT_METRICS, text);
-        add(words, "--metrics=127.0.0.1%s", strrchr(text, ':'));
+        char address[ADDRESS_BYTES_MAX];
+        topology_address(options->address, spec->port_offset + TOPOLOGY_PORT_METRICS, address);
+        add(words, "--metrics=127.0.0.1%s", strrchr(address, ':'));
     }
     if (options->tls->ca != NULL) {
         add(words, "--tls-ca=%s", options->tls->ca);
         add(words, "--tls-cert=%s", options->tls->certificate);
         add(words, "--tls-key=%s", options->tls->key);
-    }
-    /* A cluster that has just been secured must not accept plaintext, even briefly. */
-    if (options->tls->ca != NULL && settings->tls.ca == NULL) {
-        add(words, "--tls-mode=required");
     }
 }
 
@@ -172,7 +221,7 @@ pid_t child_start(const struct child_common *common, const struct replica_spec *
 {
     struct words words = {0};
     char path[VFS_PATH_BYTES_MAX];
-    add_arguments(common, spec, &words);
+    add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
     child_path(common, spec->name, ".conf", path);
     add(&words, "--config=%s", path);
     return spawn(&words);
@@ -180,43 +229,37 @@ pid_t child_start(const struct child_common *common, const struct replica_spec *
 
 /* ---- settings ---- */
 
-bool child_find_programs(struct child_common *common)
+static bool find_sibling(const char *self, const char *name, char out[VFS_PATH_BYTES_MAX])
 {
-    char *self = common->programs[false];
-    ssize_t size = readlink("/proc/self/exe", self, VFS_PATH_BYTES_MAX - sizeof("/shardctrler"));
-    self[size > 0 ? size : 0] = '\0';
     const char *slash = strrchr(self, '/');
-    (void)snprintf(common->programs[true], VFS_PATH_BYTES_MAX, "%.*s/shardctrler",
-                   slash != NULL ? (int)(slash - self) : 0, self);
-    if (access(common->programs[true], X_OK) != 0) {
-        server_main_complain("cannot run %s: %s; install shardctrler in the directory of shardkv",
-                             common->programs[true], strerror(errno));
+    (void)snprintf(out, VFS_PATH_BYTES_MAX, "%.*s/%s", slash != NULL ? (int)(slash - self) : 0,
+                   self, name);
+    if (access(out, X_OK) != 0) {
+        server_main_complain("cannot run %s: %s; install %s in the directory of shardkv", out,
+                             strerror(errno), name);
         return false;
     }
     return true;
 }
 
-/* Returns the first of `flags` that a settings file names, or empty bytes. A NUL follows the text. */
-static struct bytes find_setting(const struct buf *text, const char *const *flags)
+bool child_find_programs(struct child_common *common)
 {
-    const char *line = text->size > 0 ? (const char *)text->data : "";
-    for (; *line != '\0'; line += *line == '\n') {
-        line += strspn(line, " \t\r\xef\xbb\xbf");
-        size_t size = strcspn(line, " \t=\r\n");
-        if (is_among(flags, line, size)) {
-            return bytes_of(line, size);
-        }
-        line += strcspn(line, "\n");
-    }
-    return (struct bytes){0};
+    char self[VFS_PATH_BYTES_MAX - sizeof("/shardkv-redis")];
+    ssize_t size = readlink("/proc/self/exe", self, sizeof(self) - 1);
+    self[size > 0 ? size : 0] = '\0';
+    memcpy(common->programs[CHILD_SERVER], self, strlen(self) + 1);
+    return find_sibling(self, "shardctrler", common->programs[CHILD_CONTROLLER]) &&
+           (common->options.settings->redis_listen == NULL ||
+            find_sibling(self, "shardkv-redis", common->programs[CHILD_GATEWAY]));
 }
 
-static bool program_accepts(const struct child_common *common, bool is_controller, const char *path)
+static bool program_accepts(const struct child_common *common, enum child_kind kind,
+                            const char *path, const struct buf *text)
 {
     struct words words = {0};
-    const struct replica_spec spec = {.name = {is_controller ? 0 : 1, 1},
+    const struct replica_spec spec = {.name = {kind == CHILD_SERVER, kind != CHILD_GATEWAY},
                                       .port_offset = TOPOLOGY_PORT_FIRST};
-    add_arguments(common, &spec, &words);
+    add_arguments(common, &spec, text, &words);
     add(&words, "--config=%s", path);
     add(&words, "--check");
     int status = 0;
@@ -224,10 +267,12 @@ static bool program_accepts(const struct child_common *common, bool is_controlle
     return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
 }
 
-static bool read_settings(const struct child_common *common, bool is_controller, struct buf *out)
+static bool read_settings(const struct child_common *common, enum child_kind kind, struct buf *out)
 {
     const struct agent_settings *settings = common->options.settings;
-    const char *path = is_controller ? settings->controller_config : settings->server_config;
+    const char *path = kind == CHILD_GATEWAY      ? settings->redis_config
+                       : kind == CHILD_CONTROLLER ? settings->controller_config
+                                                  : settings->server_config;
     if (path == NULL) {
         return true;
     }
@@ -243,14 +288,23 @@ static bool read_settings(const struct child_common *common, bool is_controller,
                              (int)name.size, (const char *)name.data);
         return false;
     }
-    return program_accepts(common, is_controller, path);
+    if (kind == CHILD_GATEWAY && find_setting(out, anonymous_flags).size > 0) {
+        server_main_complain("%s: with 'allow-anonymous', clients would act as this node; run "
+                             "shardkv-redis separately, with a user of its own",
+                             path);
+        return false;
+    }
+    return program_accepts(common, kind, path, out);
 }
 
 bool child_read_settings(struct child_common *common)
 {
-    struct buf texts[2] = {0};
-    bool valid = read_settings(common, false, &texts[0]) && read_settings(common, true, &texts[1]);
-    for (size_t i = 0; i < 2; i++) {
+    struct buf texts[CHILD_KIND_COUNT] = {0};
+    bool valid = true;
+    for (enum child_kind kind = 0; kind < CHILD_KIND_COUNT && valid; kind++) {
+        valid = read_settings(common, kind, &texts[kind]);
+    }
+    for (size_t i = 0; i < CHILD_KIND_COUNT; i++) {
         buf_deinit(valid ? &common->extra_settings[i] : &texts[i]);
         common->extra_settings[i] = valid ? texts[i] : common->extra_settings[i];
     }
@@ -262,14 +316,17 @@ int child_write_settings(const struct child_common *common, struct replica_name 
     char path[VFS_PATH_BYTES_MAX];
     struct buf text = {0};
     struct buf present = {0};
-    const struct buf *extra = &common->extra_settings[name.group_id == 0];
+    enum child_kind kind = child_kind_of(name);
+    const struct buf *extra = &common->extra_settings[kind];
     buf_append_bytes(&text, buf_view(extra));
-    buf_printf(&text, "\n# This file is generated by shardkv node.\nsnapshot-rate = %" PRIu64 "\n",
-               common->snapshot_bytes_per_s);
-    if (find_setting(extra, timing_flags).size == 0) {
+    buf_printf(&text, "\n# This file is generated by shardkv node.\n");
+    if (kind != CHILD_GATEWAY) {
+        buf_printf(&text, "snapshot-rate = %" PRIu64 "\n", common->snapshot_bytes_per_s);
+    }
+    if (kind != CHILD_GATEWAY && find_setting(extra, timing_flags).size == 0) {
         buf_append_bytes(&text, bytes_of_string(TIMING));
     }
-    if (name.group_id != 0) {
+    if (kind == CHILD_SERVER) {
         buf_printf(&text, "memory = %" PRIu64 "\n", common->memory_bytes);
     }
     child_path(common, name, ".conf", path);
@@ -288,7 +345,8 @@ int child_write_settings(const struct child_common *common, struct replica_name 
 
 void child_common_deinit(struct child_common *common)
 {
-    buf_deinit(&common->extra_settings[0]);
-    buf_deinit(&common->extra_settings[1]);
+    for (size_t i = 0; i < CHILD_KIND_COUNT; i++) {
+        buf_deinit(&common->extra_settings[i]);
+    }
     free(common->cluster);
 }

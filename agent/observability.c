@@ -36,13 +36,17 @@ static void merge_metrics(void *context, struct buf *out)
 {
     const struct agent *agent = context;
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
-    struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX];
+    struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + 1];
     size_t count = supervisor_list(agent->supervisor, replicas);
     unsigned long base = strtoul(strrchr(agent->address, ':') + 1, NULL, 10);
     for (size_t i = 0; i < count; i++) {
         sources[i] = (struct metrics_source){
             replicas[i].name.group_id, replicas[i].name.id,
             (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS)};
+    }
+    if (agent->settings.redis_listen != NULL) {
+        sources[count++] =
+            (struct metrics_source){.port = (uint16_t)(base + TOPOLOGY_PORT_METRICS)};
     }
     metrics_merge(sources, count, out);
 }

@@ -10,7 +10,7 @@
 #include <netdb.h>
 #include <unistd.h>
 
-enum { FLAG_COUNT = 20, WHY_BYTES = 2048 };
+enum { FLAG_COUNT = 22, WHY_BYTES = 2048 };
 #define MEMORY_BYTES_MIN (TOPOLOGY_NODE_OVERHEAD_BYTES + TOPOLOGY_REPLICA_BYTES_MIN)
 
 static const char EXAMPLES[] =
@@ -66,6 +66,11 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
          "further settings for the data replicas, in the format of `shardkv --config`"},
         {"controller-config", FLAG_STRING, &s->controller_config, 0, 0, false, NULL, "FILE",
          "further settings for a controller, in the format of `shardctrler --config`"},
+        {"redis-listen", FLAG_STRING, &s->redis_listen, 0, 0, false, "SHARDKV_REDIS_LISTEN", "ADDR",
+         "HOST:PORT on which to run a gateway for Redis clients; disabled if not set. In a secure "
+         "cluster, it requires TLS and AUTH"},
+        {"redis-config", FLAG_STRING, &s->redis_config, 0, 0, false, NULL, "FILE",
+         "further settings for that gateway, in the format of `shardkv-redis --config`"},
         {"log-level", FLAG_STRING, &s->log_level, 0, 0, false, "SHARDKV_LOG_LEVEL", "WORD",
          "log level of the node and its replicas: debug, info, warn or error"},
         {"log-format", FLAG_STRING, &s->log_format, 0, 0, false, "SHARDKV_LOG_FORMAT", "WORD",
@@ -156,6 +161,12 @@ static const char *find_problem(const struct agent_settings *s)
     }
     if (s->metrics != NULL && parse_listen_address(s->metrics) != 0) {
         return "--metrics: expected HOST:PORT";
+    }
+    if (s->redis_listen != NULL && parse_address(s->redis_listen) != 0) {
+        return "--redis-listen: expected HOST:PORT";
+    }
+    if (s->redis_config != NULL && s->redis_listen == NULL) {
+        return "--redis-config requires --redis-listen";
     }
     if (s->zone != NULL && !is_zone(s->zone)) {
         return "--zone: use up to 63 bytes of UTF-8 text, without control characters";

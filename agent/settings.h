@@ -23,6 +23,8 @@ struct agent_settings {
     bool insecure;
     const char *server_config;
     const char *controller_config;
+    const char *redis_listen; /* NULL: no gateway */
+    const char *redis_config;
     const char *log_level;
     const char *log_format;
     uint64_t cpu_priority;

@@ -41,6 +41,7 @@ struct supervisor {
     struct worker *deleter;
     pthread_mutex_t mutex; /* held while the main thread changes the array or a status */
     ARRAY(struct child) children;
+    struct child gateway; /* not among `children`, because the controllers do not assign it */
 };
 
 static struct child *find(struct supervisor *supervisor, struct replica_name name)
@@ -54,9 +55,18 @@ static struct child *find(struct supervisor *supervisor, struct replica_name nam
     return NULL;
 }
 
+static bool is_gateway(const struct child *child)
+{
+    return child_kind_of(child->status.name) == CHILD_GATEWAY;
+}
+
 static void log_child(enum log_level level, const char *event, const struct child *child,
                       const char *more)
 {
+    if (is_gateway(child)) {
+        log_event(level, event, "program=shardkv-redis%s", more);
+        return;
+    }
     log_event(level, event, "group=%" PRIu64 " replica=%" PRIu64 "%s", child->status.name.group_id,
               child->status.name.id, more);
 }
@@ -98,7 +108,8 @@ static void reap(struct supervisor *supervisor, struct child *child, uint64_t no
         delay_restart(child, now_ns);
         (void)snprintf(more, sizeof(more), " exit_code=%d restart_in_ms=%" PRIu64,
                        child->status.exit_code, (uint64_t)(child->restart_delay_ns / NS_PER_MS));
-        log_child(LOG_WARN, "node.replica_exited", child, more);
+        log_child(LOG_WARN, is_gateway(child) ? "node.gateway_exited" : "node.replica_exited",
+                  child, more);
     }
     child->pid = 0;
     child->stopped_ns = 0;
@@ -119,7 +130,9 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
     child->started_ns = now_ns;
     if (pid < 0) {
         (void)snprintf(more, sizeof(more), " error=\"%s\"", strerror(errno));
-        log_child(LOG_ERROR, "node.replica_not_started", child, more);
+        log_child(LOG_ERROR,
+                  is_gateway(child) ? "node.gateway_not_started" : "node.replica_not_started",
+                  child, more);
         delay_restart(child, now_ns);
         return;
     }
@@ -129,7 +142,34 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
     child->status.is_running = true;
     pthread_mutex_unlock(&supervisor->mutex);
     (void)snprintf(more, sizeof(more), " pid=%d", (int)pid);
-    log_child(LOG_INFO, "node.replica_started", child, more);
+    log_child(LOG_INFO, is_gateway(child) ? "node.gateway_started" : "node.replica_started", child,
+              more);
+}
+
+/* Returns `wait_ns`, or the time until the child is due if that is shorter. */
+static uint64_t start_if_due(struct supervisor *supervisor, struct child *child, uint64_t now_ns,
+                             uint64_t wait_ns)
+{
+    if (child->pid == 0 && !child->is_deleted && now_ns >= child->due_ns) {
+        start(supervisor, child, now_ns);
+    }
+    bool is_sooner = child->pid == 0 && child->due_ns > now_ns && child->due_ns - now_ns < wait_ns;
+    return is_sooner ? child->due_ns - now_ns : wait_ns;
+}
+
+static void stop_and_wait(struct supervisor *supervisor, struct child *children, size_t count)
+{
+    for (bool is_running = true; is_running;) {
+        uint64_t now_ns = clock_now_ns(clock_system());
+        is_running = false;
+        for (size_t i = 0; i < count; i++) {
+            struct child *child = &children[i];
+            request_stop(child, now_ns);
+            reap(supervisor, child, now_ns);
+            is_running |= child->pid != 0;
+        }
+        thread_rest(is_running ? 20 * NS_PER_MS : 0, 20 * NS_PER_MS);
+    }
 }
 
 /* ---- deletion ---- */
@@ -225,9 +265,16 @@ void supervisor_delete(struct supervisor *supervisor, struct replica_name name)
 
 void supervisor_reload(struct supervisor *supervisor)
 {
+    const struct buf *gateway_settings = &supervisor->common.extra_settings[CHILD_GATEWAY];
+    struct blob *former = blob_copy(buf_view(gateway_settings));
     if (!child_read_settings(&supervisor->common)) {
         log_event(LOG_ERROR, "reload.refused", "why=\"a settings file is invalid\"");
     }
+    /* The gateway notices renewed certificates by itself, but reads its settings only once. */
+    if (!bytes_equal(blob_view(former), buf_view(gateway_settings))) {
+        request_stop(&supervisor->gateway, clock_now_ns(clock_system()));
+    }
+    blob_unref(former);
     supervisor->must_reload = true;
 }
 
@@ -258,6 +305,21 @@ static void reload_children(struct supervisor *supervisor)
     }
 }
 
+/* The gateway starts once the node has joined a cluster, and so has its certificate. */
+static uint64_t tend_gateway(struct supervisor *supervisor, uint64_t now_ns, uint64_t wait_ns)
+{
+    struct child *gateway = &supervisor->gateway;
+    if (supervisor->common.options.settings->redis_listen == NULL ||
+        supervisor->common.cluster == NULL) {
+        return wait_ns;
+    }
+    reap(supervisor, gateway, now_ns);
+    if (gateway->stopped_ns != 0) {
+        request_stop(gateway, now_ns);
+    }
+    return start_if_due(supervisor, gateway, now_ns, wait_ns);
+}
+
 uint64_t supervisor_tend(struct supervisor *supervisor)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
@@ -280,15 +342,9 @@ uint64_t supervisor_tend(struct supervisor *supervisor)
         reload_children(supervisor);
     }
     for (size_t i = 0; i < supervisor->children.count; i++) {
-        struct child *child = &supervisor->children.items[i];
-        if (child->pid == 0 && !child->is_deleted && now_ns >= child->due_ns) {
-            start(supervisor, child, now_ns);
-        }
-        if (child->pid == 0 && child->due_ns > now_ns && child->due_ns - now_ns < wait_ns) {
-            wait_ns = child->due_ns - now_ns;
-        }
+        wait_ns = start_if_due(supervisor, &supervisor->children.items[i], now_ns, wait_ns);
     }
-    return wait_ns;
+    return tend_gateway(supervisor, now_ns, wait_ns);
 }
 
 /* Snapshots are hard links to the store's files, so each link counts its share. */
@@ -367,17 +423,9 @@ void supervisor_destroy(struct supervisor *supervisor)
     if (supervisor == NULL) {
         return;
     }
-    for (bool is_running = true; is_running;) {
-        uint64_t now_ns = clock_now_ns(clock_system());
-        is_running = false;
-        for (size_t i = 0; i < supervisor->children.count; i++) {
-            struct child *child = &supervisor->children.items[i];
-            request_stop(child, now_ns);
-            reap(supervisor, child, now_ns);
-            is_running |= child->pid != 0;
-        }
-        thread_rest(is_running ? 20 * NS_PER_MS : 0, 20 * NS_PER_MS);
-    }
+    /* The gateway's commands in flight may need this node's replicas. */
+    stop_and_wait(supervisor, &supervisor->gateway, 1);
+    stop_and_wait(supervisor, supervisor->children.items, supervisor->children.count);
     for (size_t i = 0; i < supervisor->children.count; i++) {
         free(supervisor->children.items[i].peers);
     }

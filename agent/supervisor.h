@@ -1,5 +1,6 @@
-/* Runs a node's replicas as child processes, and restarts those that exit. The children stop when
- * the node's process dies. All functions but supervisor_list are for the main thread. */
+/* Runs a node's replicas and its Redis gateway as child processes, and restarts those that exit.
+ * The children stop when the node's process dies. All functions but supervisor_list are for the
+ * main thread. */
 #ifndef AGENT_SUPERVISOR_H
 #define AGENT_SUPERVISOR_H
 
@@ -36,7 +37,7 @@ struct replica_status {
 
 /* gives *out. False: the message is printed, because a program or a settings file is unusable. */
 bool supervisor_create(const struct supervisor_options *options, struct supervisor **out) MUST_USE;
-/* Stops all replicas, and waits for them. NULL is fine. */
+/* Stops the gateway and then all replicas, and waits for them. NULL is fine. */
 void supervisor_destroy(struct supervisor *supervisor);
 
 /* What all replicas share. Before the first supervisor_tend. */
@@ -46,7 +47,8 @@ void supervisor_configure(struct supervisor *supervisor, const char *cluster,
 void supervisor_assign(struct supervisor *supervisor, const struct replica_spec *spec);
 /* Stops a replica and then deletes its data. It is listed until its directory is gone. */
 void supervisor_delete(struct supervisor *supervisor, struct replica_name name);
-/* Makes the replicas read their TLS files and the operator's settings again. */
+/* Makes the replicas read their TLS files and the operator's settings again. Restarts the gateway
+ * if its settings have changed. */
 void supervisor_reload(struct supervisor *supervisor);
 
 /* Reaps, starts and reconfigures processes. Returns the time until it must be called again, unless

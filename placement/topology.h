@@ -6,6 +6,7 @@
  *     + 0        clients and other nodes
  *     + 1        enrollment with a join token
  *     + 2..49    its replicas
+ *     + 50       the metrics of its Redis gateway, on loopback
  *     + 52..99   the metrics of those replicas, on loopback
  *
  * Group 0 is the controllers. A group without a replica in the topology is run by hand. */

@@ -97,6 +97,9 @@ static void scrape_all(const struct metrics_source *sources, size_t count, struc
 
 static struct exposition_labels labels_of(const struct metrics_source *source)
 {
+    if (source->replica_id == 0) {
+        return (struct exposition_labels){"redis", "redis"};
+    }
     struct exposition_labels labels;
     (void)snprintf(labels.group, sizeof(labels.group), "%" PRIu64, source->group_id);
     if (source->group_id == 0) {
