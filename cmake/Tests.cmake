@@ -10,7 +10,8 @@ set(tests ${PROJECT_SOURCE_DIR}/tests)
 
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
-add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared application-wc)
+add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin shardkv-redis-bin libshardkv-shared
+    application-wc)
 
 # These tests also get the label `dependencies`: they run against current gRPC, RocksDB and libcurl as well.
 set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|store|write_buffer|backup_s3|install)"

@@ -197,6 +197,13 @@ services:
       2=${SHARDKV_HOST:-127.0.0.1}:7201,${SHARDKV_HOST:-127.0.0.1}:7202,${SHARDKV_HOST:-127.0.0.1}:7203
       3=${SHARDKV_HOST:-127.0.0.1}:7301,${SHARDKV_HOST:-127.0.0.1}:7302,${SHARDKV_HOST:-127.0.0.1}:7303
     depends_on: [controller-1]
+  # Only with --profile redis: a gateway for Redis clients.
+  redis:
+    <<: *replica
+    profiles: [redis]
+    tmpfs: /var/lib/shardkv
+    command: >-
+      shardkv-redis --listen ${SHARDKV_REDIS_LISTEN:-127.0.0.1:6379}
   # Only with --profile watch.
   prometheus:
     image: prom/prometheus:v2.42.0

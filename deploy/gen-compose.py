@@ -81,6 +81,20 @@ JOIN = """\
     depends_on: [controller-1]
 {volumes}\
 """
+REDIS = """\
+  # Only with --profile redis: a gateway for Redis clients.
+  redis:
+    <<: *replica
+    profiles: [redis]
+    tmpfs: /var/lib/shardkv
+    command: >-
+      shardkv-redis --listen ${{SHARDKV_REDIS_LISTEN:-127.0.0.1:6379}}
+{tls}\
+"""
+REDIS_TLS = """\
+      --listen-tls-cert /etc/shardkv/tls/{name}.pem --listen-tls-key /etc/shardkv/tls/{name}.key
+    volumes: [{mount}]
+"""
 WATCH = """\
   # Only with --profile watch.
   prometheus:
@@ -233,6 +247,7 @@ def main():
         tls_environment=TLS_ENVIRONMENT.format(name=options.tls_name) if options.tls else "",
     )
     text += cluster.services()
+    text += REDIS.format(tls=REDIS_TLS.format(name=options.tls_name, mount=cluster.tls_mount) if options.tls else "")
     volumes = cluster.volumes()
     if not options.machines:
         text += WATCH

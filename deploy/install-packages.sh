@@ -2,9 +2,10 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|unit|test|lint|go|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|quickstart|unit|test|lint|go|bench|coverage|package|image]...     default: build
 #
-#   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl and the small libraries
+#   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
+#   quickstart  also redis-cli
 #   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables, Go, Node.js and Chromium
@@ -43,6 +44,7 @@ wanted=()
 for set in "${sets[@]}"; do
     case "$set" in
     build) wanted+=("${build[@]}") ;;
+    quickstart) wanted+=(redis-tools) ;;
     unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
     lint) wanted+=("${lint[@]}") ;;
@@ -52,7 +54,7 @@ for set in "${sets[@]}"; do
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, unit, test, lint, go, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, lint, go, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac

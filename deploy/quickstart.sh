@@ -9,9 +9,10 @@
 #
 # The demo starts three nodes and loads this machine's package database. While a client writes, it adds a fourth node,
 # kills another and waits for the repair. It verifies that no write was lost or duplicated. The cluster keeps running
-# afterwards, without TLS.
+# afterwards, without TLS. The first node runs a gateway for Redis clients.
 #
 # Environment: SHARDKV_QUICKSTART_DIR (default var/quickstart), SHARDKV_QUICKSTART_PORT (first port, default 7000),
+# SHARDKV_QUICKSTART_REDIS_PORT (default 6379; if it is in use, the next free port),
 # SHARDKV_QUICKSTART_BUILD (a finished build directory to use instead of building).
 set -euo pipefail
 
@@ -44,6 +45,7 @@ peers() { echo "1=$(address "$1" 1),2=$(address "$1" 2),3=$(address "$1" 3)"; }
 
 # The user's settings and profile belong to other clusters.
 unset SHARDKV_TLS_CA SHARDKV_TLS_CERT SHARDKV_TLS_KEY SHARDKV_JOIN SHARDKV_JOIN_TOKEN SHARDKV_METRICS SHARDKV_WEB
+unset SHARDKV_REDIS_LISTEN SHARDKV_REDIS_METRICS
 export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=$cluster SHARDKV_PROFILE=$dir/profile
 if has_explicit_groups; then
     SHARDKV_CONTROLLERS=$(addresses 0)
@@ -75,11 +77,25 @@ start_process() { # name program argument...
     disown # it outlives this script, which has nothing to say about its end
 }
 
+# Empty if the cluster was started without a gateway.
+redis_port() { cat "$dir/redis-port" 2>/dev/null || true; }
+
+choose_redis_port() {
+    local wanted=${SHARDKV_QUICKSTART_REDIS_PORT:-6379}
+    "$data" free-port "$wanted" >"$dir/redis-port" || die "set SHARDKV_QUICKSTART_REDIS_PORT to a free port"
+    [ "$(redis_port)" = "$wanted" ] || note "port $wanted is in use, so the Redis gateway listens on port $(redis_port)"
+}
+
+gateway_listens() { (exec 3<>"/dev/tcp/127.0.0.1/$(redis_port)"); }
+
 start_node() { # number
-    local web=()
-    [ "$1" != 1 ] || web=(--web "127.0.0.1:$port")
+    local services=()
+    if [ "$1" = 1 ] && ! is_running node1; then
+        choose_redis_port
+        services=(--web "127.0.0.1:$port" --redis-listen "127.0.0.1:$(redis_port)")
+    fi
     start_process "node$1" shardkv node --listen "$(node_address "$1")" --join "$SHARDKV_CONTROLLERS" --insecure \
-        --memory 1GiB --cpu-priority 0 "${web[@]}"
+        --memory 1GiB --cpu-priority 0 "${services[@]}"
 }
 
 # Waits until the command succeeds. If the process exits first, says which log to read.
@@ -121,7 +137,7 @@ stop_all() {
 
 build_all() {
     say "Install and build"
-    "$root/deploy/install-packages.sh" build
+    "$root/deploy/install-packages.sh" build quickstart
     mkdir -p "$build"
     {
         cmake -G Ninja -S "$root" -B "$build" -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF &&
@@ -147,6 +163,7 @@ start_nodes() {
         touch "$dir/initialized"
     fi
     wait_process node1 ctl health
+    [ -z "$(redis_port)" ] || wait_process node1 gateway_listens
     ctl node list | sed 's/^/   /'
     note "logs are in $dir/log"
 }
@@ -176,7 +193,7 @@ start_explicit_groups() {
 checksum() { sha256sum | cut -d' ' -f1; }
 
 # The packages in the cluster, in the order and form of packages.wanted.
-read_packages() { ctl export 2>"$dir/log/export.log" | "$data" normal package/; }
+read_packages() { ctl export --prefix package/ 2>"$dir/log/export.log" | "$data" normal package/; }
 
 verify_packages() {
     local want got
@@ -292,6 +309,7 @@ farewell() {
     if has_explicit_groups; then
         last="shardctl leave 3 --wait" page=
     fi
+    [ -z "$(redis_port)" ] || last+=$'\n'"     redis-cli -p $(redis_port) incr visits"
     cat <<TEXT
    Try it:
 

@@ -5,14 +5,17 @@
     quickstart_data.py normal PREFIX       JSON lines from standard input: those whose key starts with PREFIX, sorted, in one form
     quickstart_data.py shards              the number of shards of each group, from `shardctl status --json` on standard input
     quickstart_data.py settled COUNT       exit code 0 if `shardctl node list --json` on standard input shows COUNT nodes up and nothing to move
+    quickstart_data.py free-port FIRST     the first port from FIRST on which a server can listen at 127.0.0.1
     quickstart_data.py writer STOP         appends numbered tokens to eight keys, one after the other, until the file STOP is there; prints
                                            "key token outcome" for each, and on standard error how long the slowest took in ms
     quickstart_data.py appends ACKNOWLEDGED VALUE...
                                            every acknowledged token is in its key's value once and in order, and nothing else is
 """
+import contextlib
 import itertools
 import json
 import os
+import socket
 import sys
 import time
 
@@ -51,6 +54,15 @@ def settled(count: int) -> None:
     report = json.loads(sys.stdin.read() or "{}")  # empty while the controllers elect a leader
     up = sum(node["state"] == "up" for node in report.get("nodes", []))
     sys.exit(0 if report.get("settled") and up == count else 1)
+
+
+def free_port(first: str) -> int:
+    if not first.isdecimal() or not 0 < int(first) < 65536:
+        sys.exit(f"'{first}' is not a port number")
+    for port in range(int(first), min(int(first) + 100, 65536)):
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    sys.exit(f"cannot listen on port {first} or the ports after it")
 
 
 def writer(stop):
@@ -111,6 +123,8 @@ def main():
         settled(int(arguments[0]))
     elif command == "shards":
         shards()
+    elif command == "free-port":
+        print(free_port(arguments[0]))
     elif command == "writer":
         writer(arguments[0])
     elif command == "appends":

@@ -10,6 +10,11 @@ page() { # program, what it is, more options of help2man...
     shift 2
     help2man --no-info --section=1 --manual="shardkv" --name="$is" "$@" --output="$out/$program.1" "$bin/$program"
 }
+verbatim() {
+    echo ".nf"
+    sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e "s/^\([.']\)/\\\\\&\1/"
+    echo ".fi"
+}
 page shardkv "run one replica of a shardkv replica group"
 page shardkv-worker "run MapReduce tasks for a shardkv cluster"
 page shardctrler "run one replica of the shardkv shard controller"
@@ -25,17 +30,23 @@ The settings of shardkv\-node.service. Only root and the group shardkv can read 
 .SH "SEE ALSO"
 .BR shardctl (1),
 .BR shardkv (1),
+.BR shardkv\-redis (1),
 .BR shardctrler (1)
 END
+
+{
+    echo "[IMPORT]"
+    "$bin/shardkv-redis" import --help | verbatim
+    printf '%s\n' "[FILES]" ".TP" ".I /etc/shardkv/redis.conf" 'The settings of shardkv\-redis.service.'
+} >"$out/shardkv-redis.h2m"
+page shardkv-redis "serve Redis clients from a shardkv cluster" --include="$out/shardkv-redis.h2m"
 
 # Each command of shardctl has more to say than the list of them.
 {
     echo "[COMMAND REFERENCE]"
     "$bin/shardctl" --help | sed -n '1,/^Global flags:/s/^  \([a-z_][a-z_]*\) .*/\1/p' | while read -r command; do
         echo ".SS $command"
-        echo ".nf"
-        "$bin/shardctl" "$command" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e "s/^\([.']\)/\\\\\&\1/"
-        echo ".fi"
+        "$bin/shardctl" "$command" --help | verbatim
     done
 } >"$out/shardctl.h2m"
 page shardctl "command-line client for shardkv" --include="$out/shardctl.h2m"

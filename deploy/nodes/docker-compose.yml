@@ -6,13 +6,15 @@
 # For clients on other machines, set SHARDKV_HOST to an IP address or name that they can reach. Use the same value
 # whenever the cluster is started. docs/operations/containers.md has the other tasks.
 #
+# With SHARDKV_REDIS_LISTEN=127.0.0.1:6379, the first node also runs a gateway for Redis clients.
+#
 # The containers use the host's network, so that the nodes' addresses mean the same to peers and to clients.
 
 x-container: &container
   image: ${SHARDKV_IMAGE:-shardkv}
   pull_policy: never  # the first service builds it for all
   network_mode: host
-  environment:
+  environment: &environment
     SHARDKV_JOIN: ${SHARDKV_HOST:-127.0.0.1}:7400,${SHARDKV_HOST:-127.0.0.1}:7500,${SHARDKV_HOST:-127.0.0.1}:7600
     SHARDKV_MEMORY: ${SHARDKV_MEMORY:-2GiB}  # of each node
   logging:
@@ -56,6 +58,9 @@ services:
 
   node-1:
     <<: *node
+    environment:
+      <<: *environment
+      SHARDKV_REDIS_LISTEN:  # from the shell, if it is set there
     command: shardkv node --config=/run/shardkv/token.conf --data=/var/lib/shardkv --listen=${SHARDKV_HOST:-127.0.0.1}:7400
     volumes: ["node-1:/var/lib/shardkv", "token:/run/shardkv:ro"]
     healthcheck:

@@ -29,7 +29,8 @@ from pages import ROOT, blocks
 sys.path.append(str(ROOT / "tests/support/python"))
 import node_package
 from checks import run_tests
-from nodes import Nodes
+from nodes import Nodes, wait_for
+from redis_gateway import free_ports
 
 # These install or build the project, or control the quickstart's cluster.
 EXEMPT = {
@@ -151,16 +152,20 @@ class Examples(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cluster = cls.enterClassContext(Nodes(BUILD, "--insecure"))
         cluster.environment["SHARDKV_CONTROLLERS"] = cluster.addresses
-        for number in (1, 2, 3, 4):  # as the quickstart leaves them
+        [cls.redis_port] = free_ports(1)
+        cluster[1].start(f"--join={cluster.join}", f"--redis-listen=127.0.0.1:{cls.redis_port}")
+        for number in (2, 3, 4):  # as the quickstart leaves them
             cluster[number].start(f"--join={cluster.join}")
         cluster.ctl("init", "--cluster=quickstart", "--shards=64")
         cluster.settle(4)
+        wait_for(lambda: cluster[1].logged("redis.listening"), "the gateway listens")
 
     @classmethod
     def add(cls, path):
         def test(self):
             page = QUICKSTART_CONTROLLERS.sub(lambda found: self.cluster.addresses if found[1] else self.cluster[1].address,
                                               path.read_text(encoding="utf-8"))
+            page = re.sub(r"redis-cli( -p 6379)?", f"redis-cli -e -p {self.redis_port}", page)  # -e: fail on an error reply
             if "$ grpcurl " in page and not shutil.which("grpcurl"):
                 self.skipTest("grpcurl is missing; tests/run.sh installs it with micromamba")
             self.assertGreater(run_page(page, self.cluster.environment), 0)

@@ -36,15 +36,25 @@ said "127.0.0.3:7001 .* dead"
 python3 -c "import http.client as h; c = h.HTTPConnection('127.0.0.1:7000'); c.request('GET', '/'); assert c.getresponse().status == 200"
 shardctl --controllers "$documented" put greeting hello
 [ "$(shardctl --controllers $explicit --cluster quickstart get greeting)" = hello ]
+[ "$(redis-cli incr visits)" = 1 ]
 run status
 said healthy
 
-echo "== a second start, while it runs and after a stop"
+echo "== a second start, while it runs and after a stop, with Redis on the gateway's port"
 run start
+said "redis-cli -p 6379 "
 run stop
 nothing_listens
+setpriv --pdeathsig=KILL redis-server --bind 127.0.0.1 --save "" --dir "$work" >/dev/null &
+redis=$!
+timeout 60 sh -c 'until redis-cli ping; do sleep 0.1; done' >/dev/null 2>&1
 run start
 said "checksum matches"
+said "port 6379 is in use"
+said "redis-cli -p 6380 "
+[ "$(redis-cli -p 6380 incr visits)" = 2 ]
+kill $redis
+wait $redis
 [ "$(shardctl --controllers "$documented" get greeting)" = hello ]
 
 echo "== an interrupted demo starts over"

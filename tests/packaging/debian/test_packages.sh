@@ -6,9 +6,9 @@ set -euo pipefail
 # shellcheck source-path=SCRIPTDIR source=../../support/keywords.sh
 . "$(dirname "$0")/../../support/keywords.sh"
 source=$1 compiler=$2
-for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config; do
+for tool in dpkg-buildpackage dh help2man lintian python3 pkg-config redis-cli; do
     command -v "$tool" >/dev/null || {
-        echo "SKIP: $tool is missing; deploy/install-packages.sh package installs it"
+        echo "SKIP: $tool is missing; deploy/install-packages.sh package test installs it"
         exit 77
     }
 done
@@ -78,7 +78,7 @@ if gensymbols "$work/more.symbols" >"$work/said" 2>&1; then
 fi
 
 step "the units"
-for unit in shardkv-node.service shardkv@.service shardctrler.service; do
+for unit in shardkv-node.service shardkv-redis.service shardkv@.service shardctrler.service; do
     if ! command -v systemd-analyze >/dev/null; then
         echo "SKIP: the check of $unit, because systemd-analyze is not installed"
         continue
@@ -121,7 +121,7 @@ expect 2 "--data=DIR is required" "$bin/shardkv" --config "$work/bad.conf" --che
 [ ! -e /var/lib/shardkv/1/lock ] || fail "--check has opened the data"
 
 step "a cluster of one replica"
-read -r controller_port group_port < <("$source/tests/support/ports.py" 2)
+read -r controller_port group_port redis_port < <("$source/tests/support/ports.py" 3)
 common="cluster = packages
 id = 1"
 cat >"$work/shardctrler.conf" <<END
@@ -160,6 +160,18 @@ process[worker]=$!
 echo "a word and a word" >"$work/text"
 expect 0 "done" "${ctl[@]}" job run wc --input "$work/text" --output "$work/counts" --parts 1
 printf 'a\t2\nand\t1\nword\t2\n' | cmp - "$work/counts/part-00000" || fail "wc does not count"
+sed "s/^controllers = .*/controllers = 127.0.0.1:$controller_port/; s/^#listen = .*/listen = 127.0.0.1:$redis_port/" \
+    "$examples/redis.conf" >"$work/redis.conf"
+env -u SHARDKV_CONTROLLERS -u SHARDKV_CLUSTER "$bin/shardkv-redis" --config "$work/redis.conf" 2>"$work/redis.log" </dev/null &
+process[gateway]=$!
+until_true 30 redis-cli -p "$redis_port" ping || fail "the gateway does not answer: $(tail -n 3 "$work/redis.log")"
+expect 0 "OK" redis-cli -p "$redis_port" set greeting hello
+expect 0 "hello" redis-cli -p "$redis_port" eval "return cjson.encode(redis.call('get', KEYS[1]))" 1 greeting
+expect 0 "WRONGTYPE" redis-cli -p "$redis_port" eval "return redis.call('lpop', KEYS[1])" 1 greeting
+kill "${process[gateway]}"
+wait "${process[gateway]}" || fail "the gateway exited with $? on SIGTERM"
+unset "process[gateway]"
+zgrep -qF 'rediss://' "$root/usr/share/man/man1/shardkv-redis.1.gz" || fail "the manual lacks shardkv-redis import"
 for program in shardkv shardctrler; do
     until_true 30 grep -qx "STATUS=leads its group" "$work/$program.heard" || fail "$program does not tell its status"
     until_true 10 grep -qx "WATCHDOG=1" "$work/$program.heard" || fail "$program gives no sign of life"
@@ -176,12 +188,16 @@ zgrep -qF 'token' "$root/usr/share/man/man1/shardkv-node.1.gz" || fail "the manu
 host=127.$((RANDOM % 250 + 2)).$((RANDOM % 256)).1
 token=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
 sed -e "s|^data = .*|data = $work/node|; s/^#join = .*/join = $host/; s/^#token = .*/token = $token/" \
+    -e "s/^#redis-listen = .*/redis-listen = $host:$redis_port/" \
     -e 's/^#cpu-priority = .*/cpu-priority = 0/' "$root/usr/share/shardkv/node.conf" >"$work/node.conf"
 "$bin/shardkv" node --config "$work/node.conf" 2>"$work/node.log" </dev/null &
 process[node]=$!
 admin=(env -u SHARDKV_CONTROLLERS -u SHARDKV_CLUSTER SHARDKV_PROFILE="$work/profile" "$bin/shardctl")
 expect 0 "is ready" "${admin[@]}" init --join="$host" --token="$token" --replicas=1
 expect 0 "OK" "${admin[@]}" put greeting hello
+redis=(redis-cli -h "$host" -p "$redis_port" --tls --cacert "$work/profile/ca.pem")
+until_true 30 "${redis[@]}" ping || fail "the node's gateway does not answer"
+expect 0 "NOAUTH" "${redis[@]}" get greeting
 kill "${process[node]}"
 wait "${process[node]}" || fail "the node exited with $? on SIGTERM"
 unset "process[node]"

@@ -15,7 +15,7 @@ images=()   # what was built here and was not there before
 
 export SHARDKV_CLUSTER=compose SHARDKV_IMAGE=shardkv-test SHARDKV_HOST=127.0.0.77
 export SHARDKV_CONTROLLERS=$SHARDKV_HOST:7001,$SHARDKV_HOST:7002,$SHARDKV_HOST:7003
-export COMPOSE_PROJECT_NAME=shardkv-test
+export COMPOSE_PROJECT_NAME=shardkv-test SHARDKV_REDIS_LISTEN=$SHARDKV_HOST:7379
 file=$source_dir/deploy/docker-compose.yml
 
 skip() {
@@ -77,8 +77,11 @@ are_healthy() { # COUNT: as the engine sees them
     [ "$(docker ps -q --filter "label=com.docker.compose.project=$COMPOSE_PROJECT_NAME" --filter health=healthy | wc -l)" -eq "$1" ]
 }
 is_well() { shardctl health >/dev/null 2>&1; }
+redis_says() { # REPLY arguments of redis-cli...
+    [[ "$(redis-cli -h $SHARDKV_HOST -p 7379 "${@:2}" 2>&1)" = "$1"* ]]
+}
 check_rows() {
-    ctl export --output "$work/found.jsonl" 2>/dev/null
+    ctl export --prefix k --output "$work/found.jsonl" 2>/dev/null
     python3 - "$work" <<'END'
 import json, sys
 
@@ -95,7 +98,7 @@ images+=("$SHARDKV_IMAGE")
 docker-compose -f "$file" build | tail -n 1
 docker run --rm --network none $SHARDKV_IMAGE sh -exc '
     test "$(id -u):$(id -g) $(id -un) $(stat -c %u:%g /var/lib/shardkv)" = "999:999 shardkv 999:999"
-    for name in shardkv shardctrler shardctl shardkv-worker; do
+    for name in shardkv shardctrler shardctl shardkv-worker shardkv-redis; do
         dpkg -S /usr/bin/$name
         /usr/local/bin/$name --help >/dev/null
     done
@@ -150,6 +153,11 @@ export SHARDKV_PROFILE=$work/shardkv
 ctl load "$work/rows.jsonl"
 wait_for 120 "the nodes are healthy" are_healthy 3
 
+echo "== nodes: the Redis gateway"
+redis_tls=(--tls --cacert "$SHARDKV_PROFILE/ca.pem")
+wait_for 60 "the gateway asks for a token" redis_says NOAUTH "${redis_tls[@]}" get greeting
+REDISCLI_AUTH=$(ctl user token root) wait_for 60 "the gateway accepts a token" redis_says OK "${redis_tls[@]}" set greeting hello
+
 echo "== nodes: kill one, and replace its volume with a new token"
 nodes kill node-1
 check_rows
@@ -190,6 +198,14 @@ wait_for 60 "the groups are joined" ctl wait >/dev/null 2>&1
 ctl load "$work/rows.jsonl"
 docker-compose -f "$file" exec -T group1-1 shardctl put inside yes </dev/null
 [ "$(ctl get inside)" = yes ] || fail "what was put in a container is not there"
+
+echo "== the profile redis"
+docker-compose -f "$file" --profile redis up -d redis 2>&1 | tail -n 1
+containers=("$(docker-compose -f "$file" --profile redis ps -a -q redis)")
+wait_for 60 "the gateway runs a script" redis_says '["a"]' eval "return cjson.encode(ARGV)" 0 a
+redis_says OK set greeting hello || fail "the gateway does not write"
+docker rm -f -v "${containers[@]}" >/dev/null
+containers=()
 
 echo "== kill one container of each group and a controller"
 killed=(group1-1 group2-2 group3-3 controller-1)

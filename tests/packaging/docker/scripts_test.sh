@@ -87,6 +87,7 @@ expect 0 "--listen b:7102" "$deploy/gen-compose.py" --machines a,b,c --this 2
 expect 0 "group9-3:" "$deploy/gen-compose.py" --groups 9
 expect 0 "./certs:/etc/shardkv/tls:ro" cat "$work/machine-3.yml"
 expect 0 "SHARDKV_TLS_KEY: /etc/shardkv/tls/c.key" cat "$work/machine-3.yml"
+expect 0 "--listen-tls-cert /etc/shardkv/tls/b.pem" "$deploy/gen-compose.py" --machines a,b,c --this 2 --tls certs
 expect 2 "need --tls" "$deploy/gen-compose.py" --tls-mode optional
 expect 2 "cannot mount & 'a:b'" "$deploy/gen-compose.py" --tls a:b
 expect 2 "--tls-name" "$deploy/gen-compose.py" --machines "[::1],b,c" --this 1 --tls certs
