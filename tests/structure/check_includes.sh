@@ -78,6 +78,7 @@ HEADERS = {
     "shardkv/move": "shardkv/move/mover.h",
     "mapreduce": "mapreduce/job.h",
     "shardctl": "shardctl/ctl.h",
+    "redis": "redis/protocol/parser.h",
 }
 
 # What a room of shardkv shows to the others; the rest is for its own files.

@@ -149,14 +149,17 @@ static bool check_assignment(struct call *call, size_t index)
     }
     int64_t number = 0;
     struct bytes value = call_lowercase(call, index + 1);
-    if (parameter->settable ? text_to_integer(value, &number)
-                            : bytes_equal(value, value_of(call->tx, parameter))) {
+    /* This one affects trimming, and one user must not change that for the others. */
+    bool settable = parameter->settable &&
+                    !(logins_are_supported() && argument_is(name, "stream-node-max-entries"));
+    if (settable ? text_to_integer(value, &number)
+                 : bytes_equal(value, value_of(call->tx, parameter))) {
         return true;
     }
     reply_error(call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
                 ARGUMENT_TEXT(name),
-                parameter->settable ? "argument couldn't be parsed into an integer"
-                                    : "shardkv-redis cannot change this setting");
+                settable ? "argument couldn't be parsed into an integer"
+                         : "shardkv-redis cannot change this setting");
     return false;
 }
 
@@ -187,8 +190,8 @@ const struct command config_commands[] = {
          "Has only the parameters that describe the gateway, and the encoding thresholds."},
     {"config|help", call_list_subcommands, .arity = 2},
     {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
-     .difference =
-         "Accepts only unchanged values, and encoding thresholds such as "
-         "`hash-max-listpack-entries`. Only `stream-node-max-entries` has an effect: see XTRIM."},
+     .difference = "Accepts only unchanged values, and encoding thresholds such as "
+                   "`hash-max-listpack-entries`. Only `stream-node-max-entries` has an effect (see "
+                   "XTRIM), and it is fixed in a cluster with TLS."},
     {0},
 };

@@ -6,6 +6,7 @@
 #include "redis/commands/groups.h"
 #include "redis/commands/server/common.h"
 #include "redis/pubsub/pubsub.h"
+#include "redis/script/script.h"
 #include "redis/server/gateway.h"
 #include "redis/server/listener.h"
 
@@ -100,6 +101,7 @@ static void write_memory(struct buf *out)
         }
         (void)fclose(status);
     }
+    add_number(out, "number_of_cached_scripts", script_cached_count());
     add_size(out, "maxmemory", 0);
     add_text(out, "maxmemory_policy", "noeviction");
     add_number(out, "mem_clients_normal",

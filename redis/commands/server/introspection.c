@@ -7,6 +7,7 @@
 #include "redis/commands/groups.h"
 #include "redis/commands/pattern.h"
 #include "redis/commands/server/common.h"
+#include "redis/commands/server/reference.h"
 
 #include <ctype.h>
 
@@ -34,7 +35,10 @@ const struct catalog_entry *command_catalog(void)
     }
     for (const struct command_group *group = command_groups; group->title != NULL; group++) {
         for (const struct command *command = group->commands; command->name != NULL; command++) {
-            ARRAY_PUSH(&entries, entry_of(command, group->title));
+            struct catalog_entry entry = entry_of(command, group->title);
+            if (!reference_is_unsupported(entry.title)) {
+                ARRAY_PUSH(&entries, entry);
+            }
         }
     }
     size_t count = entries.count;
@@ -281,7 +285,7 @@ const struct command introspection_commands[] = {
     {"command|count", run_count, .arity = 2},
     {"command|docs", run_docs, -2,
      .difference = "Has only the group, and the differences from Redis as the summary."},
-    {"command|getkeys", run_getkeys, -4, .difference = "Omits the destination of `SORT`."},
+    {"command|getkeys", run_getkeys, .arity = -4},
     {"command|help", call_list_subcommands, .arity = 2},
     {"command|info", run_info, -2,
      .difference = "Has fewer flags, and no ACL categories, tips or key specifications."},

@@ -13,7 +13,7 @@ struct catalog_entry {
     size_t subcommand_count;         /* they follow this entry */
 };
 
-/* Sorted by title, up to an entry without a command. */
+/* Sorted by title, up to an entry without a command. It omits the commands that are in the table only to explain that they are unsupported. */
 const struct catalog_entry *command_catalog(void);
 /* Implements a HELP subcommand. */
 void call_list_subcommands(struct call *call);

@@ -51,7 +51,8 @@ static const struct reference_row limits[] = {
 };
 
 static const struct reference_row unsupported[] = {
-    {"Consumer groups", "`XACK`, `XAUTOCLAIM`, `XCLAIM`, `XGROUP`, `XPENDING`, `XREADGROUP`"},
+    {"Consumer groups",
+     "`XACK`, `XAUTOCLAIM`, `XCLAIM`, `XGROUP`, `XINFO CONSUMERS`, `XPENDING`, `XREADGROUP`"},
     {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE`"},
     {"Geospatial indexes", "`GEO*`"},
     {"HyperLogLog", "`PF*`"},
@@ -62,6 +63,18 @@ static const struct reference_row unsupported[] = {
     {"Administration", "`DEBUG`, `LATENCY`, `LOLWUT`, `MEMORY`, `MONITOR`, `SHUTDOWN`, `SLOWLOG`"},
     {0},
 };
+
+bool reference_is_unsupported(const char *title)
+{
+    char quoted[COMMAND_TITLE_BYTES + 2];
+    snprintf(quoted, sizeof(quoted), "`%s`", title);
+    for (const struct reference_row *row = unsupported; row->subject != NULL; row++) {
+        if (strstr(row->text, quoted) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
 
 static void print_table(FILE *out, const char *columns, const struct reference_row *rows)
 {

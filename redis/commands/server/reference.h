@@ -2,8 +2,11 @@
 #ifndef REDIS_COMMANDS_SERVER_REFERENCE_H
 #define REDIS_COMMANDS_SERVER_REFERENCE_H
 
+#include <stdbool.h>
 #include <stdio.h>
 
 void reference_print(FILE *out);
+/* Whether the page names this command, such as "XACK", as unsupported. */
+bool reference_is_unsupported(const char *title);
 
 #endif

@@ -190,6 +190,9 @@ class Permissions(SecurityTest):
         self.assertEqual(viewer.pipeline(commands), [0, 0])
         self.assertEqual(ann.pipeline(commands), [1, 1])
 
+    def test_a_user_cannot_change_how_streams_are_trimmed(self):
+        self.assert_error(self.connect(tokens["viewer"])("CONFIG", "SET", "stream-node-max-entries", 10 ** 9), "cannot change")
+
     def test_storage_quota(self):
         client = self.connect(tokens["ann"])
         self.assertEqual(client("RPUSH", "shop:full:list", *["x" * 1000] * 300), 300)

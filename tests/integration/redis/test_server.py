@@ -61,7 +61,7 @@ class Commands(unittest.TestCase):
             CONFIG GET databases DATA*; CONFIG GET nothing; CONFIG GET maxmemory-policy; CONFIG SET nothing 1
             CONFIG SET maxmemory 0; CONFIG SET a b c; CONFIG SET zset-max-ziplist-entries a; CONFIG SET zset-max-ziplist-entries 7
             CONFIG GET zset-max-listpack-entries; COMMAND INFO nothing; COMMAND DOCS nothing; COMMAND LIST FILTERBY PATTERN ECH?
-            COMMAND LIST a; COMMAND GETKEYS MSET a 1 b 2; COMMAND GETKEYS EVAL s 1 a b; COMMAND GETKEYS EVAL s 0
+            COMMAND LIST a; COMMAND GETKEYS MSET a 1 b 2; COMMAND GETKEYS EVAL s 1 a b; COMMAND GETKEYS EVAL s 0; COMMAND GETKEYS SORT a STORE b
             COMMAND GETKEYS ZUNIONSTORE a 2 b c; COMMAND GETKEYS ZUNION 9 a; COMMAND GETKEYS PING a; COMMAND GETKEYS GET a b
             COMMAND GETKEYS nothing a; COMMAND GETKEYS GET; SET selected 1; MULTI; PING; RESET; EXEC; GET selected; CLIENT GETNAME
             CONFIG GET save; SUBSCRIBE a; PING; PING a; RESET; PING"""
