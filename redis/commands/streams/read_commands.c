@@ -3,6 +3,8 @@
 #include "redis/commands/streams/stream.h"
 #include "redis/dispatch/session.h"
 
+#include <stdio.h>
+
 enum { BLOCKED_COUNT_DEFAULT = 1000 };
 
 static void run_xlen(struct call *call)
@@ -109,7 +111,11 @@ static struct key_spec find_xread_keys(size_t argc, const struct bytes *argv)
 static const char *parse_block(const struct call *call, struct bytes value, int64_t *timeout_ms)
 {
     if (call->nested && session_multi_count(call->session) < 0) {
-        return "ERR xread command is not allowed with BLOCK option from scripts";
+        char *error = tx_scratch(call->tx, STORE_ERROR_BYTES, 1);
+        (void)snprintf(error, STORE_ERROR_BYTES,
+                       "ERR %.*s command is not allowed with BLOCK option from scripts",
+                       ARGUMENT_TEXT(call->argv[0]));
+        return error;
     }
     if (!text_to_integer(value, timeout_ms)) {
         return "ERR timeout is not an integer or out of range";

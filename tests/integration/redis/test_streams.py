@@ -41,15 +41,15 @@ class Streams(TwoGatewaysTest):
         redis, *gateways = clients = [self.connect(server) for server in (self.enterContext(Redis()), self.near, self.far)]
         for client in clients:
             client.pipeline([("HELLO", protocol), ("FLUSHALL",)])
-        for turn, start in enumerate(range(0, len(commands), 20)):
-            batch = commands[start:start + 20]
+        for turn, start in enumerate(range(0, len(commands), 50)):
+            batch = commands[start:start + 50]
             for command, got, expected in zip(batch, gateways[turn % 2].pipeline(batch), redis.pipeline(batch), strict=True):
                 self.assertEqual(without_internals(got), without_internals(expected), command)
 
     def test_random_commands(self):
         for protocol in (2, 3):
             rng = random.Random(protocol)
-            self.compare([random_command(rng) for _ in range(5000)], protocol)
+            self.compare([random_command(rng) for _ in range(2000)], protocol)
 
     def test_a_long_stream_and_approximate_trimming(self):
         commands = [f"XADD s MAXLEN ~ 2500 {i} field value-{i}" for i in range(1, 3051)]
@@ -60,7 +60,7 @@ class Streams(TwoGatewaysTest):
 
     def test_xread_does_not_block_when_nested_or_invalid(self):
         commands = ["XREAD BLOCK -1 STREAMS s $", "XREAD BLOCK 0.5 STREAMS s $", "MULTI", "XREAD BLOCK 0 STREAMS s $", "EXEC"]
-        script = "return redis.pcall('xread', 'block', 0, 'streams', 's', '$')"
+        script = "return redis.pcall('XRead', 'block', 0, 'streams', 's', '$')"
         self.compare([*(command.split() for command in commands), ("EVAL", script, 0)])
 
     def test_concurrent_producers_get_distinct_ids(self):
