@@ -3,7 +3,10 @@
  * A page that is unreachable from its key's current head can only become reachable while the lease
  * of its commit exists: a commit either writes its pages atomically with the head, or writes the lease
  * first and is conditional on it. So the sweeper lists the pages, then reads their leases, then reads
- * the head, and deletes the unreachable pages that had no lease. */
+ * the head, and deletes the unreachable pages that had no lease.
+ *
+ * A restore breaks that rule, so every deletion of a page first checks the head, and depends on its
+ * version. A page can then only vanish before its head is restored, and the restore writes it again. */
 #ifndef REDIS_STORAGE_SWEEPER_H
 #define REDIS_STORAGE_SWEEPER_H
 

@@ -6,6 +6,7 @@
 #include "backup/restore/filler.h"
 #include "backup/restore/spread.h"
 #include "proto/fill_rows.h"
+#include "proto/keys/redis_page_key.h"
 #include "proto/row_sum.h"
 #include "shardctl/progress.h"
 #include <errno.h>
@@ -125,6 +126,7 @@ static bool count_match(struct runner *runner, struct pass_row *row, enum match 
     counts->there += writes;
     counts->done += !writes && match == MATCH_EQUAL;
     counts->other_ttl += match == MATCH_OTHER_TTL;
+    counts->absent_pages += match == MATCH_ABSENT && is_redis_page_key(row->saved.key);
     if (match == MATCH_ABSENT && counts->absent++ == 0) {
         pass_show_key(row->saved.key, counts->absent_key);
     }
@@ -346,7 +348,8 @@ static bool step_lane(struct runner *runner, struct lane *lane)
             break;
         }
         bytes += row.key.size + row.value.size;
-        if (bytes_has_prefix(row.key, runner->pass->prefix)) {
+        if (bytes_has_prefix(row.key, runner->pass->prefix) &&
+            (!runner->pass->only_pages || is_redis_page_key(row.key))) {
             take_row(runner, &row);
         }
     }
@@ -407,7 +410,7 @@ static void runner_init(struct runner *runner, const struct pass *pass)
     (void)pthread_cond_init(&runner->ended, &attributes);
     (void)pthread_condattr_destroy(&attributes);
     /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
-    bool fills = pass->kind == PASS_ADD ||
+    bool fills = (pass->kind == PASS_ADD && !pass->only_pages) ||
                  (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));
     const struct spread_plan plan = spread_plan(&(struct spread_task){
         .backup_shards = pass->backup->manifest.shard_count,

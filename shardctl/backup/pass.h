@@ -20,6 +20,7 @@ struct pass_counts {
     uint64_t sum;           /* of these: row_sum of each, with version 0 */
     uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
     uint64_t absent, other; /* COMPARE */
+    uint64_t absent_pages;  /* COMPARE: the absent rows that are pages of the Redis gateway */
     uint64_t other_ttl;     /* COMPARE: the value is equal, but the TTL is not */
     uint64_t there;         /* ADD, OVERWRITE: nothing had to be written */
     /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
@@ -42,6 +43,7 @@ struct pass {
     bool same_cluster; /* the cluster is the one that was backed up */
     uint64_t point_ms; /* the Unix time from which the rows' TTLs count */
     bool reads_back;   /* COMPARE: only values count, and a key with a TTL may be gone again */
+    bool only_pages;   /* skip all rows but the pages of the Redis gateway */
     const char *what;  /* for the progress: "rows compared" */
     enum pass_kind kind;
 };

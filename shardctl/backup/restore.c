@@ -236,6 +236,23 @@ static int read_back(struct restorer *restorer, const struct pass_counts *added,
     return run(restorer, PASS_COMPARE, alone ? "rows read back by key" : "rows read back", out);
 }
 
+/* A running Redis gateway deletes pages that arrive before their heads. Now that all heads are in place, it deletes only
+ * pages that were garbage in the backup too, so these writes are not read back. */
+static int rewrite_swept_pages(struct restorer *restorer, struct pass_counts *compared)
+{
+    if (compared->absent == 0 || compared->absent > compared->absent_pages || compared->other > 0) {
+        return CTL_DONE;
+    }
+    fprintf(stderr, "a Redis gateway deleted %" PRIu64 " pages meanwhile; writing them again\n",
+            compared->absent);
+    compared->done += compared->absent;
+    compared->absent = 0;
+    restorer->pass.only_pages = true;
+    int code = run(restorer, PASS_ADD, "Redis pages written", &(struct pass_counts){0});
+    restorer->pass.only_pages = false;
+    return code;
+}
+
 /* Deletes come first: the extra keys may have filled a quota or a disk. */
 static int write_rows(struct restorer *restorer, struct pass_counts *added)
 {
@@ -255,6 +272,7 @@ static int apply(struct restorer *restorer)
     int code = policy_restore_users(&restorer->policy, restorer->ctl);
     code = code == CTL_DONE ? write_rows(restorer, &added) : code;
     code = code == CTL_DONE ? read_back(restorer, &added, &compared) : code;
+    code = code == CTL_DONE ? rewrite_swept_pages(restorer, &compared) : code;
     if (code == CTL_DONE && restorer->flags->rollback) {
         code = rollback_count(&restorer->pass, &restorer->extra);
     }

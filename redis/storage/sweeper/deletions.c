@@ -7,8 +7,9 @@
 #include "base/metrics.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
+#include "redis/storage/sweeper/candidates.h"
 
-enum { QUEUED_BYTES_MAX = 32 * 1024 * 1024, WINDOW_ROWS = 1024, POLL_MS = 50 };
+enum { QUEUED_BYTES_MAX = 32 * 1024 * 1024, WORKERS_MAX = 64, POLL_MS = 50 };
 
 METRIC(redis_sweep_deleted_rows_count, COUNTER, "garbage rows deleted")
 METRIC(redis_sweep_deferred_rows_count, COUNTER, "garbage rows left for a later pass")
@@ -16,41 +17,98 @@ METRIC(redis_sweep_queued_bytes, GAUGE, "memory for the keys of garbage rows tha
 
 struct deletion_queue {
     struct store *store;
-    struct buf rows; /* for each row: u64 due time, sized key */
+    struct buf rows; /* sized keys */
+    uint64_t due_ms; /* of the last row */
+};
+
+/* The rows that were queued during about one grace period. They are sorted, so that each Redis key is
+ * checked only once. */
+struct round {
+    struct store *store;
+    ARRAY(struct bytes) rows;
+    size_t next;
+    size_t worker_count;
+    struct fiber *waiter;
 };
 
 static struct hash_table queues; /* by store */
 static size_t queued_bytes;
 static bool skips_grace_period;
 
-static bool is_due(struct reader rows, uint64_t now_ms)
+static void report(int code, uint64_t left_count)
 {
-    return reader_left(&rows) > 0 && (skips_grace_period || get_u64(&rows) <= now_ms);
-}
-
-static void delete_due_rows(struct store *store, struct reader *rows)
-{
-    struct skv_command commands[WINDOW_ROWS];
-    struct skv_result results[WINDOW_ROWS];
-    size_t count = 0;
-    for (uint64_t now_ms = loop_monotonic_ms(); count < WINDOW_ROWS && is_due(*rows, now_ms);) {
-        (void)get_u64(rows);
-        struct bytes key = get_sized(rows, SIZE_MAX);
-        commands[count++] =
-            (struct skv_command){.op = SKV_DELETE, .key = key.data, .key_size = key.size};
-    }
-    int code = count > 0 ? store_run(store, commands, count, results) : SKV_OK;
     if (code != SKV_OK) {
         sweeper__report_failure(code);
+        metric_add(&redis_sweep_deferred_rows_count, left_count);
     }
-    for (size_t i = 0; i < count; i++) {
-        bool done = results[i].outcome == SKV_DONE;
-        metric_add(done ? &redis_sweep_deleted_rows_count : &redis_sweep_deferred_rows_count, 1);
-        skv_result_free(&results[i]);
+}
+
+static bool next_is_page(const struct round *round, struct row_name *name)
+{
+    return round->next < round->rows.count && layout_parse(round->rows.items[round->next], name) &&
+           name->kind == ROW_PAGE;
+}
+
+static void delete_pages_of_key(struct round *round, struct row_name name)
+{
+    struct candidates key = {0};
+    candidates_reset(&key, &name);
+    for (; next_is_page(round, &name) && bytes_equal(name.head, buf_view(&key.head));
+         round->next++) {
+        candidates_add(&key, name.id);
     }
-    if (count < WINDOW_ROWS && reader_left(rows) > 0) {
-        fiber_sleep_ms(POLL_MS);
+    uint64_t deleted_count = 0;
+    int code = candidates_delete(&key, round->store, &deleted_count);
+    metric_add(&redis_sweep_deleted_rows_count, deleted_count);
+    report(code, key.pages.count);
+    candidates_deinit(&key);
+}
+
+static void delete_other_row(struct store *store, struct bytes row)
+{
+    const struct skv_command command = {.op = SKV_DELETE, .key = row.data, .key_size = row.size};
+    struct skv_result result;
+    int code = store_run(store, &command, 1, &result);
+    skv_result_free(&result);
+    metric_add(&redis_sweep_deleted_rows_count, code == SKV_OK);
+    report(code, 1);
+}
+
+static void run_worker(void *context)
+{
+    struct round *round = context;
+    while (round->next < round->rows.count) {
+        struct row_name name;
+        if (next_is_page(round, &name)) {
+            delete_pages_of_key(round, name);
+        } else {
+            delete_other_row(round->store, round->rows.items[round->next++]);
+        }
     }
+    if (--round->worker_count == 0) {
+        fiber_wake(round->waiter);
+    }
+}
+
+static int compare_rows(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+static void run_round(struct store *store, struct bytes rows)
+{
+    struct round round = {.store = store, .waiter = fiber_current()};
+    struct reader reader = reader_of(rows);
+    do {
+        ARRAY_PUSH(&round.rows, get_sized(&reader, SIZE_MAX));
+    } while (reader_left(&reader) > 0);
+    qsort(round.rows.items, round.rows.count, sizeof(*round.rows.items), compare_rows);
+    for (; round.worker_count < WORKERS_MAX && round.worker_count < round.rows.count;
+         round.worker_count++) {
+        fiber_start(run_worker, &round);
+    }
+    fiber_suspend();
+    ARRAY_DEINIT(&round.rows);
 }
 
 static void drain_queue(void *context)
@@ -59,9 +117,11 @@ static void drain_queue(void *context)
     while (queue->rows.size > 0) {
         struct buf taken = queue->rows;
         queue->rows = (struct buf){0};
-        for (struct reader rows = reader_of(buf_view(&taken)); reader_left(&rows) > 0;) {
-            delete_due_rows(queue->store, &rows);
+        uint64_t due_ms = queue->due_ms;
+        while (!skips_grace_period && loop_monotonic_ms() < due_ms) {
+            fiber_sleep_ms(POLL_MS);
         }
+        run_round(queue->store, buf_view(&taken));
         queued_bytes -= taken.size;
         metric_set(&redis_sweep_queued_bytes, queued_bytes);
         buf_deinit(&taken);
@@ -90,7 +150,7 @@ void sweeper_delete_row(struct store *store, struct bytes row_key)
         fiber_start(drain_queue, queue);
     }
     size_t old_size = queue->rows.size;
-    put_u64(&queue->rows, loop_monotonic_ms() + SWEEPER_GRACE_MS);
+    queue->due_ms = loop_monotonic_ms() + SWEEPER_GRACE_MS;
     put_sized(&queue->rows, row_key);
     queued_bytes += queue->rows.size - old_size;
     metric_set(&redis_sweep_queued_bytes, queued_bytes);

@@ -3,12 +3,11 @@
 #include "redis/storage/sweeper/internal.h"
 
 #include "base/codec.h"
-#include "base/containers/array.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
-#include "redis/storage/tx.h"
+#include "redis/storage/sweeper/candidates.h"
 
 enum {
     CHUNK_ROWS = 1024,
@@ -22,20 +21,6 @@ enum {
 
 METRIC(redis_sweep_failures_count, COUNTER, "failed scans, checks and deletions of the sweeper")
 METRIC(redis_sweep_scanned_rows_count, COUNTER, "row keys that the sweeper listed")
-
-struct candidate {
-    struct page_id id; /* first, so that compare_ids applies */
-    bool keep;
-};
-
-/* The Redis key that the scan has reached. */
-struct swept_key {
-    struct sweep *sweep;
-    uint32_t db;
-    struct buf head;
-    struct buf key;
-    ARRAY(struct candidate) pages; /* in the order of their rows, which is that of compare_ids */
-};
 
 struct chunk {
     struct skv_scan *scan;
@@ -62,60 +47,17 @@ static bool succeeded(struct sweep *sweep, int code)
     return code == SKV_OK;
 }
 
-static int compare_ids(const void *left, const void *right)
+static bool drop_reachable_pages(struct sweep *sweep, struct candidates *key)
 {
-    const struct page_id *a = left;
-    const struct page_id *b = right;
-    if (a->commit != b->commit) {
-        return a->commit < b->commit ? -1 : 1;
-    }
-    return (a->number > b->number) - (a->number < b->number);
-}
-
-static void keep_page(void *context, struct page_id id)
-{
-    struct swept_key *key = context;
-    struct candidate *page =
-        bsearch(&id, key->pages.items, key->pages.count, sizeof(*page), compare_ids);
-    if (page != NULL) {
-        page->keep = true;
-    }
-    key->sweep->has_live_pages = true;
-}
-
-static void keep_reachable_pages(struct tx *tx, void *context)
-{
-    struct swept_key *key = context;
-    struct object *object = tx_get(tx, key->db, buf_view(&key->key));
-    if (key->pages.count > 0) {
-        tree_visit_pages(object_tree(object), keep_page, key);
-        tree_visit_pages(object_index(object), keep_page, key);
-        key->sweep->expire_at_ms = object->expire_at_ms;
-    }
-}
-
-static bool read_head(struct swept_key *key)
-{
-    struct tx_result result;
-    tx_run(key->sweep->store, keep_reachable_pages, key, &result);
-    return succeeded(key->sweep, result.code);
-}
-
-/* Returns whether any candidates remain. */
-static bool drop_kept_pages(struct swept_key *key)
-{
-    size_t count = 0;
-    for (size_t i = 0; i < key->pages.count; i++) {
-        if (!key->pages.items[i].keep) {
-            key->pages.items[count++] = key->pages.items[i];
-        }
-    }
-    key->pages.count = count;
-    return count > 0;
+    bool read = succeeded(sweep, candidates_drop_reachable(key, sweep->store));
+    sweep->has_live_pages |= key->head_has_pages;
+    sweep->expire_at_ms = key->expire_at_ms;
+    return read;
 }
 
 /* Keeps those of the pages whose commit has a lease. 0 < count <= LEASE_WINDOW. */
-static bool read_lease_window(struct swept_key *key, struct candidate *pages, size_t count)
+static bool read_lease_window(struct sweep *sweep, struct candidates *key, struct candidate *pages,
+                              size_t count)
 {
     struct buf rows = {0};
     size_t lease_of_page[LEASE_WINDOW];
@@ -135,96 +77,90 @@ static bool read_lease_window(struct swept_key *key, struct candidate *pages, si
         gets[i] =
             (struct skv_command){.op = SKV_GET, .key = rows.data + i * size, .key_size = size};
     }
-    int code = store_run(key->sweep->store, gets, lease_count, results);
+    int code = store_run(sweep->store, gets, lease_count, results);
     for (size_t i = 0; i < count; i++) {
         pages[i].keep = results[lease_of_page[i]].code != SKV_NOT_FOUND;
-        key->sweep->has_leased_pages |= results[lease_of_page[i]].code == SKV_OK;
+        sweep->has_leased_pages |= results[lease_of_page[i]].code == SKV_OK;
     }
     for (size_t i = 0; i < lease_count; i++) {
         skv_result_free(&results[i]);
     }
     buf_deinit(&rows);
-    return succeeded(key->sweep, code);
+    return succeeded(sweep, code);
 }
 
-static bool read_leases(struct swept_key *key)
+static bool read_leases(struct sweep *sweep, struct candidates *key)
 {
     for (size_t at = 0; at < key->pages.count; at += LEASE_WINDOW) {
         size_t count = key->pages.count - at < LEASE_WINDOW ? key->pages.count - at : LEASE_WINDOW;
-        if (!read_lease_window(key, key->pages.items + at, count)) {
+        if (!read_lease_window(sweep, key, key->pages.items + at, count)) {
             return false;
         }
     }
     return true;
 }
 
-static bool find_garbage(struct swept_key *key)
+/* This read of the head proves nothing, but saves reading the leases of the many pages in use. The
+ * read that matters comes with the deletion. */
+static bool find_garbage(struct sweep *sweep, struct candidates *key)
 {
-    /* This first read proves nothing. It saves the reads of leases for the many pages in use. */
-    if (key->pages.count == 0 || !read_head(key) || !drop_kept_pages(key)) {
+    if (key->pages.count == 0 || !drop_reachable_pages(sweep, key) || !read_leases(sweep, key)) {
         return false;
     }
-    return read_leases(key) && drop_kept_pages(key) && read_head(key) && drop_kept_pages(key);
+    candidates_drop_kept(key);
+    return true;
 }
 
-static void check_pages(struct swept_key *key)
+static void check_pages(struct sweep *sweep, struct candidates *key)
 {
-    size_t count = find_garbage(key) ? key->pages.count : 0;
+    size_t count = find_garbage(sweep, key) ? key->pages.count : 0;
     struct buf row = {0};
     for (size_t i = 0; i < count; i++) {
         buf_clear(&row);
         layout_auxiliary(&row, buf_view(&key->head), ROW_PAGE, key->pages.items[i].id);
-        sweeper__delete_patiently(key->sweep->store, buf_view(&row));
+        sweeper__delete_patiently(sweep->store, buf_view(&row));
     }
     buf_deinit(&row);
-    key->sweep->garbage_count += count;
+    sweep->garbage_count += count;
     key->pages.count = 0;
 }
 
 /* A read also succeeds if it cannot write the resolved value, so this checks the row afterwards. */
-static void resolve_intent(struct swept_key *key)
+static void resolve_intent(struct sweep *sweep, struct candidates *key)
 {
     struct skv_command command = {.op = SKV_TTL, .key = key->head.data, .key_size = key->head.size};
     struct skv_result result;
-    if (read_head(key) &&
-        succeeded(key->sweep, store_run(key->sweep->store, &command, 1, &result))) {
+    if (drop_reachable_pages(sweep, key) &&
+        succeeded(sweep, store_run(sweep->store, &command, 1, &result))) {
         int64_t ttl_ms = skv_result_ttl_ms(&result);
-        key->sweep->has_intents |= ttl_ms > 0 && layout_is_intent((uint64_t)ttl_ms);
+        sweep->has_intents |= ttl_ms > 0 && layout_is_intent((uint64_t)ttl_ms);
         skv_result_free(&result);
     }
 }
 
-static void move_to_key(struct swept_key *key, const struct row_name *name)
+static void move_to_key(struct sweep *sweep, struct candidates *key, const struct row_name *name)
 {
     if (bytes_equal(buf_view(&key->head), name->head) && key->pages.count < CANDIDATES_MAX) {
         return;
     }
-    check_pages(key);
-    key->db = name->db;
-    buf_clear(&key->head);
-    buf_clear(&key->key);
-    buf_append_bytes(&key->head, name->head);
-    layout_key_of_head(&key->key, name->head);
+    check_pages(sweep, key);
+    candidates_reset(key, name);
 }
 
-static void visit_row(struct swept_key *key, struct bytes row_key, uint64_t ttl_ms)
+static void visit_row(struct sweep *sweep, struct candidates *key, struct bytes row_key,
+                      uint64_t ttl_ms)
 {
-    struct buf *decisions = key->sweep->decisions;
+    struct buf *decisions = sweep->decisions;
     struct row_name name;
     if (!layout_parse(row_key, &name)) {
         return;
     }
     if (name.kind == ROW_PAGE) {
-        move_to_key(key, &name);
-        /* A foreign row that resembles a page must not break the order that keep_page needs. */
-        if (key->pages.count > 0 &&
-            compare_ids(&key->pages.items[key->pages.count - 1], &name.id) >= 0) {
-            check_pages(key);
-        }
-        ARRAY_PUSH(&key->pages, (struct candidate){.id = name.id});
+        move_to_key(sweep, key, &name);
+        candidates_add(key, name.id);
     } else if (name.kind == ROW_HEAD && layout_is_intent(ttl_ms)) {
-        move_to_key(key, &name);
-        resolve_intent(key);
+        move_to_key(sweep, key, &name);
+        resolve_intent(sweep, key);
     } else if (name.kind == ROW_DECISION && ttl_ms == 0 && decisions != NULL &&
                decisions->size < SCAN_BUFFER_BYTES) {
         put_sized(decisions, row_key);
@@ -248,15 +184,15 @@ static void read_chunk(void *context)
     }
 }
 
-static void sweep_chunk(struct swept_key *key, struct chunk *chunk)
+static void sweep_chunk(struct sweep *sweep, struct candidates *key, struct chunk *chunk)
 {
     uint64_t started_ms = loop_monotonic_ms();
     fiber_offload(read_chunk, chunk);
     for (struct reader rows = reader_of(buf_view(&chunk->rows)); reader_left(&rows) > 0;) {
         struct bytes row_key = get_sized(&rows, SIZE_MAX);
-        visit_row(key, row_key, get_varint(&rows));
+        visit_row(sweep, key, row_key, get_varint(&rows));
     }
-    if (key->sweep->throttled && chunk->code == SKV_OK) {
+    if (sweep->throttled && chunk->code == SKV_OK) {
         uint64_t pause_ms = (loop_monotonic_ms() - started_ms + 1) * PAUSE_FACTOR;
         fiber_sleep_ms(pause_ms < PAUSE_MS_MAX ? pause_ms : PAUSE_MS_MAX);
     }
@@ -269,21 +205,19 @@ bool sweeper__sweep(struct sweep *sweep, struct bytes prefix)
                                              .prefix_size = prefix.size,
                                              .bytes_max = SCAN_BUFFER_BYTES,
                                              .keys_only = 1};
-    struct swept_key key = {.sweep = sweep};
+    struct candidates key = {0};
     struct chunk chunk = {.timeout_ms = store_timeout_ms(sweep->store)};
     char why[SKV_ERROR_TEXT_BYTES];
     chunk.code = skv_scan_open(store_client(sweep->store), &options, &chunk.scan, why, sizeof(why));
     while (chunk.code == SKV_OK) {
-        sweep_chunk(&key, &chunk);
+        sweep_chunk(sweep, &key, &chunk);
     }
     skv_scan_close(chunk.scan);
     bool complete = succeeded(sweep, chunk.code == SKV_NOT_FOUND ? SKV_OK : chunk.code);
     if (complete) {
-        check_pages(&key);
+        check_pages(sweep, &key);
     }
     buf_deinit(&chunk.rows);
-    buf_deinit(&key.head);
-    buf_deinit(&key.key);
-    ARRAY_DEINIT(&key.pages);
+    candidates_deinit(&key);
     return complete;
 }

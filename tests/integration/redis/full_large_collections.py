@@ -27,8 +27,12 @@ class LargeCollections(unittest.TestCase):
         """Uses a new gateway, whose cache is empty."""
         with MeteredGateway(cluster, NO_PASSES) as gateway, gateway.client() as client:
             before = gateway.metric("row_read_total")
-            reply = client(*command)
+            # The oversized key aborts this trial, so that no sweep adds its reads to the count.
+            trial = client.pipeline([("MULTI",), command, ("GET", "x" * 5000), ("EXEC",)])
+            self.assertEqual(trial[:3], ["OK", "QUEUED", "QUEUED"])
+            self.assertIn("too long", trial[3].text)
             rows = gateway.metric("row_read_total") - before
+            reply = client(*command)
         print(f"{command[0]}: {rows} rows read", flush=True)
         self.assertEqual(type(reply) if expected is bytes else reply, expected, command)
         self.assertIn(rows, range(1, rows_max + 1), command)
