@@ -1,6 +1,5 @@
 /* The `redis` table of a script. */
 #include "base/log.h"
-#include "redis/commands/arguments.h"
 #include "redis/runtime/loop.h"
 #include "redis/script/libraries.h"
 #include "redis/script/sources.h"
@@ -51,19 +50,6 @@ static const char *bind_arguments(lua_State *lua, struct call *call)
     return NULL;
 }
 
-static bool is_blocking_xread(const struct call *call)
-{
-    if (strcmp(call->command->name, "xread") != 0) {
-        return false;
-    }
-    for (size_t i = 1; i < call->argc && !argument_is(call->argv[i], "streams"); i += 2) {
-        if (argument_is(call->argv[i], "block")) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static const char *bind_command(struct call *call, bool read_only)
 {
     switch (command_lookup(call->argc, call->argv, NULL, &call->command)) {
@@ -80,8 +66,7 @@ static const char *bind_command(struct call *call, bool read_only)
     if (read_only && (call->command->flags & (COMMAND_WRITE | COMMAND_MAY_WRITE)) != 0) {
         return "Write commands are not allowed from read-only scripts.";
     }
-    return is_blocking_xread(call) ? "xread command is not allowed with BLOCK option from scripts"
-                                   : NULL;
+    return NULL;
 }
 
 static int api_pcall(lua_State *lua)

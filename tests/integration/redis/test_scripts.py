@@ -39,12 +39,11 @@ class ScriptTest(unittest.TestCase):
 
 class AgreementWithRedis(ScriptTest):
     def compare(self, commands):
-        reference = self.connect(redis)
-        for command in commands:
-            with self.subTest(command=command):
-                reply, expected = self.client(*command), reference(*command)
-                if command[0] != "HELLO":
-                    self.assertEqual(reply, expected)
+        commands = list(commands)
+        replies = zip(commands, self.client.pipeline(commands), self.connect(redis).pipeline(commands), strict=True)
+        for command, reply, expected in replies:
+            if command[0] != "HELLO":
+                self.assertEqual(reply, expected, command)
 
     def compare_values(self, *expressions):
         self.compare(("EVAL", f"return {{{expression}}}", 0) for expression in expressions)
