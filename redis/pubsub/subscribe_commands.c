@@ -17,11 +17,21 @@ struct subscription_change {
     struct subscriber *subscriber;
     enum topic_kind kind;
     uint64_t started_ms;
+    bool backlogged; /* further requests are waiting behind the command */
     size_t count;
     struct subscription **subscriptions;
     struct bytes *names;
     uint64_t *versions;
 };
+
+static bool is_backlogged(const struct call *call)
+{
+    size_t request_bytes = sizeof(struct request);
+    for (size_t i = 0; i < call->argc; i++) {
+        request_bytes += sizeof(call->argv[i]) + call->argv[i].size;
+    }
+    return call->session->queued_bytes > request_bytes + sizeof(struct request);
+}
 
 /* After this, nothing in the command can abort, so a change is never left half done. */
 static struct subscription_change begin_change(struct call *call, size_t capacity,
@@ -38,6 +48,7 @@ static struct subscription_change begin_change(struct call *call, size_t capacit
         .subscriber = subscriber_of(call->session),
         .kind = kind,
         .started_ms = loop_monotonic_ms(),
+        .backlogged = is_backlogged(call),
         .subscriptions = (struct subscription **)tx_scratch(call->tx, capacity + 1, sizeof(void *)),
         .names = tx_scratch(call->tx, capacity + 1, sizeof(struct bytes)),
         .versions = tx_scratch(call->tx, capacity + 1, sizeof(uint64_t))};
@@ -46,6 +57,7 @@ static struct subscription_change begin_change(struct call *call, size_t capacit
 static void add_to_change(struct subscription_change *change, struct subscription *subscription)
 {
     change->subscriptions[change->count] = subscription;
+    change->versions[change->count] = 0;
     change->names[change->count++] = subscription->topic.name;
 }
 
@@ -55,7 +67,8 @@ static struct subscription *find(const struct subscription_change *change, struc
 }
 
 /* Suspends. Reads the versions, and lets other gateways see the change before the client does.
- * A client that keeps changing its subscriptions does not wait for that write. */
+ * A client that keeps changing its subscriptions does not wait for that write. If its requests pile
+ * up, it does not wait for the read either, because a queued SUBSCRIBE misses messages. */
 static void synchronize(struct subscription_change *change)
 {
     struct subscriber *subscriber = change->subscriber;
@@ -63,7 +76,9 @@ static void synchronize(struct subscription_change *change)
     if (change->started_ms - subscriber->changed_ms > BURST_PAUSE_MS) {
         subscriber->burst_count = 0;
     }
-    channel_read_versions(store, change->kind, change->names, change->count, change->versions);
+    if (!change->backlogged || subscriber->burst_count < FLUSHED_COMMANDS_MAX) {
+        channel_read_versions(store, change->kind, change->names, change->count, change->versions);
+    }
     if (change->count > 0 && subscriber->burst_count++ < FLUSHED_COMMANDS_MAX &&
         loop_monotonic_ms() - change->started_ms < PUBSUB_WAIT_MS) {
         subscriber_directory_flush(store);
@@ -241,7 +256,8 @@ const struct command subscribe_commands[] = {
      .difference = NOT_IN_MULTI
      " A channel name has at most 4,000 bytes. There are no keyspace notifications. A user who may "
      "read only some channels receives messages in order only within each subscription. During a "
-     "failover, a message published shortly before the command may arrive."},
+     "failover or a long pipeline of subscriptions, a message published shortly before the command "
+     "may arrive."},
     {"psubscribe", run_psubscribe, -2, FLAGS,
      .difference = "As SUBSCRIBE. The user needs permission to read every channel that starts with "
                    "the text before the first wildcard."},

@@ -1,10 +1,13 @@
 """Pub/sub across two gateways. test_blocking.py covers failovers and migrations."""
 import os
+import time
 import unittest
 
 from cluster import wait_until
 from redis_gateway import Error, Gateway, Redis, encode
 from two_gateways import TwoGatewaysTest
+
+PUBSUB_WAIT_S = 0.25
 
 
 def conversation(subscriber, publisher, protocol):
@@ -50,13 +53,25 @@ class PubSub(TwoGatewaysTest):
         self.assertEqual([subscriber.read()[2], subscriber.read()[2]], [b"multi", b"script"])
 
     def test_a_subscription_gets_the_messages_between_its_confirmations(self):
-        subscriber, publisher = self.subscribe(self.far, "other"), self.connect(self.near)
+        subscriber, publisher = self.connect(self.enterContext(Gateway(self.cluster))), self.connect(self.near)
+        stalled = False
+
+        def change(command, count):
+            nonlocal stalled
+            started = time.monotonic()
+            self.assertEqual(subscriber(command, "edge"), [command, b"edge", count])
+            stalled |= time.monotonic() - started >= PUBSUB_WAIT_S
+
+        change(b"ssubscribe", 1)  # keeps the watch open
         for prefix in (b"", b"p") * 20:
             publisher("PUBLISH", "edge", "before")
-            self.assertEqual(subscriber(prefix + b"subscribe", "edge"), [prefix + b"subscribe", b"edge", 2])
+            change(prefix + b"subscribe", 1)
             publisher("PUBLISH", "edge", "during")
-            self.assertEqual(subscriber.read()[-1], b"during")
-            self.assertEqual(subscriber(prefix + b"unsubscribe", "edge"), [prefix + b"unsubscribe", b"edge", 1])
+            payload = subscriber.read()[-1]
+            if stalled and payload == b"before":  # to the gateway, a stall looks like a failover
+                payload = subscriber.read()[-1]
+            self.assertEqual(payload, b"during")
+            change(prefix + b"unsubscribe", 0)
 
     def test_counts_include_other_gateways(self):
         client = self.connect(self.near)
@@ -78,7 +93,7 @@ class PubSub(TwoGatewaysTest):
     def test_many_subscriptions(self):
         subscriber, client = self.connect(self.far), self.connect(self.near)
         names = [b"task:%d" % i for i in range(10000)]
-        subscriber.socket.sendall(encode("SUBSCRIBE", *names[:-200]) + b"".join(encode("SUBSCRIBE", name) for name in names[-200:]))
+        subscriber.socket.sendall(encode("SUBSCRIBE", *names[:-9000]) + b"".join(encode("SUBSCRIBE", name) for name in names[-9000:]))
         self.assertEqual([subscriber.read()[1] for _ in names], names)
         wait_until(lambda: len(client("PUBSUB", "CHANNELS", "task:*")) == len(names), "all channels are listed")
         self.assertEqual(client("PUBLISH", names[77], "done"), 1)
