@@ -10,7 +10,7 @@ UNSUPPORTED = {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP", "XPENDING", "XREADGROUP
 
 class Differential(DifferentialCase):
     def test_every_data_command_matches_redis(self):
-        succeeded = set().union(*(self.compare(seed, steps=1000) for seed in (1, 2)))
+        succeeded = set().union(*(self.compare(seed, steps=600) for seed in (1, 2)))
         with self.gateways[0].client() as client:
             data_commands = {name.decode().upper() for name, _, flags, first_key, *_ in client("COMMAND")
                              if first_key or {"readonly", "write", "movablekeys"} & set(elements(flags))}

@@ -152,6 +152,10 @@ class Values:
         self.stream_time += self.pick(0, 1)
         return f"{self.stream_time}-{self.pick('*', '*', 0, 1)}"
 
+    def later_id(self):
+        self.stream_time += 1
+        return self.stream_time
+
     def id(self):
         return self.usually(f"{max(0, self.stream_time - self.rng.randrange(12))}{self.pick('', '-0', '-1')}", 0, "0-1")
 
