@@ -183,6 +183,7 @@ class Keys(Comparison):
         self.compare_each("SET to x", expand("SORT set STORE to", ["", "BY w*", "BY nosort"], *tail), "LRANGE to 0 -1")
         self.compare(expand(["SORT", "SORT_RO"], ["list", "none", "w1"], ["", "LIMIT 1", "LIMIT x 1", "BY", "STORE list"]))
         self.compare([("RPUSH", "many", *range(5000)), ("SORT", "many", "ALPHA"), ("SORT", "set", "GET", "x" * 5000 + "*")])
+        self.compare_committed([("MSET", *range(3000)), *script("LTRIM many 0 2499; SORT many BY * DESC GET *")])
 
     def test_glob_patterns(self):
         rng = random.Random(3)
