@@ -45,6 +45,7 @@
     X(client_commands, "Connection") \
     X(info_commands, "Server") \
     X(config_commands, "Server") \
+    X(memory_commands, "Server") \
     X(introspection_commands, "Server") \
     \
     /* transactions */ \

@@ -60,7 +60,7 @@ static const struct reference_row unsupported[] = {
     {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `LASTSAVE`, `SAVE`"},
     {"Replication", "`FAILOVER`, `PSYNC`, `REPLCONF`, `REPLICAOF`, `SLAVEOF`, `SYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},
-    {"Administration", "`DEBUG`, `LATENCY`, `LOLWUT`, `MEMORY`, `MONITOR`, `SHUTDOWN`, `SLOWLOG`"},
+    {"Administration", "`DEBUG`, `LATENCY`, `LOLWUT`, `MONITOR`, `SHUTDOWN`, `SLOWLOG`"},
     {0},
 };
 

@@ -78,6 +78,12 @@ class Collections(unittest.TestCase):
             for member in range(10):
                 self.assertAlmostEqual(draws[member], 1000, delta=240)  # eight standard deviations
 
+    def test_memory_usage_estimates_the_size(self):
+        self.first("HSET", "a", *(part for field in range(100) for part in (field, "v" * 1000)))
+        self.assertAlmostEqual(self.second("MEMORY", "USAGE", "a"), 100_000, delta=5000)
+        self.assertIsNone(self.second("MEMORY", "USAGE", "b", "SAMPLES", 0))
+        self.assertEqual(self.second("MEMORY", "USAGE", "a", "SAMPLES", -1), Error("ERR syntax error"))
+
     def test_huge_counts_are_bounded(self):
         self.first("SADD", "a", 1)
         self.assertEqual(self.first("SRANDMEMBER", "a", -10_000_001), Error("ERR value is out of range"))
