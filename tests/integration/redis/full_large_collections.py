@@ -8,7 +8,7 @@ from redis_gateway import BIN_DIR, Gateway
 COUNT = 1_000_000
 MIDDLE = COUNT // 2
 MEMBER = b"member:%d" % MIDDLE
-# A tree has two levels of pages here. A change may also read both neighbors of a page.
+# A tree has up to three levels of pages here, and a change may also read a neighbor.
 PATH_ROWS = 4
 NO_PASSES = "--sweep-interval=24h"
 
