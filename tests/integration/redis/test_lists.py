@@ -13,10 +13,10 @@ FORMS = """LPUSH key value; RPUSH key value value; LPUSHX key value value; RPUSH
     RPOP key number; LLEN key; LINDEX key number; LSET key number value; LRANGE key number number; LTRIM key number number;
     LREM key number value; LINSERT key side value value; LPOS key value; LPOS key value option number;
     LPOS key value COUNT 0 option number; LPOS key value RANK -2 option number; RPOPLPUSH key key; LMOVE key key end end;
-    LMPOP 2 key key end; LMPOP 1 key end COUNT number""".split(";")
+    LMPOP 2 key key end; LMPOP 1 key end COUNT number"""
 ODD_FORMS = """LPOP key 1 1; LPOS key a option; LMPOP number key end; LMPOP 1 key end COUNT; LMPOP 1 key end COUNT 1 COUNT 1;
     BLPOP key key timeout; BRPOP key timeout; BRPOPLPUSH key key timeout; BLMOVE key one end end timeout;
-    BLMPOP timeout 2 none key end COUNT 2; BLMPOP x number key LEFT""".split(";")
+    BLMPOP timeout 2 none key end COUNT 2; BLMPOP x number key LEFT"""
 EDGES = {"key": ["list", "one", "none", "text"], "value": ["a", ""], "end": ["left", "RIGHT", "up"], "side": ["before", "AFTER", "x"],
          "option": ["rank", "COUNT", "MAXLEN", "x"], "timeout": [0, -1, "x"], "number": [0, 1, -1, 5, -6, 2**63 - 1, 1 - 2**63, "1.0"]}
 
@@ -48,7 +48,7 @@ class Lists(unittest.TestCase):
         setup = [("DEL", *EDGES["key"]), ("RPUSH", "list", *"abaca"), ("RPUSH", "one", "a"), ("SET", "text", "a"),
                  ("EXPIREAT", "one", 2**32)]
         state = [(name, key, *rest) for key in EDGES["key"] for name, *rest in [("LRANGE", 0, -1), ("EXPIRETIME",)]]
-        for form in FORMS + ODD_FORMS:
+        for form in f"{FORMS};{ODD_FORMS}".split(";"):
             cases = itertools.product(*(EDGES.get(word, [word]) for word in form.split()))
             commands = [command for case in cases for command in (*setup, case, *state)]
             # In MULTI, a blocking command returns at once.
@@ -68,11 +68,11 @@ class Lists(unittest.TestCase):
             self.assertEqual(*replies)
 
     def test_lists_with_pages_match_redis(self):
-        generator = random.Random(1)
+        generator, forms = random.Random(1), FORMS.split(";")
         values = [str(i) * size for i in range(10) for size in (1, 100, 300, 1000)] + ["x" * 9000]
         choices = EDGES | {"key": ["long", "longer"], "value": values, "number": [*range(-9, 9), *range(-900, 900, 90)]}
         for step in range(200):
-            commands = [[generator.choice(choices.get(word, [word])) for word in form.split()] for form in generator.choices(FORMS, k=5)]
+            commands = [[generator.choice(choices.get(word, [word])) for word in form.split()] for form in generator.choices(forms, k=5)]
             key = generator.choice(choices["key"])
             if self.reference("LLEN", key) < 100:
                 commands.insert(0, ("LPUSH", key, *generator.choices(values, k=1500)))

@@ -3,7 +3,14 @@ import random
 import unittest
 
 from cluster import Cluster
-from page_rows import ELEMENTS, MeteredGateway, auxiliary_row, await_value, count_auxiliary, list_rows
+from page_rows import (
+    ELEMENTS,
+    MeteredGateway,
+    auxiliary_row,
+    await_value,
+    count_auxiliary,
+    list_rows,
+)
 from redis_gateway import BIN_DIR
 
 AGGRESSIVE = "--sweep-interval=100ms"
