@@ -66,6 +66,11 @@ static const char *parse_host(struct endpoint *endpoint, const char *text)
     return NULL;
 }
 
+static bool is_line_end(uint8_t byte)
+{
+    return byte == '\r' || byte == '\n';
+}
+
 static const char *add_credential_options(struct endpoint *endpoint)
 {
     struct buf *password = &endpoint->password;
@@ -84,7 +89,7 @@ static const char *add_credential_options(struct endpoint *endpoint)
     if (vfs_read_all(vfs_system(), endpoint->password_file, PASSWORD_BYTES_MAX, password) != 0) {
         return "cannot read the password file";
     }
-    while (password->size > 0 && memchr("\r\n", password->data[password->size - 1], 2) != NULL) {
+    while (password->size > 0 && is_line_end(password->data[password->size - 1])) {
         password->size--;
     }
     return password->size > 0 ? NULL : "the password file is empty";

@@ -16,7 +16,7 @@ void import__report_key(const struct import *import, struct bytes key, const cha
         buf_printf(&line, isprint(byte) && byte != '"' && byte != '\\' ? "%c" : "\\x%02x", byte);
     }
     buf_printf(&line, "\"%s: %s\n", key.size > PRINTED_KEY_BYTES_MAX ? "..." : "", text);
-    fwrite(line.data, 1, line.size, stderr);
+    (void)fwrite(line.data, 1, line.size, stderr);
     buf_deinit(&line);
 }
 
