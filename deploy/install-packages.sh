@@ -9,6 +9,7 @@
 #   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables, Go, Node.js and Chromium
+#   apps    the Python and Ruby libraries that the Redis gateway is tested with
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, Redis and db_bench, for the benchmarks
@@ -24,6 +25,7 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
 unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis)
+apps=(python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
 coverage=(gcovr)
@@ -47,6 +49,7 @@ for set in "${sets[@]}"; do
     quickstart) wanted+=(redis-tools) ;;
     unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
+    apps) wanted+=("${apps[@]}") ;;
     lint) wanted+=("${lint[@]}") ;;
     go) wanted+=("${go[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;

@@ -67,8 +67,8 @@ summarize() {
 case $tier in
 dependencies) deploy/install-packages.sh build test ;;
 default) deploy/install-packages.sh build unit ;;
-integration) deploy/install-packages.sh build test lint ;;
-full) deploy/install-packages.sh build test lint package ;;
+integration) deploy/install-packages.sh build test apps lint ;;
+full) deploy/install-packages.sh build test apps lint package ;;
 esac
 
 cores=$(nproc)

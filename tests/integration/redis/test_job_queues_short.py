@@ -1,0 +1,13 @@
+"""A short run of all job queues under faults. full_job_queues.py is the long one."""
+import unittest
+
+from job_queues import LIBRARIES, process_jobs
+
+
+class JobQueues(unittest.TestCase):
+    def test_no_job_is_lost(self):
+        process_jobs(LIBRARIES, jobs=100, workers=1)
+
+
+if __name__ == "__main__":
+    unittest.main()
