@@ -106,7 +106,7 @@ class Shardctl:
 
 
 class Process(Protocol):
-    """A server or a node."""
+    """A server, a node or a Redis gateway."""
 
     address: str
     bin_dir: Path
@@ -182,6 +182,7 @@ class Cluster:
         self.event_counts: collections.Counter[str] = collections.Counter()  # of the servers' logs
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self.ca_lock = threading.Lock()  # held during a CA rotation, and while a workload needs the CA unchanged
+        self.gateways: list[Process] = []
         self._lock = threading.RLock()
         self._workers: list[subprocess.Popen[bytes]] = []
 
@@ -256,10 +257,11 @@ class Cluster:
 
     def check_processes(self) -> None:
         with self._lock:
-            for server in self.servers():
-                if server.process is not None and server.process.poll() is not None:
+            for server in [*self.servers(), *self.gateways]:
+                # A gateway is killed without the lock, after its `process` is cleared.
+                if (process := server.process) is not None and process.poll() is not None and process is server.process:
                     last = "\n".join(server.log.read_text(errors="replace").splitlines()[-4:])
-                    raise Violation(f"server {server} exited by itself with {server.process.returncode}:\n{last}")
+                    raise Violation(f"server {server} exited by itself with {process.returncode}:\n{last}")
             expect(all(worker.poll() is None for worker in self._workers), "a MapReduce worker exited; see worker.log")
 
     def read_logs(self) -> None:
@@ -285,7 +287,7 @@ class Cluster:
 
     def close(self) -> None:
         with self._lock:
-            processes = [*self._workers, *(server.process for server in self.servers())]
+            processes = [*self._workers, *(server.process for server in [*self.servers(), *self.gateways])]
             self._workers = []
             for server in self.servers():
                 server.process = None

@@ -15,7 +15,7 @@ from keys import SHARD_COUNT
 from workload import Round, now
 
 STALLS = ["blocked-log", "stuck-apply"]  # these need Cluster.stall_library
-NAMES = ["migration", "join", "leave", "kill", "pause", "partition", "wipe", "rolling-restart", *STALLS]
+NAMES = ["migration", "join", "leave", "kill", "pause", "partition", "wipe", "rolling-restart", "gateway-kill", *STALLS]
 GROUPS_MIN, GROUPS_MAX = 2, 4
 
 
@@ -89,6 +89,9 @@ class Faults:
             self.cluster.stop(server, signal.SIGKILL)
             time.sleep(rng.uniform(0.5, 3))
             self.cluster.start(server)
+
+    def gateway_kill(self, rng: random.Random) -> None:
+        self.round.kill_gateway(rng.uniform(0.2, 1.5))
 
     def pause(self, rng: random.Random) -> None:
         with self.victim(rng) as (_, server), self.injecting("pause", str(server)), self.cluster.paused([server]):

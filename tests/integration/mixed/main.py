@@ -33,12 +33,16 @@ from cluster import PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
+from gateways import KILL, Gateways  # noqa: E402
 from loads import Loads  # noqa: E402
 from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
+from redis_keys import RedisCounters, RedisPipelines, RedisTransfers, RedisTtls  # noqa: E402
+from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
+from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
 from schedule import Schedule  # noqa: E402
@@ -57,10 +61,13 @@ from workload import Round, Workload, now  # noqa: E402
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
-    Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials)}
+    Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials,
+    RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams)}
+REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
-PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/lincheck", "lib/libshardkv.so")
+PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/shardkv-redis", "bin/lincheck",
+            "lib/libshardkv.so")
 EXIT_SKIPPED = 77
 REPORTED_EVENTS = ("log.compact", "snapshot.restored", "shard.installed", "txn.settled")
 
@@ -104,6 +111,8 @@ def parse_arguments() -> argparse.Namespace:
         if arguments.faults != FAULTS or arguments.minutes or arguments.old or arguments.require_overlap:
             parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes, --old or --require-overlap")
         arguments.faults = quick.FAULTS
+    if REDIS_WORKLOADS.isdisjoint(arguments.workloads):
+        arguments.faults = [name for name in arguments.faults if name != KILL]
     arguments.build = arguments.build.resolve()
     needed = [arguments.build / name for name in PROGRAMS]
     arguments.stall_library = None
@@ -150,11 +159,15 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         node_faults.prepare(round_)
     else:
         scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
+    if REDIS_WORKLOADS.intersection(arguments.workloads):
+        round_.gateways = Gateways(cluster)
     for name in arguments.workloads:
         if name not in ALWAYS_SET_UP:
             set_up(name)
     running = [round_.workloads[name] for name in arguments.workloads]
     await_policies(cluster)
+    if round_.gateways is not None and not arguments.old:
+        round_.gateways.start()
     threads = [start_thread(round_, workload.name, quick.loop if arguments.quick else Workload.loop, workload, thread)
                for workload in running for thread in range(workload.threads)]
     if arguments.quick:
@@ -254,9 +267,11 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
             print("FAILED: a long run needs them; pass --skip=partition to run without.")
             return False
         arguments.faults.remove("partition")
-    exclusive = [name for name in arguments.faults if name in scenarios.NAMES + node_faults.NAMES and name != "lull"]
-    matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES],
+    exclusive = [name for name in arguments.faults if arguments.nodes or (name in scenarios.NAMES and name != "lull")]
+    matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES and name not in exclusive],
                     exclusive + (["upgrade"] if arguments.old else []))
+    for name in REDIS_WORKLOADS:
+        matrix.exempt(name, "upgrade")
     deadline, seed = now() + arguments.minutes * 60, arguments.seed
     while True:
         passed = run_round(arguments, net, matrix, seed, max(0, min(deadline - now(), arguments.round_minutes * 60)))

@@ -20,6 +20,10 @@ class Matrix:
         self._active: collections.Counter[str] = collections.Counter()
         self._counts: collections.Counter[frozenset[str]] = collections.Counter()
 
+    def exempt(self, first: str, second: str) -> None:
+        """Call it before the run, for a pair that cannot overlap."""
+        self._required.discard(frozenset((first, second)))
+
     @contextlib.contextmanager
     def active(self, name: str) -> Iterator[None]:
         with self._lock:

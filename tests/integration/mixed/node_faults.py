@@ -14,7 +14,7 @@ from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
-NAMES = ["add-machine", "replication-factor", "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+NAMES = ["add-machine", "gateway-kill", "replication-factor", "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -46,6 +46,9 @@ class NodeFaults:
                 name = pending.pop(0) if pending else rng.choice(names)
                 with self.round.disturbance():
                     getattr(self, name.replace("-", "_"))(random.Random(rng.random()))
+
+    def gateway_kill(self, rng: random.Random) -> None:
+        self.round.kill_gateway(rng.uniform(0.2, 1.5))
 
     # ---- checks
 

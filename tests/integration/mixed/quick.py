@@ -25,7 +25,7 @@ from workload import Round, Workload, now
 
 SEED = 1
 SEED_ROWS = 2000
-FAULTS = ["kill", "migration", "pause"]
+FAULTS = ["kill", "migration", "pause", "gateway-kill"]
 HANG_S = 300
 SINGLE_STEP = (Backups, PointInTime, Exports, Jobs, TenantJobs)
 WRITERS = (Registers, Appends, Bank, Ttls, Watches)
@@ -66,6 +66,7 @@ class QuickSchedule:
             with self.leader_killed(first):
                 self.await_steps()
             self.migrate(0, first, second)
+            self.round.kill_gateway(down_s=0.2)
             with self.leader_paused(second):
                 self.await_steps()
             with self.leader_killed(self.cluster.groups[CONTROLLERS]):

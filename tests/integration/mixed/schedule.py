@@ -11,8 +11,8 @@ from workload import Round, now
 
 # Ordered so that the cluster has enough groups for each step.
 TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
-        ["kill", "migration"], ["wipe", "partition"], ["blocked-log", "stuck-apply"], ["rolling-restart", "leave"],
-        ["sst-migration"], ["ca-rotation"]]
+        ["kill", "migration", "gateway-kill"], ["wipe", "partition"], ["blocked-log", "stuck-apply"],
+        ["rolling-restart", "leave", "gateway-kill"], ["sst-migration"], ["ca-rotation"]]
 
 
 class Schedule:
@@ -101,3 +101,5 @@ class Schedule:
         with self.round.disturbance(), self.faults.injecting("upgrade", "finish"):
             cluster.ctl.until_done("upgrade", "finish")
         self.round.upgraded_since = now()
+        if self.round.gateways is not None:
+            self.round.gateways.start()

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster import Cluster, Result, Violation, expect
+from gateways import KILL, Gateways
 from matrix import Matrix
 
 import shardkv
@@ -101,6 +102,7 @@ class Round:
         self.timed = timed  # False: no check may assume that the machine or the cluster is fast
         self.began = now()
         self.workloads: dict[str, Workload] = {}
+        self.gateways: Gateways | None = None  # if a Redis workload runs
         self.failures: list[str] = []
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
@@ -164,6 +166,14 @@ class Round:
         with self.matrix.active(name):
             yield
 
+    def kill_gateway(self, down_s: float) -> None:
+        if self.gateways is not None:
+            victim = self.gateways.pair[1]
+            with self.injecting(KILL, str(victim)):
+                victim.kill_during_command()
+                time.sleep(down_s)
+                victim.start()
+
     def disturbed_s(self, since: float) -> float:
         """How much of the time from `since` until now had faults."""
         with self._lock:
@@ -211,7 +221,7 @@ class Workload:
         self.ctl = round_.cluster.ctl
         self.db = db
         self.progress = 0
-        self.last_error: shardkv.NotDone | None = None
+        self.last_error: Exception | None = None
 
     def set_up(self) -> None:
         """Runs before any fault."""

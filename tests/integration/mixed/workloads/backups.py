@@ -19,8 +19,9 @@ from typing import Any
 from bank import Bank
 from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
 from readers import image_of_export
+from redis_workload import audit_restored
 from tenants import Quotas, is_denied
-from workload import Round, Workload, now
+from workload import Image, Round, Workload, now
 
 import shardkv
 
@@ -77,6 +78,7 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
             check_rollback(ctl, db, place, json.loads(result.out)["point"], *(flag for flag in flags if not flag.startswith("--until")))
             for workload in list(round_.workloads.values()):
                 workload.check_restored(db, restore_began)
+        audit_restored(round_, ctl, Image(source, {}, began, ended, True))
     round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
 
 

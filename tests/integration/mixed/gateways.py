@@ -1,0 +1,156 @@
+"""Redis gateways with TLS on both sides, and their clients."""
+from __future__ import annotations
+
+import contextlib
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from cluster import PATIENCE_S, Cluster, Shardctl, Violation, expect, spawn, tls_files, wait_until
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+import redis_gateway
+
+KILL = "gateway-kill"
+
+
+class Refused(Exception):
+    """An error reply: the command was not executed."""
+
+
+class Disconnected(Exception):
+    """The outcome of the commands in flight is unknown."""
+
+
+class Connection(redis_gateway.Client):
+    def __init__(self, gateway: Gateway, tls: ssl.SSLContext) -> None:
+        self.gateway = gateway
+        self.process = gateway.process
+        self.may_fail = True  # False: only a kill of the gateway may fail a command
+        with self._translating():
+            super().__init__(gateway.port, tls=tls, timeout=2 * PATIENCE_S)
+
+    @contextlib.contextmanager
+    def _translating(self) -> Iterator[None]:
+        try:
+            yield
+        except TimeoutError:
+            raise Violation(f"{self.gateway} neither replies nor closes the connection") from None
+        except (ConnectionError, ssl.SSLError) as error:
+            killed = self.process is None or self.process is not self.gateway.process
+            expect(self.may_fail or killed, f"{self.gateway} closed a connection")
+            raise Disconnected(f"{self.gateway}: {error}") from None
+
+    def send(self, *arguments: object) -> None:
+        self.send_all([arguments])
+
+    def send_all(self, commands: list[tuple[object, ...]]) -> None:
+        with self._translating():
+            self.socket.sendall(b"".join(redis_gateway.encode(*command) for command in commands))
+        self.gateway.command_sent.set()
+
+    def read(self) -> Any:
+        with self._translating():
+            reply = super().read()
+        if isinstance(reply, redis_gateway.Error):
+            expect(self.may_fail and reply.text.startswith("TRYAGAIN"), f"{self.gateway} replied {reply.text}")
+            raise Refused(reply.text)
+        return reply
+
+    def pipeline(self, commands: list[tuple[object, ...]]) -> list[Any]:
+        self.send_all(commands)
+        return [self.read() for _ in commands]
+
+    def transaction(self, *commands: tuple[object, ...]) -> Any:
+        return self.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+
+
+class Gateway:
+    def __init__(self, cluster: Cluster, log: Path, environment: dict[str, str], flags: list[str]) -> None:
+        self.address = cluster.network.new_address(None)
+        self.port = int(self.address.partition(":")[2])
+        self.bin_dir = cluster.bin_dir
+        self.log = log
+        self.log_offset = 0
+        self.process: subprocess.Popen[bytes] | None = None
+        self.command_sent = threading.Event()
+        self._environment = environment
+        self._flags = flags
+
+    def __str__(self) -> str:
+        return self.log.stem
+
+    def start(self) -> None:
+        command = [str(self.bin_dir / "shardkv-redis"), f"--listen={self.address}", *self._flags]
+        with open(self.log, "ab") as log:
+            process = self.process = spawn(command, self._environment, log, log)
+
+        def listens() -> bool:
+            expect(process.poll() is None, f"{self} exited with {process.returncode}; see {self.log}")
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+        expect(wait_until(listens, PATIENCE_S), f"{self} does not open its port; see {self.log}")
+
+    def kill_during_command(self) -> None:
+        """If no command is sent for a second, the clients are already waiting for replies."""
+        self.command_sent.clear()
+        self.command_sent.wait(1)
+        self.kill()
+
+    def kill(self) -> None:
+        process, self.process = self.process, None
+        if process is not None:
+            process.kill()
+            expect(process.wait() == -signal.SIGKILL, f"{self} exited by itself with {process.returncode}; see {self.log}")
+
+
+class Gateways:
+    """Two gateways. Their own certificate has no permission for Redis keys; the clients' token has."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        for command in ("role add redis", "role grant-permission redis readwrite redis:", "user add redis --role=redis"):
+            cluster.ctl.until_done(*command.split(), done_if="already")
+        self._token = cluster.ctl.json("user", "token", "redis")["token"]
+        directory = cluster.directory / "gateway-certs"  # a copy, which a CA rotation does not change
+        directory.mkdir()
+        ca, certificate, key = (shutil.copy(file, directory) for file in tls_files(cluster.scratch_certs, "scratch"))
+        self._tls = ssl.create_default_context(cafile=ca)
+        self._flags = [f"--listen-tls-cert={certificate}", f"--listen-tls-key={key}"]
+        flags = [*self._flags, f"--timeout={cluster.timeout_s}s", "--sweep-interval=20s"]
+        environment = cluster.ctl_of("tenant").environment
+        self.pair = [Gateway(cluster, cluster.directory / f"gateway{i}.log", environment, flags) for i in range(2)]
+        self.started = threading.Event()
+        cluster.gateways += self.pair
+
+    def start(self) -> None:
+        """The cluster's upgrade must be finalized."""
+        for gateway in self.pair:
+            gateway.start()
+        self.started.set()
+
+    def connect(self, gateway: Gateway) -> Connection:
+        with contextlib.ExitStack() as on_error:
+            connection = on_error.enter_context(Connection(gateway, self._tls))
+            connection("AUTH", "redis", self._token)
+            on_error.pop_all()
+        return connection
+
+    @contextlib.contextmanager
+    def connect_to_restored(self, ctl: Shardctl) -> Iterator[Connection]:
+        gateway = Gateway(self.cluster, self.cluster.directory / "scratch" / "gateway.log", ctl.environment,
+                          [*self._flags, f"--timeout={PATIENCE_S}s"])
+        try:
+            gateway.start()
+            with self.connect(gateway) as connection:
+                yield connection
+        finally:
+            gateway.kill()
