@@ -60,7 +60,8 @@ class Connection(redis_gateway.Client):
         with self._translating():
             reply = super().read()
         if isinstance(reply, redis_gateway.Error):
-            expect(self.may_fail and reply.text.startswith("TRYAGAIN"), f"{self.gateway} replied {reply.text}")
+            reason = reply.text.removeprefix("EXECABORT Transaction discarded because of: ")
+            expect(self.may_fail and reason.startswith("TRYAGAIN"), f"{self.gateway} replied {reply.text}")
             raise Refused(reply.text)
         return reply
 
