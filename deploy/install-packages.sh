@@ -2,7 +2,7 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|quickstart|unit|test|lint|go|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|quickstart|unit|test|apps|lint|go|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
 #   quickstart  also redis-cli
@@ -57,7 +57,7 @@ for set in "${sets[@]}"; do
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, lint, go, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, apps, lint, go, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac
