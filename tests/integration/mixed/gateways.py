@@ -13,7 +13,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from cluster import PATIENCE_S, Cluster, Shardctl, Violation, expect, spawn, tls_files, wait_until
+from cluster import (
+    PATIENCE_S,
+    Cluster,
+    Shardctl,
+    Violation,
+    expect,
+    spawn,
+    tls_files,
+    wait_until,
+)
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 import redis_gateway

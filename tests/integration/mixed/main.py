@@ -40,7 +40,12 @@ from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
-from redis_keys import RedisCounters, RedisPipelines, RedisTransfers, RedisTtls  # noqa: E402
+from redis_keys import (  # noqa: E402
+    RedisCounters,
+    RedisPipelines,
+    RedisTransfers,
+    RedisTtls,
+)
 from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
 from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402

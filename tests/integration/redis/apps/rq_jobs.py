@@ -4,8 +4,9 @@ import os
 import sys
 
 from job_record import record
-from redis import Redis
 from rq import Queue
+
+from redis import Redis
 
 queue = Queue(connection=Redis.from_url(os.environ["REDIS_URL"]))
 for *numbers, last in map(json.loads, sys.stdin):
