@@ -10,6 +10,7 @@
 #include "redis/script/script.h"
 
 #include <inttypes.h>
+#include <time.h>
 
 enum {
     STATES_MAX = 128,
@@ -77,6 +78,26 @@ static void start_clock(struct vm *vm)
     }
 }
 
+static uint64_t thread_cpu_ns(void)
+{
+    struct timespec now = {0};
+    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return (uint64_t)now.tv_sec * NS_PER_S + (uint64_t)now.tv_nsec;
+}
+
+/* A busy machine must not make a script fail. The CPU clock takes a system call, so only this
+ * function reads it, and refunds the time since its last call in which the thread did not run. */
+static void yield(struct vm *vm)
+{
+    uint64_t used_ns = thread_cpu_ns() - vm->cpu_origin_ns;
+    if (vm->cpu_origin_ns != 0 && used_ns < vm->used_ns) {
+        vm->used_ns = used_ns;
+    }
+    fiber_sleep_ms(0);
+    vm->cpu_origin_ns = thread_cpu_ns() - vm->used_ns;
+    start_clock(vm);
+}
+
 void vm_check_time(struct vm *vm)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
@@ -84,8 +105,7 @@ void vm_check_time(struct vm *vm)
     vm->checked_ns = now_ns;
     vm->work = 0;
     if (now_ns - slice_started_ns >= SLICE_NS) {
-        fiber_sleep_ms(0);
-        start_clock(vm);
+        yield(vm);
     }
     if (vm->defer_abort) {
         return;
@@ -258,6 +278,7 @@ static void prepare(struct vm *vm, const struct call *call)
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
     vm->used_ns = 0;
+    vm->cpu_origin_ns = 0;
     vm->start_bytes = vm->bytes;
     plan_collection(vm);
     start_clock(vm);

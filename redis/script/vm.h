@@ -30,6 +30,7 @@ struct vm {
     size_t work; /* since the latest check of the time */
     uint64_t used_ns;
     uint64_t checked_ns;
+    uint64_t cpu_origin_ns; /* the thread's CPU time minus `used_ns` at the latest yield, or 0 */
 };
 
 /* Suspends. Runs `body` with a state from the pool, under the limits. */
