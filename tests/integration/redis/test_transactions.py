@@ -1,0 +1,160 @@
+"""Atomicity, order and outcomes across two gateways and two groups."""
+import contextlib
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import Cluster, wait_until
+from redis_gateway import BIN_DIR, Error, Gateway, encode
+from two_groups import TwoGroups
+
+MANY = 1500  # more keys than a cluster transaction holds
+
+
+def mset(keys, value):
+    return ["MSET", *(word for key in keys for word in (key, value))]
+
+
+def names(prefix, count):
+    return [f"{prefix}:{i:05}" for i in range(count)]
+
+
+class Transactions(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(TwoGroups(BIN_DIR))
+        cls.gateways = [cls.enterClassContext(Gateway(cls.cluster)) for _ in range(2)]
+
+    def setUp(self):
+        self.first, self.second = (self.enterContext(gateway.client()) for gateway in self.gateways)
+
+    @contextlib.contextmanager
+    def repeating(self, step, gateways=(0,)):
+        """Calls step(client, number) on each of these gateways until the block ends."""
+        stop = threading.Event()
+        started = threading.Barrier(len(gateways) + 1, timeout=90)
+
+        def repeat(gateway):
+            with self.gateways[gateway].client() as client:
+                step(client, 0)
+                started.wait()
+                for number in range(1, 10_000_000):
+                    if stop.is_set():
+                        return
+                    step(client, number)
+
+        with ThreadPoolExecutor(len(gateways)) as pool:
+            futures = [pool.submit(repeat, gateway) for gateway in gateways]
+            try:
+                started.wait()
+                yield
+            finally:
+                stop.set()
+                for future in futures:
+                    future.result()
+
+    def test_increments_run_once_during_failovers_and_migrations(self):
+        replies = []
+        with self.repeating(lambda client, _: replies.append(client("INCR", "once")), (0, 0, 1, 1)):
+            for group in (1, 2):
+                self.cluster.kill_leader(group)
+            for shard in range(self.cluster.shards):
+                self.cluster.migrate(shard)
+        self.assertEqual(sorted(replies), list(range(1, len(replies) + 1)))
+        self.assertEqual(int(self.second("GET", "once")), len(replies))
+
+    def test_slow_script_is_not_starved_by_another_gateway(self):
+        script = "local n = redis.call('INCR', KEYS[1]) for i = 1, 3000000 do end return n"
+        replies = []
+        with self.repeating(lambda client, _: replies.append(client("INCR", "hot")), (0,) * 4):
+            for _ in range(5):
+                replies.append(self.second("EVAL", script, 1, "hot"))
+        self.assertEqual(sorted(replies), list(range(1, len(replies) + 1)))
+
+    def test_pipelines_take_effect_in_order(self):
+        keys = names("ordered", 12)
+        with self.repeating(lambda client, number: client.pipeline([("SET", key, number) for key in keys])):
+            for _ in range(60):
+                values = list(map(int, self.second.pipeline([("GET", key) for key in reversed(keys)])))
+                self.assertEqual(values, sorted(values))
+
+    def test_reader_sees_a_renamed_key_exactly_once(self):
+        keys = names("renamed", 5)
+        self.first("SET", keys[0], "x")
+        with self.repeating(lambda client, n: self.assertEqual(client("RENAME", keys[n % 5], keys[(n + 1) % 5]), "OK")):
+            self.assertEqual({self.second("EXISTS", *keys) for _ in range(100)}, {1})
+
+    def test_large_commits_are_atomic(self):
+        keys = names("large", MANY)
+        with self.repeating(lambda client, number: self.assertEqual(client(*mset(keys, number)), "OK")):
+            for number in range(3):
+                self.assertEqual(len(set(self.second("MGET", *keys[::100]))), 1)
+                self.assertEqual(len(set(self.second("MGET", *keys))), 1)
+                self.assertEqual(self.second(*mset(keys, -number)), "OK")
+        self.assertEqual(self.second("DEL", *keys), MANY)
+        self.assertEqual(self.first("EXISTS", *keys), 0)
+
+    def test_large_commit_keeps_ttls_and_writes_pages(self):
+        keys = names("kept", MANY)
+        self.first("SET", keys[0], 1, "EX", 5000)
+        self.first("SET", keys[1], 1, "EX", 5000)
+        replies = self.first.pipeline([["MULTI"], *(("INCR", key) for key in keys), ("PERSIST", keys[1]),
+                                       ("RPUSH", "kept", *keys), ("EXPIRE", "kept", 7000), ["EXEC"]])
+        self.assertEqual(replies[-1], [2, 2, *[1] * (MANY - 2), 1, MANY, 1])
+        self.assertEqual([round(self.second("TTL", key), -3) for key in (keys[0], "kept")], [5000, 7000])
+        self.assertEqual(self.cluster.ctl("ttl", f"redis:0:{keys[1]}").stdout.strip(), "never")
+        self.assertEqual(self.second("LRANGE", "kept", 0, -1), [key.encode() for key in keys])
+
+    def test_reader_resolves_the_intents_of_a_dead_gateway(self):
+        def sized(data):
+            return bytes([len(data)]) + data
+
+        for key, decision, expected in (("committed", ["committed"], b"new"), ("expires", ["pending", "--ttl=500ms"], b"old")):
+            intent = b"\x0f" + sized(key.encode()) + b"".join(sized(b"\x01" + sized(v)) + bytes(8) for v in (b"old", b"new"))
+            self.cluster.ctl("put", key, *decision).check_returncode()
+            self.cluster.ctl("put", "--hex", f"redis:0:{key}".encode().hex(), intent.hex()).check_returncode()
+            self.assertEqual(self.first("GET", key), expected)
+            self.assertNotIn("pending", self.cluster.ctl("get", key).stdout)
+
+    def test_gateway_killed_in_a_large_commit_leaves_all_or_nothing(self):
+        keys = names("killed", 20000)
+        with Gateway(self.cluster) as gateway, gateway.client() as client:
+            client.send(*mset(keys, "x"))
+            wait_until(lambda: self.cluster.ctl("ttl", f"redis:0:{keys[0]}").returncode == 0, "the first intent")
+        self.assertIn(self.first("EXISTS", *keys[::40]), (0, len(keys) // 40))
+
+    def test_refused_command_does_not_affect_its_neighbors(self):
+        self.cluster.ctl("put", "redis:0:foreign", "not a head").check_returncode()
+        replies = self.first.pipeline([("INCR", "neighbor"), ("MSET", "neighbor", 50, "k" * 5000, 1), ("INCR", "neighbor"),
+                                       ("GET", "foreign"), ("INCR", "neighbor")])
+        self.assertEqual(replies[::2], [1, 2, 3])
+        self.assertIn("key is too long", replies[1].text)
+        self.assertIn("corrupt", replies[3].text)
+
+    def test_watch_sees_a_write_of_the_same_value_by_another_gateway(self):
+        self.first("INCR", "watched")
+        self.first("WATCH", "watched")
+        self.second("SET", "watched", 1)
+        self.assertEqual(self.first.pipeline([["MULTI"], ("INCR", "watched"), ["EXEC"]]), ["OK", "QUEUED", None])
+
+    def test_cached_head_is_never_trusted(self):
+        for _ in range(20):
+            self.assertEqual(self.first("SETNX", "cached", "x"), 1)
+            self.assertEqual(self.second("DEL", "cached"), 1)
+
+
+class Outcomes(unittest.TestCase):
+    def test_outage_fails_a_read_and_closes_the_connection_of_a_write(self):
+        with Cluster(BIN_DIR) as cluster, Gateway(cluster, "--timeout=2s") as gateway:
+            reader, writer = self.enterContext(gateway.client()), self.enterContext(gateway.client())
+            wait_until(lambda: reader("GET", "counter") is None, "the group serves")
+            with cluster.stopped_group():
+                writer.socket.sendall(encode("SET", "key", 1) + encode("SELECT", 0) + encode("SET", "later", 1))
+                self.assertRegex(reader("INCR", "counter").text, "^TRYAGAIN .*not executed")
+                self.assertRaises(ConnectionError, writer.read)
+            wait_until(lambda: not isinstance(reader("GET", "counter"), Error), "the group serves again")
+            self.assertEqual(reader("MGET", "counter", "later"), [None, None])
+
+
+if __name__ == "__main__":
+    unittest.main()
