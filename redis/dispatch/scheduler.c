@@ -9,7 +9,9 @@
 #include "redis/runtime/fiber.h"
 #include "redis/storage/layout.h"
 
-enum { SLOT_COUNT = 1 << 17, BATCHES_MAX = 4096 };
+#include <event2/event.h>
+
+enum { SLOT_COUNT = 1 << 17, BATCHES_MAX = 4096, BULK_WAIT_MS = 20 };
 
 /* Keys that share a slot count as one key. */
 struct slot {
@@ -24,6 +26,9 @@ static TAILQ_HEAD(, session_state) waiting = TAILQ_HEAD_INITIALIZER(waiting);
 static struct loop_task pass_task = {.run = run_pass};
 static uint64_t pass;
 static size_t batch_count;
+static struct batch
+    *bulk; /* the newest batch of pipelined blind writes, while others wait for it */
+static struct event *bulk_timer;
 
 /* ---- turns ---- */
 
@@ -154,26 +159,51 @@ static void join(struct batch *batch, struct session_state *state)
     }
 }
 
+static void stop_awaiting_bulk(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    (void)events;
+    (void)context;
+    bulk = NULL;
+    loop_defer(&pass_task);
+}
+
 /* A cross-shard commit costs two operations for each shard, however many keys it has there. So
- * pipelines of blind writes, which cannot conflict, share a batch even without common keys. */
+ * pipelines of blind writes, which cannot conflict, share a batch even without common keys. They
+ * also wait briefly for the previous such batch, so that more of them gather. */
+static bool find_bulk_batch(const struct session_state *state, struct batch **out)
+{
+    if (*out != NULL || !state->turn.blind || state->turn.request_count == 1) {
+        return true;
+    }
+    if (bulk != NULL && bulk->pass != pass && bulk->store == state->session.store) {
+        return false;
+    }
+    if (bulk == NULL || !accepts(bulk, state)) {
+        struct timeval delay = loop_timeval(BULK_WAIT_MS);
+        if (bulk_timer == NULL) {
+            bulk_timer = evtimer_new(loop_base(), stop_awaiting_bulk, NULL);
+        }
+        evtimer_add(bulk_timer, &delay);
+        bulk = open_batch(state);
+    }
+    *out = bulk;
+    return true;
+}
+
 static void run_pass(void *context)
 {
     (void)context;
-    struct batch *bulk = NULL;
     pass++;
     for (struct session_state *next = TAILQ_FIRST(&waiting); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
         struct batch *batch = NULL;
-        if (!find_batch(state, &batch)) {
+        if (!find_batch(state, &batch) || !find_bulk_batch(state, &batch)) {
             for (size_t i = 0; i < state->key_hashes.count; i++) {
                 slot_of(state, i)->reserved_pass = pass;
             }
             continue;
-        }
-        if (batch == NULL && state->turn.blind && state->turn.request_count > 1) {
-            bulk = bulk != NULL && accepts(bulk, state) ? bulk : open_batch(state);
-            batch = bulk;
         }
         join(batch != NULL ? batch : open_batch(state), state);
     }
@@ -190,6 +220,7 @@ void scheduler_release(struct batch *batch)
             ARRAY_DEINIT(&state->key_hashes);
         }
     }
+    bulk = bulk == batch ? NULL : bulk;
     batch_count--;
     loop_defer(&pass_task);
 }

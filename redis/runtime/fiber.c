@@ -1,3 +1,6 @@
+/* A fiber is entered once with setcontext. Later switches use _longjmp, because swapcontext makes a
+ * system call for the signal mask. The fortified _longjmp would refuse to change stacks. */
+#undef _FORTIFY_SOURCE
 #include "redis/runtime/fiber.h"
 
 #include "base/assert.h"
@@ -6,6 +9,7 @@
 #include "redis/runtime/loop.h"
 
 #include <event2/event.h>
+#include <setjmp.h>
 #include <sys/mman.h>
 #include <ucontext.h>
 
@@ -26,14 +30,28 @@ struct fiber {
     fiber_fn run; /* NULL once it has returned */
     void *context;
     void *stack;
-    ucontext_t registers;
+    bool entered;
+    jmp_buf registers;
+    ucontext_t entry;
 };
 
-static ucontext_t loop_registers;
+static jmp_buf loop_registers;
 static const void *loop_stack;
 static size_t loop_stack_bytes;
 static struct fiber *current;
 static ARRAY(struct fiber *) idle;
+
+static void switch_to(struct fiber *fiber)
+{
+    if (_setjmp(loop_registers) != 0) {
+        return;
+    }
+    if (fiber->entered) {
+        _longjmp(fiber->registers, 1);
+    }
+    fiber->entered = true;
+    setcontext(&fiber->entry);
+}
 
 static void resume(void *context)
 {
@@ -42,7 +60,7 @@ static void resume(void *context)
     ASSERT(current == NULL);
     current = fiber;
     ANNOUNCE_SWITCH(&saved, fiber->stack, FIBER_STACK_BYTES);
-    swapcontext(&loop_registers, &fiber->registers);
+    switch_to(fiber);
     CONFIRM_SWITCH(saved, NULL, NULL);
     current = NULL;
     if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
@@ -58,7 +76,9 @@ void fiber_suspend(void)
     void *saved = NULL;
     ASSERT(current != NULL);
     ANNOUNCE_SWITCH(&saved, loop_stack, loop_stack_bytes);
-    swapcontext(&current->registers, &loop_registers);
+    if (_setjmp(current->registers) == 0) {
+        _longjmp(loop_registers, 1);
+    }
     CONFIRM_SWITCH(saved, NULL, NULL);
 }
 
@@ -80,11 +100,9 @@ static void fiber_init(struct fiber *fiber)
     (void)madvise(fiber->stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
     int error = mprotect(fiber->stack, GUARD_BYTES, PROT_NONE);
     ASSERT(error == 0);
-    getcontext(&fiber->registers);
-    fiber->registers.uc_stack = (stack_t){.ss_sp = fiber->stack, .ss_size = FIBER_STACK_BYTES};
-    makecontext(&fiber->registers, fiber_main, 0);
-    /* Otherwise the address sanitizer clears the whole stack's shadow at each switch. */
-    fiber->registers.uc_stack = (stack_t){0};
+    getcontext(&fiber->entry);
+    fiber->entry.uc_stack = (stack_t){.ss_sp = fiber->stack, .ss_size = FIBER_STACK_BYTES};
+    makecontext(&fiber->entry, fiber_main, 0);
 }
 
 void fiber_start(fiber_fn run, void *context)
