@@ -43,7 +43,7 @@ static bool claim_key(struct bytes key, enum right right, claim_fn take, void *c
 
 static int txn_claims(struct bytes packed, claim_fn take, void *context)
 {
-    struct txn_step *steps = mem_calloc(TXN_STEPS_MAX, sizeof(*steps));
+    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
     int error = txn_read(packed, steps, &count);
     bool more = error == 0;

@@ -59,7 +59,7 @@ static int open_packed(struct txn_entry *entry, struct bytes packed)
     if (error != 0 || entry->role != TXN_ROLE_PREPARED) {
         return error;
     }
-    struct txn_step *steps = mem_calloc(TXN_STEPS_MAX, sizeof(*steps));
+    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     error = txn_read(entry->part.steps, steps, &entry->step_count);
     if (error == 0) {
         entry->steps = mem_realloc(steps, entry->step_count * sizeof(*steps));

@@ -224,7 +224,7 @@ struct touched {
 
 static void touch_steps(struct touched *touched, struct bytes packed)
 {
-    struct txn_step *steps = mem_calloc(TXN_STEPS_MAX, sizeof(*steps));
+    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
     if (txn_read(packed, steps, &count) == 0) { /* else it is refused where it is applied */
         touched->keys = mem_calloc(count, sizeof(*touched->keys));
