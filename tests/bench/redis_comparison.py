@@ -19,13 +19,13 @@ CLIENTS = 50
 RANDOM_KEYS = ["-r", "100000"]
 # name: (target, requests, arguments)
 CASES = {
-    "SET": (0.6, 150_000, ["-t", "set", *RANDOM_KEYS]),
-    "GET": (0.6, 300_000, ["-t", "get", *RANDOM_KEYS]),
-    "SET-16": (1.0, 600_000, ["-t", "set", "-P", "16", *RANDOM_KEYS]),
-    "GET-16": (0.5, 1_500_000, ["-t", "get", "-P", "16", *RANDOM_KEYS]),
-    "INCR": (0.5, 150_000, ["-t", "incr"]),
-    "LPUSH": (0.5, 150_000, ["-t", "lpush"]),
-    "RPOP": (0.5, 150_000, ["-t", "rpop"]),
+    "SET": (0.6, 40_000, ["-t", "set", *RANDOM_KEYS]),
+    "GET": (0.6, 80_000, ["-t", "get", *RANDOM_KEYS]),
+    "SET-16": (1.0, 160_000, ["-t", "set", "-P", "16", *RANDOM_KEYS]),
+    "GET-16": (0.5, 480_000, ["-t", "get", "-P", "16", *RANDOM_KEYS]),
+    "INCR": (0.5, 40_000, ["-t", "incr"]),
+    "LPUSH": (0.5, 40_000, ["-t", "lpush"]),
+    "RPOP": (0.5, 40_000, ["-t", "rpop"]),
 }
 DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0")
 FIRST_GID = 61000
@@ -109,7 +109,7 @@ def compare_speed(cases, rounds):
     with contextlib.ExitStack() as stack:
         systems = [Shardkv(stack), ReplicatedRedis(stack)]
         for system in systems:
-            measure(system, "SET-16")  # creates the keys
+            measure(system, "SET-16")  # creates most of the keys
         results = {case: [] for case in cases}
         for _ in range(rounds):
             for case in cases:
