@@ -9,6 +9,7 @@
 #include "redis/server/options.h"
 #include "redis/storage/layout.h"
 #include "redis/storage/sweeper.h"
+#include "redis/storage/tx.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -21,6 +22,7 @@ static int serve(const struct gateway_options *options)
         return EXIT_FAILURE;
     }
     loop_init();
+    tx_limit_total_memory(options->all_clients_bytes_max);
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);
     sweeper_start(options->sweep_interval_ns / NS_PER_MS);
     int exit_code = redis_gateway_run();

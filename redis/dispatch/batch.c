@@ -14,6 +14,11 @@ static void reply_overflows(void *tx)
              REPLY_BYTES_MAX >> 20);
 }
 
+static void reply_grows(void *tx, size_t size)
+{
+    tx_charge(tx, size);
+}
+
 static struct call call_of(struct tx *tx, struct session_state *state,
                            const struct request *request)
 {
@@ -32,6 +37,7 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     buf_clear(&state->reply.buf);
     state->reply.resp3 = state->session.resp3;
     state->reply.overflow = reply_overflows;
+    state->reply.grows = reply_grows;
     state->reply.context = tx;
     state->turn.done_count = 0;
     state->turn.db = state->session.db;
@@ -136,6 +142,7 @@ void batch_run(void *context)
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
         state->reply.overflow = NULL;
+        state->reply.grows = NULL;
         if (result.outcome != SKV_DONE) {
             deliver_failure(batch, state, &result);
         } else if (state->block.requested) {

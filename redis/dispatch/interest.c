@@ -40,6 +40,7 @@ struct interest *interest_add(struct interest **list, struct session_state *stat
     *interest = (struct interest){.next = *list, .key = key, .state = state};
     TAILQ_INSERT_TAIL(&key->interests, interest, link);
     session__totals.queued_bytes += sizeof(*interest) + name.size;
+    state->interest_bytes += sizeof(*interest) + name.size;
     *list = interest;
     return interest;
 }
@@ -56,6 +57,7 @@ void interest_remove_all(struct interest **list)
         }
         TAILQ_REMOVE(&key->interests, interest, link);
         session__totals.queued_bytes -= sizeof(*interest) + key->name.size;
+        interest->state->interest_bytes -= sizeof(*interest) + key->name.size;
         free(interest);
         if (TAILQ_EMPTY(&key->interests)) {
             hash_table_remove(&keys, layout_hash(key->db, key->name), key);

@@ -90,6 +90,7 @@ struct session_state {
     size_t solo_count;          /* the next so many requests each get a transaction of their own */
     const struct request *aborted; /* it has aborted a batch, and its reply is `abort_error` */
     char *abort_error;
+    size_t interest_bytes;
     struct multi multi;
     struct block block;
 };

@@ -31,7 +31,8 @@ int64_t session_multi_count(const struct session *session)
 
 size_t session_multi_bytes(const struct session *session)
 {
-    return ((const struct session_state *)session)->multi.queue.bytes;
+    const struct session_state *state = (const struct session_state *)session;
+    return state->multi.queue.bytes + state->interest_bytes;
 }
 
 static void run_multi(struct call *call)

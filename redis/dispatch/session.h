@@ -47,6 +47,7 @@ void session_set_store(struct session *session, struct store *store);
 void session_reset(struct session *session);
 /* The number of commands queued since MULTI, or -1. */
 int64_t session_multi_count(const struct session *session);
+/* The memory of those commands, and of the keys that it watches or is blocked on. */
 size_t session_multi_bytes(const struct session *session);
 bool session_is_blocked(const struct session *session);
 /* For CLIENT UNBLOCK. False: the session was not blocked. */

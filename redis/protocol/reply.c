@@ -11,6 +11,9 @@ void reply_raw(struct reply *reply, struct bytes encoded)
     if (reply->overflow != NULL && reply->buf.size + encoded.size > REPLY_BYTES_MAX) {
         reply->overflow(reply->context);
     }
+    if (reply->grows != NULL) {
+        reply->grows(reply->context, encoded.size);
+    }
     buf_append_bytes(&reply->buf, encoded);
 }
 

@@ -77,6 +77,10 @@ struct bytes tx_copy(struct tx *tx, struct bytes bytes);
 void *tx_scratch(struct tx *tx, size_t count, size_t size);
 size_t tx_scratch_mark(const struct tx *tx);
 void tx_scratch_release(struct tx *tx, size_t mark); /* frees what was allocated after the mark */
+/* A run cannot grow beyond 1 MiB while the other runs together hold more than this. */
+void tx_limit_total_memory(size_t bytes_max);
+/* Counts the caller's own memory towards that total, until the run ends. */
+void tx_charge(struct tx *tx, size_t size);
 
 /* ---- keys ---- */
 

@@ -216,6 +216,7 @@ const struct command connection_commands[] = {
     {"ping", run_ping, -1, .flags = COMMAND_SUBSCRIBED},
     {"quit", run_quit, -1, .flags = IMMEDIATE},
     {"reset", run_reset, 1, .flags = IMMEDIATE},
-    {"select", run_select, .arity = 2},
+    /* If it failed together with other commands, later ones would use the wrong database. */
+    {"select", run_select, 2, .flags = COMMAND_ALONE},
     {0},
 };

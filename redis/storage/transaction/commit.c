@@ -187,6 +187,24 @@ static bool commit_plan(struct tx *tx, struct plan plan, uint64_t *version)
     tx_fail(tx, result.outcome, result.code);
 }
 
+/* A large commit puts tx->rows after its commit point, when it is too late for a refusal. So it first
+ * tries each with a condition that never holds. */
+static void authorize_rows(struct tx *tx)
+{
+    struct skv_command *commands = tx_alloc(tx, tx->rows.count * sizeof(*commands));
+    struct skv_result *results = tx_alloc(tx, tx->rows.count * sizeof(*results));
+    for (size_t i = 0; i < tx->rows.count; i++) {
+        commands[i] = tx__command(SKV_CAS, ((struct txn_step *)tx->rows.items[i])->key);
+        commands[i].expected = INT64_MAX;
+    }
+    (void)store_run(tx->store, commands, tx->rows.count, results);
+    for (size_t i = 0; i < tx->rows.count; i++) {
+        if (results[i].code != SKV_VERSION_MISMATCH) {
+            tx_fail(tx, SKV_NOT_DONE, results[i].code);
+        }
+    }
+}
+
 static void put_rows_in_order(struct tx *tx, void *context)
 {
     (void)context;
@@ -247,6 +265,7 @@ void tx__commit(struct tx *tx)
         committed = commit_plan(tx, make_plan(tx, false), &version);
     }
     if (!committed) {
+        authorize_rows(tx);
         tx__commit_large(tx);
         if (tx->rows.count > 0 && !tx_try(tx, put_rows_in_order, NULL)) {
             tx_fail(tx, SKV_UNKNOWN, tx->result->code); /* the heads are committed */

@@ -14,6 +14,8 @@
 enum {
     CONFLICTS_BEFORE_CLAIM = 2,
     CONFLICTS_BEFORE_CLAIMING_ALL = 6,
+    STREAK_SLOTS = 4096,
+    BLIND_WRITES_PER_CHECK = 8,
     CLAIM_MS_MIN = 20,
     CLAIM_MS_MAX = 10000,
 };
@@ -87,8 +89,51 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
     tx__retry(tx);
 }
 
+static bool is_due_for_check(uint64_t hash)
+{
+    static struct streak {
+        uint64_t hash;
+        uint32_t length;
+    } streaks[STREAK_SLOTS];
+    struct streak *streak = &streaks[hash % STREAK_SLOTS];
+    *streak = (struct streak){hash, streak->hash == hash ? streak->length + 1 : 1};
+    return streak->length % BLIND_WRITES_PER_CHECK == 0;
+}
+
+/* A plain SET does not read the head, so a stream of them would never see a claim. Some writes of such
+ * a stream therefore look for claims, if the user may read. */
+static void load_claims_of_blind_writes(struct tx *tx)
+{
+    struct tx_list due = {0};
+    for (size_t i = 0; i < tx->changes.count; i++) {
+        struct tx_entry *entry = tx->changes.items[i];
+        if (!entry->loaded && is_due_for_check(entry->hash)) {
+            tx__push(tx, &due, entry);
+        }
+    }
+    struct skv_command *gets = tx_alloc(tx, due.count * sizeof(*gets));
+    struct skv_result *results = tx_alloc(tx, due.count * sizeof(*results));
+    for (size_t i = 0; i < due.count; i++) {
+        gets[i] = tx__command(SKV_GET, ((struct tx_entry *)due.items[i])->row_key);
+    }
+    int code = store_run(tx->store, gets, due.count, results);
+    tx__adopt(tx, results, due.count);
+    if (store_is_outage(code)) {
+        tx_fail(tx, SKV_NOT_DONE, code);
+    }
+    for (size_t i = 0; i < due.count; i++) {
+        struct tx_entry *entry = due.items[i];
+        struct head head;
+        if (head_decode(bytes_of(results[i].value, results[i].value_size), &head)) {
+            entry->claims = head.claims;
+            entry->version = results[i].version;
+        }
+    }
+}
+
 void tx__respect_claims(struct tx *tx)
 {
+    load_claims_of_blind_writes(tx);
     struct tx_retries *retries = tx->retries;
     struct claim first = {.ticket = retries->ticket != 0 ? retries->ticket : UINT64_MAX};
     struct tx_entry *claimed = NULL;

@@ -46,9 +46,9 @@ void intent_encode(struct buf *out, const struct intent *intent)
     put_u8(out, TAG_INTENT);
     put_sized(out, intent->decision_key);
     put_sized(out, intent->before.object);
-    put_u64(out, (uint64_t)intent->before.deadline_ms);
+    put_u64(out, (uint64_t)intent->before.ttl_ms);
     put_sized(out, intent->after.object);
-    put_u64(out, (uint64_t)intent->after.deadline_ms);
+    put_u64(out, (uint64_t)intent->after.ttl_ms);
 }
 
 bool intent_decode(struct bytes value, struct intent *out)
@@ -59,9 +59,9 @@ bool intent_decode(struct bytes value, struct intent *out)
     struct reader reader = reader_of(bytes_of(value.data + 1, value.size - 1));
     out->decision_key = get_sized(&reader, SKV_KEY_BYTES_MAX);
     out->before.object = get_sized(&reader, value.size);
-    out->before.deadline_ms = (int64_t)get_u64(&reader);
+    out->before.ttl_ms = (int64_t)get_u64(&reader);
     out->after.object = get_sized(&reader, value.size);
-    out->after.deadline_ms = (int64_t)get_u64(&reader);
-    return !reader.failed && out->decision_key.size > 0 && out->before.deadline_ms >= 0 &&
-           out->after.deadline_ms >= 0;
+    out->after.ttl_ms = (int64_t)get_u64(&reader);
+    return !reader.failed && out->decision_key.size > 0 && out->before.ttl_ms >= 0 &&
+           out->after.ttl_ms >= 0;
 }

@@ -2,7 +2,7 @@
  *
  *   object  u8 type (enum object_type) | 0x10 if it expires | 0x20 if it has roots | 0x40 if it has
  *           pages; [u64 expire_at_ms]; sized data; [sized root, sized root of the index]
- *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 deadline_ms }
+ *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 ttl_ms }
  *   claim   u64 ticket; u32 duration_ms
  *
  * Other first bytes are reserved for later formats. large_commit.c explains intents, and
@@ -25,7 +25,7 @@ struct head {
 
 struct intent_value {
     struct bytes object; /* empty: the key is absent */
-    int64_t deadline_ms; /* Unix time at which it expires; 0: never */
+    int64_t ttl_ms;      /* from the time at which the intent was written; 0: none */
 };
 
 struct intent {

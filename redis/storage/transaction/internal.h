@@ -90,6 +90,7 @@ struct tx {
     size_t scratch_count;
     size_t memory_bytes;
     size_t loaded_bytes; /* the part of it that holds fetched heads */
+    size_t charged_bytes;
     uint8_t *free_at;
     size_t free_bytes;
 };

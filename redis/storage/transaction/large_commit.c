@@ -31,6 +31,7 @@ struct lock {
     struct tx_entry *entry;
     struct intent intent;
     bool placed;
+    uint64_t placed_ms;
 };
 
 struct large_commit {
@@ -45,18 +46,19 @@ struct large_commit {
     struct skv_result results[WINDOW];
 };
 
-/* The value and the remaining TTL (0: none) that an intent leaves now. */
-static struct bytes outcome_of(struct intent_value value, int64_t *ttl_ms)
+static struct intent_value aged(struct intent_value value, int64_t age_ms)
 {
-    *ttl_ms = value.deadline_ms != 0 ? value.deadline_ms - loop_unix_ms() : 0;
-    return value.deadline_ms != 0 && *ttl_ms <= 0 ? BYTES_EMPTY : value.object;
+    if (value.ttl_ms == 0) {
+        return value;
+    }
+    value.ttl_ms -= age_ms;
+    return value.ttl_ms > 0 ? value : (struct intent_value){BYTES_EMPTY, 0};
 }
 
 static struct skv_command resolution(struct tx_entry *entry, struct intent_value value)
 {
-    int64_t ttl_ms = 0;
-    struct bytes object = outcome_of(value, &ttl_ms);
-    const struct txn_step steps[] = {tx__version_step(entry), tx__head_step(entry, object, ttl_ms)};
+    const struct txn_step steps[] = {tx__version_step(entry),
+                                     tx__head_step(entry, value.object, value.ttl_ms)};
     return tx__pack(entry->tx, steps, 2);
 }
 
@@ -110,21 +112,14 @@ static void keep_pending(struct tx *tx, struct large_commit *commit)
     }
 }
 
-static int64_t deadline_after(int64_t ttl_ms)
-{
-    int64_t deadline_ms = 0;
-    bool overflows = ttl_ms != 0 && __builtin_add_overflow(loop_unix_ms(), ttl_ms, &deadline_ms);
-    return overflows ? INT64_MAX : deadline_ms;
-}
-
 static struct skv_command placement(struct lock *lock, struct bytes decision_key)
 {
     struct tx_entry *entry = lock->entry;
-    struct intent_value before = {entry->stored, deadline_after(entry->stored_ttl_ms)};
+    struct intent_value before = {entry->stored, entry->stored_ttl_ms};
     lock->intent = (struct intent){decision_key, before, before};
     if (entry->changed) {
-        lock->intent.after = (struct intent_value){
-            entry->encoded, entry->ttl_set ? deadline_after(entry->ttl_ms) : before.deadline_ms};
+        lock->intent.after =
+            (struct intent_value){entry->encoded, entry->ttl_set ? entry->ttl_ms : before.ttl_ms};
     }
     struct buf *value = tx__buffer();
     intent_encode(value, &lock->intent);
@@ -148,6 +143,7 @@ static void place_intents(struct tx *tx, struct large_commit *commit, struct loc
     int code = store_run(tx->store, commit->commands, count, commit->results);
     for (size_t i = 0; i < count; i++) {
         locks[i].placed = commit->results[i].outcome == SKV_DONE;
+        locks[i].placed_ms = loop_monotonic_ms();
         if (locks[i].placed) {
             locks[i].entry->version = commit->results[i].version;
         } else {
@@ -212,7 +208,8 @@ static void finish(struct tx *tx, void *context)
             const struct lock *lock = &commit->locks[at];
             if (lock->placed) {
                 commit->commands[count++] = resolution(
-                    lock->entry, commit->committed ? lock->intent.after : lock->intent.before);
+                    lock->entry, aged(commit->committed ? lock->intent.after : lock->intent.before,
+                                      (int64_t)(loop_monotonic_ms() - lock->placed_ms)));
             }
         }
         (void)store_run(tx->store, commit->commands, count, commit->results);
@@ -324,7 +321,7 @@ static bool await_decision(struct tx_entry *entry, struct bytes decision_key)
 static void resolve_once(struct tx *tx, const struct tx_list *entries)
 {
     struct decided_intent *decided = tx_alloc(tx, entries->count * sizeof(*decided));
-    struct skv_command *writes = tx_alloc(tx, entries->count * sizeof(*writes));
+    struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
     struct bytes decision_key = BYTES_EMPTY;
     bool committed = false;
     for (size_t i = 0; i < entries->count; i++) {
@@ -337,10 +334,19 @@ static void resolve_once(struct tx *tx, const struct tx_list *entries)
         }
         decided[i] =
             (struct decided_intent){entry->version, committed ? intent.after : intent.before};
-        writes[i] = resolution(entry, decided[i].value);
-        writes[i].timeout_ms = RESOLVE_TIMEOUT_MS;
+        commands[i] = tx__command(SKV_TTL, entry->row_key);
     }
-    (void)store_run(tx->store, writes, entries->count,
+    /* An intent's own TTL gives its age by the cluster's clock. */
+    const struct skv_result *ttls = tx__read(tx, commands, entries->count, NULL);
+    for (size_t i = 0; i < entries->count; i++) {
+        struct tx_entry *entry = entries->items[i];
+        int64_t left_ms = skv_result_ttl_ms(&ttls[i]);
+        decided[i].value =
+            aged(decided[i].value, left_ms > LAYOUT_TTL_MS_MAX ? SKV_TTL_MS_MAX - left_ms : 0);
+        commands[i] = resolution(entry, decided[i].value);
+        commands[i].timeout_ms = RESOLVE_TIMEOUT_MS;
+    }
+    (void)store_run(tx->store, commands, entries->count,
                     tx_alloc(tx, entries->count * sizeof(struct skv_result)));
     tx__fetch(tx, entries);
     for (size_t i = 0; i < entries->count; i++) {
@@ -348,7 +354,8 @@ static void resolve_once(struct tx *tx, const struct tx_list *entries)
         if (entry->version ==
             decided[i].version) { /* the user may not write, or the disk is full */
             entry->is_intent = true;
-            entry->stored = outcome_of(decided[i].value, &entry->stored_ttl_ms);
+            entry->stored = decided[i].value.object;
+            entry->stored_ttl_ms = decided[i].value.ttl_ms;
         }
     }
 }

@@ -4,6 +4,7 @@
 enum {
     ALIGNMENT = _Alignof(max_align_t),
     BLOCK_BYTES = 32 * 1024,
+    SMALL_RUN_BYTES = 1024 * 1024, /* exempt from the total limit */
     SHARED_BUFFER_BYTES_MAX = 1024 * 1024,
 };
 
@@ -19,6 +20,29 @@ struct tx_cleanup {
     void *context;
 };
 
+static size_t total_bytes;
+static size_t total_bytes_max = SIZE_MAX;
+
+void tx_limit_total_memory(size_t bytes_max)
+{
+    total_bytes_max = bytes_max;
+}
+
+static void check_total(struct tx *tx, size_t size)
+{
+    size_t own_bytes = tx->memory_bytes + tx->charged_bytes;
+    if (own_bytes + size > SMALL_RUN_BYTES && total_bytes - own_bytes > total_bytes_max) {
+        tx_abort(tx, "OOM other running commands have used up --total-client-memory; try again");
+    }
+}
+
+void tx_charge(struct tx *tx, size_t size)
+{
+    check_total(tx, size);
+    tx->charged_bytes += size;
+    total_bytes += size;
+}
+
 static void check_limit(struct tx *tx, size_t size)
 {
     if (size > TX_MEMORY_BYTES_MAX || tx->memory_bytes + size > TX_MEMORY_BYTES_MAX) {
@@ -26,6 +50,7 @@ static void check_limit(struct tx *tx, size_t size)
                  "OOM the command needs more than %d MiB in the gateway; process the data in parts",
                  TX_MEMORY_BYTES_MAX >> 20);
     }
+    check_total(tx, size);
 }
 
 static void *push_block(struct tx *tx, struct tx_block **list, size_t size)
@@ -35,6 +60,7 @@ static void *push_block(struct tx *tx, struct tx_block **list, size_t size)
     block->size = sizeof(*block) + size;
     *list = block;
     tx->memory_bytes += block->size;
+    total_bytes += block->size;
     return block->data;
 }
 
@@ -43,6 +69,7 @@ static void pop_block(struct tx *tx, struct tx_block **list)
     struct tx_block *block = *list;
     *list = block->next;
     tx->memory_bytes -= block->size;
+    total_bytes -= block->size;
     free(block);
 }
 
@@ -143,6 +170,7 @@ void tx__release(struct tx *tx, bool committed)
     for (struct tx_cleanup *cleanup = tx->cleanups; cleanup != NULL; cleanup = cleanup->next) {
         cleanup->run(cleanup->context, committed);
     }
+    total_bytes -= tx->charged_bytes;
     hash_table_deinit(&tx->index);
     tx_scratch_release(tx, 0);
     while (tx->blocks != NULL) {

@@ -89,6 +89,25 @@ class Memory(GatewayTest):
                 client("ECHO", "x" * 20000)
         self.await_log("limit=total-client-memory")
 
+    def test_watched_keys_count(self):
+        self.start("--total-client-memory=8MiB")
+        client = self.connect()
+        with self.assertRaises(ConnectionError):
+            for i in range(500):
+                client("WATCH", *(f"{i}:{j:03000}" for j in range(10)))
+        self.await_log("limit=total-client-memory")
+
+    def test_running_commands_share_a_limit(self):
+        self.start("--total-client-memory=8MiB", "--script-timeout=60s")
+        holder, other = self.connect(), self.connect()
+        self.assertEqual(other("SET", "shared-limit", "x" * 2 * MIB), "OK")
+        holder.send("EVAL", "redis.call('SET', 'held', string.rep('x', 1e7)) while true do end", 0)
+        wait_until(lambda: getattr(other("GET", "shared-limit"), "text", "").startswith("OOM"), "a large command is refused")
+        self.assertEqual(other("STRLEN", "shared-limit"), 2 * MIB)
+        self.assertEqual(other("SCRIPT", "KILL"), "OK")
+        holder.read()
+        self.assertEqual(len(other("GET", "shared-limit")), 2 * MIB)
+
     def test_an_announced_length_takes_no_memory(self):
         self.start()
 

@@ -247,6 +247,14 @@ class Tls(SecurityTest):
 
 
 class Channels(SecurityTest):
+    def test_a_denied_message_discards_a_large_transaction(self):
+        cluster.ctl("role add silent")
+        cluster.ctl("role grant-permission silent readwrite redis:0:silent:")
+        client = self.connect(add_user("silent", "silent"))
+        writes = [("SET", f"silent:{i}", 1) for i in range(1100)]
+        self.assert_error(client.pipeline([["MULTI"], *writes, ("PUBLISH", "news", "x"), ["EXEC"]])[-1], "^EXECABORT.*NOPERM")
+        self.assertIsNone(client("GET", "silent:0"))
+
     def test_permissions_apply_to_channels(self):
         cluster.ctl("role add news")
         cluster.ctl("role grant-permission news readwrite redis:{channels}:news:")

@@ -71,6 +71,18 @@ class Transactions(unittest.TestCase):
                 replies.append(self.second("EVAL", script, 1, "hot"))
         self.assertEqual(sorted(replies), list(range(1, len(replies) + 1)))
 
+    def test_slow_script_is_not_starved_by_plain_sets(self):
+        script = "local n = redis.call('INCR', KEYS[1]) for i = 1, 3000000 do end return n"
+        with self.repeating(lambda client, _: client("SET", "flooded", 1), (0,) * 4):
+            self.assertEqual(self.second("EVAL", script, 1, "flooded"), 2)
+
+    def test_intent_ages_by_the_clock_of_the_cluster(self):
+        hour_ms = 3_600_000
+        intent = b"\x0f\4none" + b"\3\1\1x" + (3 * hour_ms).to_bytes(8, "little") + bytes(9)
+        self.cluster.ctl("put", "--hex", b"redis:0:aged".hex(), intent.hex(), "--ttl=875999h").check_returncode()
+        self.assertEqual(self.first("GET", "aged"), b"x")
+        self.assertEqual(round(int(self.cluster.ctl("ttl", "redis:0:aged").stdout) / hour_ms), 2)
+
     def test_pipelines_take_effect_in_order(self):
         keys = names("ordered", 12)
         with self.repeating(lambda client, number: client.pipeline([("SET", key, number) for key in keys])):
@@ -150,7 +162,9 @@ class Outcomes(unittest.TestCase):
             wait_until(lambda: reader("GET", "counter") is None, "the group serves")
             with cluster.stopped_group():
                 writer.socket.sendall(encode("SET", "key", 1) + encode("SELECT", 0) + encode("SET", "later", 1))
-                self.assertRegex(reader("INCR", "counter").text, "^TRYAGAIN .*not executed")
+                selected, refused = reader.pipeline([("SELECT", 0), ("INCR", "counter")])
+                self.assertEqual(selected, "OK")
+                self.assertRegex(refused.text, "^TRYAGAIN .*not executed")
                 self.assertRaises(ConnectionError, writer.read)
             wait_until(lambda: not isinstance(reader("GET", "counter"), Error), "the group serves again")
             self.assertEqual(reader("MGET", "counter", "later"), [None, None])
