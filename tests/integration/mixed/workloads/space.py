@@ -6,7 +6,7 @@ import random
 
 from cluster import expect
 from keys import SHARD_COUNT, key_in
-from workload import Outcome, Workload, Write, now
+from workload import RECOVERY_S, Outcome, Workload, Write, now
 
 import shardkv
 
@@ -28,7 +28,13 @@ class Compactions(Workload):
             self.round.tolerate("compact", result, began)
             return False
         replicas = json.loads(result.out)["replicas"]
-        expect(len(replicas) >= 3 and all(replica["bytes_after"] > 0 for replica in replicas), f"compact reported {replicas}")
+        expect(len(replicas) >= 3, f"compact reported {replicas}")
+        # A wiped or newly placed replica has no files until its Raft snapshot arrives. A majority always has the data.
+        had_fault = self.round.disturbed_s(began - RECOVERY_S) > 0
+        for group in {replica["group"] for replica in replicas}:
+            sizes = [replica["bytes_after"] for replica in replicas if replica["group"] == group]
+            empty_max = (len(sizes) - 1) // 2 if had_fault else 0
+            expect(sum(size <= 0 for size in sizes) <= empty_max, f"compact reported {replicas}")
         return True
 
 
