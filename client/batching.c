@@ -11,7 +11,7 @@ int client_start_deferred(struct skv_client *client, const struct skv_command *c
         single_key_count++;
     }
     if (single_key_count == 0) {
-        int error = client__start(client, commands, CLIENT_DEFERS, done, contexts[0]);
+        int error = client__start_group_txn(client, commands, CLIENT_DEFERS, done, contexts[0]);
         *started = error == 0;
         return client__code(error);
     }

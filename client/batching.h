@@ -5,6 +5,7 @@
 #include "client/shardkv.h"
 
 /* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
+ * A transaction may run as a group transaction, so its key and value must stay valid until `done`.
  * Returns SKV_OK, or why the first command cannot start. */
 int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
                           uint32_t count, skv_done_fn done, void *const *contexts,

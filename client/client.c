@@ -352,7 +352,11 @@ static struct router_command make_routed(const struct skv_client *client,
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
     };
-    client__translate(command, &routed);
+    if ((manner & CLIENT_GROUP_TXN) != 0) {
+        routed.options = OP_OPTION_GROUP_TXN;
+    } else {
+        client__translate(command, &routed);
+    }
     if (!op_is(routed.kind, OP_TAKES_VALUE)) {
         routed.value = BYTES_EMPTY;
     }

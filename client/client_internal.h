@@ -58,6 +58,7 @@ struct skv_client {
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
+    uint64_t group_txns_resume_ns; /* after a group was too old for them */
     uint64_t timer_ns; /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t undelivered; /* commands taken whose `done` has not returned */
@@ -109,6 +110,7 @@ void client__translate(const struct skv_command *command, struct router_command 
 enum {                      /* how to start a command; any of these, or 0 */
        CLIENT_WAITS = 1,    /* for room, until the deadline; else there may be none: ERR_BUSY */
        CLIENT_DEFERS = 64,  /* only queue it: the caller will call client__pump */
+       CLIENT_GROUP_TXN = 128, /* OP_OPTION_GROUP_TXN */
        CLIENT_GIVES_WAY = 2 /* router_command.gives_way */
 };
 /* skv_start, but told how. */
@@ -129,6 +131,11 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
                           skv_done_fn done, void *context, struct txn_across **out) MUST_USE;
 /* takes it. As client__start */
 int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner);
+
+/* ---- group_txn.c ---- */
+/* As client__start for SKV_TXN. The command's key and value must stay valid until `done`. */
+int client__start_group_txn(struct skv_client *client, const struct skv_command *command,
+                            uint32_t manner, skv_done_fn done, void *context);
 
 /* ---- scan.c ---- */
 /* skv_scan_open for the rows of one shard. For shardctl. */

@@ -183,7 +183,8 @@ static bool options_are_valid(enum op_kind kind, uint64_t options)
         return options == OP_OPTION_RETURN_TTL;
     }
     if (kind == OP_TXN || kind == OP_TXN_PART) {
-        return options == OP_OPTION_V0_3_STEPS;
+        return options == OP_OPTION_V0_3_STEPS ||
+               (kind == OP_TXN && options == OP_OPTION_GROUP_TXN);
     }
     uint64_t ttl_ms = options >> OP_OPTION_TTL_SHIFT;
     return (kind == OP_PUT || kind == OP_CAS || kind == OP_INCR) && options != 0 &&

@@ -41,6 +41,7 @@ enum {
     OP_OPTION_RETURN_TTL = 2, /* GET: the result's value ends with a u64 TTL; 0: none */
     OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
     OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
+    OP_OPTION_GROUP_TXN = 16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
 };

@@ -7,7 +7,8 @@
  * All conditions look at the rows as they were before the transaction, wherever they stand. When one does not
  * hold, or a value would grow too large, or those that are appended to are too large together, nothing is done, and the
  * result's version is the number of that step. Otherwise the changes are made in their order, in one entry of the log.
- * All keys are of one shard.
+ * All keys are of one shard, except with OP_OPTION_GROUP_TXN. Such a group transaction ends with INVALID if a key is
+ * locked, or if its shard is migrating or in another group. The session records that result, so no retry can execute.
  *
  * The value of OP_TXN_PART: what one shard has to do with a transaction over several (docs/internals/transactions.md tells the
  * protocol). One of them is the transaction's home, whose log decides.

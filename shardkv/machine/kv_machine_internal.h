@@ -464,6 +464,7 @@ struct kv_mark *kv__hold_read(struct kv_machine *machine, uint32_t shard, uint64
 
 /* kv_barrier.c: the apply thread reports what may conflict with a snapshot. */
 void kv__barriers_note_key(struct kv_machine *machine, struct bytes key);
+void kv__barriers_note_group_txn(struct kv_machine *machine);
 /* `entry` has been prepared, decided or finished, as `verb` says. */
 void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *entry,
                            enum txn_verb verb);

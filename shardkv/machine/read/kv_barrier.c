@@ -476,6 +476,17 @@ void kv__barriers_note_key(struct kv_machine *machine, struct bytes key)
     pthread_mutex_unlock(&set->mutex);
 }
 
+/* It may also write a shard that has just arrived, and that the snapshot reads at its former group. */
+void kv__barriers_note_group_txn(struct kv_machine *machine)
+{
+    struct barrier_set *set = &machine->barriers;
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        barrier->conflict = barrier->conflict || barrier->key_count == 0;
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
 static bool conflicts(const struct barrier *barrier, const struct txn_entry *entry,
                       enum txn_verb verb)
 {
@@ -511,7 +522,8 @@ uint64_t kv_barriers_pause_until(struct kv_machine *machine)
 
 struct write {
     uint32_t shard;
-    enum txn_verb verb; /* PREPARE or DECIDE; 0: it is no part of a cross-shard transaction */
+    enum txn_verb verb; /* PREPARE or DECIDE; 0: it is no part of a two-phase commit */
+    bool is_group_txn;
     const struct txn_step *steps;
     uint32_t step_count;
 };
@@ -522,7 +534,8 @@ static bool would_conflict(const struct barrier *barrier, const struct write *wr
         return true;
     }
     if (barrier->key_count == 0) {
-        return write->verb == TXN_PREPARE && reads_shard(barrier, write->shard);
+        return write->is_group_txn ||
+               (write->verb == TXN_PREPARE && reads_shard(barrier, write->shard));
     }
     return writes_key(barrier, write->steps, write->step_count);
 }
@@ -558,7 +571,10 @@ bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct k
         return false; /* what ends a transaction must pass: the snapshot waits for it */
     }
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
-    struct write write = {.shard = op->shard, .verb = part.verb, .steps = steps};
+    struct write write = {.shard = op->shard,
+                          .verb = part.verb,
+                          .is_group_txn = op->options == OP_OPTION_GROUP_TXN,
+                          .steps = steps};
     bool paused = txn_read(part.steps, steps, &write.step_count) == 0 &&
                   any_pauses(&machine->barriers, &write, time);
     free(steps);

@@ -1,5 +1,5 @@
-/* Transactions: conditions and changes of several keys of one shard, in one entry of the log (proto/transaction.h).
- * Apply thread.
+/* Transactions: conditions and changes of several keys of one shard or group, in one entry of the log
+ * (proto/transaction.h). Apply thread.
  *
  * First everything is judged, against the rows as they are; then the changes are made, and none of them can fail
  * any more. Of a transaction over several shards the two are done by two entries, and the keys are locked in between
@@ -29,10 +29,10 @@ struct key_state {
 
 struct txn_run {
     struct kv_machine *machine;
-    uint32_t shard;
     uint64_t txn;       /* in its changes */
     uint32_t locked_ms; /* the same */
     struct txn_step steps[TXN_STEPS_MAX];
+    uint32_t shards[TXN_STEPS_MAX]; /* of each step */
     uint32_t count;
     struct key_state states[TXN_STEPS_MAX]; /* after each step that writes */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
@@ -80,7 +80,7 @@ static int load_state(struct txn_run *run, uint32_t at)
         }
     }
     struct kv_row_view row;
-    int error = kv__row_get(run->machine, run->shard, step->key, &row);
+    int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
     if (error != 0) {
         return error;
     }
@@ -89,7 +89,7 @@ static int load_state(struct txn_run *run, uint32_t at)
         state_append(state, row.row.value);
     }
     if (row.row.end_ms != 0) {
-        state->ttl_ms = row.row.end_ms - kv__shard_time(run->machine, run->shard);
+        state->ttl_ms = row.row.end_ms - kv__shard_time(run->machine, run->shards[at]);
     }
     run->copied += step->kind == TXN_APPEND ? state->size : 0;
     kv__row_release(run->machine, &row);
@@ -162,7 +162,7 @@ static bool has_ended_undecided(const struct txn_run *run, const struct txn_step
 {
     const struct txn_table *txns = &run->machine->txns;
     return !row->found && row->filed_ms != 0 && txns->prepared_count > 0 &&
-           txn_table_lock(txns, run->shard, step->key) != TXN_FREE;
+           txn_table_lock(txns, run->shards[step - run->steps], step->key) != TXN_FREE;
 }
 
 /* *refusal: why the step stands in the way, or 0. */
@@ -174,7 +174,7 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
         return judge_write(run, at, refusal);
     }
     struct kv_row_view row;
-    int error = kv__row_get(run->machine, run->shard, step->key, &row);
+    int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
     if (error == 0) {
         *refusal = has_ended_undecided(run, step, &row) ? ERR_BUSY
                    : holds(step, &row)                  ? 0
@@ -198,10 +198,11 @@ static int judge(struct txn_run *run, struct op_result *result)
 
 static int change(const struct txn_run *run, const struct txn_step *step, uint64_t *version)
 {
+    uint32_t shard = run->shards[step - run->steps];
     struct kv_row_change made = {.kind = step->kind == TXN_APPEND   ? KV_ROW_APPEND
                                          : step->kind == TXN_DELETE ? KV_ROW_DELETE
                                                                     : KV_ROW_SET,
-                                 .shard = run->shard,
+                                 .shard = shard,
                                  .txn = run->txn,
                                  .locked_ms = run->locked_ms,
                                  .key = step->key,
@@ -211,7 +212,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
         made.kind = KV_ROW_APPEND; /* to an empty base: copies the sum, which is freed with `run` */
     }
     if (step->kind == TXN_APPEND || step->kind == TXN_PUT_KEEP_TTL) {
-        int error = kv__row_get(run->machine, run->shard, step->key, &row);
+        int error = kv__row_get(run->machine, shard, step->key, &row);
         if (error != 0) {
             return error;
         }
@@ -219,14 +220,14 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
         made.end_ms = row.row.end_ms;
         made.filed_ms = row.filed_ms;
     } else if (step->kind == TXN_DELETE || step->kind == TXN_PUT_TTL) {
-        int error = kv__filed_end(run->machine, run->shard, step->key, &made.filed_ms);
+        int error = kv__filed_end(run->machine, shard, step->key, &made.filed_ms);
         if (error != 0) {
             return error;
         }
     }
     if (step->kind == TXN_PUT_TTL || (step->kind == TXN_PUT_KEEP_TTL && made.end_ms == 0)) {
         kv__let_rows_end(run->machine);
-        made.end_ms = kv__shard_time(run->machine, run->shard) + step->ttl_ms;
+        made.end_ms = kv__shard_time(run->machine, shard) + step->ttl_ms;
     }
     uint64_t number = kv__change_row(run->machine, &made);
     *version = step->kind == TXN_DELETE ? *version : number;
@@ -234,17 +235,29 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
     return 0;
 }
 
-/* 0, ERR_INVALID for a key of another shard, or ERR_BUSY: a transaction over several shards has locked it. */
-static int check_keys(const struct txn_run *run)
+/* A migration throttles the operations addressed to its shard, which a group transaction would evade. */
+static bool may_use_shard(const struct kv_machine *machine, const struct op *op, uint32_t shard)
+{
+    if (op->options != OP_OPTION_GROUP_TXN) {
+        return shard == op->shard;
+    }
+    const struct shard_record *record = &machine->shards[shard];
+    return kv__serves(machine, record) == 0 && record->noted_from == 0;
+}
+
+/* Sets run->shards. 0, ERR_INVALID for a key of a shard that `op` may not use, or ERR_BUSY: a transaction over several
+ * shards has locked it. */
+static int check_keys(struct txn_run *run, const struct op *op)
 {
     const struct txn_table *txns = &run->machine->txns;
     for (uint32_t i = 0; i < run->count; i++) {
-        if (shard_of_key(run->steps[i].key, run->machine->shard_count) != run->shard) {
+        run->shards[i] = shard_of_key(run->steps[i].key, run->machine->shard_count);
+        if (!may_use_shard(run->machine, op, run->shards[i])) {
             return ERR_INVALID;
         }
     }
     for (uint32_t i = 0; i < run->count && txns->prepared_count > 0; i++) {
-        enum txn_lock lock = txn_table_lock(txns, run->shard, run->steps[i].key);
+        enum txn_lock lock = txn_table_lock(txns, run->shards[i], run->steps[i].key);
         if (lock == TXN_LOCKED || (lock == TXN_READ_ONLY && txn_step_writes(&run->steps[i]) &&
                                    !MUTANT(txn_ignores_read_lock))) {
             return ERR_BUSY;
@@ -285,24 +298,35 @@ static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
 {
     struct txn_run *run = mem_alloc(sizeof(*run));
     run->machine = machine;
-    run->shard = shard;
     run->txn = change_txn(machine, shard, id);
     run->copied = 0;
     run->locked_ms = 0;
     return run;
 }
 
-/* Older replicas reject the newer steps. All replicas must do so unless the operation has the option,
+/* Older replicas reject the newer steps. All replicas must do so unless the operation has an option,
  * which a leader accepts only after the upgrade. */
 static int read_steps(struct txn_run *run, struct bytes steps, uint64_t options)
 {
     int error = txn_read(steps, run->steps, &run->count);
     for (uint32_t i = 0; error == 0 && i < run->count; i++) {
-        if (run->steps[i].kind >= TXN_PUT_KEEP_TTL && options != OP_OPTION_V0_3_STEPS) {
+        if (run->steps[i].kind >= TXN_PUT_KEEP_TTL && options == 0) {
             error = ERR_INVALID;
         }
     }
     return error;
+}
+
+/* The operation's own shard may not change, so the first write identifies the transaction. */
+static void begin_group_changes(struct txn_run *run)
+{
+    for (uint32_t i = 0; i < run->count; i++) {
+        if (txn_step_writes(&run->steps[i])) {
+            run->txn = change_txn(run->machine, run->shards[i], NULL);
+            break;
+        }
+    }
+    kv__barriers_note_group_txn(run->machine);
 }
 
 int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
@@ -312,12 +336,17 @@ int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct 
     bool changes = part == NULL || part->verb == TXN_DECIDE;
     int error = 0;
     result->error = read_steps(run, part != NULL ? part->steps : op->value, op->options);
-    result->error = result->error != 0 ? result->error : check_keys(run);
+    result->error = result->error != 0 ? result->error : check_keys(run, op);
     if (result->error == 0 && !MUTANT(txn_ignores_conditions)) {
         error = judge(run, result);
     }
-    if (result->error == ERR_BUSY) {
+    if (result->error == ERR_BUSY && op->options == OP_OPTION_GROUP_TXN) {
+        /* It could wait forever for all its keys to be unlocked at once. Two-phase commit cannot. */
+        *result = (struct op_result){.error = ERR_INVALID};
+    } else if (result->error == ERR_BUSY) {
         result->version = RESULT_LOCKED;
+    } else if (error == 0 && result->error == 0 && op->options == OP_OPTION_GROUP_TXN) {
+        begin_group_changes(run);
     }
     if (error == 0 && result->error == 0 && resolved != NULL) {
         txn_put(resolved, run->steps, run->count);
@@ -347,6 +376,9 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
     run->count = entry->step_count;
     run->locked_ms = locked_ms_of(machine, entry);
     memcpy(run->steps, entry->steps, entry->step_count * sizeof(run->steps[0]));
+    for (uint32_t i = 0; i < run->count; i++) {
+        run->shards[i] = entry->shard;
+    }
     int error = make_changes(run, result);
     free(run);
     return error;

@@ -32,6 +32,12 @@ void bucket_take(struct bucket *bucket, uint64_t now_ns)
     bucket->spent_ns = spent_at(bucket, now_ns) + bucket->cost_ns;
 }
 
+void bucket_borrow(struct bucket *bucket, uint32_t count, uint64_t now_ns)
+{
+    uint64_t spent_ns = spent_at(bucket, now_ns) + count * bucket->cost_ns;
+    bucket->spent_ns = spent_ns < now_ns + BUCKET_BURST_NS ? spent_ns : now_ns + BUCKET_BURST_NS;
+}
+
 uint32_t bucket_wait_ms(struct bucket *bucket, uint64_t now_ns)
 {
     uint64_t next_ns = spent_at(bucket, now_ns) + bucket->cost_ns;

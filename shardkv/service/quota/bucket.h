@@ -23,6 +23,8 @@ struct bucket {
 void bucket_set_rate(struct bucket *bucket, double operations_per_s);
 bool bucket_has_token(const struct bucket *bucket, uint64_t now_ns);
 void bucket_take(struct bucket *bucket, uint64_t now_ns); /* there must be one */
+/* Takes `count` more tokens, and borrows missing ones from at most the next BUCKET_BURST_NS. */
+void bucket_borrow(struct bucket *bucket, uint32_t count, uint64_t now_ns);
 /* For one who finds no token: after how many milliseconds to come back, 1 to BUCKET_WAIT_MS_MAX.
  * Each further one is told a later time, so that not all come back at once. When the last of them
  * does, the bucket has not run over yet, so nothing was lost by waiting; and the rate may be

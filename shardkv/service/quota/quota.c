@@ -218,8 +218,10 @@ struct touched {
     struct touched_key {
         struct bytes key;
         uint64_t grows; /* by so many bytes at most; 0: it does not */
+        bool is_txn_write;
     } * keys;
     struct touched_key one;
+    bool is_group_txn;
 };
 
 static void touch_steps(struct touched *touched, struct bytes packed)
@@ -234,6 +236,7 @@ static void touch_steps(struct touched *touched, struct bytes packed)
         bool grows = txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE;
         touched->keys[i] = (struct touched_key){
             .key = steps[i].key, .grows = grows ? steps[i].key.size + steps[i].value.size : 0};
+        touched->keys[i].is_txn_write = txn_step_writes(&steps[i]);
     }
     free(steps);
 }
@@ -244,6 +247,7 @@ static void touch(struct touched *touched, const struct op *op)
     *touched = (struct touched){0};
     if (op->kind == OP_TXN) {
         touch_steps(touched, op->value);
+        touched->is_group_txn = op->options == OP_OPTION_GROUP_TXN;
     } else if (op->kind == OP_TXN_PART) {
         struct txn_part part;
         if (txn_part_read(op->value, &part) == 0 &&
@@ -360,6 +364,23 @@ struct judged {
     char *text;
 };
 
+/* A group transaction counts once for each write, and has already counted once. */
+static void charge_further_writes(struct entry *entry, const struct touched *touched,
+                                  uint64_t now_ns)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < touched->count; i++) {
+        count += touched->keys[i].is_txn_write &&
+                 (entry->quota.user[0] != '\0' ||
+                  bytes_has_prefix(touched->keys[i].key, quota_prefix(&entry->quota)));
+    }
+    if (count > 1) {
+        entry->asked += count - 1;
+        entry->done += count - 1;
+        bucket_borrow(&entry->bucket, count - 1, now_ns);
+    }
+}
+
 static void judge(struct quota_gate *gate, const struct touched *touched, struct judged *judged,
                   struct quota_refusal *refusal)
 {
@@ -397,6 +418,9 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             entry->done++;
             entry->written += grows;
             bucket_take(&entry->bucket, judged->now_ns);
+            if (touched->is_group_txn) {
+                charge_further_writes(entry, touched, judged->now_ns);
+            }
         }
     }
 }

@@ -385,6 +385,29 @@ static void test_pause_of_shards_holds_back_transactions_only(void **state)
     assert_false(is_paused(f, part_op(f, TXN_DECIDE, 5, put_of(f->read)), 0));
 }
 
+static void test_group_transaction_is_paused_and_conflicts(void **state)
+{
+    struct fixture *f = *state;
+    txn_put(&f->packed, (const struct txn_step[]){put_of(f->remote), put_of(f->other)}, 2);
+    const struct op op = {.kind = OP_TXN,
+                          .options = OP_OPTION_GROUP_TXN,
+                          .shard = 1,
+                          .key = KEY(f->remote),
+                          .value = buf_view(&f->packed)};
+    f->request.pause_ms = PAUSE_MS;
+    /* A barrier for shard 0, then for a key that it does not write, then also for one that it does. */
+    const char *added_keys[] = {NULL, f->read, f->other};
+    for (size_t i = 0; i < 3; i++) {
+        if (added_keys[i] != NULL) {
+            want_key(f, added_keys[i]);
+        }
+        observe(f);
+        assert_int_equal(is_paused(f, op, 0), i != 1);
+        assert_int_equal(kv_single_op(&f->single, 0, &op).error, 0);
+        assert_int_equal(is_valid(f), i == 1);
+    }
+}
+
 /* ---- pins ---- */
 
 static void run_pin(struct fixture *f, enum kv_command_kind kind, uint64_t id)
@@ -462,6 +485,7 @@ int main(void)
         TEST(test_bad_scopes_are_refused),
         TEST(test_pause_of_keys_is_narrow_and_bounded),
         TEST(test_pause_of_shards_holds_back_transactions_only),
+        TEST(test_group_transaction_is_paused_and_conflicts),
         TEST(test_pin_lasts_while_its_owner_renews_it),
         TEST(test_pins_of_one_user_do_not_evict_those_of_another),
     };

@@ -152,6 +152,33 @@ static uint32_t run_steps(struct fixture *fixture, const struct txn_step *steps,
     return refused;
 }
 
+static void test_group_transaction_counts_once_for_each_write(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step steps[1000];
+    for (size_t i = 0; i < 1000; i++) {
+        steps[i] = (struct txn_step){.kind = i < 10 ? TXN_IF_PRESENT : TXN_DELETE,
+                                     .key = bytes_of_string(i % 2 == 0 ? "a/1" : "b/1")};
+    }
+    struct buf packed = {0};
+    struct op op = {.kind = OP_TXN, .options = OP_OPTION_GROUP_TXN, .key = steps[0].key};
+    set_quota(fixture, "", "a/", 100, 0);
+    txn_put(&packed, steps, 70);
+    op.value = buf_view(&packed);
+    assert_int_equal(ask(fixture, 0, NULL, op, 1), 0);
+    assert_int_equal(put(fixture, "a/1", 100), 30);
+
+    /* A larger one is admitted, and uses up at most the next second. */
+    buf_clear(&packed);
+    txn_put(&packed, steps, 1000);
+    op.value = buf_view(&packed);
+    fixture->now_ns += NS_PER_S;
+    assert_int_equal(ask(fixture, 0, NULL, op, 2), 1);
+    fixture->now_ns += 1100 * NS_PER_MS;
+    assert_int_equal(put(fixture, "a/1", 100), 90);
+    buf_deinit(&packed);
+}
+
 static void test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back(void **state)
 {
     struct fixture *fixture = *state;
@@ -422,6 +449,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back),
+        TEST(test_group_transaction_counts_once_for_each_write),
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
         TEST(test_between_two_counts_only_what_is_new_fills_a_quota),
