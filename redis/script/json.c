@@ -4,11 +4,12 @@
  * A wrapper's upvalues are the library's function and the library's table. */
 #include "redis/script/libraries.h"
 
+#include <ctype.h>
 #include <lua-cjson.h>
 #include <string.h>
 
 enum {
-    TEXT_BYTES_MAX = 128 * 1024 * 1024, /* escapes can multiply it by 6 */
+    TEXT_BYTES_MAX = 128 * 1024 * 1024, /* the library reserves 6 times the size of a string */
     ENCODED_VALUE_BYTES = 8,
     DECODED_VALUE_BYTES = 16,
     DECODED_TABLE_BYTES = 64,
@@ -41,11 +42,29 @@ static void check_text_size(lua_State *lua, size_t bytes)
     }
 }
 
+static size_t escaped_size(struct bytes text)
+{
+    size_t size = text.size;
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t byte = text.data[i];
+        if (byte == '"' || byte == '\\' || byte == '/' || byte == '\n' || byte == '\r' ||
+            byte == '\t') {
+            size++;
+        } else if (iscntrl(byte)) {
+            size += strlen("u0000");
+        }
+    }
+    return size;
+}
+
 static void add_value(lua_State *lua, struct estimate *estimate, int index)
 {
-    estimate->bytes += ENCODED_VALUE_BYTES;
-    estimate->bytes += lua_type(lua, index) == LUA_TSTRING ? lua_objlen(lua, index) : 0;
-    vm_work(vm_of(lua), ENCODED_VALUE_BYTES);
+    size_t bytes = ENCODED_VALUE_BYTES;
+    if (lua_type(lua, index) == LUA_TSTRING) {
+        bytes += escaped_size(vm_check_bytes(lua, index));
+    }
+    estimate->bytes += bytes;
+    vm_work(vm_of(lua), bytes);
     check_text_size(lua, estimate->bytes);
 }
 

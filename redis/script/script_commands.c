@@ -284,10 +284,12 @@ const struct command script_commands[] = {
     {"eval", run_eval, -3, WRITING, .keys = {.count_at = 2},
      .difference =
          "Other clients are served while a script runs, and never get `BUSY`. A script that "
-         "exceeds `--script-timeout` or `--script-memory`, or lacks a permission, fails without "
-         "any effect, and `pcall` cannot catch that. `cjson` settings and the random seed last for "
-         "one script. A string pattern can match at most 256 repeated items. `redis.set_repl` has "
-         "no effect, `redis.log` is rate-limited, and `redis.acl_check_cmd` is not supported."},
+         "exceeds `--script-timeout` or `--script-memory`, waits for the cluster for more than "
+         "`--timeout` in total, or lacks a permission, fails without any effect, and `pcall` "
+         "cannot catch that. A `cjson` call finishes before the script is stopped. `cjson` "
+         "settings and the random seed last for one script. A string pattern can match at most "
+         "256 repeated items. `redis.set_repl` has no effect, `redis.log` is rate-limited, and "
+         "`redis.acl_check_cmd` is not supported."},
     {"eval_ro", run_eval, -3, READING, .keys = {.count_at = 2}},
     {"evalsha", run_evalsha, -3, WRITING, .keys = {.count_at = 2},
      .difference = "A script that was only sent with EVAL is known only to that gateway, which "

@@ -17,7 +17,9 @@ enum {
     IDLE_BYTES_MAX = 4 * 1024 * 1024, /* of a state in the pool; this bounds its compiled scripts */
     IDLE_BUFFER_BYTES_MAX = 64 * 1024,
     LARGE_SCRIPTS_MAX = 4, /* together, scripts may use this multiple of the memory limit */
-    HOOK_INSTRUCTIONS = 200,
+    HOOK_INSTRUCTIONS_MIN = 4,
+    HOOK_INSTRUCTIONS_MAX = 200,
+    HOOK_STRING_BYTES = 32 * 1024 * 1024, /* that instructions may process between two hooks */
     WORK_PER_CHECK = 16 * 1024,
     SLICE_NS = 2 * 1000 * 1000,
     KILLABLE_NS = 50 * 1000 * 1000,
@@ -133,9 +135,19 @@ void vm_run_command(struct vm *vm)
 {
     uint64_t slice = slice_number;
     command_run(&vm->call);
-    if (slice != slice_number) {
-        vm->used_ns += WAITING_COMMAND_NS;
-        start_clock(vm);
+    if (slice == slice_number) {
+        return;
+    }
+    uint64_t started_ns = vm->checked_ns;
+    start_clock(vm);
+    vm->used_ns += WAITING_COMMAND_NS;
+    vm->waited_ns += vm->checked_ns - started_ns;
+    uint32_t timeout_ms = store_timeout_ms(tx_store(vm->call.tx));
+    if (vm->waited_ns / NS_PER_MS > timeout_ms) {
+        tx_abort(vm->call.tx,
+                 "TRYAGAIN the script had no effect: its commands waited for the cluster for more "
+                 "than %" PRIu32 " ms (--timeout)",
+                 timeout_ms);
     }
 }
 
@@ -169,11 +181,47 @@ void vm_require_memory(struct vm *vm, size_t bytes)
     }
 }
 
+/* A command's reply is outside Lua's memory, and can be far larger than the data that it reads. */
+static void on_reply_growth(void *context, size_t size)
+{
+    struct vm *vm = context;
+    size_t bytes = vm->reply.buf.size + size;
+    if (bytes <= vm->reply_bytes_charged) {
+        return;
+    }
+    if (bytes > REPLY_BYTES_MAX) {
+        tx_abort(vm->call.tx, "ERR the reply would exceed %d MiB; read the data in parts",
+                 REPLY_BYTES_MAX >> 20);
+    }
+    vm_require_memory(vm, bytes);
+    tx_charge(vm->call.tx, bytes - vm->reply_bytes_charged);
+    vm->reply_bytes_charged = bytes;
+}
+
+static void on_hook(lua_State *lua, lua_Debug *event);
+
+/* One instruction can compare or copy a whole string, so long strings need more frequent checks. The
+ * call hook covers loops in C that call only C functions. */
+static void set_hook(lua_State *lua, size_t string_bytes)
+{
+    size_t count = string_bytes > HOOK_STRING_BYTES / HOOK_INSTRUCTIONS_MAX
+                       ? HOOK_STRING_BYTES / string_bytes
+                       : HOOK_INSTRUCTIONS_MAX;
+    count = count > HOOK_INSTRUCTIONS_MIN ? count : HOOK_INSTRUCTIONS_MIN;
+    if (lua_gethookcount(lua) != (int)count) {
+        lua_sethook(lua, on_hook, LUA_MASKCOUNT | LUA_MASKCALL, (int)count);
+    }
+}
+
 /* It never fails, so only a script's own code needs a protected call. */
 static void *allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct vm *vm = context;
     if (size > old_size && vm->call.tx != NULL) {
+        if (old_size == 0 && size > vm->string_bytes_max) { /* Lua never resizes a string */
+            vm->string_bytes_max = size;
+            set_hook(vm->lua, size);
+        }
         vm_work(vm, size - old_size);
         if (!vm->defer_abort) {
             vm_require_memory(vm, size - old_size);
@@ -200,6 +248,9 @@ static void on_hook(lua_State *lua, lua_Debug *event)
     (void)event;
     if (vm->call.tx == NULL) {
         return;
+    }
+    if (lua != vm->lua) {
+        set_hook(lua, SIZE_MAX); /* `allocate` cannot reach a coroutine's hook */
     }
     vm_check_time(vm);
     if (vm->bytes > vm->collect_at_bytes) {
@@ -263,21 +314,25 @@ static void prepare(struct vm *vm, const struct call *call)
     if (vm->lua == NULL) {
         vm->lua = lua_newstate(allocate, vm);
         sandbox_open(vm->lua);
-        /* The call hook covers loops in C that call only C functions. */
-        lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT | LUA_MASKCALL, HOOK_INSTRUCTIONS);
     }
+    if (vm->string_bytes_max > vm->bytes) {
+        vm->string_bytes_max = vm->bytes;
+    }
+    set_hook(vm->lua, vm->string_bytes_max);
     vm->call = (struct call){.tx = call->tx,
                              .session = call->session,
                              .reply = &vm->reply,
                              .db = call->db,
                              .nested = true};
     vm->reply.resp3 = false;
-    vm->reply.overflow = call->reply->overflow;
-    vm->reply.context = call->reply->context;
+    vm->reply.grows = on_reply_growth;
+    vm->reply.context = vm;
+    vm->reply_bytes_charged = 0;
     uint64_t seed = rng_next(&seeds);
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
     vm->used_ns = 0;
+    vm->waited_ns = 0;
     vm->cpu_origin_ns = 0;
     vm->start_bytes = vm->bytes;
     plan_collection(vm);

@@ -14,9 +14,10 @@
 
 struct vm {
     lua_State *lua;
-    size_t bytes;      /* that Lua has allocated */
-    struct buf buffer; /* for a library function that calls no Lua code */
-    bool tainted;      /* a script has changed a setting, so the state must not be reused */
+    size_t bytes;            /* that Lua has allocated */
+    size_t string_bytes_max; /* no string in the state is longer */
+    struct buf buffer;       /* for a library function that calls no Lua code */
+    bool tainted;            /* a script has changed a setting, so the state must not be reused */
 
     /* The current script. */
     struct call call;   /* for its commands; `call.tx` is NULL between scripts */
@@ -27,8 +28,10 @@ struct vm {
     unsigned short random[3];
     size_t start_bytes;
     size_t collect_at_bytes;
-    size_t work; /* since the latest check of the time */
+    size_t reply_bytes_charged; /* to the transaction, for `reply` */
+    size_t work;                /* since the latest check of the time */
     uint64_t used_ns;
+    uint64_t waited_ns; /* in commands */
     uint64_t checked_ns;
     uint64_t cpu_origin_ns; /* the thread's CPU time minus `used_ns` at the latest yield, or 0 */
 };
@@ -36,7 +39,8 @@ struct vm {
 /* Suspends. Runs `body` with a state from the pool, under the limits. */
 void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context);
 struct vm *vm_of(lua_State *lua);
-/* Runs vm->call. Its waits for the cluster do not count towards the time limit. */
+/* Runs vm->call. Its waits for the cluster count towards the store's timeout instead of the time
+ * limit. */
 void vm_run_command(struct vm *vm);
 /* A loop in C reports its work, in steps or bytes. May suspend, or abort the script. */
 void vm_work(struct vm *vm, size_t amount);

@@ -67,6 +67,11 @@ class AgreementWithRedis(ScriptTest):
         self.compare([("EVAL", "", -1), ("EVAL", "", 1), ("EVAL", "", "x"), ("EVALSHA", "a", 1), ("SCRIPT", "KILL"), ("SCRIPT", "FLUSH", "x"),
                       ("FUNCTION", "LIST"), ("FUNCTION", "FLUSH"), ("SCRIPT", "LOAD", "(")])
 
+    def test_blocking_read_is_refused_inside_multi(self):
+        options = ("BLOCK 0 STREAMS x $", "count 1 block x streams x $", "count x block 0 streams x $", "streams block $", "count 1 block")
+        reads = [("EVAL", "return redis.call('Xread', unpack(ARGV))", 0, *words.split()) for words in options]
+        self.compare([*reads, ("MULTI",), *reads, ("XREAD", *options[0].split()), ("EXEC",)])
+
     def test_error_keeps_earlier_effects_and_select_stays_inside(self):
         self.compare([("EVAL", WRITE + "redis.call('select', 1) error('x')", 1, self.key), ("GET", self.key)])
 
@@ -160,6 +165,24 @@ class Limits(ScriptTest):
         self.assert_aborted(small, [
             *(catcher.format("string.rep('x', 1e9)") for catcher in CATCHERS), SHARED_TABLES + "cjson.encode(t)", SHARED_TABLES + "cmsgpack.pack(t)",
             "cjson.encode_sparse_array(false, 0) cjson.encode({[2e9]=1})", "cjson.decode('[' .. ('[],'):rep(2e5) .. '1]')"], "memory limit")
+
+    def test_time_limit_covers_slow_instructions(self):
+        client = self.connect(hurried)
+        comparisons = "local a, b = ARGV[1], ARGV[2] " + "if a < b then end " * 25
+        for catcher in CATCHERS:
+            self.assert_error(client("EVAL", catcher.format(comparisons), 0, bytes(2_000_000), bytes(2_000_001)), "time limit")
+
+    def test_endless_loop_of_waiting_commands_stops(self):
+        server = self.enterContext(Gateway(cluster, "--timeout=500ms", "--script-timeout=80s"))
+        client = self.connect(server)
+        script = WRITE + "while true do redis.call('keys', '*') end"
+        self.assert_error(client("EVAL", script, 1, self.key), "^TRYAGAIN")
+        self.assertIsNone(self.client("GET", self.key))
+
+    def test_memory_limit_covers_replies_and_json_escapes(self):
+        self.client("SET", "wide", "x" * 100_000)
+        self.assert_aborted(small, ["local keys = {} for i = 1, 100 do keys[i] = 'wide' end redis.call('mget', unpack(keys))",
+                                    r"local s = ('\0'):rep(4e5) pcall(cjson.encode, {s, s, s, s, type})"], "memory limit")
 
     def test_garbage_does_not_count(self):
         script = "local t = {} for i = 1, 2000 do t[i % 300] = ('x'):rep(9000) .. i end return 1"
