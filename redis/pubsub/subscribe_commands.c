@@ -33,17 +33,30 @@ static bool is_backlogged(const struct call *call)
     return call->session->queued_bytes > request_bytes + sizeof(struct request);
 }
 
-/* After this, nothing in the command can abort, so a change is never left half done. */
-static struct subscription_change begin_change(struct call *call, size_t capacity,
-                                               enum topic_kind kind)
+/* Applies the memory limits to the confirmations in advance, so that writing them cannot abort. */
+static void reserve_reply(struct call *call, enum topic_kind kind)
 {
+    const struct hash_table *all = &subscriber_of(call->session)->subscriptions.of[kind];
     size_t reply_bytes = 0;
+    for (size_t i = 0; call->argc == 1 && i < hash_table_count(all); i++) {
+        const struct topic *topic = hash_table_at(all, i);
+        reply_bytes += CONFIRMATION_BYTES + topic->name.size;
+    }
     for (size_t i = 1; i < call->argc; i++) {
         reply_bytes += CONFIRMATION_BYTES + call->argv[i].size;
     }
     if (reply_bytes > REPLY_BYTES_MAX / 2) {
         tx_abort(call->tx, "ERR too many channels in one command; split it");
     }
+    tx_charge(call->tx, reply_bytes);
+    call->reply->grows = NULL;
+}
+
+/* After this, nothing in the command can abort, so a change is never left half done. */
+static struct subscription_change begin_change(struct call *call, size_t capacity,
+                                               enum topic_kind kind)
+{
+    reserve_reply(call, kind);
     return (struct subscription_change){
         .subscriber = subscriber_of(call->session),
         .kind = kind,

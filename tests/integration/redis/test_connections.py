@@ -108,6 +108,19 @@ class Memory(GatewayTest):
         holder.read()
         self.assertEqual(len(other("GET", "shared-limit")), 2 * MIB)
 
+    def test_a_change_of_subscriptions_is_refused_as_a_whole(self):
+        self.start("--total-client-memory=8MiB", "--script-timeout=60s")
+        holder, joining, leaving = self.connect(), self.connect(), self.connect()
+        names = [b"%03000d" % i for i in range(500)]
+        leaving.send("SUBSCRIBE", *names)
+        self.assertEqual([leaving.read()[1] for _ in names], names)
+        holder.send("EVAL", "redis.call('SET', 'held', string.rep('x', 1e7)) while true do end", 0)
+        wait_until(lambda: isinstance(self.observer("ECHO", "x" * 2 * MIB), Error), "a large command is refused")
+        self.assertRegex(joining("SUBSCRIBE", *names).text, "^OOM")
+        self.assertRegex(leaving("UNSUBSCRIBE").text, "^OOM")
+        self.assertEqual([each["sub"] for each in client_list(self.observer, "TYPE", "pubsub")], ["500"])
+        self.assertEqual(joining("PING"), "PONG")
+
     def test_an_announced_length_takes_no_memory(self):
         self.start()
 
