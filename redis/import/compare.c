@@ -64,6 +64,16 @@ static bool is_live(const struct value_reader *value, int64_t now_ms)
            (value->expire_at_ms == 0 || value->expire_at_ms > now_ms);
 }
 
+/* A source before Redis 7 has no such counters. */
+static bool stream_counters_differ(const struct value_reader *source,
+                                   const struct value_reader *target)
+{
+    return source->stream.entries_added > 0 &&
+           (source->stream.entries_added != target->stream.entries_added ||
+            source->stream.max_deleted_id.ms != target->stream.max_deleted_id.ms ||
+            source->stream.max_deleted_id.sequence != target->stream.max_deleted_id.sequence);
+}
+
 static const char *find_difference(const struct value_reader *source,
                                    const struct value_reader *target)
 {
@@ -73,7 +83,7 @@ static const char *find_difference(const struct value_reader *source,
                                               : "the types differ";
     }
     if (source->has_changed || target->has_changed || source->length != target->length ||
-        source->digest != target->digest) {
+        source->digest != target->digest || stream_counters_differ(source, target)) {
         return "the values differ";
     }
     int64_t tolerance_ms = source->uses_pttl ? PTTL_TOLERANCE_MS : 0;

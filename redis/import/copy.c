@@ -3,7 +3,10 @@
  * interruption, every other key in the target is therefore complete. */
 #include "redis/import/internal.h"
 
+#include <ctype.h>
+
 #define INCOMPLETE_KEY "shardkv-redis:import:incomplete"
+#define EXEC_ABORTED   "EXECABORT Transaction discarded because of: "
 
 enum { UNSENT_BYTES_MAX = 4 * 1024 * 1024, PENDING_COMMANDS_MAX = 4096 };
 
@@ -14,10 +17,22 @@ struct copier {
 
 /* ---- replies ---- */
 
+/* Why the target cannot store this value, or NULL. Codes other than ERR, such as OOM and TRYAGAIN,
+ * describe the state of the target. EXEC quotes those codes, and omits ERR. */
+static const char *find_refusal(const redisReply *reply)
+{
+    if (remote_is_error(reply, EXEC_ABORTED)) {
+        const char *reason = reply->str + strlen(EXEC_ABORTED);
+        return isupper((uint8_t)reason[0]) && isupper((uint8_t)reason[1]) ? NULL : reason;
+    }
+    return remote_is_error(reply, "ERR ") ? reply->str + strlen("ERR ") : NULL;
+}
+
 static void check_reply(struct import *import, struct bytes key, const redisReply *reply)
 {
-    if (remote_is_error(reply, "ERR ") || remote_is_error(reply, "OOM ")) {
-        import__report_loss(import, key, IMPORT_LOSS_TOTAL, reply->str);
+    const char *refusal = find_refusal(reply);
+    if (refusal != NULL) {
+        import__report_loss(import, key, IMPORT_LOSS_TOTAL, refusal);
     } else if (reply->type == REDIS_REPLY_ERROR && !import__is_uncopyable(import, key)) {
         import__report_key(import, key, "the write failed");
         remote_fail(import->target, "%s", reply->str);
@@ -136,6 +151,8 @@ static void copy_large(struct copier *copier, struct value_reader *value)
 {
     struct remote *target = copier->import->target;
     remote_send(target, "SET " INCOMPLETE_KEY " %b", BINARY(value->key));
+    track(copier, value->key);
+    flush(copier); /* a full target refuses the marker, but would still delete the old value */
     begin_value(target, value);
     while (!value->is_done && !import__is_uncopyable(copier->import, value->key)) {
         value_request_chunk(value);
@@ -143,6 +160,8 @@ static void copy_large(struct copier *copier, struct value_reader *value)
         track(copier, value->key);
     }
     finish_value(target, value);
+    track(copier, value->key);
+    flush(copier); /* the marker must remain if a write has failed */
     remote_send(target, "DEL " INCOMPLETE_KEY);
     track(copier, value->key);
 }

@@ -15,7 +15,7 @@ struct import {
     bool target_has_hyperloglog;
     unsigned db;              /* selected on both connections */
     bool source_lacks_db;     /* it is configured with fewer databases */
-    struct hash_table losses; /* hashes of the keys that import__report_loss has named */
+    struct hash_table losses; /* hashes of the losses that have been reported */
     uint64_t loss_count;      /* keys and other things that cannot be copied completely */
 };
 
@@ -27,6 +27,8 @@ struct key_batch {
 /* survey.c */
 /* Exits unless the source can be imported into the target. Reports what will be left out. */
 void import__survey(struct import *import);
+/* Repeats the checks of the source whose result can change during an import. */
+void import__recheck_source(struct import *import);
 void import__select(struct import *import, unsigned db);
 
 /* compare.c */
@@ -53,6 +55,8 @@ void import__report_key(const struct import *import, struct bytes key, const cha
 /* Prints only once for each key and kind of loss. */
 void import__report_loss(struct import *import, struct bytes key, enum import_loss loss,
                          const char *reason);
+/* For a loss that is not a single key. Prints each text only once. */
+void import__report_server_loss(struct import *import, const char *text);
 bool import__is_uncopyable(const struct import *import, struct bytes key);
 void import__free_losses(struct import *import);
 

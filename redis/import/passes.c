@@ -135,6 +135,7 @@ bool import__run_passes(struct import *import, uint64_t passes_max)
                number, pass.different_count, pass.equal_count);
         pass = run_pass(import, number < passes_max);
     }
+    import__recheck_source(import);
     printf("keys verified: %" PRIu64 "\n", pass.equal_count);
     if (pass.different_count > 0) {
         fprintf(stderr,

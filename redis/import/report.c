@@ -36,15 +36,30 @@ static bool is_reported(const struct import *import, XXH128_hash_t hash)
     return hash_table_find(&import->losses, hash.low64, has_hash, &hash) != NULL;
 }
 
-void import__report_loss(struct import *import, struct bytes key, enum import_loss loss,
-                         const char *reason)
+/* False: the loss was already known. */
+static bool add_loss(struct import *import, XXH128_hash_t hash)
 {
-    XXH128_hash_t hash = hash_loss(import, key, loss);
     if (is_reported(import, hash)) {
-        return;
+        return false;
     }
     hash_table_add(&import->losses, hash.low64, mem_dup(&hash, sizeof(hash)));
     import->loss_count++;
+    return true;
+}
+
+void import__report_server_loss(struct import *import, const char *text)
+{
+    if (add_loss(import, XXH3_128bits_withSeed(text, strlen(text), UINT64_MAX))) {
+        fprintf(stderr, IMPORT_PROGRAM ": %s\n", text);
+    }
+}
+
+void import__report_loss(struct import *import, struct bytes key, enum import_loss loss,
+                         const char *reason)
+{
+    if (!add_loss(import, hash_loss(import, key, loss))) {
+        return;
+    }
     char text[512];
     snprintf(text, sizeof(text), "%s%s", loss == IMPORT_LOSS_TOTAL ? "not copied: " : "", reason);
     import__report_key(import, key, text);

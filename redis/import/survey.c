@@ -40,6 +40,10 @@ static void check_roles(const struct import *import, const char *source, const c
     if (strstr(source, "\nsentinel_masters:") != NULL) {
         remote_fail(import->source, "it is a Sentinel; use the address of the primary");
     }
+}
+
+static void check_replication(const struct import *import, const char *source)
+{
     if (strstr(source, "\nmaster_link_status:down") != NULL) {
         remote_fail(import->source, "it is a replica that is not connected to its primary, so its "
                                     "data may be incomplete; use the address of the primary");
@@ -49,9 +53,8 @@ static void check_roles(const struct import *import, const char *source, const c
 static void report_server_losses(struct import *import, const char *info)
 {
     if (is_nonzero(info_field(info, "\nnumber_of_libraries:"))) {
-        fprintf(stderr,
-                IMPORT_PROGRAM ": function libraries: not copied: the gateway has no FCALL\n");
-        import->loss_count++;
+        import__report_server_loss(import,
+                                   "function libraries: not copied: the gateway has no FCALL");
     }
     for (const char *line = info; (line = strstr(line + (*line != '\0'), "\ndb")) != NULL;) {
         char *rest = NULL;
@@ -59,15 +62,14 @@ static void report_server_losses(struct import *import, const char *info)
         if (*rest != ':') {
             continue;
         }
+        char text[128];
         if (db >= LAYOUT_DATABASES) {
-            fprintf(stderr,
-                    IMPORT_PROGRAM ": db %lu: not copied: the gateway has databases 0 to %d\n", db,
-                    LAYOUT_DATABASES - 1);
-            import->loss_count++;
+            snprintf(text, sizeof(text), "db %lu: not copied: the gateway has databases 0 to %d",
+                     db, LAYOUT_DATABASES - 1);
+            import__report_server_loss(import, text);
         } else if (is_nonzero(info_field(rest, ",subexpiry="))) {
-            fprintf(stderr, IMPORT_PROGRAM ": db %lu: hash fields are copied without their TTLs\n",
-                    db);
-            import->loss_count++;
+            snprintf(text, sizeof(text), "db %lu: hash fields are copied without their TTLs", db);
+            import__report_server_loss(import, text);
         }
     }
 }
@@ -99,10 +101,19 @@ void import__survey(struct import *import)
     const char *source = remote_read_as(import->source, REDIS_REPLY_STRING)->str;
     const char *target = remote_read_as(import->target, REDIS_REPLY_STRING)->str;
     check_roles(import, source, target);
+    check_replication(import, source);
     report_server_losses(import, source);
     check_clocks(import);
     import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME");
     import->target_has_hyperloglog = has_command(import->target, "PFCOUNT");
+}
+
+void import__recheck_source(struct import *import)
+{
+    remote_send(import->source, "INFO");
+    const char *source = remote_read_as(import->source, REDIS_REPLY_STRING)->str;
+    check_replication(import, source);
+    report_server_losses(import, source);
 }
 
 void import__select(struct import *import, unsigned db)

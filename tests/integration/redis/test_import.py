@@ -141,6 +141,49 @@ class Copying(ImportTest):
         self.run_import(0, "--replace")
         self.assert_copied()
 
+    def test_an_oversized_element_of_a_short_collection_affects_only_its_key(self):
+        huge = b"x" * 8_500_000
+        run_all(self.source, [("RPUSH", "list", huge), ("SADD", "set", huge), ("HSET", "hash", "a", huge), ("ZADD", "zset", 1, huge),
+                              ("XADD", "stream", "1-1", "a", huge), ("SELECT", 1), ("SET", "fine", 1)])
+        self.assertIn("completely: 5 ", self.run_import(1))
+        self.assertEqual(list(dump(gateway)), [(1, b"fine")])
+
+    def test_the_counters_of_a_stream_are_verified(self):
+        run_all(self.source, [("XADD", key, "5-5", "a", 1) for key in ("added", "deleted")])
+        self.run_import(0)
+        run_all(self.source, [("XSETID", "added", "5-5", "ENTRIESADDED", 9), ("XSETID", "deleted", "5-5", "MAXDELETEDID", "2-2")])
+        self.assertIn("keys that still differ: 2;", self.run_import(1, "--passes=0"))
+        self.run_import(0, "--replace")
+        self.assert_copied()
+
+    def test_the_source_is_checked_again_at_the_end(self):
+        self.addCleanup(self.source, "REPLICAOF", "NO", "ONE")
+        for commands, text in (([("SELECT", 16), ("SET", "far", 1)], "db 16: not copied"),
+                               ([("FLUSHALL",), ("REPLICAOF", "127.0.0.1", *free_ports(1))], "not connected to its primary")):
+            def change(data, commands=commands):
+                if encode("SELECT", 15) in data:
+                    run_all(self.source, commands)
+                return data
+
+            with proxy(redis, change) as source:
+                self.assertIn(text, self.run_import(1, "--replace", source=source))
+
+    def test_a_full_target_stops_the_import_and_keeps_its_keys(self):
+        self.source("SET", "key", "new")
+        self.target("SET", "key", "old")
+        refusal = encode("EVAL", "return {err='OOM the quota is full'}", 0)
+        with proxy(gateway, lambda data: data.replace(encode("SET", "key", "new"), refusal)) as target:
+            self.assertIn("the quota is full", self.run_import(1, "--replace", target=target))
+        self.assertEqual(self.target("GET", "key"), b"old")
+
+    def test_rerun_after_a_failed_write_within_a_key(self):
+        self.source("RPUSH", "large", *range(32), "end")
+        refusal = encode("EVAL", "return {err='TRYAGAIN later'}", 0)
+        with proxy(gateway, lambda data: data.replace(encode("RPUSH", "large", "end"), refusal)) as target:
+            self.assertIn("TRYAGAIN", self.run_import(1, target=target))
+        self.run_import(0)
+        self.assert_copied()
+
     def test_everything_that_is_left_out_is_named(self):
         run_all(self.source, [
             ("SET", "fine", 1), ("PFADD", "visitors", "a"), ("XADD", "events", "1-1", "a", 1), ("XGROUP", "CREATE", "events", "g", 0),
