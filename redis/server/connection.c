@@ -454,7 +454,7 @@ void connections_tick(void)
 {
     for (size_t i = 0; i < connections_count(); i++) {
         struct redis_connection *connection = connections_at(i);
-        if (has_timed_out(connection)) {
+        if (has_timed_out(connection) || login_is_revoked(connection->login)) {
             connection_kill(connection);
         } else if (connection_memory_bytes(connection) == 0) {
             queue_discard(&connection->input);

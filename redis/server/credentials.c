@@ -71,6 +71,13 @@ static int check_with_group(struct credentials_check *check)
     return code == SKV_NOT_FOUND || code == SKV_SLOW_DOWN ? SKV_OK : code;
 }
 
+void credentials_recheck(void *context)
+{
+    struct credentials_check *check = context;
+    check->code =
+        client_check_login(check->client, CONTROLLERS_TIMEOUT_MS, check->why, sizeof(check->why));
+}
+
 void credentials_verify(void *context)
 {
     struct credentials_check *check = context;

@@ -19,5 +19,7 @@ struct credentials_check {
 
 /* `context` is a struct credentials_check. */
 void credentials_verify(void *context);
+/* The same for an open `client`, but it asks only the controllers. */
+void credentials_recheck(void *context);
 
 #endif

@@ -1,5 +1,6 @@
 /* See login.h. Every AUTH asks the cluster, and concurrent ones with the same token share the
- * answer. The cluster also checks the token for each command, so the cache grants no access. */
+ * answer. The cluster also checks the token for each command, so the cache grants no access.
+ * Commands such as EVAL need not reach the cluster, so tokens in use are also checked periodically. */
 #include "redis/server/login.h"
 
 #include "base/codec.h"
@@ -22,6 +23,8 @@ enum {
     OPENING_MAX = 2,
     OPENING_QUEUE_MAX = 2 * LOGINS_MAX,
     UNUSED_TIMEOUT_MS = 15 * 60 * 1000,
+    RECHECK_INTERVAL_MS_MAX = 60 * 1000,
+    RECHECKS_PER_TICK = 8,
     AUTHORIZATION_CHECK_INTERVAL_MS = 60 * 1000,
 };
 
@@ -34,6 +37,9 @@ struct login {
     uint64_t serial;     /* higher for tokens that were accepted later */
     size_t references;
     uint64_t released_ms;
+    uint64_t checked_ms; /* of the last acceptance or periodic check */
+    bool rechecking;
+    bool revoked; /* a periodic check was refused, and the token was not accepted since */
     bool verifying;
     bool rejected;     /* by the cluster, and not accepted since */
     const char *error; /* of the last verification, or NULL */
@@ -123,8 +129,48 @@ static struct login *find_longest_unused(void)
     return oldest;
 }
 
+/* Takes a reference to the login. An outage of the controllers revokes nothing. */
+static void recheck(void *context)
+{
+    struct login *login = context;
+    struct credentials_check check = {.client = store_client(login->store)};
+    fiber_offload(credentials_recheck, &check);
+    if (check.code == SKV_DENIED) {
+        log_event(LOG_INFO, "redis.token_revoked", "user=%s", login->user);
+        login->rejected = true;
+        login->revoked = true;
+    }
+    login->checked_ms = loop_monotonic_ms();
+    login->rechecking = false;
+    login_release(login);
+}
+
+static bool needs_recheck(const struct login *login)
+{
+    uint64_t age_ms = loop_monotonic_ms() - login->checked_ms;
+    return login->references > 0 && login->store != NULL && !login->rechecking && !login->revoked &&
+           (age_ms >= RECHECK_INTERVAL_MS_MAX || age_ms >= store_timeout_ms(login->store));
+}
+
+/* The logins take turns, so that the checks cannot occupy the thread pool. */
+static void start_rechecks(void)
+{
+    static size_t cursor;
+    size_t count = hash_table_count(&logins);
+    for (size_t i = 0, started = 0; i < count && started < RECHECKS_PER_TICK; i++) {
+        struct login *login = hash_table_at(&logins, cursor++ % count);
+        if (needs_recheck(login)) {
+            login->rechecking = true;
+            login->references++;
+            fiber_start(recheck, login);
+            started++;
+        }
+    }
+}
+
 void logins_tick(void)
 {
+    start_rechecks();
     struct login *login = find_longest_unused();
     if (login != NULL && loop_monotonic_ms() - login->released_ms >= UNUSED_TIMEOUT_MS) {
         destroy(login);
@@ -155,6 +201,8 @@ static const char *run_check(struct login *login, struct credentials_check *chec
             authorization_check_due_ms = loop_monotonic_ms() + AUTHORIZATION_CHECK_INTERVAL_MS;
         }
         login->rejected = false;
+        login->revoked = false;
+        login->checked_ms = loop_monotonic_ms();
         return NULL;
     }
     LOG_WARN_LIMITED("redis.token_not_accepted", "why=\"%s\"", check->why);
@@ -284,6 +332,11 @@ struct store *login_store(const struct login *login)
 const char *login_user(const struct login *login)
 {
     return login != NULL ? login->user : LOGIN_DEFAULT_USER;
+}
+
+bool login_is_revoked(const struct login *login)
+{
+    return login != NULL && login->revoked;
 }
 
 bool login_may_manage(const struct login *login, const struct login *other)

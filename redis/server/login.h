@@ -15,7 +15,7 @@ struct login;
 int logins_connect(char why[SKV_ERROR_TEXT_BYTES]);
 /* False for a cluster without TLS, which has no users. */
 bool logins_are_supported(void);
-/* Call it about once a second. It closes logins that have been unused for a while. */
+/* Call it about once a second. It closes unused logins, and checks the tokens of the others. */
 void logins_tick(void);
 
 /* Suspends while the cluster verifies the token. Returns a Redis error, or NULL and gives *out. */
@@ -25,6 +25,7 @@ const char *login_acquire(struct bytes user, struct bytes token, struct login **
 void login_release(struct login *login);
 struct store *login_store(const struct login *login);
 const char *login_user(const struct login *login);
+bool login_is_revoked(const struct login *login);
 /* Whether both belong to one user. A replaced token cannot manage its successor's connections. */
 bool login_may_manage(const struct login *login, const struct login *other);
 

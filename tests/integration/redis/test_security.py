@@ -107,6 +107,15 @@ class Authentication(SecurityTest):
         expiring = cluster.ctl("user token temporary --ttl=1s")
         eventually(lambda: client("AUTH", expiring) == WRONGPASS)
 
+    def test_the_clients_of_a_revoked_token_are_disconnected(self):
+        server = self.enterContext(gateway_as("root", "--timeout=1s"))
+        token = add_user("leaver")
+        kept, revoked = self.connect(server=server), self.connect(server=server, timeout=30)
+        eventually(lambda: kept("AUTH", tokens["ann"]) == revoked("AUTH", token) == "OK")
+        cluster.ctl("user token leaver")
+        self.assertRaises(ConnectionError, revoked.read)
+        self.assertEqual(kept("EVAL", "return 1", 0), 1)
+
     def test_the_gateway_needs_no_user_of_its_own(self):
         for name in ("nobody", replica.name):
             with self.subTest(name), gateway_as(name) as server:
