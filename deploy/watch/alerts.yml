@@ -4,11 +4,17 @@ groups:
   - name: shardkv
     rules:
       - alert: ShardkvServerDown
-        expr: up{job="shardkv"} == 0 or shardkv_replica_up == 0
+        expr: up{job="shardkv",server!="redis"} == 0 or shardkv_replica_up{server!="redis"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} is down: another failure could cost its group the quorum"
+      - alert: ShardkvRedisGatewayDown
+        expr: up{job="shardkv",server="redis"} == 0 or shardkv_replica_up{server="redis"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the Redis gateway on {{ $labels.instance }} is down: its clients need another gateway; no data is at risk"
       - alert: ShardkvNoLeader
         expr: max by (group) (shardkv_raft_is_leader) == 0
         for: 30s

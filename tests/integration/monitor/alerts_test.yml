@@ -87,3 +87,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, server: g1-1}
             exp_annotations: {summary: "a (g1-1): 1 incoming migrations are stalled: run shardctl moves"}
+
+  - name: a Redis gateway is not a replica
+    interval: 10s
+    input_series:
+      - {series: 'shardkv_replica_up{instance="a",group="redis",server="redis"}', values: "0x18"}
+      - {series: 'up{job="shardkv",instance="b",server="redis"}', values: "0x18"}
+    alert_rule_test:
+      - {alertname: ShardkvServerDown, eval_time: 2m, exp_alerts: []}
+      - alertname: ShardkvRedisGatewayDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, group: redis, server: redis}
+            exp_annotations: {summary: "the Redis gateway on a is down: its clients need another gateway; no data is at risk"}
+          - exp_labels: {severity: warning, instance: b, job: shardkv, server: redis}
+            exp_annotations: {summary: "the Redis gateway on b is down: its clients need another gateway; no data is at risk"}
