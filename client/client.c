@@ -315,13 +315,12 @@ static void timer_fired(void *context)
 
 /* Mutex held. Waits for room, until the deadline. */
 static int submit_waiting(struct skv_client *client, const struct router_command *command,
-                          bool wait)
+                          bool wait, uint64_t now_ns)
 {
-    for (;;) {
+    for (;; now_ns = clock_now_ns(client->clock)) {
         if (client->closing) {
             return ERR_SHUTDOWN;
         }
-        uint64_t now_ns = clock_now_ns(client->clock);
         int error = router_submit(client->router, command, now_ns);
         if (error != ERR_BUSY || !wait || now_ns >= command->deadline_ns) {
             return error;
@@ -337,9 +336,8 @@ static int submit_waiting(struct skv_client *client, const struct router_command
     }
 }
 
-static struct router_command make_routed(const struct skv_client *client,
-                                         const struct skv_command *command, uint32_t manner,
-                                         skv_done_fn done, void *context)
+static struct router_command make_routed(const struct skv_command *command, uint32_t manner,
+                                         skv_done_fn done, void *context, uint64_t now_ns)
 {
     struct started *started = mem_alloc(sizeof(*started));
     *started = (struct started){.done = done, .context = context};
@@ -348,7 +346,7 @@ static struct router_command make_routed(const struct skv_client *client,
         .key = bytes_of(command->key, command->key_size),
         .value = bytes_of(command->value, command->value_size),
         .expected_version = command->expected,
-        .deadline_ns = clock_now_ns(client->clock) + command->timeout_ms * NS_PER_MS,
+        .deadline_ns = now_ns + command->timeout_ms * NS_PER_MS,
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
     };
@@ -370,11 +368,14 @@ int client__start_together(struct skv_client *client, const struct skv_command *
     uint32_t taken = 0;
     int error = 0;
     pthread_mutex_lock(&client->mutex);
+    uint64_t now_ns = clock_now_ns(client->clock);
     while (taken < count && error == 0) {
+        bool waits = taken == 0 && (manner & CLIENT_WAITS) != 0;
         struct router_command routed =
-            make_routed(client, &commands[taken], manner, done, contexts[taken]);
+            make_routed(&commands[taken], manner, done, contexts[taken], now_ns);
         routed.request = tags != NULL ? tags[taken] : NULL;
-        error = submit_waiting(client, &routed, taken == 0 && (manner & CLIENT_WAITS) != 0);
+        error = submit_waiting(client, &routed, waits, now_ns);
+        now_ns = waits ? clock_now_ns(client->clock) : now_ns;
         if (error == 0) {
             taken++;
         } else {
@@ -420,14 +421,16 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
             return error != 0 ? error : client__across_start(across, id, manner);
         }
     }
-    struct router_command routed = make_routed(client, command, manner, done, context);
+    struct router_command routed =
+        make_routed(command, manner, done, context, clock_now_ns(client->clock));
     struct request_tag tag;
     if (request_id_is_set(id)) {
         tag = request_tag_of(id, 0);
         routed.request = &tag;
     }
     pthread_mutex_lock(&client->mutex);
-    int error = submit_waiting(client, &routed, (manner & CLIENT_WAITS) != 0);
+    int error =
+        submit_waiting(client, &routed, (manner & CLIENT_WAITS) != 0, clock_now_ns(client->clock));
     bool corked = delivering == client || (manner & CLIENT_DEFERS) != 0;
     if (error == 0) {
         client->undelivered++;

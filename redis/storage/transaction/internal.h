@@ -61,7 +61,7 @@ struct tx_retries {
     uint64_t awaited_since_ms;
 };
 
-enum { TX_INLINE_BYTES = 2048 };
+enum { TX_INLINE_BYTES = 16 * 1024 }; /* enough for a pipeline of 16 small reads */
 
 /* One run of a body. */
 struct tx {
