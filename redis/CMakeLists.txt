@@ -7,4 +7,4 @@ pkg_check_modules(SSL REQUIRED IMPORTED_TARGET libssl)                  # libssl
 skv_room(NAME redis
     USES base proto client monitor/http
     LIBRARIES PkgConfig::EVENT PkgConfig::LUA PkgConfig::HIREDIS PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::XXHASH m)
-skv_binary(NAME shardkv-redis SOURCES main.c USES redis)
+skv_binary(NAME shardkv-redis SOURCES main.c USES redis interpose)

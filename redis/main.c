@@ -1,6 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/clock.h"
 #include "base/log_stderr.h"
+#include "interpose/server_abseil.h"
 #include "redis/commands/server/reference.h"
 #include "redis/import/import.h"
 #include "redis/runtime/loop.h"
@@ -21,6 +22,7 @@ static int serve(const struct gateway_options *options)
         fprintf(stderr, "shardkv-redis: cannot start logging: out of descriptors or threads\n");
         return EXIT_FAILURE;
     }
+    server_abseil_disable_deadlock_detection();
     loop_init();
     tx_limit_total_memory(options->all_clients_bytes_max);
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);
