@@ -53,12 +53,18 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     }
 }
 
+/* No client would receive the element. */
+static bool is_abandoned_pop(const struct session_state *state)
+{
+    return state->session.connection == NULL && session_may_block(&state->session);
+}
+
 /* Requests that do not fit stay in the queue for the next turn. */
 static void run_turn(struct tx *tx, struct batch *batch, struct session_state *state)
 {
     const struct request *request = state->queue.first;
-    if (state->session.connection == NULL && (request->command->flags & COMMAND_BLOCKING) != 0) {
-        state->session.quit = true; /* no client would receive the element */
+    if (is_abandoned_pop(state)) {
+        state->session.quit = true;
         return;
     }
     for (; state->turn.done_count < state->turn.request_count; request = request->next) {
@@ -96,8 +102,14 @@ static void run_turns(struct tx *tx, void *context)
     }
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
         run_turn(tx, batch, state);
+        multi_note_reads(tx, &state->multi);
     }
     batch->current = NULL;
+    for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
+        if (state->turn.done_count > 0 && is_abandoned_pop(state)) {
+            tx_retry(tx); /* its client left while the batch waited for the cluster */
+        }
+    }
 }
 
 /* One command's failure must not fail the others in its batch, so they run again. */

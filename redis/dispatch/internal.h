@@ -73,7 +73,7 @@ struct block {
 struct multi {
     bool open;
     bool refused;       /* a command could not be queued */
-    bool watch_touched; /* this gateway has changed a watched key that was absent */
+    bool watch_touched; /* a watched key that was absent is known to have changed */
     struct request_queue queue;
     struct interest *watches;
 };
@@ -146,6 +146,8 @@ void block_clear(struct session_state *state);
 /* ---- multi.c ---- */
 bool multi_is_exec(const struct request *request);
 void multi_prefetch(struct tx *tx, const struct session_state *state);
+/* After a turn. If it saw a watched key that was absent, EXEC fails even once that is absent again. */
+void multi_note_reads(const struct tx *tx, struct multi *multi);
 /* Ends MULTI, and forgets the watched keys. */
 void multi_clear(struct session_state *state);
 

@@ -111,6 +111,14 @@ void multi_prefetch(struct tx *tx, const struct session_state *state)
     }
 }
 
+void multi_note_reads(const struct tx *tx, struct multi *multi)
+{
+    for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
+        multi->watch_touched |=
+            watch->version == 0 && tx_has_found(tx, watch->key->db, watch->key->name);
+    }
+}
+
 static bool watches_hold(struct tx *tx, const struct multi *multi)
 {
     for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
@@ -157,7 +165,8 @@ const struct command multi_commands[] = {
                    "transaction at EXEC."},
     {"discard", run_discard, 1, .flags = CONTROL | COMMAND_ALONE},
     {"watch", run_watch, -2, CONTROL | COMMAND_ALONE, .keys = {1, -1, 1, 0},
-     .difference = "EXEC still runs if another gateway created a missing key and deleted it again. "
+     .difference = "EXEC still runs if another gateway created a missing key and deleted it again, "
+                   "unless the client read it in between. "
                    "Under heavy contention, EXEC can fail although the value is unchanged."},
     {"unwatch", run_unwatch, 1, .flags = COMMAND_NO_SCRIPT | COMMAND_ALONE},
     {0},

@@ -50,6 +50,8 @@ int64_t session_multi_count(const struct session *session);
 /* The memory of those commands, and of the keys that it watches or is blocked on. */
 size_t session_multi_bytes(const struct session *session);
 bool session_is_blocked(const struct session *session);
+/* Whether its first unanswered request is a blocking command. */
+bool session_may_block(const struct session *session);
 /* For CLIENT UNBLOCK. False: the session was not blocked. */
 bool session_unblock(struct session *session, bool with_error);
 

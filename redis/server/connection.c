@@ -23,6 +23,7 @@ enum {
     UNAUTHENTICATED_BYTES_MAX = 1024 * 1024,
     STALL_TIMEOUT_MS = 60 * 1000, /* of a TLS handshake, or of the final replies */
     LINGER_MS = 1000,
+    HALF_CLOSE_MS = 250, /* a client that closes its side sooner may still read, as netcat does */
 };
 
 static struct hash_table connections; /* by ID */
@@ -252,7 +253,9 @@ static void finish_requests(struct redis_connection *connection)
             transport_send(connection, bytes_of_string(line));
         }
         advance(connection, CONNECTION_FLUSHING);
-    } else if ((connection->socket.ended || draining) && session_is_blocked(connection->session)) {
+    } else if (((connection->socket.ended || draining) &&
+                session_is_blocked(connection->session)) ||
+               (connection->gave_up && session_may_block(connection->session))) {
         /* The client may be gone, and an element that was popped for it would be lost. */
         advance(connection, CONNECTION_FLUSHING);
     }
@@ -361,6 +364,8 @@ static void read_requests(struct redis_connection *connection)
         enforce_limits(connection);
     } else if (size > 0) {
         connection->discarded_input = true;
+    } else if (connection->socket.ended) {
+        connection->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
     }
 }
 

@@ -60,6 +60,10 @@ _Noreturn void tx_abort(struct tx *tx, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* The same for a failed cluster operation. SKV_UNKNOWN closes the client's connection. */
 _Noreturn void tx_fail(struct tx *tx, enum skv_outcome outcome, int code);
+/* Discards all changes, and runs the body again. */
+_Noreturn void tx_retry(struct tx *tx);
+/* Whether the run has fetched the key from the cluster, and it existed. Does not suspend. */
+bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key);
 /* Catches an abort. After false, the caller may only clean up, and must call tx_rethrow. */
 bool tx_try(struct tx *tx, tx_body_fn body, void *context);
 _Noreturn void tx_rethrow(struct tx *tx);

@@ -182,7 +182,7 @@ static bool commit_plan(struct tx *tx, struct plan plan, uint64_t *version)
     }
     if (result.outcome == SKV_NOT_DONE && result.code == SKV_BUSY &&
         loop_monotonic_ms() < tx->retries->deadline_ms) {
-        tx__retry(tx); /* the client had no capacity for a later phase */
+        tx_retry(tx); /* the client had no capacity for a later phase */
     }
     tx_fail(tx, result.outcome, result.code);
 }

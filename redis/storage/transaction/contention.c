@@ -70,7 +70,7 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
 {
     tx->retries->conflicts++;
     if (entry == NULL) {
-        tx__retry(tx);
+        tx_retry(tx);
     }
     head_cache_put(entry, 0);
     /* With a claim already in place, the cause is usually another transaction's claim. */
@@ -86,7 +86,7 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
         }
         claim(tx, &entries);
     }
-    tx__retry(tx);
+    tx_retry(tx);
 }
 
 static bool is_due_for_check(uint64_t hash)
@@ -159,7 +159,7 @@ void tx__respect_claims(struct tx *tx)
             tx__wait(tx, retries->awaited_since_ms);
         } while (loop_monotonic_ms() < retries->awaited_since_ms + duration_ms &&
                  !tx__is_stale(claimed));
-        tx__retry(tx);
+        tx_retry(tx);
     }
 }
 

@@ -105,7 +105,6 @@ void tx__adopt(struct tx *tx, struct skv_result *results, size_t count);
 void tx__release(struct tx *tx, bool committed);
 
 /* ---- run.c ---- */
-_Noreturn void tx__retry(struct tx *tx);
 _Noreturn void tx__corrupt(struct tx_entry *entry);
 /* Sleeps for a time that grows with the time since `since_ms`. Aborts at the deadline. */
 void tx__wait(struct tx *tx, uint64_t since_ms);

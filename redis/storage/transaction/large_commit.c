@@ -97,7 +97,7 @@ static void write_decision(struct tx *tx, struct large_commit *commit, bool fina
     struct skv_result result =
         tx__write(tx, steps, 2 + (final ? add_fence(tx, commit, steps + 2) : 0));
     if (result.code == SKV_VERSION_MISMATCH) {
-        tx__retry(tx);
+        tx_retry(tx);
     } else if (result.outcome != SKV_DONE) {
         tx_fail(tx, final ? result.outcome : SKV_NOT_DONE, result.code);
     }
@@ -151,7 +151,7 @@ static void place_intents(struct tx *tx, struct large_commit *commit, struct loc
         }
     }
     if (code == SKV_VERSION_MISMATCH) {
-        tx__retry(tx);
+        tx_retry(tx);
     } else if (code != SKV_OK) {
         tx_fail(tx, SKV_NOT_DONE, code);
     }
@@ -175,7 +175,7 @@ static void decide(struct tx *tx, void *context)
             tx__find_stale(tx, &(struct tx_list){.items = tx->reads.items + at,
                                                  .count = window_at(at, tx->reads.count)});
         if (commit->stale != NULL) {
-            tx__retry(tx);
+            tx_retry(tx);
         }
     }
     if (commit->count > 0) {
@@ -313,7 +313,7 @@ static bool await_decision(struct tx_entry *entry, struct bytes decision_key)
             tx_fail(tx, SKV_NOT_DONE, code);
         }
         if (code == SKV_DENIED && tx__is_stale(entry)) {
-            tx__retry(tx);
+            tx_retry(tx);
         }
     }
 }

@@ -55,6 +55,13 @@ static struct tx_entry *entry_of(struct tx *tx, uint32_t db, struct bytes key)
     return entry;
 }
 
+bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
+{
+    const struct tx_entry *entry =
+        find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
+    return entry != NULL && entry->reply_id != 0 && entry->version != 0;
+}
+
 static void want(struct tx_entry *entry)
 {
     if (!entry->wanted && !entry->opened) {

@@ -189,6 +189,6 @@ void tx__validate(struct tx *tx)
     } else if (stale != NULL) {
         head_cache_put(stale, 0);
         tx->retries->wants_snapshot = tx->retries->runs > 0;
-        tx__retry(tx);
+        tx_retry(tx);
     }
 }

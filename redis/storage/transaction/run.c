@@ -81,7 +81,7 @@ static void check_deadline(struct tx *tx)
     }
 }
 
-void tx__retry(struct tx *tx)
+void tx_retry(struct tx *tx)
 {
     check_deadline(tx);
     tx->retry = true;

@@ -6,7 +6,8 @@ from job_queues import LIBRARIES, process_jobs
 
 class JobQueues(unittest.TestCase):
     def test_no_job_is_lost(self):
-        process_jobs(LIBRARIES, jobs=100, workers=1)
+        # Other tests share the machine, and Sidekiq loses a job if it stops waiting while a pop commits.
+        process_jobs(LIBRARIES, jobs=100, workers=1, SIDEKIQ_TIMEOUT="120")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
 """Atomicity, order and outcomes across two gateways and two groups."""
+import collections
 import contextlib
+import re
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -143,6 +145,30 @@ class Transactions(unittest.TestCase):
         self.assertIn("key is too long", replies[1].text)
         self.assertIn("corrupt", replies[3].text)
 
+    def test_watch_sees_a_short_lived_key_that_the_client_has_read(self):
+        self.first("WATCH", "coupon")
+        self.second("SET", "coupon", 10)
+        self.assertEqual(self.first("GET", "coupon"), b"10")
+        self.second("DEL", "coupon")
+        self.assertEqual(self.first.pipeline([["MULTI"], ("SET", "credit", 10), ["EXEC"]]), ["OK", "QUEUED", None])
+
+    def test_transactions_within_a_group_survive_locks_migrations_and_failovers(self):
+        keys, counts = names("pair", 6), collections.Counter()
+
+        def increment_pair(client, number):
+            pair = [keys[number % 6], keys[(number + 1) % 6]]
+            self.assertIsInstance(client.pipeline([["MULTI"], *(("INCR", key) for key in pair), ["EXEC"]])[-1], list)
+            counts.update(pair)
+
+        def lock_all(client, number):
+            self.assertEqual(client.pipeline([["MULTI"], ("MGET", *keys), ("SET", "audit", number), ["EXEC"]])[-1][1], "OK")
+
+        with self.repeating(increment_pair), self.repeating(lock_all, gateways=(1,)):
+            for shard in (0, 1, 0, 1):
+                self.cluster.migrate(shard)
+            self.cluster.kill_leader(1)
+        self.assertEqual([int(value or 0) for value in self.first("MGET", *keys)], [counts[key] for key in keys])
+
     def test_watch_sees_a_write_of_the_same_value_by_another_gateway(self):
         self.first("INCR", "watched")
         self.first("WATCH", "watched")
@@ -168,6 +194,17 @@ class Outcomes(unittest.TestCase):
                 self.assertRaises(ConnectionError, writer.read)
             wait_until(lambda: not isinstance(reader("GET", "counter"), Error), "the group serves again")
             self.assertEqual(reader("MGET", "counter", "later"), [None, None])
+
+    def test_a_client_that_gives_up_during_an_outage_pops_nothing(self):
+        with Cluster(BIN_DIR) as cluster, Gateway(cluster) as gateway:
+            impatient, other = self.enterContext(gateway.client()), self.enterContext(gateway.client())
+            other("RPUSH", "jobs", "job")
+            with cluster.stopped_group():
+                impatient.send("BRPOP", "none", "jobs", 2)
+                wait_until(lambda: re.search(rb"idle=[1-9].*cmd=brpop", other("CLIENT", "LIST")), "the client has waited")
+                impatient.close()
+                self.assertEqual(other("PING"), "PONG")
+            self.assertEqual(other("RPOP", "jobs"), b"job")  # runs after the abandoned command
 
 
 if __name__ == "__main__":

@@ -3,8 +3,7 @@ require "sidekiq"
 
 Redis.silence_deprecations = true
 Sidekiq.options[:poll_interval_average] = 0.5
-# Sidekiq loses a job if it stops waiting for the reply to a pop. By default it waits for five seconds.
-Sidekiq.redis = { network_timeout: 120 }
+Sidekiq.redis = { network_timeout: Integer(ENV["SIDEKIQ_TIMEOUT"]) } if ENV.key?("SIDEKIQ_TIMEOUT")
 
 class Record
   include Sidekiq::Worker
