@@ -411,6 +411,7 @@ struct note {
     char user[ROLES_NAME_BYTES_MAX];
     char peer[96];
     char what[512];
+    struct buf written;
     struct buf key;
 };
 
@@ -419,6 +420,26 @@ static bool take_key(void *context, const struct claim *claim)
 {
     buf_append_bytes(context, claim->range.prefix);
     return false;
+}
+
+/* Appends the key, with its size, if it is written. */
+static bool take_written_key(void *keys, const struct claim *claim)
+{
+    if ((claim->right & RIGHT_WRITE) != 0) {
+        put_sized(keys, claim->range.prefix);
+    }
+    return true;
+}
+
+/* Writes one record for each key from take_written_key, or `event` itself if there is none. */
+static void audit_keys(const struct auth *auth, const struct audit_event *event, struct bytes keys)
+{
+    struct audit_event record = *event;
+    struct reader reader = reader_of(keys);
+    do {
+        record.key = keys.size > 0 ? get_sized(&reader, keys.size) : event->key;
+        audit_write(auth->audit, &record);
+    } while (reader_left(&reader) > 0);
 }
 
 static struct note *note_create(const struct auth *auth, const struct request_method *method,
@@ -436,7 +457,8 @@ static struct note *note_create(const struct auth *auth, const struct request_me
     snprintf(note->user, sizeof(note->user), "%s", who->name);
     snprintf(note->peer, sizeof(note->peer), "%s", peer);
     if (is_write) {
-        int unreadable = request_claims(method, request, take_key, &note->key);
+        bool unreadable = request_claims(method, request, take_key, &note->key) != 0 ||
+                          request_claims(method, request, take_written_key, &note->written) != 0;
         (void)unreadable; /* the handler says so */
     } else {
         request_describe(method, request, note->what, sizeof(note->what));
@@ -448,13 +470,15 @@ static void guard_answered(void *context, void *opaque, int error)
 {
     const struct auth *auth = context;
     struct note *note = opaque;
-    audit_write(auth->audit, &(struct audit_event){.event = note->is_write ? "write" : "admin",
-                                                   .user = note->user,
-                                                   .peer = note->peer,
-                                                   .method = note->method->name,
-                                                   .what = note->what,
-                                                   .key = buf_view(&note->key),
-                                                   .error = error});
+    const struct audit_event event = {.event = note->is_write ? "write" : "admin",
+                                      .user = note->user,
+                                      .peer = note->peer,
+                                      .method = note->method->name,
+                                      .what = note->what,
+                                      .key = buf_view(&note->key),
+                                      .error = error};
+    audit_keys(auth, &event, buf_view(&note->written));
+    buf_deinit(&note->written);
     buf_deinit(&note->key);
     free(note);
 }
@@ -608,18 +632,23 @@ void auth_block_answered(struct auth *auth, const struct rpc_caller *caller, str
     struct rules *rules = rules_ref(auth);
     struct who who;
     identify(rules, caller, &who);
+    struct buf written = {0};
     bool audits = rules->roles.enabled || auth->audit_always;
     while (audits && block_next(&reader, &op) == 0 && !op_reads(op.kind) &&
            results_next(&answers, op.kind, &result) == 0) {
         if (result.error != ERR_DENIED) { /* that was said */
-            audit_write(auth->audit, &(struct audit_event){.event = "write",
-                                                           .user = who.name,
-                                                           .peer = caller->peer,
-                                                           .method = METHOD_KV_BATCH,
-                                                           .key = op.key,
-                                                           .error = result.error});
+            const struct audit_event event = {.event = "write",
+                                              .user = who.name,
+                                              .peer = caller->peer,
+                                              .method = METHOD_KV_BATCH,
+                                              .key = op.key,
+                                              .error = result.error};
+            buf_clear(&written);
+            bool readable = request_op_claims(&op, take_written_key, &written) == 0;
+            audit_keys(auth, &event, readable ? buf_view(&written) : BYTES_EMPTY);
         }
     }
+    buf_deinit(&written);
     rules_unref(rules);
 }
 

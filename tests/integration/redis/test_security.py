@@ -1,5 +1,6 @@
 """TLS towards Redis clients, and AUTH with shardkv's users, permissions and quotas."""
 import contextlib
+import json
 import shutil
 import socket
 import ssl
@@ -23,6 +24,7 @@ def setUpModule():
     cluster.controllers = cluster.new_group(0, 1)
     cluster.controllers[0].start()
     [replica] = cluster.new_group(1, 1)
+    replica.flags = [*replica.flags, "--audit-log=audit", "--audit-writes"]
     cluster.join([replica])
     for command in ("user add root --role=admin", "auth enable", "role add shop", "role grant-permission shop readwrite redis:0:shop:",
                     "role add view", "role grant-permission view read redis:"):
@@ -69,6 +71,15 @@ class Authentication(SecurityTest):
         self.assertEqual(client.pipeline([("AUTH", ""), ("ACL", "WHOAMI"), ("RESET",), ("PING",)]), [WRONGPASS, b"ann", "RESET", NOAUTH])
         self.assertEqual(client("HELLO", 3, "AUTH", "default", token, "SETNAME", "a")[0], "%")
         self.assertNotIn(token[4:], gateway.log())
+
+    def test_audit_log_names_every_written_key(self):
+        def audited():
+            records = map(json.loads, (cluster.dir / "audit").read_text().split("\n")[:-1])
+            return {record["key"] for record in records if record.get("user") == "ann" and ":audit:" in record.get("key", "")}
+
+        keys = [f"shop:audit:{i}" for i in range(100)]
+        self.connect(tokens["ann"]).pipeline([["MULTI"], ("GET", "shop:audit:read"), *(("SET", key, 1) for key in keys), ["EXEC"]])
+        eventually(lambda: self.assertEqual(audited(), {f"redis:0:{key}" for key in keys}))
 
     def test_limits_are_small_until_auth(self):
         self.assertIn(b"unauthenticated multibulk length", exchange(gateway, b"*11\r\n"))
