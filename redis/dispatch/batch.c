@@ -53,10 +53,17 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     }
 }
 
+static bool starts_with(const struct session_state *state, unsigned flags)
+{
+    return (state->queue.first->command->flags & flags) == flags;
+}
+
 /* No client would receive the element. */
 static bool is_abandoned_pop(const struct session_state *state)
 {
-    return state->session.connection == NULL && session_may_block(&state->session);
+    return starts_with(state, COMMAND_BLOCKING) &&
+           (state->session.connection == NULL ||
+            (state->session.gave_up && starts_with(state, COMMAND_WRITE)));
 }
 
 /* Requests that do not fit stay in the queue for the next turn. */
@@ -93,12 +100,17 @@ static void run_turns(struct tx *tx, void *context)
     struct batch *batch = context;
     batch->current = NULL;
     if (batch->writes) {
-        tx_expect_writes(tx);
         tx_cleanup(tx, notify_changes, tx);
     }
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
+    bool may_block = false;
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
         prepare_turn(tx, state);
+        may_block |= starts_with(state, COMMAND_BLOCKING);
+    }
+    /* A pop should wait for an outage in its read, because its commit cannot be withdrawn. */
+    if (batch->writes && !may_block) {
+        tx_expect_writes(tx);
     }
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
         run_turn(tx, batch, state);

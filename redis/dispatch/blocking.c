@@ -167,14 +167,6 @@ bool session_is_blocked(const struct session *session)
     return ((const struct session_state *)session)->block.interests != NULL;
 }
 
-bool session_may_block(const struct session *session)
-{
-    const struct session_state *state = (const struct session_state *)session;
-    const struct request *first = state->queue.first;
-    return first != NULL && first->command != NULL && !state->multi.open &&
-           (first->command->flags & COMMAND_BLOCKING) != 0;
-}
-
 bool session_unblock(struct session *session, bool with_error)
 {
     if (!session_is_blocked(session)) {

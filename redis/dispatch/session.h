@@ -25,8 +25,9 @@ struct session {
     struct store *store; /* holds a reference; NULL: not authenticated */
     uint32_t db;
     bool resp3;
-    bool quit;           /* a command sets it to close the connection after its reply */
-    size_t queued_bytes; /* of requests without a reply; 0: the session is idle */
+    bool quit;    /* a command sets it to close the connection after its reply */
+    bool gave_up; /* the client closed its side after waiting, so no blocking pop may commit */
+    size_t queued_bytes;                /* of requests without a reply; 0: the session is idle */
     const struct command *last_command; /* or NULL */
     struct subscriber *subscriber;      /* belongs to pubsub/ */
 };
@@ -50,8 +51,6 @@ int64_t session_multi_count(const struct session *session);
 /* The memory of those commands, and of the keys that it watches or is blocked on. */
 size_t session_multi_bytes(const struct session *session);
 bool session_is_blocked(const struct session *session);
-/* Whether its first unanswered request is a blocking command. */
-bool session_may_block(const struct session *session);
 /* For CLIENT UNBLOCK. False: the session was not blocked. */
 bool session_unblock(struct session *session, bool with_error);
 

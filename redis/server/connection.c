@@ -253,9 +253,7 @@ static void finish_requests(struct redis_connection *connection)
             transport_send(connection, bytes_of_string(line));
         }
         advance(connection, CONNECTION_FLUSHING);
-    } else if (((connection->socket.ended || draining) &&
-                session_is_blocked(connection->session)) ||
-               (connection->gave_up && session_may_block(connection->session))) {
+    } else if ((connection->socket.ended || draining) && session_is_blocked(connection->session)) {
         /* The client may be gone, and an element that was popped for it would be lost. */
         advance(connection, CONNECTION_FLUSHING);
     }
@@ -364,8 +362,8 @@ static void read_requests(struct redis_connection *connection)
         enforce_limits(connection);
     } else if (size > 0) {
         connection->discarded_input = true;
-    } else if (connection->socket.ended) {
-        connection->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
+    } else if (connection->socket.ended && connection->session != NULL) {
+        connection->session->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
     }
 }
 

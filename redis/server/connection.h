@@ -46,7 +46,6 @@ struct redis_connection {
     bool backlogged;     /* `input` may contain complete requests */
     bool reading;        /* `readable` has been added */
     bool discarded_input;
-    bool gave_up; /* the client closed its side after waiting, not right after its requests */
     struct event *readable;
     struct event *writable;
     struct event *next_turn;

@@ -200,7 +200,7 @@ class Outcomes(unittest.TestCase):
             impatient, other = self.enterContext(gateway.client()), self.enterContext(gateway.client())
             other("RPUSH", "jobs", "job")
             with cluster.stopped_group():
-                impatient.send("BRPOP", "none", "jobs", 2)
+                impatient.send("BRPOP", "jobs", 2)
                 wait_until(lambda: re.search(rb"idle=[1-9].*cmd=brpop", other("CLIENT", "LIST")), "the client has waited")
                 impatient.close()
                 self.assertEqual(other("PING"), "PONG")
