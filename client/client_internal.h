@@ -58,7 +58,8 @@ struct skv_client {
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
-    uint64_t group_txns_resume_ns; /* after a group was too old for them */
+    uint64_t group_txns_resume_ns;      /* until then, group_txn.c uses two-phase commit */
+    uint64_t group_txns_throttled; /* the router's count when it last looked */
     uint64_t timer_ns; /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t undelivered; /* commands taken whose `done` has not returned */

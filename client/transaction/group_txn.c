@@ -7,6 +7,9 @@
 
 #include <stdlib.h>
 
+/* How long the client uses only two-phase commit after each of these events. */
+#define DECLINED_PAUSE_NS    (100 * NS_PER_MS)
+#define THROTTLED_PAUSE_NS   (5 * NS_PER_S)
 #define UNSUPPORTED_PAUSE_NS (60 * NS_PER_S)
 
 struct attempt {
@@ -37,12 +40,32 @@ static bool spans_one_group(const struct router *router, const struct txn_step *
     return has_several_shards;
 }
 
+/* Mutex held. */
+static void pause_until(struct skv_client *client, uint64_t resume_ns)
+{
+    if (resume_ns > client->group_txns_resume_ns) {
+        client->group_txns_resume_ns = resume_ns;
+    }
+}
+
+/* Mutex held. Group transactions borrow from a rate limit, and could starve its other users. */
+static void pause_if_throttled(struct skv_client *client, uint64_t now_ns)
+{
+    struct router_stats stats;
+    router_stats(client->router, &stats);
+    if (stats.throttled != client->group_txns_throttled) {
+        client->group_txns_throttled = stats.throttled;
+        pause_until(client, now_ns + THROTTLED_PAUSE_NS);
+    }
+}
+
 static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t now_ns)
 {
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
     bool eligible = txn_read(packed, steps, &count) == 0;
     pthread_mutex_lock(&client->mutex);
+    pause_if_throttled(client, now_ns);
     eligible = eligible && now_ns >= client->group_txns_resume_ns &&
                spans_one_group(client->router, steps, count);
     pthread_mutex_unlock(&client->mutex);
@@ -54,11 +77,10 @@ static void fall_back(struct attempt *attempt, int code)
 {
     struct skv_client *client = attempt->client;
     uint64_t now_ns = clock_now_ns(client->clock);
-    if (code == SKV_UNSUPPORTED) {
-        pthread_mutex_lock(&client->mutex);
-        client->group_txns_resume_ns = now_ns + UNSUPPORTED_PAUSE_NS;
-        pthread_mutex_unlock(&client->mutex);
-    }
+    pthread_mutex_lock(&client->mutex);
+    pause_until(client,
+                now_ns + (code == SKV_UNSUPPORTED ? UNSUPPORTED_PAUSE_NS : DECLINED_PAUSE_NS));
+    pthread_mutex_unlock(&client->mutex);
     uint64_t spent_ms = (now_ns - attempt->started_ns) / NS_PER_MS;
     int error = ERR_TIMEOUT;
     if (spent_ms < attempt->command.timeout_ms) {

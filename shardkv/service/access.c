@@ -69,7 +69,9 @@ static bool needs_room(struct kv_service *service, const struct op *op)
 
 bool service__is_braked(struct kv_service *service, const struct op *op)
 {
-    return brakes_are_on(service->brakes) && quota_op_grows(op) &&
+    /* A migrating shard declines a group transaction, and throttles the two-phase commit that follows. */
+    return brakes_are_on(service->brakes) && op->options != OP_OPTION_GROUP_TXN &&
+           quota_op_grows(op) &&
            !brakes_let_through(service->brakes,
                                (struct shard_bytes){op->shard, op->key.size + op->value.size},
                                node_log_time(service->options.node));
