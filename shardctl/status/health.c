@@ -259,6 +259,19 @@ static int tell_silent(struct ctl *ctl, const struct view_replica *replica)
                     replica->text[0] != '\0' ? replica->text : err_text(replica->error));
 }
 
+/* The image's health check takes the field "healthy" as proof that the node has answered. */
+static int report_unhealthy_node(struct ctl *ctl, const char *address, const char *attention)
+{
+    char text[FINDING_BYTES_MAX + 256];
+    (void)snprintf(text, sizeof(text), "node %s: %s", address, attention);
+    fprintf(stderr, "error: %s: %s\n", ctl->command, text);
+    if (ctl->json) {
+        ctl_print_json(json_pack("{s:s, s:o?, s:b}", "outcome", "not_done", "message",
+                                 json_string(text), "healthy", false));
+    }
+    return CTL_NOT_DONE;
+}
+
 static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
 {
     struct view view = {0};
@@ -275,7 +288,7 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
         code = tell_silent(ctl, &view.replicas[0]);
     } else if (code == CTL_DONE && address != NULL && view_is_node(&view.replicas[0]) &&
                view.replicas[0].status->attention[0] != '\0') {
-        code = ctl_fail(ctl, CTL_NOT_DONE, "node %s: %s", address, view.replicas[0].status->attention);
+        code = report_unhealthy_node(ctl, address, view.replicas[0].status->attention);
     } else if (code == CTL_DONE) {
         judge_exposure(&view, address, &findings);
         code = tell(ctl, address, &view, &findings);

@@ -175,6 +175,7 @@ class Repair(NodesTest):
                 fcntl.lockf(lock, fcntl.LOCK_EX)
                 survivor.start()
                 wait_for(lambda: "before a recovery" in cluster.run("health", survivor.address).stderr, "the node refuses them")
+                self.assertRegex(cluster.run("health", survivor.address, "--json").stdout, '"healthy": ?false')
 
     def test_AbandonedGroup(self):
         with self.cluster() as cluster:
