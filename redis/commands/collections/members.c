@@ -215,8 +215,3 @@ bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, stru
     *value = member.value;
     return found;
 }
-
-struct bytes *collection_names(struct tx *tx, struct object *object)
-{
-    return names_of(tx, members_all(tx, object));
-}

@@ -1,5 +1,6 @@
 /* SORT and SORT_RO. */
 #include "redis/commands/collections/collections.h"
+#include "redis/commands/collections/zset.h"
 #include "redis/commands/groups.h"
 #include "redis/commands/strings/value.h"
 #include "redis/runtime/fiber.h"
@@ -152,21 +153,28 @@ static bool parse_options(struct call *call, struct sort *sort)
     return true;
 }
 
-static void load_items(struct tx *tx, struct sort *sort, struct object *source)
+/* A set has no ranks, so `range` must cover all of it. */
+static void load_items(struct tx *tx, struct sort *sort, struct object *source,
+                       struct rank_range range)
 {
     struct tree *tree = object_tree(source);
-    sort->count = tree_count(tree);
-    sort->items = tx_scratch(tx, sort->count, sizeof(*sort->items));
-    const struct bytes *names = NULL;
-    if (source->type == OBJECT_LIST) {
-        tree_prefetch_range(tree, 0, sort->count);
-    } else if (source->type != OBJECT_NONE) {
-        names = collection_names(tx, source);
-    }
     bool reversed = sort->unsorted && sort->descending && source->type != OBJECT_SET;
+    if (reversed) {
+        range.first = tree_count(tree) - range.first - range.count;
+    }
+    sort->count = range.count;
+    sort->items = tx_scratch(tx, sort->count, sizeof(*sort->items));
+    const struct member *members = NULL;
+    if (source->type == OBJECT_SET) {
+        members = members_all(tx, source).items;
+    } else if (source->type == OBJECT_ZSET) {
+        members = zset_range(tx, source, range, false).items;
+    } else {
+        tree_prefetch_range(tree, range.first, range.count);
+    }
     for (size_t i = 0; i < sort->count; i++) {
-        sort->items[reversed ? sort->count - 1 - i : i] =
-            (struct sort_item){.element = names != NULL ? names[i] : tree_at(tree, i).value};
+        sort->items[reversed ? sort->count - 1 - i : i] = (struct sort_item){
+            .element = members != NULL ? members[i].name : tree_at(tree, range.first + i).value};
     }
 }
 
@@ -229,15 +237,15 @@ static bool sort_items(struct call *call, struct sort *sort)
     return true;
 }
 
-static void apply_limit(struct sort *sort)
+static struct rank_range limit_range(const struct sort *sort, uint64_t length)
 {
-    size_t skipped = sort->offset > 0 ? (size_t)sort->offset : 0;
-    skipped = skipped < sort->count ? skipped : sort->count;
-    sort->items += skipped;
-    sort->count -= skipped;
-    if (sort->limit >= 0 && (size_t)sort->limit < sort->count) {
-        sort->count = (size_t)sort->limit;
+    uint64_t skipped = sort->offset > 0 ? (uint64_t)sort->offset : 0;
+    skipped = skipped < length ? skipped : length;
+    struct rank_range range = {skipped, length - skipped};
+    if (sort->limit >= 0 && (uint64_t)sort->limit < range.count) {
+        range.count = (uint64_t)sort->limit;
     }
+    return range;
 }
 
 static void store_values(struct object *target, const struct sort_value *values, size_t count)
@@ -299,9 +307,17 @@ static void run_sort(struct call *call)
         sort.unsorted = false;
         sort.alpha = true;
     }
-    load_items(call->tx, &sort, source);
+    uint64_t length = tree_count(object_tree(source));
+    struct rank_range wanted = limit_range(&sort, length);
+    if (sort.unsorted && source->type != OBJECT_SET) {
+        load_items(call->tx, &sort, source, wanted);
+        output(call, &sort);
+        return;
+    }
+    load_items(call->tx, &sort, source, (struct rank_range){0, length});
     if (sort.unsorted || sort_items(call, &sort)) {
-        apply_limit(&sort);
+        sort.items += wanted.first;
+        sort.count = wanted.count;
         output(call, &sort);
     }
 }
@@ -322,8 +338,7 @@ static struct key_spec find_sort_keys(size_t argc, const struct bytes *argv)
 
 const struct command sort_commands[] = {
     {"sort", run_sort, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .find_keys = find_sort_keys,
-     .difference = "ALPHA compares bytes, as Redis does in the C locale. It reads the whole "
-                   "collection, even with LIMIT and without sorting."},
+     .difference = "ALPHA compares bytes, as Redis does in the C locale."},
     {"sort_ro", run_sort, -2, COMMAND_READONLY, .keys = {1, 1, 1, 0}, .difference = "See SORT."},
     {0},
 };

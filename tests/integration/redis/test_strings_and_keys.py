@@ -5,6 +5,7 @@ import random
 import unittest
 
 from cluster import Cluster, wait_until
+from page_rows import MeteredGateway
 from redis_gateway import BIN_DIR, Error, Gateway, Redis, free_ports
 from server_checks import metric
 
@@ -184,6 +185,15 @@ class Keys(Comparison):
         self.compare(expand(["SORT", "SORT_RO"], ["list", "none", "w1"], ["", "LIMIT 1", "LIMIT x 1", "BY", "STORE list"]))
         self.compare([("RPUSH", "many", *range(5000)), ("SORT", "many", "ALPHA"), ("SORT", "set", "GET", "x" * 5000 + "*")])
         self.compare_committed([("MSET", *range(3000)), *script("LTRIM many 0 2499; SORT many BY * DESC GET *")])
+
+    def test_sort_without_sorting_reads_only_the_requested_range(self):
+        names = [b"%0500d" % i for i in range(2000)]
+        self.compare([("RPUSH", "long", *names), ("ZADD", "ranked", *itertools.chain(*enumerate(names)))])
+        with MeteredGateway(cluster, "--sweep-interval=24h") as cold, cold.client() as client:
+            for command in expand("SORT", ["long", "ranked"], "BY nosort", ["", "DESC"], "LIMIT", ["700 3", "1998 5", "2000 1"]):
+                before = cold.metric("row_read_total")
+                self.assertEqual(client(*command), self.reference(*command))
+                self.assertLess(cold.metric("row_read_total") - before, 10, command)
 
     def test_glob_patterns(self):
         rng = random.Random(3)
