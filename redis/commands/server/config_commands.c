@@ -12,12 +12,15 @@
 #include "redis/server/options.h"
 #include "redis/storage/layout.h"
 
+#include <inttypes.h>
+
 struct parameter {
     const char *names[2]; /* the second is an older alias, or NULL */
     const char *text;     /* the value; if NULL, read() or `number` */
     uint64_t (*read)(void);
     int64_t number;
-    bool settable;
+    int64_t min;
+    int64_t max; /* 0: clients cannot change it */
 };
 
 static uint64_t read_port(void)
@@ -71,15 +74,18 @@ static struct parameter parameters[] = {
     {{"timeout"}, .number = 0},
     {{"tls-port"}, .read = read_tls_port},
 
-    {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .settable = true},
-    {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .settable = true},
-    {{"list-compress-depth"}, .number = 0, .settable = true},
-    {{"list-max-listpack-size", "list-max-ziplist-size"}, .number = -2, .settable = true},
-    {{"set-max-intset-entries"}, .number = 512, .settable = true},
-    {{"stream-node-max-bytes"}, .number = 4096, .settable = true},
-    {{"stream-node-max-entries"}, .number = 100, .settable = true},
-    {{"zset-max-listpack-entries", "zset-max-ziplist-entries"}, .number = 128, .settable = true},
-    {{"zset-max-listpack-value", "zset-max-ziplist-value"}, .number = 64, .settable = true},
+    {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .max = INT64_MAX},
+    {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
+    {{"list-compress-depth"}, .number = 0, .max = INT32_MAX},
+    {{"list-max-listpack-size", "list-max-ziplist-size"},
+     .number = -2,
+     .min = INT32_MIN,
+     .max = INT32_MAX},
+    {{"set-max-intset-entries"}, .number = 512, .max = INT64_MAX},
+    {{"stream-node-max-bytes"}, .number = 4096, .max = INT64_MAX},
+    {{"stream-node-max-entries"}, .number = 100, .max = INT64_MAX},
+    {{"zset-max-listpack-entries", "zset-max-ziplist-entries"}, .number = 128, .max = INT64_MAX},
+    {{"zset-max-listpack-value", "zset-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
 };
 
 /* Name number N is parameters[N / 2].names[N % 2]. */
@@ -116,25 +122,46 @@ static struct bytes value_of(struct tx *tx, const struct parameter *parameter)
 
 static void run_get(struct call *call)
 {
-    bool selected[NAME_COUNT] = {0};
+    struct bytes selected[NAME_COUNT] = {0}; /* an exact name keeps the client's spelling */
     size_t count = 0;
     for (size_t argument = 2; argument < call->argc; argument++) {
         struct bytes pattern = call_lowercase(call, argument);
         for (size_t i = 0; i < NAME_COUNT; i++) {
-            if (!selected[i] && name_at(i) != NULL &&
+            if (selected[i].size == 0 && name_at(i) != NULL &&
                 pattern_matches(pattern, bytes_of_string(name_at(i)))) {
-                selected[i] = true;
+                selected[i] = argument_is(pattern, name_at(i)) ? call->argv[argument]
+                                                               : bytes_of_string(name_at(i));
                 count++;
             }
         }
     }
     reply_map(call->reply, count);
     for (size_t i = 0; i < NAME_COUNT; i++) {
-        if (selected[i]) {
-            reply_text(call->reply, name_at(i));
+        if (selected[i].size > 0) {
+            reply_bulk(call->reply, selected[i]);
             reply_bulk(call->reply, value_of(call->tx, &parameters[i / 2]));
         }
     }
+}
+
+#define SET_FAILED "ERR CONFIG SET failed (possibly related to argument '%.*s') - "
+
+static bool check_number(struct call *call, size_t index, const struct parameter *parameter)
+{
+    struct bytes name = call->argv[index];
+    int64_t number = 0;
+    if (!text_to_integer(call->argv[index + 1], &number)) {
+        reply_error(call->reply, SET_FAILED "argument couldn't be parsed into an integer",
+                    ARGUMENT_TEXT(name));
+        return false;
+    }
+    if (number < parameter->min || number > parameter->max) {
+        reply_error(call->reply,
+                    SET_FAILED "argument must be between %" PRId64 " and %" PRId64 " inclusive",
+                    ARGUMENT_TEXT(name), parameter->min, parameter->max);
+        return false;
+    }
+    return true;
 }
 
 static bool check_assignment(struct call *call, size_t index)
@@ -147,20 +174,23 @@ static bool check_assignment(struct call *call, size_t index)
                     ARGUMENT_TEXT(name));
         return false;
     }
-    int64_t number = 0;
-    struct bytes value = call_lowercase(call, index + 1);
-    /* This one affects trimming, and one user must not change that for the others. */
-    bool settable = parameter->settable &&
-                    !(logins_are_supported() && argument_is(name, "stream-node-max-entries"));
-    if (settable ? text_to_integer(value, &number)
-                 : bytes_equal(value, value_of(call->tx, parameter))) {
-        return true;
+    for (size_t earlier = 2; earlier < index; earlier += 2) {
+        if (find_parameter(call->argv[earlier]) == parameter) {
+            reply_error(call->reply, SET_FAILED "duplicate parameter", ARGUMENT_TEXT(name));
+            return false;
+        }
     }
-    reply_error(call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                ARGUMENT_TEXT(name),
-                settable ? "argument couldn't be parsed into an integer"
-                         : "shardkv-redis cannot change this setting");
-    return false;
+    /* This one affects trimming, and one user must not change that for the others. */
+    bool is_shared = logins_are_supported() && argument_is(name, "stream-node-max-entries");
+    if (parameter->max != 0 && !is_shared) {
+        return check_number(call, index, parameter);
+    }
+    if (!bytes_equal(call_lowercase(call, index + 1), value_of(call->tx, parameter))) {
+        reply_error(call->reply, SET_FAILED "shardkv-redis cannot change this setting",
+                    ARGUMENT_TEXT(name));
+        return false;
+    }
+    return true;
 }
 
 static void run_set(struct call *call)
@@ -176,7 +206,7 @@ static void run_set(struct call *call)
     }
     for (size_t i = 2; i < call->argc; i += 2) {
         struct parameter *parameter = find_parameter(call->argv[i]);
-        if (parameter->settable) {
+        if (parameter->max != 0) {
             text_to_integer(call->argv[i + 1], &parameter->number);
         }
     }

@@ -237,11 +237,21 @@ static void run_wait(struct call *call)
     }
 }
 
+/* Clients that detect the topology recognize a standalone server by this text. */
+static void refuse_cluster_command(struct call *call)
+{
+    reply_error(call->reply, "ERR This instance has cluster support disabled");
+}
+
 const struct command info_commands[] = {
+    {"asking", refuse_cluster_command, .arity = 1},
+    {"cluster", refuse_cluster_command, -2, .flags = COMMAND_NO_SCRIPT},
     {"config|resetstat", run_resetstat, 2, .flags = COMMAND_ALONE | COMMAND_NO_SCRIPT},
     {"info", run_info, -1, COMMAND_ALONE,
      .difference = "Describes this gateway: `used_memory` is its resident memory. It has no "
                    "statistics on keys, errors or individual commands."},
+    {"readonly", refuse_cluster_command, .arity = 1},
+    {"readwrite", refuse_cluster_command, .arity = 1},
     {"role", run_role, 1, COMMAND_NO_SCRIPT, .difference = "Always a primary without replicas."},
     {"time", run_time, 1, .difference = "Uses this gateway's clock."},
     {"wait", run_wait, 3, COMMAND_NO_SCRIPT,

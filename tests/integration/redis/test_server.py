@@ -73,6 +73,24 @@ class Commands(unittest.TestCase):
                 with self.subTest(command, protocol=protocol):
                     self.assertEqual(self.client(*command.split()), reference(*command.split()))
 
+    def compare(self, commands):
+        reference = self.enterContext(redis.client())
+        for command in commands:
+            with self.subTest(command):
+                self.assertEqual(self.client(*command), reference(*command))
+
+    def test_cluster_probes_find_a_standalone_server(self):
+        commands = "CLUSTER SLOTS; CLUSTER NODES; CLUSTER KEYSLOT a; CLUSTER; READONLY; READWRITE; ASKING; MULTI; CLUSTER INFO; PING; EXEC"
+        self.compare(command.split() for command in commands.split(";"))
+
+    def test_config_get_keeps_the_spelling_of_a_name(self):
+        self.compare(("CONFIG", "GET", *names) for names in (["Databases"], ["DATABASES", "databases"], ["DATA*", "DATABASES"]))
+
+    def test_config_set_checks_ranges_and_duplicates(self):
+        for name, default in (("set-max-intset-entries", 512), ("list-compress-depth", 0), ("list-max-listpack-size", -2)):
+            for values in ([-1], [2**31], [-2**31 - 1], [1, name, 2], [default]):
+                self.compare([("CONFIG", "SET", name, *values), ("CONFIG", "GET", name)])
+
     def test_command_table_matches_redis(self):
         ours = self.client("COMMAND")
         self.assertEqual(len(ours), self.client("COMMAND", "COUNT"))
