@@ -1,9 +1,6 @@
 /* XLEN, XRANGE, XREVRANGE and XREAD. */
 #include "redis/commands/groups.h"
 #include "redis/commands/streams/stream.h"
-#include "redis/dispatch/session.h"
-
-#include <stdio.h>
 
 enum { BLOCKED_COUNT_DEFAULT = 1000 };
 
@@ -108,15 +105,8 @@ static struct key_spec find_xread_keys(size_t argc, const struct bytes *argv)
     return (struct key_spec){0};
 }
 
-static const char *parse_block(const struct call *call, struct bytes value, int64_t *timeout_ms)
+static const char *parse_block(struct bytes value, int64_t *timeout_ms)
 {
-    if (call->nested && session_multi_count(call->session) < 0) {
-        char *error = tx_scratch(call->tx, STORE_ERROR_BYTES, 1);
-        (void)snprintf(error, STORE_ERROR_BYTES,
-                       "ERR %.*s command is not allowed with BLOCK option from scripts",
-                       ARGUMENT_TEXT(call->argv[0]));
-        return error;
-    }
     if (!text_to_integer(value, timeout_ms)) {
         return "ERR timeout is not an integer or out of range";
     }
@@ -139,7 +129,7 @@ static const char *parse_xread(const struct call *call, struct xread_options *op
         }
         if (left > 0 && argument_is(name, "block")) {
             options->blocks = true;
-            error = parse_block(call, call->argv[i + 1], &options->timeout_ms);
+            error = parse_block(call->argv[i + 1], &options->timeout_ms);
         } else if (left > 0 && argument_is(name, "count")) {
             error = text_to_integer(call->argv[i + 1], &options->limit) ? NULL : ERROR_NOT_INTEGER;
         } else if (left > 1 && argument_is(name, "group")) {
