@@ -338,7 +338,8 @@ static struct key_spec find_sort_keys(size_t argc, const struct bytes *argv)
 
 const struct command sort_commands[] = {
     {"sort", run_sort, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .find_keys = find_sort_keys,
-     .difference = "ALPHA compares bytes, as Redis does in the C locale."},
+     .difference = "ALPHA compares bytes, as Redis does in the C locale. In MULTI, `BY nosort` "
+                   "returns a set in alphabetical order."},
     {"sort_ro", run_sort, -2, COMMAND_READONLY, .keys = {1, 1, 1, 0}, .difference = "See SORT."},
     {0},
 };

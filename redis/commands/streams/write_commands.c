@@ -292,7 +292,8 @@ const struct command stream_write_commands[] = {
     {"xadd", run_xadd, -5, COMMAND_WRITE, .keys = {1, 1, 1, 0},
      .difference = "An entry has at most 8 MB. It trims as XTRIM does."},
     {"xdel", run_xdel, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
-    {"xsetid", run_xsetid, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
+    {"xsetid", run_xsetid, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0},
+     .difference = "WATCH notices its change."},
     {"xtrim", run_xtrim, -4, COMMAND_WRITE, .keys = {1, 1, 1, 0},
      .difference = "With `~`, it removes a multiple of the gateway's `stream-node-max-entries` "
                    "(100), whatever the size of the entries."},

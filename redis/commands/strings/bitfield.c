@@ -251,7 +251,8 @@ static void run_bitfield(struct call *call)
 
 const struct command bitfield_commands[] = {
     {"bitfield", run_bitfield, -2, COMMAND_WRITE, .keys = {1, 1, 1, 0},
-     .difference = "A field that is written must end within 512 MiB, not just start there."},
+     .difference = "A field that is written must end within 512 MiB, not just start there. With "
+                   "`SAT`, setting a signed field to -2^63 stores its minimum, not its maximum."},
     {"bitfield_ro", run_bitfield, -2, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
     {"getbit", run_getbit, 3, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
     {"setbit", run_setbit, 4, COMMAND_WRITE, .keys = {1, 1, 1, 0}},

@@ -18,6 +18,8 @@ WRAPPERS = ("return redis.call(unpack(ARGV))", "return redis.pcall(unpack(ARGV))
 READERS = {"string": ["GET"], "list": ["LRANGE", 0, -1], "hash": ["HGETALL"], "set": ["SMEMBERS"],
            "zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"]}
 STEPS_PER_DATA_CHECK = 200
+# Redis's SORT fails if an earlier command has left ERANGE in errno. Parsing a score clears it.
+CLEAR_ERRNO = ["ZADD", "MISSING", "XX", "0.5", "x"]
 
 abridged = reprlib.Repr()
 abridged.maxlist, abridged.maxstring, abridged.maxother = 24, 120, 240
@@ -59,6 +61,8 @@ class Comparison:
         self.require(agree(command[3 if is_wrapped else 0], actual, expected), command, actual, expected)
 
     def send(self, *commands):
+        commands = [each for command in commands
+                    for each in ([CLEAR_ERRNO, command] if {"SORT", "SORT_RO"} & set(command[:4]) else [command])]
         actual, expected = (client.pipeline(commands) for client in self.pair)
         queued = []
         for command, ours, theirs in zip(commands, actual, expected):
@@ -155,7 +159,7 @@ class Comparison:
         self.pair = self.rng.choice(self.pairs)
         self.send(command)
         self.pair = watcher
-        if self.rng.random() < 0.2:
+        if self.rng.random() < 0.2 or "XSETID" in command:  # Redis's WATCH misses its change
             self.send(["UNWATCH"])
         self.step_transaction()
 

@@ -5,6 +5,7 @@ import re
 
 TYPES = ("string", "bits", "list", "hash", "set", "zset", "stream")
 DATABASES = (0, 1, 15)
+KEY_BYTES_MAX = 4000
 ABSOLUTE_TIME_MIN = 8_000_000_000  # later than any time that a relative TTL produces
 SCRIPTS = (
     "return {KEYS[1], ARGV[1], #ARGV, 3.7, true, false, {ok = 'fine'}, {err = 'BAD thing'}, nil, 1}",
@@ -49,6 +50,15 @@ def load_templates():
 
 
 TEMPLATES = list(load_templates())
+
+
+def differs_by_design(command):
+    """The command reference lists these differences."""
+    name, *arguments = command
+    has_long_key = any(isinstance(key, bytes) and len(key) > KEY_BYTES_MAX for key in arguments[:1])
+    inspects_object = name == "OBJECT" and len(arguments) == 2 and arguments[1] != "MISSING"
+    saturates_minimum = name == "BITFIELD" and {"SAT", "SET", -2**63} <= set(arguments)
+    return has_long_key or inspects_object or saturates_minimum
 
 
 class Values:
@@ -201,4 +211,4 @@ class Generator:
         command = list(self.expand(template))
         while self.rng.random() < 0.15:
             command = self.spoil(command, fragile)
-        return command
+        return self.command() if differs_by_design(command) else command
