@@ -4,7 +4,9 @@
  * always outdated when its commit arrives. After repeated conflicts, the loser therefore appends a
  * claim to the head, which needs no version. Other writers wait until the claim is gone, or for its
  * duration by their own clocks. Among claims, the lowest ticket goes first. Any write of the head
- * removes its claims. They are advisory: correctness depends only on the versions. */
+ * removes its claims. They are advisory: correctness depends only on the versions.
+ *
+ * A transaction that fails leaves its claims behind, so a later write must always get past them. */
 #include "redis/storage/transaction/internal.h"
 
 #include "base/codec.h"
@@ -16,6 +18,7 @@ enum {
     CONFLICTS_BEFORE_CLAIMING_ALL = 6,
     STREAK_SLOTS = 4096,
     BLIND_WRITES_PER_CHECK = 8,
+    SIGHTING_SLOTS = 1024,
     CLAIM_MS_MIN = 20,
     CLAIM_MS_MAX = 10000,
 };
@@ -131,6 +134,31 @@ static void load_claims_of_blind_writes(struct tx *tx)
     }
 }
 
+/* When this gateway first waited for this version of the head. The time outlives the transaction, which
+ * may end without a write, as when the client of a blocking pop disconnects. */
+static uint64_t first_seen_ms(const struct tx_entry *entry)
+{
+    static struct sighting {
+        uint64_t hash;
+        uint64_t version;
+        uint64_t time_ms;
+    } sightings[SIGHTING_SLOTS];
+    struct sighting *sighting = &sightings[entry->hash % SIGHTING_SLOTS];
+    if (sighting->hash != entry->hash || sighting->version != entry->version) {
+        *sighting = (struct sighting){entry->hash, entry->version, loop_monotonic_ms()};
+    }
+    return sighting->time_ms;
+}
+
+/* A claim can be longer than the timeout, so the second half of the timeout is reserved for the commit. */
+static uint64_t end_of_wait_ms(const struct tx *tx, struct claim awaited)
+{
+    uint64_t duration_ms = awaited.duration_ms < CLAIM_MS_MAX ? awaited.duration_ms : CLAIM_MS_MAX;
+    uint64_t expiry_ms = tx->retries->awaited_since_ms + duration_ms;
+    uint64_t halfway_ms = tx->retries->deadline_ms - store_timeout_ms(tx->store) / 2;
+    return expiry_ms < halfway_ms ? expiry_ms : halfway_ms;
+}
+
 void tx__respect_claims(struct tx *tx)
 {
     load_claims_of_blind_writes(tx);
@@ -147,18 +175,20 @@ void tx__respect_claims(struct tx *tx)
             }
         }
     }
-    if (claimed != NULL && first.ticket != retries->awaited_ticket) {
+    if (claimed == NULL) {
+        return;
+    }
+    if (first.ticket != retries->awaited_ticket) {
         retries->awaited_ticket = first.ticket;
-        retries->awaited_since_ms = loop_monotonic_ms();
+        retries->awaited_since_ms = first_seen_ms(claimed);
         retries->conflicts++;
         take_ticket(retries); /* later claims no longer delay this transaction */
     }
-    uint64_t duration_ms = first.duration_ms < CLAIM_MS_MAX ? first.duration_ms : CLAIM_MS_MAX;
-    if (claimed != NULL && loop_monotonic_ms() < retries->awaited_since_ms + duration_ms) {
+    uint64_t until_ms = end_of_wait_ms(tx, first);
+    if (loop_monotonic_ms() < until_ms) {
         do {
             tx__wait(tx, retries->awaited_since_ms);
-        } while (loop_monotonic_ms() < retries->awaited_since_ms + duration_ms &&
-                 !tx__is_stale(claimed));
+        } while (loop_monotonic_ms() < until_ms && !tx__is_stale(claimed));
         tx_retry(tx);
     }
 }
