@@ -320,7 +320,7 @@ uint64_t watch_position(struct skv_watch *watch)
 
 bool watch_change_is_transactional(const struct skv_watch *watch)
 {
-    return watch_given_txn(watch) != CHANGE_TXN_NONE;
+    return watch_given(watch)->txn != CHANGE_TXN_NONE;
 }
 
 size_t watch_next_bytes(struct skv_watch *watch)

@@ -32,6 +32,8 @@ struct taken_change {
     uint64_t time_ms, ttl_ms;
     uint64_t txn; /* as msg_key_change.txn */
     uint32_t locked_ms;
+    uint64_t group; /* that sent it */
+    struct entry_stamp stamp;
     size_t key_size;
     size_t value_size;
     uint8_t bytes[]; /* key, value */
@@ -179,12 +181,8 @@ void watch_places(struct skv_watch *watch, struct watch_place *out);
 uint64_t watch_begun_ms(struct skv_watch *watch);
 /* Whether a transaction was prepared in some shard when the watch began. If so, it may be an exception to the above. */
 bool watch_begun_with_prepared(struct skv_watch *watch);
-/* Of the last change given, which may be one that says that some are lost. */
-uint32_t watch_given_shard(const struct skv_watch *watch);
-/* The transaction that made that change, as msg_key_change.txn. */
-uint64_t watch_given_txn(const struct skv_watch *watch);
-/* As msg_key_change.locked_ms of that change. */
-uint32_t watch_given_locked_ms(const struct skv_watch *watch);
+/* The last change given, which may be one that says that some are lost. Valid until the next one. */
+const struct taken_change *watch_given(const struct skv_watch *watch);
 /* The token of a watch of all keys that stands there; replaces *out. */
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out);
 

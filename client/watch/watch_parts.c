@@ -134,6 +134,8 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
                                     .time_ms = told->time_ms,
                                     .ttl_ms = told->ttl_ms,
                                     .txn = told->txn,
+                                    .group = part->group != NULL ? part->group->id : 0,
+                                    .stamp = told->stamp,
                                     .locked_ms = told->locked_ms,
                                     .key_size = key.size,
                                     .value_size = value.size};

@@ -39,22 +39,10 @@ bool watch_begun_with_prepared(struct skv_watch *watch)
     return found;
 }
 
-uint32_t watch_given_shard(const struct skv_watch *watch)
+const struct taken_change *watch_given(const struct skv_watch *watch)
 {
     ASSERT(watch->given != NULL);
-    return watch->given->part->shard;
-}
-
-uint64_t watch_given_txn(const struct skv_watch *watch)
-{
-    ASSERT(watch->given != NULL);
-    return watch->given->txn;
-}
-
-uint32_t watch_given_locked_ms(const struct skv_watch *watch)
-{
-    ASSERT(watch->given != NULL);
-    return watch->given->locked_ms;
+    return watch->given;
 }
 
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out)

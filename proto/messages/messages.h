@@ -268,6 +268,11 @@ enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
 #define CHANGE_TXN_MAX ((1ull << 61) - 1)
 /* KeyChange.locked_ms: the transaction was prepared before a restart, and the duration is unknown. */
 #define CHANGE_LOCKED_UNKNOWN UINT32_MAX
+/* When a leader proposed a log entry, by its own log time. Kv.Clock relates that to another clock. */
+struct entry_stamp {
+    uint64_t term; /* 0: unknown */
+    uint64_t time_us;
+};
 struct msg_key_change {
     uint32_t watch_count; /* up to WATCHES_MAX */
     uint64_t *watch_ids;  /* a decoded one's belong to the response */
@@ -279,6 +284,7 @@ struct msg_key_change {
     uint64_t ttl_ms;
     uint64_t txn;
     uint32_t locked_ms;
+    struct entry_stamp stamp;
 };
 struct msg_shard_position {
     uint32_t shard;

@@ -77,6 +77,8 @@ static bool put_change(pb_ostream_t *stream, const pb_field_t *field, const void
     pb.ttl_ms = change->ttl_ms;
     pb.txn = change->txn;
     pb.locked_ms = change->locked_ms;
+    pb.term = change->stamp.term;
+    pb.log_time_us = change->stamp.time_us;
     return wire_put_message(stream, field, shardkv_v1_KeyChange_fields, &pb);
 }
 
@@ -149,6 +151,7 @@ static int take_change(void *context, struct bytes element)
                                                    .key = key.view,
                                                    .value = value.view,
                                                    .txn = pb.txn,
+                                                   .stamp = {pb.term, pb.log_time_us},
                                                    .locked_ms = pb.locked_ms,
                                                    .time_ms = pb.time_ms,
                                                    .ttl_ms = pb.ttl_ms};

@@ -551,6 +551,7 @@ void replica_status(struct replica *replica, struct node_status *out)
     wal_stats(replica->persist.wal, &stats);
     raft_core_status(replica->core, &out->raft);
     out->role = replica_role(replica);
+    out->log_time_less_clock_ns = atomic_load(&replica->log_time_less_clock_ns);
     out->log_bytes = stats.log_bytes + atomic_load(&replica->attached_bytes);
     snprintf(out->leader_address, sizeof(out->leader_address), "%s",
              address_of(&out->raft.membership, out->raft.leader));

@@ -104,6 +104,8 @@ static int fill_commands(struct apply_worker *worker, size_t at, const struct ra
         worker->commands[at] = (struct sm_command){
             .position = entry->position,
             .time_ms = reader.time_ms,
+            .time_us = reader.precise.log_us,
+            .unix_ms = reader.precise.unix_ms,
             .payload = payload,
             .result = wanted ? &worker->results[at] : NULL,
         };

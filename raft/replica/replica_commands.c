@@ -21,6 +21,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
+#include "proto/node_level.h"
 #include "raft/replica/storage/log_entry.h"
 
 #include <stdatomic.h>
@@ -29,11 +30,16 @@
 
 /* ---- log time -------------------------------------------------------------------------------- */
 
-uint64_t replica__log_time(const struct replica *replica)
+static uint64_t log_time_ns(const struct replica *replica)
 {
     uint64_t now_ns = clock_now_ns(replica->env.clock);
     ASSERT_CMP(now_ns, >=, replica->log_time_at_ns);
-    return replica->log_time_ms + (now_ns - replica->log_time_at_ns) / NS_PER_MS;
+    return replica->log_time_ms * NS_PER_MS + (now_ns - replica->log_time_at_ns);
+}
+
+uint64_t replica__log_time(const struct replica *replica)
+{
+    return log_time_ns(replica) / NS_PER_MS;
 }
 
 static void log_time_set(struct replica *replica, uint64_t time_ms)
@@ -212,9 +218,15 @@ static int propose_entry(struct replica *replica, struct command *commands, size
     struct buf entry;
     buf_init(&entry);
     buf_reserve(&entry, bytes);
-    uint64_t time_ms = replica__log_time(replica);
-    log_time_join(replica, time_ms);
-    log_entry_put_header(&entry, time_ms, (uint32_t)count);
+    uint64_t time_ns = log_time_ns(replica);
+    log_time_join(replica, time_ns / NS_PER_MS);
+    if (replica->status.membership.level >= NODE_LEVEL_V0_4) {
+        const struct log_entry_time time = {
+            .log_us = time_ns / NS_PER_US, .unix_ms = clock_wall_ns(replica->env.clock) / NS_PER_MS};
+        log_entry_put_header_v2(&entry, time, (uint32_t)count);
+    } else {
+        log_entry_put_header(&entry, time_ns / NS_PER_MS, (uint32_t)count);
+    }
     for (size_t i = 0; i < count; i++) {
         log_entry_put_command(&entry, commands[i].payload);
     }

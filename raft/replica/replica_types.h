@@ -111,6 +111,8 @@ struct node_status {
     uint64_t attention_peer;
     enum node_role role;
     uint64_t log_bytes;
+    /* Log time minus the monotonic clock, modulo 2^64. A leader keeps it for its whole term. */
+    uint64_t log_time_less_clock_ns;
     char leader_address[RAFT_ADDRESS_BYTES_MAX]; /* "" when unknown */
     struct raft_progress progress[RAFT_MEMBERS_MAX];
     size_t progress_count;

@@ -14,6 +14,10 @@ struct sm_command {
     struct raft_position position;
     /* log time: never goes back along the log, never jumps with a machine's clock */
     uint64_t time_ms;
+    /* Log time more precisely, and the proposer's wall clock. Both are 0 below NODE_LEVEL_V0_4, and
+     * only date changes for watchers. */
+    uint64_t time_us;
+    uint64_t unix_ms;
     struct bytes payload; /* as proposed */
     struct buf *result;   /* append the answer here; NULL when nobody waits on this replica */
     /* The path of a durable file with the payload's attached_bytes, not to be changed or removed; NULL: there is none. It

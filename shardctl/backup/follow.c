@@ -189,7 +189,8 @@ static uint64_t bound_time(const struct follower *follower, uint64_t leader_ms)
 
 static void take_change(struct follower *follower, const struct skv_change *change)
 {
-    uint32_t shard = watch_given_shard(follower->watch);
+    const struct taken_change *given = watch_given(follower->watch);
+    uint32_t shard = given->part->shard;
     struct watch_place *place = &follower->now.places[shard];
     if (change->kind == SKV_CHANGE_LOST || change->version != place->after + 1) {
         lose(follower, shard, change->version);
@@ -201,7 +202,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
     if (follower->writer.sink == NULL) {
         open_file(follower);
     }
-    uint64_t txn = watch_given_txn(follower->watch);
+    uint64_t txn = given->txn;
     txn = txn <= CHANGE_TXN_MAX ? txn : CHANGE_TXN_UNKNOWN;
     if (txn != CHANGE_TXN_NONE) {
         follower->txn_changes[shard] = change->version;
@@ -212,7 +213,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
                                .shard = shard,
                                .number = change->version,
                                .txn = txn,
-                               .locked_ms = watch_given_locked_ms(follower->watch),
+                               .locked_ms = given->locked_ms,
                                .time_ms = bound_time(follower, change->time_ms),
                                .ttl_ms = change->ttl_ms,
                                .key = bytes_of(change->key, change->key_size),

@@ -548,6 +548,9 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
         return 0; /* in the store already: a barrier was durable before the crash */
     }
     machine->time_ms = command->time_ms > machine->time_ms ? command->time_ms : machine->time_ms;
+    machine->stamp = (struct entry_stamp){.term = command->time_us != 0 ? command->position.term : 0,
+                                          .time_us = command->time_us};
+    machine->unix_ms = command->unix_ms;
     struct kv_command decoded;
     int answer = kv_command_decode(command->payload, &decoded);
     int error = 0;

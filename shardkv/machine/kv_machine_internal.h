@@ -101,6 +101,8 @@ struct kv_machine {
     bool keeps_changes; /* KV_COMMAND_KEEP */
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
+    struct entry_stamp stamp; /* of the command that is being applied */
+    uint64_t unix_ms;         /* the same */
     _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
     _Atomic uint64_t written_bytes;   /* see kv_machine_written_bytes */
     _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */

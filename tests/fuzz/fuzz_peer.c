@@ -43,7 +43,11 @@ static void fuzz_log_entry(struct bytes bytes)
     }
     struct buf again;
     buf_init(&again);
-    log_entry_put_header(&again, entry.time_ms, entry.count);
+    if (bytes.data[0] == 1) {
+        log_entry_put_header(&again, entry.time_ms, entry.count);
+    } else {
+        log_entry_put_header_v2(&again, entry.precise, entry.count);
+    }
     struct bytes command;
     int error;
     uint32_t count = 0;

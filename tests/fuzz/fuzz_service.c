@@ -13,6 +13,7 @@
 #include "support/fake_store.h"
 #include "support/fake_vfs.h"
 #include "proto/command.h"
+#include "proto/messages/messages_clock.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_compact.h"
 #include "proto/messages/messages_snapshot.h"
@@ -226,6 +227,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER(hold_response);
     } else if (IS(METHOD_KV_SNAPSHOT)) {
         CHECK_ANSWER_DEINIT(snapshot_response);
+    } else if (IS(METHOD_KV_CLOCK)) {
+        CHECK_ANSWER(clock_response);
     } else if (IS(METHOD_KV_FILL)) {
         CHECK_ANSWER(fill_response);
     } else if (IS(METHOD_KV_WATCH)) {
@@ -334,6 +337,8 @@ static void seed_kv(const char *method, struct buf *out)
                                                                    .shards = shards,
                                                                    .coordinators = shards},
                                     out);
+    } else if (IS(METHOD_KV_CLOCK)) {
+        msg_clock_request_encode(&(struct msg_clock_request){header}, out);
     } else if (IS(METHOD_KV_FILL)) {
         struct bytes rows = bytes_of_string("\1k\1v");
         msg_fill_request_encode(

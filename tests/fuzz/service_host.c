@@ -133,6 +133,13 @@ bool __wrap_node_is_leader(struct node *node)
     return node->leads;
 }
 
+bool __wrap_rpc_server_accepts_plaintext(struct rpc_server *server);
+bool __wrap_rpc_server_accepts_plaintext(struct rpc_server *server)
+{
+    (void)server;
+    return false;
+}
+
 bool __wrap_node_stores_more(struct node *node);
 bool __wrap_node_stores_more(struct node *node)
 {

@@ -3,15 +3,28 @@
 
 #include "base/assert.h"
 
-enum { LOG_ENTRY_VERSION = 1 };
+enum { VERSION_1 = 1, VERSION_2 = 2 };
 
-void log_entry_put_header(struct buf *out, uint64_t time_ms, uint32_t count)
+static void put_count(struct buf *out, uint32_t count)
 {
     ASSERT_CMP(count, >, 0);
     ASSERT_CMP(count, <=, LOG_ENTRY_COMMANDS_MAX);
-    put_u8(out, LOG_ENTRY_VERSION);
-    put_u64(out, time_ms);
     put_varint(out, count);
+}
+
+void log_entry_put_header(struct buf *out, uint64_t time_ms, uint32_t count)
+{
+    put_u8(out, VERSION_1);
+    put_u64(out, time_ms);
+    put_count(out, count);
+}
+
+void log_entry_put_header_v2(struct buf *out, struct log_entry_time time, uint32_t count)
+{
+    put_u8(out, VERSION_2);
+    put_u64(out, time.log_us);
+    put_varint(out, time.unix_ms);
+    put_count(out, count);
 }
 
 void log_entry_put_command(struct buf *out, struct bytes command)
@@ -24,18 +37,23 @@ int log_entry_open(struct bytes entry, struct log_entry_reader *out)
     struct reader reader = reader_of(entry);
     uint8_t version = get_u8(&reader);
     uint64_t time_ms = get_u64(&reader);
+    struct log_entry_time precise = {0};
+    if (version == VERSION_2) {
+        precise = (struct log_entry_time){.log_us = time_ms, .unix_ms = get_varint(&reader)};
+        time_ms /= 1000;
+    }
     uint64_t count = get_varint(&reader);
     if (reader.failed) {
         return ERR_CORRUPT;
     }
-    if (version != LOG_ENTRY_VERSION) {
+    if (version != VERSION_1 && version != VERSION_2) {
         return ERR_UNSUPPORTED;
     }
     if (count == 0 || count > LOG_ENTRY_COMMANDS_MAX) {
         return ERR_CORRUPT;
     }
     *out = (struct log_entry_reader){
-        .reader = reader, .time_ms = time_ms, .count = (uint32_t)count, .read_count = 0};
+        .reader = reader, .time_ms = time_ms, .precise = precise, .count = (uint32_t)count};
     return 0;
 }
 

@@ -1,7 +1,9 @@
 /* What a RAFT_ENTRY_COMMAND's payload holds: many commands and the log time they share.
  *
- *     u8     version = 1
- *     u64    time_ms       log time: never below that of an earlier entry
+ *     u8     version       1, or 2 from NODE_LEVEL_V0_4 on
+ *     u64    time          log time in milliseconds (version 1) or microseconds (version 2). Its
+ *                          milliseconds are never below those of an earlier entry
+ *     varint unix_ms       only in version 2: the leader's wall clock, for watchers
  *     varint count         1 .. LOG_ENTRY_COMMANDS_MAX
  *     count x sized command
  *
@@ -16,16 +18,22 @@
 
 enum {
     LOG_ENTRY_COMMANDS_MAX = 16384,
-    LOG_ENTRY_HEADER_BYTES_MAX = 1 + 8 + 10,
+    LOG_ENTRY_HEADER_BYTES_MAX = 1 + 8 + 10 + 10,
     LOG_ENTRY_COMMAND_OVERHEAD_BYTES_MAX = 10, /* the size before a command */
 };
 
 void log_entry_put_header(struct buf *out, uint64_t time_ms, uint32_t count);
+struct log_entry_time {
+    uint64_t log_us;
+    uint64_t unix_ms;
+};
+void log_entry_put_header_v2(struct buf *out, struct log_entry_time time, uint32_t count);
 void log_entry_put_command(struct buf *out, struct bytes command);
 
 struct log_entry_reader {
     struct reader reader;
     uint64_t time_ms;
+    struct log_entry_time precise; /* zero in version 1 */
     uint32_t count;
     uint32_t read_count;
 };

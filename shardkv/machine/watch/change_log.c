@@ -39,6 +39,8 @@ struct head {
     uint64_t time_ms;
     uint64_t ttl_ms;
     uint64_t txn;
+    struct entry_stamp stamp;
+    uint64_t unix_ms;
     uint32_t locked_ms;
     uint16_t shard;
     uint16_t kind;
@@ -214,6 +216,8 @@ static struct kept_change change_at(const uint8_t *at)
                                 .time_ms = head->time_ms,
                                 .ttl_ms = head->ttl_ms,
                                 .txn = head->txn,
+                                .stamp = head->stamp,
+                                .unix_ms = head->unix_ms,
                                 .locked_ms = head->locked_ms,
                                 .key = bytes_of(key, head->key_size),
                                 .value = bytes_of(key + head->key_size, head->value_size)};
@@ -326,6 +330,8 @@ void change_log_add(struct change_log *log, const struct kept_change *change)
                               .time_ms = change->time_ms,
                               .ttl_ms = change->ttl_ms,
                               .txn = change->txn,
+                              .stamp = change->stamp,
+                              .unix_ms = change->unix_ms,
                               .locked_ms = change->locked_ms,
                               .shard = (uint16_t)change->shard,
                               .kind = (uint16_t)change->kind,

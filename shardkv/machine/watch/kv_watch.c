@@ -50,6 +50,8 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
                                                            .txn = txn,
                                                            .locked_ms = change->locked_ms,
                                                            .time_ms = machine->time_ms,
+                                                           .stamp = machine->stamp,
+                                                           .unix_ms = machine->unix_ms,
                                                            .ttl_ms = ttl_ms});
     metric_add(&watch_change_count, 1);
 }

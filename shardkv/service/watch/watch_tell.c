@@ -129,10 +129,18 @@ static uint32_t locked_ms_of(const struct key_watch *hub, const struct kept_chan
     return spans_restart && joined_ms != 0 ? CHANGE_LOCKED_UNKNOWN : change->locked_ms;
 }
 
+/* Without a stored time, the age in log time dates the change: late, after an outage of all replicas. */
+static uint64_t unix_ms_of(const struct key_watch *hub, const struct kept_change *change)
+{
+    if (hub->options.clock == NULL) {
+        return 0;
+    }
+    return change->unix_ms != 0 ? change->unix_ms : hub->log_begun_ms + change->time_ms;
+}
+
 static void put_change(const struct key_watch *hub, const struct kept_change *change, uint64_t *ids,
                        uint32_t id_count, struct buf *out)
 {
-    bool timed = hub->options.clock != NULL;
     struct msg_key_change told = {.watch_count = id_count,
                                   .watch_ids = ids,
                                   .kind = change->kind,
@@ -140,8 +148,9 @@ static void put_change(const struct key_watch *hub, const struct kept_change *ch
                                   .key = change->key,
                                   .value = change->value,
                                   .txn = change->txn,
+                                  .stamp = change->stamp,
                                   .locked_ms = locked_ms_of(hub, change),
-                                  .time_ms = timed ? hub->log_begun_ms + change->time_ms : 0,
+                                  .time_ms = unix_ms_of(hub, change),
                                   .ttl_ms = change->ttl_ms};
     const struct msg_watch_keys_response response = {.change_count = 1, .changes = &told};
     msg_watch_keys_response_encode(&response, out);
