@@ -406,6 +406,7 @@ static enum server_exit open_services(struct program *program)
             .version = SHARDKV_VERSION,
             .node = program->node,
             .machine = program->machine,
+            .rpc = program->server.rpc,
             .worker = program->worker,
             .watch_worker = program->watch_worker,
             .comparer = program->comparer,

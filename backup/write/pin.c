@@ -88,7 +88,12 @@ int pin_take(struct pin *pin, struct skv_client *client, const struct config *co
         wanted[i] = config->owners[i] != 0 || config->sources[i] != 0;
     }
     const struct cluster_snapshot_options options = {
-        .wanted = wanted, .range = {.prefix = prefix}, .pin = true, .timeout_ns = timeout_ns};
+        .wanted = wanted,
+        .range = {.prefix = prefix},
+        .pin = true,
+        .linearizable = prefix.size == 0,
+        .timeout_ns = timeout_ns,
+    };
     pin->why[0] = '\0';
     int error = cluster_snapshot_take(client, &options, &pin->snapshot, pin->why, sizeof(pin->why));
     free(wanted);

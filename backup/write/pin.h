@@ -24,7 +24,8 @@ struct pin {
 };
 
 /* Pins a snapshot of all shards that were ever assigned to a group. The caller needs
- * permission to read the keys with `prefix`, which must outlive the pin. Errors are those of
+ * permission to read the keys with `prefix`, which must outlive the pin. Without a prefix, the
+ * snapshot is linearizable if the servers can do that. Errors are those of
  * cluster_snapshot_take, and ERR_CANCELED after a signal; pin->why explains them. */
 int pin_take(struct pin *pin, struct skv_client *client, const struct config *config,
              struct bytes prefix, uint64_t timeout_ns) MUST_USE;

@@ -41,18 +41,22 @@ int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapsh
     }
     *out = (struct cluster_snapshot){.shard_count = shard_count,
                                      .shards = mem_calloc(shard_count, sizeof(*out->shards)),
-                                     .range = options->range,
-                                     .began_ms = clock_wall_ns(client->clock) / NS_PER_MS};
+                                     .range = options->range};
     const struct snapshot_wanted wanted = {
         .shard_count = shard_count,
         .shards = options->wanted,
         .range = options->range,
         .pin = options->pin,
+        .linearizable = options->linearizable,
         .take_shards = take_shards,
         .context = out,
         .deadline_ns = clock_now_ns(client->clock) + options->timeout_ns,
     };
-    int error = snapshot__take(client, &wanted, why, why_size);
+    struct snapshot_taken taken;
+    int error = snapshot__take(client, &wanted, &taken, why, why_size);
+    out->linearizable = taken.linearizable;
+    out->instant_us = taken.instant_us;
+    out->began_ms = taken.instant_us / (NS_PER_MS / NS_PER_US);
     out->ended_ms = clock_wall_ns(client->clock) / NS_PER_MS;
     if (error != 0) {
         cluster_snapshot_free(out);

@@ -4,6 +4,8 @@
  *   1. It contains every write that was acknowledged before cluster_snapshot_take was called.
  *   2. It contains each transaction whole or not at all.
  *   3. Of each shard it contains exactly the changes up to that shard's `version`.
+ *   4. If it is `linearizable`, it contains exactly the writes that had taken effect at
+ *      `instant_us`. A key that expires while the groups validate may already be missing.
  *
  * A pinned snapshot can be read: every replica of each group keeps a view of its store, which
  * Kv.Scan and Kv.Hold address by `index`. The view stays with that group when the shard migrates
@@ -38,9 +40,13 @@ struct cluster_snapshot {
     uint32_t shard_count;                /* of the cluster */
     struct snapshot_shard *shards;       /* [shard_count] */
     ARRAY(struct snapshot_group) groups; /* those that `shards` names */
+    /* False if the options did not ask for it, or a leader is older than 0.4. */
+    bool linearizable;
     /* Unix time by the caller's clock. The snapshot contains all that was acknowledged before
-     * `began_ms`, and nothing that was sent after `ended_ms`. */
-    uint64_t began_ms;
+     * `instant_us`. It contains nothing that was sent after `ended_ms`, or after `instant_us` if it
+     * is linearizable. */
+    uint64_t instant_us;
+    uint64_t began_ms; /* `instant_us`, rounded down */
     uint64_t ended_ms;
 };
 
@@ -50,6 +56,7 @@ struct cluster_snapshot_options {
      * bytes must outlive the snapshot. */
     struct roles_range range;
     bool pin;            /* false: only the versions are wanted */
+    bool linearizable;   /* delays all writes by about one commit; ignored with a `range` */
     uint64_t timeout_ns; /* retries through failovers and migrations for this long */
 };
 

@@ -4,7 +4,10 @@
  *     ^        |                    | a conflict
  *     '--------'                    v
  *   a coordinator was missing,    the next attempt, which pauses conflicting writes
- *   or a committed transaction is still prepared */
+ *   or a committed transaction is still prepared
+ *
+ * A linearizable snapshot adds a last OBSERVE round, which defers all writes. The rounds before it
+ * show that every group answers and that no transaction needs a write to complete. */
 #include "client/snapshot/snapshot_protocol.h"
 
 #include "base/assert.h"
@@ -20,7 +23,7 @@
 #include <string.h>
 
 enum {
-    OBSERVE_ROUNDS_MAX = 5, /* of one attempt */
+    OBSERVE_ROUNDS_MAX = 6, /* of one attempt */
     /* A pause lasts as long as the attempt, a few log commits. It is limited to this, in case the
      * client or another group stalls. */
     PAUSE_MS_MIN = 10,
@@ -29,6 +32,14 @@ enum {
     SHORT_PAUSE_CONFLICTS = 4,
     PAUSE_COMMITS = 4,
     CONFLICTS_PER_DOUBLING = 2,
+    /* A failed linearizable attempt has delayed every writer for nothing, so its limit is generous:
+     * this many times the last round, and at least this long. */
+    DEFER_ROUNDS = 8,
+    DEFER_MS_MIN = 50,
+    /* TTLs are as of each group's validation. A pinned snapshot whose validation ends this long
+     * after its instant is taken again, a few times. */
+    LATE_MS = 1000,
+    LATE_RETRIES_MAX = 3,
 };
 #define ROUND_NS       (5 * NS_PER_S) /* then the shards are looked up again */
 #define CLEAN_UP_NS    (500 * NS_PER_MS)
@@ -43,12 +54,16 @@ struct run {
     bool *read;           /* [shard_count] */
     uint32_t conflicts;   /* attempts that ended with one */
     uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
+    uint64_t last_round_ns;
+    uint32_t late_retries;
+    struct snapshot_taken taken;
     int error;
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     bool why_is_silence; /* `why` names a group that did not answer */
     /* Of the current attempt: */
     uint64_t id;
     bool pause;
+    bool defer;
     bool *coordinators; /* [shard_count] */
     uint32_t *part_of;  /* [shard_count] 1 + index in `parts`; 0: none */
     ARRAY(struct snapshot_part) parts;
@@ -200,8 +215,19 @@ static bool place_shard(struct run *run, uint32_t shard)
     return true;
 }
 
+static uint32_t defer_ms(const struct run *run)
+{
+    uint64_t limit_ms = DEFER_ROUNDS * run->last_round_ns / NS_PER_MS;
+    limit_ms = limit_ms > DEFER_MS_MIN ? limit_ms : DEFER_MS_MIN;
+    limit_ms <<= run->conflicts < 8 ? run->conflicts : 8;
+    return limit_ms < SNAPSHOT_PAUSE_MS_MAX ? (uint32_t)limit_ms : SNAPSHOT_PAUSE_MS_MAX;
+}
+
 static uint32_t pause_ms(const struct run *run)
 {
+    if (run->taken.linearizable) {
+        return defer_ms(run);
+    }
     /* An application waits for a key snapshot, so that one grows its limit at once. */
     uint32_t short_pauses = run->wanted->key_count == 0 ? SHORT_PAUSE_CONFLICTS : 0;
     if (run->conflicts < short_pauses) {
@@ -231,6 +257,8 @@ static bool prepare_observe(struct run *run)
                                           .step = SNAPSHOT_OBSERVE,
                                           .id = run->id,
                                           .pause_ms = run->pause ? pause_ms(run) : 0,
+                                          .linearizable = run->taken.linearizable,
+                                          .defer_ms = run->defer ? defer_ms(run) : 0,
                                           .prefix = wanted->range.prefix,
                                           .after_key = wanted->range.after,
                                           .before_key = wanted->range.before};
@@ -295,6 +323,38 @@ static struct observed examine(struct run *run)
     return observed;
 }
 
+static bool all_linearizable(const struct run *run)
+{
+    for (uint32_t i = 0; i < run->parts.count; i++) {
+        if (!run->parts.items[i].response.linearizable) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Sets up the next OBSERVE round. False: none is needed. */
+static bool plan_round(struct run *run)
+{
+    struct observed observed = examine(run);
+    bool settled = !observed.more_coordinators && !observed.unfinished;
+    if (run->taken.linearizable && !all_linearizable(run)) {
+        run->taken.linearizable = false;
+        run->defer = false;
+        return true; /* replaces the barriers of the newer leaders */
+    }
+    if (run->defer && settled) {
+        return false;
+    }
+    if (observed.txns && !run->pause) {
+        run->pause = true; /* without it, validation would almost surely fail */
+        run->defer = false;
+        return true;
+    }
+    run->defer = run->taken.linearizable && settled;
+    return run->defer || !settled;
+}
+
 static enum outcome observe(struct run *run)
 {
     for (uint32_t round = 0; round < OBSERVE_ROUNDS_MAX; round++) {
@@ -304,13 +364,11 @@ static enum outcome observe(struct run *run)
         }
         uint64_t took_ns = clock_now_ns(run->client->clock) - began_ns;
         run->round_ns = run->round_ns == 0 || took_ns < run->round_ns ? took_ns : run->round_ns;
+        run->last_round_ns = took_ns;
         if (any_conflict(run)) {
             return OUTCOME_CONFLICT;
         }
-        struct observed observed = examine(run);
-        if (observed.txns && !run->pause) {
-            run->pause = true; /* without it, validation would almost surely fail */
-        } else if (!observed.more_coordinators && !observed.unfinished) {
+        if (!plan_round(run)) {
             return OUTCOME_VALID;
         }
     }
@@ -408,6 +466,23 @@ static void undo(struct run *run)
                              clock_now_ns(run->client->clock) + CLEAN_UP_NS);
 }
 
+static enum outcome date_and_validate(struct run *run)
+{
+    const struct clock *clock = run->client->clock;
+    run->taken.instant_us = clock_wall_ns(clock) / NS_PER_US;
+    uint64_t began_ns = clock_now_ns(clock);
+    enum outcome outcome = validate(run);
+    uint64_t now_ns = clock_now_ns(clock);
+    uint64_t took_ns = now_ns - began_ns;
+    if (outcome == OUTCOME_VALID && run->wanted->pin && took_ns > LATE_MS * NS_PER_MS &&
+        run->late_retries < LATE_RETRIES_MAX &&
+        now_ns + OBSERVE_ROUNDS_MAX * took_ns < run->wanted->deadline_ns) {
+        run->late_retries++;
+        return OUTCOME_CONFLICT;
+    }
+    return outcome;
+}
+
 static enum outcome attempt(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
@@ -417,8 +492,10 @@ static enum outcome attempt(struct run *run)
         run->part_of[shard] = 0;
     }
     run->id = rng_seed_from_system() | 1;
+    run->taken.linearizable = wanted->linearizable;
+    run->defer = false;
     enum outcome outcome = observe(run);
-    outcome = outcome == OUTCOME_VALID ? validate(run) : outcome;
+    outcome = outcome == OUTCOME_VALID ? date_and_validate(run) : outcome;
     if (outcome != OUTCOME_VALID) {
         undo(run);
     }
@@ -442,7 +519,7 @@ static bool is_final(int error)
 static void note_failure(struct run *run, enum outcome outcome)
 {
     /* Only a conflict shows that all groups answer. No write is paused for one that does not. */
-    run->pause = outcome == OUTCOME_CONFLICT;
+    run->pause = outcome == OUTCOME_CONFLICT && !run->taken.linearizable;
     run->conflicts += outcome == OUTCOME_CONFLICT;
     if (outcome != OUTCOME_ERROR) {
         run->error = ERR_TIMEOUT;
@@ -474,8 +551,8 @@ static int take(struct run *run)
     }
 }
 
-int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted, char *why,
-                   size_t why_size)
+int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted,
+                   struct snapshot_taken *out, char *why, size_t why_size)
 {
     uint32_t shard_count = wanted->shard_count;
     struct snapshot_wanted own = *wanted;
@@ -495,6 +572,7 @@ int snapshot__take(struct skv_client *client, const struct snapshot_wanted *want
         run.read[run.key_shards[i]] = true;
     }
     int error = take(&run);
+    *out = run.taken;
     (void)snprintf(why, why_size, "%s", error != 0 ? run.why : "");
     ARRAY_DEINIT(&run.parts);
     free(run.part_of);

@@ -36,6 +36,7 @@ struct snapshot_wanted {
     const bool *shards;
     struct roles_range range;
     bool pin;
+    bool linearizable;
     void (*take_shards)(void *context, const struct snapshot_part *part);
     /* or keys. `rows` holds the result of a get for each, and is brought up to the snapshot. */
     const struct skv_key *keys;
@@ -46,8 +47,13 @@ struct snapshot_wanted {
     uint64_t deadline_ns;
 };
 
+struct snapshot_taken {
+    bool linearizable;   /* as cluster_snapshot.linearizable */
+    uint64_t instant_us; /* Unix time between the two rounds of the valid attempt */
+};
+
 /* Tries until an attempt is valid or the deadline has passed (ERR_TIMEOUT, or the last error). */
-int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted, char *why,
-                   size_t why_size) MUST_USE;
+int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted,
+                   struct snapshot_taken *out, char *why, size_t why_size) MUST_USE;
 
 #endif

@@ -73,6 +73,8 @@ void msg_snapshot_request_encode(const struct msg_snapshot_request *message, str
     pb.pause_ms = message->pause_ms;
     pb.observation = message->observation;
     pb.pin = message->pin;
+    pb.linearizable = message->linearizable;
+    pb.defer_ms = message->defer_ms;
     put_numbers(&pb.shards, &numbers[0], &message->shards);
     put_numbers(&pb.coordinators, &numbers[1], &message->coordinators);
     put_numbers(&pb.known_versions, &numbers[2], &message->known_versions);
@@ -115,6 +117,8 @@ int msg_snapshot_request_decode(struct bytes bytes, struct msg_snapshot_request 
     out->pause_ms = pb.pause_ms;
     out->observation = pb.observation;
     out->pin = pb.pin;
+    out->linearizable = pb.linearizable;
+    out->defer_ms = pb.defer_ms;
     out->prefix = bounds[0].view;
     out->after_key = bounds[1].view;
     out->before_key = bounds[2].view;
@@ -142,6 +146,7 @@ void msg_snapshot_response_encode(const struct msg_snapshot_response *message, s
     pb.observation = message->observation;
     pb.conflict = message->conflict;
     pb.moment = message->moment;
+    pb.linearizable = message->linearizable;
     put_numbers(&pb.prepared, &numbers[0], &message->prepared);
     put_numbers(&pb.decided, &numbers[1], &message->decided);
     put_numbers(&pb.versions, &numbers[2], &message->versions);
@@ -180,6 +185,7 @@ int msg_snapshot_response_decode(struct bytes bytes, struct msg_snapshot_respons
     out->observation = pb.observation;
     out->conflict = pb.conflict;
     out->moment = pb.moment;
+    out->linearizable = pb.linearizable;
     return 0;
 }
 

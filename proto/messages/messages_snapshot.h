@@ -50,6 +50,8 @@ struct msg_snapshot_request {
     struct bytes prefix;
     struct bytes after_key;
     struct bytes before_key;
+    bool linearizable;
+    uint32_t defer_ms;
 };
 void msg_snapshot_request_encode(const struct msg_snapshot_request *message, struct buf *out);
 /* ERR_INVALID: an unknown step, or an empty key. ERR_TOO_LARGE, ERR_PROTOCOL. */
@@ -65,6 +67,7 @@ struct msg_snapshot_response {
     uint64_t moment;
     struct msg_numbers versions;
     struct msg_views values;
+    bool linearizable;
 };
 void msg_snapshot_response_encode(const struct msg_snapshot_response *message, struct buf *out);
 int msg_snapshot_response_decode(struct bytes bytes, struct msg_snapshot_response *out) MUST_USE;

@@ -58,6 +58,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
     key_gaps_clear(machine->gaps);
     int error = machine->store.ops->table_take(machine->store.store, &table);
     record->version += command->row_count;
+    kv__barriers_note_fill(machine, command->shard);
     kv__sample_fill(machine, command);
     kv__shard_touch(machine, command->shard);
     if (command->row_count > FILL_BYTES_MAX) { /* no table has so many: kv_fill_make_floor */

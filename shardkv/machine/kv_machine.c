@@ -520,6 +520,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_PIN:
         return kv__apply_hold(machine, command, of, answer);
     case KV_COMMAND_RENEW:
+        kv__barriers_close(machine, command->generation);
         kv_pin_renew(machine, command->generation, time_ms);
         return 0;
     case KV_COMMAND_UNPIN:

@@ -465,7 +465,10 @@ struct kv_mark *kv__hold_find(struct kv_machine *machine, uint32_t shard, uint64
 struct kv_mark *kv__hold_read(struct kv_machine *machine, uint32_t shard, uint64_t moment);
 
 /* kv_barrier.c: the apply thread reports what may conflict with a snapshot. */
-void kv__barriers_note_key(struct kv_machine *machine, struct bytes key);
+void kv__barriers_note_change(struct kv_machine *machine, const struct kv_row_change *change);
+void kv__barriers_note_fill(struct kv_machine *machine, uint32_t shard);
+/* A PIN or RENEW of this snapshot is applied: later commands do not conflict with it. */
+void kv__barriers_close(struct kv_machine *machine, uint64_t id);
 void kv__barriers_note_group_txn(struct kv_machine *machine);
 /* `entry` has been prepared, decided or finished, as `verb` says. */
 void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *entry,

@@ -88,7 +88,7 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
         kv__note_change(machine, row, version);
     }
     if (atomic_load_explicit(&machine->barriers.count, memory_order_relaxed) > 0) {
-        kv__barriers_note_key(machine, change->key);
+        kv__barriers_note_change(machine, change);
     }
     if (change->end_ms != change->filed_ms) {
         kv__file_end(machine, change->shard, change->key, change->filed_ms, change->end_ms);

@@ -117,7 +117,9 @@ static bool make_job(void *context, bool stopping)
     error = store_failure_stop(
         kv_fill_make(options->machine, &fill->rows, &command, &fill->shard_version), "fill");
     struct blob *blob = blob_take_buf(&command);
-    error = error != 0 ? error : node_propose(options->node, blob_view(blob), blob, applied, fill);
+    if (error == 0) {
+        error = deferral_propose(fill->service->deferral, blob_view(blob), blob, applied, fill);
+    }
     blob_unref(blob);
     if (error == ERR_EXISTS) {
         fill->outcome = error;

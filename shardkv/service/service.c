@@ -65,6 +65,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     pthread_mutex_init(&service->mutex, NULL);
     service->watch = create_watch(service);
     service->brakes = brakes_create();
+    service->deferral = deferral_create(options->node, options->rpc, options->clock);
     return service;
 }
 
@@ -176,6 +177,7 @@ void kv_service_destroy(struct kv_service *service)
     if (service == NULL) {
         return;
     }
+    deferral_destroy(service->deferral);
     key_watch_destroy(service->watch);
     kv_scan_hints_destroy(service->scan_hints);
     brakes_destroy(service->brakes);

@@ -24,6 +24,7 @@ struct kv_service_options {
     const char *version;
     struct node *node;
     struct kv_machine *machine;
+    struct rpc *rpc;       /* for timers; NULL: snapshots defer no writes (deferral.h) */
     struct worker *worker; /* for what reads the disk */
     /* Of its own, so that those who watch keys do not wait for the disk; NULL: `worker` does. */
     struct worker *watch_worker;

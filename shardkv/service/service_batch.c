@@ -470,8 +470,8 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
     } else {
         if (error == 0) {
             error = call->reads ? read_start(call)
-                                : node_propose(service->options.node, call->block, call->owner,
-                                               write_done, call);
+                                : deferral_propose(service->deferral, call->block, call->owner,
+                                                   write_done, call);
         }
         if (error != 0) {
             call_finish(call, error, BYTES_EMPTY);

@@ -7,6 +7,7 @@
 #include "shardkv/machine/read/kv_group_scan.h"
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/service/deferral.h"
 #include "shardkv/service/migration/brakes.h"
 #include "shardkv/service/metrics/op_metrics.h"
 #include "shardkv/service/quota/quota.h"
@@ -28,6 +29,7 @@ struct kv_service {
     struct kv_service_options options;
     struct key_watch *watch;
     struct brakes *brakes;
+    struct deferral *deferral; /* every client write is proposed through it */
     const struct rpc_guard *guard; /* of options.auth, or NULL */
     struct quota_gate *quotas;     /* NULL: without options.auth or options.clock */
     struct op_metrics *operations; /* NULL: without options.clock, as the next */

@@ -267,8 +267,8 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (op_reads(op->kind)) {
         error = node_read(service->options.node, read_soon, unary);
     } else {
-        error = node_propose(service->options.node, blob_view(unary->block), unary->block,
-                             write_done, unary);
+        error = deferral_propose(service->deferral, blob_view(unary->block), unary->block,
+                                 write_done, unary);
     }
     if (error != 0) {
         finish(unary, error, BYTES_EMPTY);

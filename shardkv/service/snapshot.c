@@ -23,13 +23,19 @@ struct snapshot_call {
     uint64_t user;  /* kv_pin.user */
 };
 
+static void remove_barrier(const struct snapshot_call *call)
+{
+    kv_barrier_remove(call->service->options.machine, call->request.id);
+    deferral_end(call->service->deferral, call->request.id);
+}
+
 /* takes `call` */
 static void finish(struct snapshot_call *call, int error, const char *text)
 {
     struct kv_service *service = call->service;
     struct msg_snapshot_response *response = &call->response;
     if (error != 0 || response->conflict) {
-        kv_barrier_remove(service->options.machine, call->request.id);
+        remove_barrier(call);
         msg_snapshot_response_deinit(response);
         response->conflict = error == 0;
     }
@@ -81,9 +87,15 @@ static int observe(struct snapshot_call *call)
     struct kv_service *service = call->service;
     int error = kv_barrier_raise(service->options.machine, &call->request,
                                  node_log_time(service->options.node), &call->shard);
-    return error != 0 ? error
-                      : service__propose(service, &(struct kv_command){.kind = KV_COMMAND_TIME},
-                                         observed, call);
+    if (error != 0) {
+        return error;
+    }
+    if (call->request.defer_ms > 0 && kv_barrier_is_linearizable(&call->request)) {
+        deferral_begin(service->deferral, call->request.id, call->request.defer_ms);
+    } else {
+        deferral_end(service->deferral, call->request.id);
+    }
+    return service__propose(service, &(struct kv_command){.kind = KV_COMMAND_TIME}, observed, call);
 }
 
 /* ---- VALIDATE ---- */
@@ -114,7 +126,25 @@ static void validated(void *context, int error, struct raft_position position, s
             take_pinned_versions(call, position.index);
         }
     }
+    deferral_end(call->service->deferral, call->request.id);
     finish(call, error, NULL);
+}
+
+/* PIN and RENEW close the barrier (kv_barrier.h); the others are for older replicas. */
+static struct kv_command validation_entry(const struct snapshot_call *call)
+{
+    const struct msg_snapshot_request *request = &call->request;
+    const struct msg_numbers *shards = &request->shards;
+    if (request->pin) {
+        return (struct kv_command){.kind = replicates_pins(call) ? KV_COMMAND_PIN : KV_COMMAND_HOLD,
+                                   .shard = (uint32_t)shards->items[0],
+                                   .number = shards->items[shards->count - 1] + 1,
+                                   .generation = request->id,
+                                   .user = call->user};
+    }
+    return replicates_pins(call)
+               ? (struct kv_command){.kind = KV_COMMAND_RENEW, .generation = request->id}
+               : (struct kv_command){.kind = KV_COMMAND_TIME};
 }
 
 static int validate(struct snapshot_call *call)
@@ -130,17 +160,14 @@ static int validate(struct snapshot_call *call)
         finish(call, 0, NULL);
         return 0;
     }
-    if (!request->pin) {
-        return service__propose(call->service, &(struct kv_command){.kind = KV_COMMAND_TIME},
-                                validated, call);
+    call->user = request->pin ? user_of(call) : 0;
+    const struct kv_command entry = validation_entry(call);
+    struct kv_service *service = call->service; /* the callback frees `call` */
+    int error = service__propose(service, &entry, validated, call);
+    if (entry.kind == KV_COMMAND_PIN || entry.kind == KV_COMMAND_RENEW) {
+        deferral_end(service->deferral, entry.generation);
     }
-    call->user = user_of(call);
-    const struct kv_command pin = {.kind = replicates_pins(call) ? KV_COMMAND_PIN : KV_COMMAND_HOLD,
-                                   .shard = (uint32_t)shards->items[0],
-                                   .number = shards->items[shards->count - 1] + 1,
-                                   .generation = request->id,
-                                   .user = call->user};
-    return service__propose(call->service, &pin, validated, call);
+    return error;
 }
 
 /* ---- RENEW and UNPIN ---- */
@@ -157,6 +184,7 @@ static int change_pin(struct snapshot_call *call, enum kv_command_kind kind)
 {
     struct kv_service *service = call->service;
     uint64_t id = call->request.id;
+    remove_barrier(call); /* UNPIN also ends an attempt whose VALIDATE was lost */
     if (replicates_pins(call)) {
         return service__propose(service, &(struct kv_command){.kind = kind, .generation = id},
                                 pin_changed, call);
@@ -178,7 +206,8 @@ static int check_request(const struct snapshot_call *call, const char **text)
     if (error != 0) {
         return error;
     }
-    if (call->request.id == 0 || call->request.pause_ms > SNAPSHOT_PAUSE_MS_MAX) {
+    if (call->request.id == 0 || call->request.pause_ms > SNAPSHOT_PAUSE_MS_MAX ||
+        call->request.defer_ms > SNAPSHOT_PAUSE_MS_MAX) {
         *text = "a snapshot needs an id other than 0, and a pause of at most 500 ms";
         return ERR_INVALID;
     }
@@ -202,7 +231,7 @@ static int start(struct snapshot_call *call)
     case SNAPSHOT_VALIDATE:
         return validate(call);
     case SNAPSHOT_CANCEL:
-        kv_barrier_remove(call->service->options.machine, call->request.id);
+        remove_barrier(call);
         finish(call, 0, NULL);
         return 0;
     case SNAPSHOT_RENEW:

@@ -1,6 +1,7 @@
 /* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex. */
 #include "shardkv/machine/read/kv_barrier.h"
 
+#include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
@@ -11,7 +12,7 @@ struct barrier_shard {
     uint32_t shard;
     bool read;
     bool coordinator;
-    /* When it was observed: */
+    /* When it was observed; `version` when the barrier was closed, if it is: */
     uint64_t config_number;
     uint64_t version;
     uint64_t time_ms;
@@ -24,7 +25,9 @@ struct barrier {
     uint32_t pause_ms;
     uint64_t pause_until_ms; /* 0: it has not been asked to pause */
     uint64_t observation;    /* 0: not observed with this scope */
+    bool linearizable;
     bool conflict;
+    bool closed;
     struct barrier_shard *shards; /* ascending */
     uint32_t shard_count;
     struct bytes *keys; /* sorted; in `key_bytes` */
@@ -116,6 +119,12 @@ static int check_shards(const struct kv_table *table, const struct msg_numbers *
     return 0;
 }
 
+bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request)
+{
+    return request->linearizable && request->keys.count == 0 && request->prefix.size == 0 &&
+           request->after_key.size == 0 && request->before_key.size == 0;
+}
+
 /* gives. The request's lists have passed check_shards. */
 static struct barrier *barrier_create(const struct msg_snapshot_request *request)
 {
@@ -123,6 +132,7 @@ static struct barrier *barrier_create(const struct msg_snapshot_request *request
     const struct msg_numbers *coordinators = &request->coordinators;
     struct barrier *barrier = mem_calloc(1, sizeof(*barrier));
     barrier->id = request->id;
+    barrier->linearizable = kv_barrier_is_linearizable(request);
     barrier->shards = mem_calloc(read->count + coordinators->count + 1, sizeof(*barrier->shards));
     for (uint32_t r = 0, c = 0; r < read->count || c < coordinators->count;) {
         uint64_t next_read = r < read->count ? read->items[r] : UINT64_MAX;
@@ -338,7 +348,9 @@ int kv_barrier_observe(struct kv_machine *machine, uint64_t id, uint64_t index,
          * across restarts and leaders, so that no client validates what it has not seen. */
         barrier->observation = index << 16 | ++set->observations;
         barrier->conflict = out->conflict;
+        barrier->closed = false;
         out->observation = barrier->observation;
+        out->linearizable = barrier->linearizable;
     }
     pthread_mutex_unlock(&set->mutex);
     kv__apply_unlock(machine);
@@ -368,7 +380,7 @@ static bool is_served_throughout(struct kv_machine *machine, const struct barrie
     return true;
 }
 
-/* Changes that kv__barriers_note_key does not see: an ingested row, and an expiry. An expired key
+/* Changes that kv__barriers_note_change does not see: an ingested row, and an expiry. An expired key
  * that a prepared transaction has locked is not gone yet: the transaction may rely on it. */
 static bool has_changed(const struct kv_machine *machine, const struct barrier_shard *shard,
                         struct bytes key, const struct kv_row_view *row)
@@ -425,7 +437,9 @@ static int read_versions(const struct kv_machine *machine, const struct barrier 
         if (barrier->key_count > 0 || !reads_shard(barrier, request->shards.items[i])) {
             return ERR_INVALID;
         }
-        msg_numbers_add(&out->versions, machine->shards[request->shards.items[i]].version);
+        const struct barrier_shard *shard = find_shard(barrier, request->shards.items[i]);
+        msg_numbers_add(&out->versions,
+                        barrier->closed ? shard->version : machine->shards[shard->shard].version);
     }
     return 0;
 }
@@ -466,12 +480,49 @@ int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_re
 
 /* ---- conflicts: the apply thread ---- */
 
-void kv__barriers_note_key(struct kv_machine *machine, struct bytes key)
+static void note(struct barrier *barrier, bool conflict)
+{
+    barrier->conflict = barrier->conflict || (conflict && !barrier->closed);
+}
+
+static bool excludes_writes(const struct barrier *barrier, uint32_t shard)
+{
+    return barrier->linearizable && reads_shard(barrier, shard) &&
+           !MUTANT(snapshot_ignores_single_writes);
+}
+
+void kv__barriers_note_change(struct kv_machine *machine, const struct kv_row_change *change)
 {
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        barrier->conflict = barrier->conflict || has_key(barrier, key);
+        note(barrier, has_key(barrier, change->key) ||
+                          (!change->ended && excludes_writes(barrier, change->shard)));
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
+void kv__barriers_note_fill(struct kv_machine *machine, uint32_t shard)
+{
+    struct barrier_set *set = &machine->barriers;
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        note(barrier, excludes_writes(barrier, shard));
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
+void kv__barriers_close(struct kv_machine *machine, uint64_t id)
+{
+    struct barrier_set *set = &machine->barriers;
+    pthread_mutex_lock(&set->mutex);
+    struct barrier *barrier = find(set, id);
+    if (barrier != NULL && barrier->key_count == 0 && !barrier->closed) {
+        barrier->closed = true;
+        for (uint32_t i = 0; i < barrier->shard_count; i++) {
+            const struct shard_record *record = kv__shard(machine, barrier->shards[i].shard);
+            barrier->shards[i].version = record != NULL ? record->version : 0;
+        }
     }
     pthread_mutex_unlock(&set->mutex);
 }
@@ -482,7 +533,7 @@ void kv__barriers_note_group_txn(struct kv_machine *machine)
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        barrier->conflict = barrier->conflict || barrier->key_count == 0;
+        note(barrier, barrier->key_count == 0);
     }
     pthread_mutex_unlock(&set->mutex);
 }
@@ -508,7 +559,7 @@ void kv__barriers_note_txn(struct kv_machine *machine, const struct txn_entry *e
     }
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        barrier->conflict = barrier->conflict || conflicts(barrier, entry, verb);
+        note(barrier, conflicts(barrier, entry, verb));
     }
     pthread_mutex_unlock(&set->mutex);
 }

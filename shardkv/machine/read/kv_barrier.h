@@ -13,6 +13,12 @@
  *   shards   any PREPARE in the shards                   any FINISH in the shards
  *   both     a DECIDE in a coordinator shard             a shard is no longer served here
  *
+ * A linearizable barrier on shards also conflicts with every other write to them. The service
+ * defers those (deferral.h). Removing a row that has already expired is not a write.
+ *
+ * Applying a PIN or RENEW with its id closes a barrier on shards: the snapshot is the state at that
+ * command, so writes may follow it in the log at once.
+ *
  * Barriers are not replicated state: they exist in the memory of the replica that was asked.
  * Times are log time. Any thread; `observe` and `validate` wait for an apply in progress. */
 #ifndef SHARDKV_MACHINE_KV_BARRIER_H
@@ -31,6 +37,10 @@ enum {
     KV_BARRIER_OVERTAKE_MS = 100,
 };
 
+/* Whether the request gets a linearizable barrier. That may delay every client's writes, so it
+ * needs the permission to read all keys. */
+bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request);
+
 /* Creates the barrier `request->id`, or replaces its scope. Its pause starts with the first request
  * that asks for one, and is never extended. ERR_INVALID: the lists are not ascending, or a key is
  * not in one of the shards. ERR_BUSY: too many barriers. ERR_SHARD_RANGE, ERR_WRONG_GROUP,
@@ -39,8 +49,8 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
                      uint64_t now_ms, uint32_t *shard) MUST_USE;
 
 /* Call it when an entry, at `index`, that was proposed after kv_barrier_raise has been applied.
- * Fills `observation`, `prepared` and `decided`, or sets `conflict` if the barrier is gone or a
- * shard has left. ERR_BUSY: too many transactions. */
+ * Fills `observation`, `prepared`, `decided` and `linearizable`, or sets `conflict` if the barrier
+ * is gone or a shard has left. ERR_BUSY: too many transactions. */
 int kv_barrier_observe(struct kv_machine *machine, uint64_t id, uint64_t index,
                        struct msg_snapshot_response *out) MUST_USE;
 

@@ -184,6 +184,7 @@ int kv__apply_hold(struct kv_machine *machine, const struct kv_command *command,
     }
     pthread_mutex_unlock(&machine->state_mutex);
     if (command->kind == KV_COMMAND_PIN) {
+        kv__barriers_close(machine, command->generation);
         kv_pin_adopt(machine,
                      (struct kv_pin){command->generation, of->position.index, command->user});
     }

@@ -1,6 +1,7 @@
 /* Snapshot barriers and pins on one state machine (shardkv/machine/read/kv_barrier.h). */
 #include "support/kv_fixture.h"
 
+#include "proto/fill_rows.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/read/kv_barrier.h"
 
@@ -264,6 +265,84 @@ static void test_shards_plain_writes_do_not_conflict(void **state)
     assert_int_equal(f->response.versions.items[0], version);
 }
 
+static void test_linearizable_conflicts_with_writes_to_its_shards(void **state)
+{
+    struct fixture *f = *state;
+    f->request.linearizable = true;
+    observe(f);
+    assert_true(f->response.linearizable);
+    assert_int_equal(kv_single_put(&f->single, 0, f->read, "x").error, 0);
+    assert_false(is_valid(f));
+    observe(f);
+    const struct op removal = {.kind = OP_DELETE, .key = KEY(f->read)};
+    assert_int_equal(kv_single_op(&f->single, 0, &removal).error, 0);
+    assert_false(is_valid(f));
+    observe(f);
+    const struct op elsewhere = {.kind = OP_PUT, .shard = 1, .key = KEY(f->remote)};
+    assert_int_equal(kv_single_op(&f->single, 0, &elsewhere).error, 0);
+    assert_true(is_valid(f));
+}
+
+static void test_linearizable_needs_the_whole_key_range(void **state)
+{
+    struct fixture *f = *state;
+    f->request.linearizable = true;
+    f->request.prefix = KEY("r");
+    observe(f);
+    assert_false(f->response.linearizable);
+}
+
+static void test_linearizable_ignores_the_removal_of_expired_rows(void **state)
+{
+    struct fixture *f = *state;
+    f->request.linearizable = true;
+    put_with_ttl(f, 5);
+    pass_time(f, 10);
+    assert_int_equal(
+        kv_single_run(&f->single, &(struct kv_command){.kind = KV_COMMAND_NUMBER_DELETES}), 0);
+    uint64_t version = kv_machine_shard_version(f->machine, 0);
+    observe(f);
+    const struct kv_command sweep = {.kind = KV_COMMAND_REMOVE_ENDED};
+    assert_int_equal(kv_single_run(&f->single, &sweep), 0);
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.versions.items[0], version + 1);
+}
+
+static void test_linearizable_conflicts_with_an_ingested_file(void **state)
+{
+    struct fixture *f = *state;
+    struct buf command = {0};
+    struct kv_command decoded;
+    const char *why;
+    fill_rows_put(&f->packed, (struct fill_row){KEY(f->read), KEY("v")});
+    struct fill_rows rows = {.packed = buf_view(&f->packed)};
+    assert_int_equal(fill_rows_check(&rows, SHARDS, BYTES_EMPTY, &why), 0);
+    f->request.linearizable = true;
+    observe(f);
+    assert_int_equal(kv_fill_make(f->machine, &rows, &command, &(uint64_t){0}), 0);
+    assert_int_equal(kv_command_decode(buf_view(&command), &decoded), 0);
+    assert_int_equal(kv_single_run(&f->single, &decoded), 0);
+    assert_false(is_valid(f));
+    buf_deinit(&command);
+}
+
+static void test_closed_barrier_has_the_state_at_its_closing(void **state)
+{
+    struct fixture *f = *state;
+    const struct kv_command renew = {.kind = KV_COMMAND_RENEW, .generation = ID};
+    f->request.linearizable = true;
+    uint64_t version = kv_single_put(&f->single, 0, f->read, "before").version;
+    observe(f);
+    assert_int_equal(kv_single_run(&f->single, &renew), 0);
+    assert_int_equal(kv_single_put(&f->single, 0, f->read, "after").error, 0);
+    assert_true(is_valid(f));
+    assert_int_equal(f->response.versions.items[0], version);
+    observe(f);
+    assert_int_equal(kv_single_put(&f->single, 0, f->read, "between").error, 0);
+    assert_int_equal(kv_single_run(&f->single, &renew), 0);
+    assert_false(is_valid(f));
+}
+
 /* Its coordinator may decide it before that group observes; the client would see no half of it. */
 static void test_shards_prepare_conflicts(void **state)
 {
@@ -477,6 +556,11 @@ int main(void)
         TEST(test_expired_key_that_a_transaction_relies_on_conflicts),
         TEST(test_large_values_come_in_pages_under_one_barrier),
         TEST(test_shards_plain_writes_do_not_conflict),
+        TEST(test_linearizable_conflicts_with_writes_to_its_shards),
+        TEST(test_linearizable_needs_the_whole_key_range),
+        TEST(test_linearizable_ignores_the_removal_of_expired_rows),
+        TEST(test_linearizable_conflicts_with_an_ingested_file),
+        TEST(test_closed_barrier_has_the_state_at_its_closing),
         TEST(test_shards_prepare_conflicts),
         TEST(test_shards_decide_and_finish_conflict),
         TEST(test_shard_that_leaves_conflicts),

@@ -202,6 +202,7 @@ static void start_services(struct service_fixture *fixture)
                                                        .watches_max = service_watches_max,
                                                        .node = fixture->node,
                                                        .machine = fixture->machine,
+                                                       .rpc = fixture->rpc,
                                                        .worker = fixture->worker,
                                                        .comparer = fixture->comparer,
                                                        .clock = &stepping_clock,
