@@ -38,6 +38,11 @@ uint64_t manifest_time_ms(const struct manifest *manifest)
     return time_ms != 0 ? time_ms : manifest->ended_ms;
 }
 
+uint64_t manifest_latest_ms(const struct manifest *manifest)
+{
+    return manifest->linearizable ? manifest_time_ms(manifest) : manifest->ended_ms;
+}
+
 uint64_t manifest_file_bytes(const struct manifest *manifest)
 {
     uint64_t bytes = 0;
@@ -98,6 +103,9 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     }
     if (manifest->consistent) {
         (void)json_object_set_new(header, "consistent", json_true());
+    }
+    if (manifest->linearizable) {
+        (void)json_object_set_new(header, "linearizable", json_true());
     }
     if (manifest->policy.recorded) {
         char *policy = saved_policy_to_text(&manifest->policy);
@@ -222,6 +230,7 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;
         out->consistent = json_is_true(json_object_get(object, "consistent"));
+        out->linearizable = json_is_true(json_object_get(object, "linearizable"));
         out->shard_count = (uint32_t)shards;
         out->shards = mem_calloc(shards, sizeof(*out->shards));
     }

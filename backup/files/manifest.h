@@ -14,6 +14,9 @@
  *
  * Since 0.3 the first line also has "policy": the users, roles and quotas (saved_policy.h), complete in every backup.
  *
+ * Since 0.4 the first line has "linearizable": true if the backup is the cluster's state at one instant. With a cluster
+ * snapshot, "unix_ms" is that snapshot's instant, and so is "begun_unix_ms" unless the clock was set back.
+ *
  * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
  * the file; "rows", "bytes" and "sum" are always the shard's.
@@ -52,6 +55,7 @@ struct manifest {
     char *cluster;       /* NULL: it was not named */
     uint64_t begun_ms, ended_ms;
     bool consistent;          /* all shards are of one cluster snapshot */
+    bool linearizable;        /* which is the exact state at manifest_time_ms */
     struct backup_sums total; /* its `sum` is not used */
     uint32_t shard_count;
     struct manifest_shard *shards;
@@ -61,6 +65,8 @@ struct manifest {
 void manifest_deinit(struct manifest *manifest); /* also of a zeroed one */
 /* The time of its snapshot, or of the last one if each shard has its own. */
 uint64_t manifest_time_ms(const struct manifest *manifest);
+/* No write that was sent after this millisecond is in the backup. */
+uint64_t manifest_latest_ms(const struct manifest *manifest);
 /* Of all its shards' files. */
 uint64_t manifest_file_bytes(const struct manifest *manifest);
 void manifest_encode(const struct manifest *manifest, struct buf *out);

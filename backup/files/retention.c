@@ -79,7 +79,8 @@ static void choose_backups(struct planner *planner)
     for (size_t i = catalog->count; i-- > 0 && catalog->entries[i].error == 0;) {
         const struct catalog_entry *entry = &catalog->entries[i];
         size_t rank = catalog->count - i;
-        bool recent = policy->since_ms != 0 && entry->manifest.ended_ms >= policy->since_ms;
+        bool recent =
+            policy->since_ms != 0 && manifest_latest_ms(&entry->manifest) >= policy->since_ms;
         bool selected = rank == 1 || rank <= policy->keep_count || recent;
         planner->plan->selected_count += selected;
         if (selected || needed) {

@@ -30,6 +30,7 @@ static json_t *json_of(const struct catalog *catalog, const struct catalog_entry
                   (json_int_t)manifest->shard_count, "rows", (json_int_t)manifest->total.rows,
                   "bytes", (json_int_t)manifest->total.bytes, "stored_bytes",
                   (json_int_t)manifest_file_bytes(manifest), "consistent", manifest->consistent);
+    (void)json_object_set_new(json, "directory", json_string(entry->folder));
     return backup_add_json(json, manifest);
 }
 
@@ -71,7 +72,7 @@ bool backup_journal_spans(const struct catalog *catalog, struct buf *text, json_
         if (span->first == NULL) {
             continue; /* its backup did not get to its end */
         }
-        uint64_t from_ms = span->first->manifest.ended_ms;
+        uint64_t from_ms = manifest_latest_ms(&span->first->manifest);
         (void)json_array_append_new(*json,
                                     json_pack("{s:I, s:I}", "from_unix_ms", (json_int_t)from_ms,
                                               "to_unix_ms", (json_int_t)span->to_ms));

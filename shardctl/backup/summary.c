@@ -9,6 +9,7 @@ json_t *backup_add_json(json_t *object, const struct manifest *manifest)
 {
     (void)json_object_set_new(object, "point_unix_ms",
                               json_integer((json_int_t)manifest_time_ms(manifest)));
+    (void)json_object_set_new(object, "linearizable", json_boolean(manifest->linearizable));
     (void)json_object_set_new(object, "has_users", json_boolean(manifest->policy.data.size > 0));
     return object;
 }

@@ -66,6 +66,7 @@ struct taker {
     struct catalog catalog;             /* of what was there before */
     const struct catalog_entry *parent; /* NULL: all rows are saved */
     char folder[BACKUP_NAME_BYTES_MAX]; /* in the place */
+    bool has_folder;                    /* false: `folder` is not this backup's to remove */
     struct manifest manifest;
     /* for each shard: NULL, or why it was saved whole although there is a parent */
     char **whole_why;
@@ -463,6 +464,7 @@ static int pin_snapshot(struct taker *taker)
         pin_take(&taker->pin, taker->client, taker->config, BYTES_EMPTY, taker->ctl->timeout_ns);
     const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
     taker->manifest.consistent = error == 0;
+    taker->manifest.linearizable = error == 0 && taker->pin.snapshot.linearizable;
     if (error == ERR_UNSUPPORTED) {
         fprintf(stderr,
                 "warning: no cluster snapshot is available (%s); each shard is saved separately, "
@@ -476,6 +478,36 @@ static int pin_snapshot(struct taker *taker)
     return CTL_DONE;
 }
 
+/* The backup's name comes from this time. */
+static void set_begun(struct taker *taker)
+{
+    const struct catalog_entry *newest = catalog_newest(&taker->catalog);
+    uint64_t begun_ms = taker->pin.held ? taker->pin.snapshot.began_ms
+                                        : clock_wall_ns(taker->ctl->clock) / NS_PER_MS;
+    /* A clock that was set back must not make it older than those before. */
+    if (newest != NULL && newest->manifest.ended_ms >= begun_ms) {
+        begun_ms = newest->manifest.ended_ms + 1;
+    }
+    taker->manifest.begun_ms = begun_ms;
+}
+
+/* The directory has the backup's first name. It keeps it after a lost snapshot, because a bucket
+ * cannot rename the files that are reused. */
+static int make_folder(struct taker *taker)
+{
+    taker->has_folder = true;
+    if (taker->catalog.count == 0 && !taker->place->shared) {
+        return CTL_DONE; /* the first backup is stored in the destination itself */
+    }
+    backup_name(taker->manifest.begun_ms, taker->manifest.id, taker->folder);
+    if (!taker->place->ops->make_folder(taker->place, taker->folder)) {
+        taker->has_folder = false;
+        return ctl_fail(taker->ctl, CTL_NOT_DONE, "cannot create the directory %s/%s: %s",
+                        taker->path, taker->folder, taker->place->why);
+    }
+    return CTL_DONE;
+}
+
 /* Writes the files of all shards, and starts over when the snapshot is lost. */
 static int take_snapshots(struct taker *taker)
 {
@@ -484,6 +516,8 @@ static int take_snapshots(struct taker *taker)
         taker->rows = 0;
         taker->manifest.total = (struct backup_sums){0};
         int code = pin_snapshot(taker);
+        set_begun(taker);
+        code = code == CTL_DONE && taken == 0 ? make_folder(taker) : code;
         if (code == CTL_DONE && taken > 0) {
             fprintf(stderr, "note: the snapshot was lost (%s); starting over\n", taker->lost_why);
         }
@@ -516,10 +550,6 @@ static void find_parent(struct taker *taker, bool whole)
         for (uint32_t i = 0; i < shard_count; i++) {
             give_up_changes(taker, i, "the previous backup is of a cluster with different shards");
         }
-    }
-    /* A clock that was set back must not make it older than those before. */
-    if (newest != NULL && newest->manifest.ended_ms >= taker->manifest.begun_ms) {
-        taker->manifest.begun_ms = newest->manifest.ended_ms + 1;
     }
 }
 
@@ -586,24 +616,15 @@ static int take_all(struct taker *taker, bool whole)
     uint64_t start_ns = clock_now_ns(ctl->clock);
     *manifest = (struct manifest){.id = rng_seed_from_system() | 1, /* 0 stands for none */
                                   .cluster = ctl->cluster != NULL ? mem_strdup(ctl->cluster) : NULL,
-                                  .begun_ms = clock_wall_ns(ctl->clock) / NS_PER_MS,
                                   .foundation = taker->config->foundation,
                                   .shard_count = taker->config->shard_count};
     manifest->shards = mem_calloc(manifest->shard_count, sizeof(*manifest->shards));
     taker->states = mem_calloc(manifest->shard_count, sizeof(*taker->states));
     find_parent(taker, whole);
-    if (taker->catalog.count > 0 ||
-        taker->place->shared) { /* the first one lies in the place itself */
-        backup_name(manifest->begun_ms, manifest->id, taker->folder);
-    }
-    if (taker->folder[0] != '\0' && !taker->place->ops->make_folder(taker->place, taker->folder)) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "cannot create the directory %s/%s: %s", taker->path,
-                        taker->folder, taker->place->why);
-    }
     taker->progress = progress_start("rows", start_ns);
     int code = take_snapshots(taker);
     code = code == CTL_DONE ? seal(taker) : code;
-    if (code == CTL_UNKNOWN) {
+    if (code == CTL_UNKNOWN || !taker->has_folder) {
         return code;
     }
     if (code != CTL_DONE) { /* it is of no use, and may have filled the disk */

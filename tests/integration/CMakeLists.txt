@@ -169,6 +169,11 @@ skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_packa
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
 set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python)
+set(snapshot_environment SHARDKV_LIBRARY=${library}
+    PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python:${PROJECT_SOURCE_DIR}/tests/support/python:${here})
+skv_test_program(cut_probe SOURCES snapshot/cut_probe.c USES client)
+skv_test(snapshot.Cluster integration ENV ${snapshot_environment}
+    COMMAND ${PYTHON3} ${here}/snapshot/test_cluster.py ${bin} $<TARGET_FILE:cut_probe>)
 skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
 add_dependencies(dependency_tests fork_user)
 skv_test(python.FollowerReads integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_follower_reads.py ${bin})
