@@ -2,7 +2,7 @@
  * to a file anyway gives that file a second name instead, so they get to the disk once (state_machine.h).
  *
  * That is this disk's business alone: the core, the peers and the state machine see whole entries. In the log's segment
- * stands, in place of the entry's payload (log_entry.h, whose first byte is 1),
+ * stands, in place of the entry's payload (log_entry.h, whose first byte is 1 or 3),
  *
  *     u8 2, u32 crc32c of the attachment, varint its size, the payload up to the attachment
  *

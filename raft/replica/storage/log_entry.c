@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 
-enum { VERSION_1 = 1, VERSION_2 = 2 };
+enum { VERSION_1 = 1, VERSION_2 = 3 }; /* a first byte of 2 marks a stub (attachment.h) */
 
 static void put_count(struct buf *out, uint32_t count)
 {

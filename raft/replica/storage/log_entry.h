@@ -1,6 +1,6 @@
 /* What a RAFT_ENTRY_COMMAND's payload holds: many commands and the log time they share.
  *
- *     u8     version       1, or 2 from NODE_LEVEL_V0_4 on
+ *     u8     version       1, or 3 for version 2, from NODE_LEVEL_V0_4 on
  *     u64    time          log time in milliseconds (version 1) or microseconds (version 2). Its
  *                          milliseconds are never below those of an earlier entry
  *     varint unix_ms       only in version 2: the leader's wall clock, for watchers
