@@ -65,7 +65,7 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     if (error != 0) {
         return error;
     }
-    if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
+    if (part.verb == TXN_PREPARE || (part.verb == TXN_DECIDE && !part.large)) {
         return txn_claims(part.steps, take, context);
     }
     (void)take(context, &(struct claim){.right = (enum right)(RIGHT_READ | RIGHT_WRITE),

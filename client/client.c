@@ -417,6 +417,9 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     if (command->op == SKV_TXN) {
         struct txn_across *across = NULL;
         int error = client__across_create(client, command, done, context, &across);
+        if (error == ERR_TOO_LARGE) {
+            return client__large_txn_start(client, command, id, done, context);
+        }
         if (error != 0 || across != NULL) {
             return error != 0 ? error : client__across_start(across, id, manner);
         }

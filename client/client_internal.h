@@ -63,6 +63,7 @@ struct skv_client {
     uint64_t timer_ns; /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t undelivered; /* commands taken whose `done` has not returned */
+    uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;
     uint32_t users_inside; /* threads sending what they started */
     bool querying;
@@ -127,11 +128,18 @@ int client__start_together(struct skv_client *client, const struct skv_command *
 /* ---- txn_across.c ---- */
 struct txn_across;
 /* For a command SKV_TXN. gives *out when its keys lie in several shards; else it is NULL, and the command one like any
- * other. ERR_TOO_LARGE: too many shards. */
+ * other. ERR_TOO_LARGE: it needs client__large_txn_start. */
 int client__across_create(struct skv_client *client, const struct skv_command *command,
                           skv_done_fn done, void *context, struct txn_across **out) MUST_USE;
 /* takes it. As client__start */
 int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner);
+/* The result of a transaction with a request ID, given the home's answer to RESOLVE. */
+struct skv_result client__txn_resolved(const struct skv_result *answer);
+
+/* ---- large_txn.c ---- */
+/* As client__start_once, for a command SKV_TXN of any size. */
+int client__large_txn_start(struct skv_client *client, const struct skv_command *command,
+                            struct request_id id, skv_done_fn done, void *context);
 
 /* ---- group_txn.c ---- */
 /* As client__start for SKV_TXN. The command's key and value must stay valid until `done`. */

@@ -87,7 +87,7 @@ void block_put_op(struct buf *out, const struct op *op)
     ASSERT_CMP(op->key.size, <=, KEY_BYTES_MAX);
     bool has_value = op_is(op->kind, OP_TAKES_VALUE);
     size_t value_bytes = has_value ? op->value.size : 0;
-    ASSERT_CMP(value_bytes, <=, VALUE_BYTES_MAX);
+    ASSERT_CMP(value_bytes, <=, op_value_bytes_max(op->options));
     size_t bytes_max = 1 + 6 * VARINT_BYTES_MAX + REQUEST_TAG_BYTES + op->key.size + value_bytes;
     uint8_t *start = buf_reserve(out, bytes_max);
     uint8_t *at = start;
@@ -184,7 +184,7 @@ static bool options_are_valid(enum op_kind kind, uint64_t options)
     }
     if (kind == OP_TXN || kind == OP_TXN_PART) {
         return options == OP_OPTION_V0_3_STEPS ||
-               (kind == OP_TXN && options == OP_OPTION_GROUP_TXN);
+               options == (kind == OP_TXN ? OP_OPTION_GROUP_TXN : OP_OPTION_LARGE_TXN);
     }
     uint64_t ttl_ms = options >> OP_OPTION_TTL_SHIFT;
     return (kind == OP_PUT || kind == OP_CAS || kind == OP_INCR) && options != 0 &&
@@ -227,7 +227,7 @@ static int read_op(struct reader *reader, struct op *out)
     }
     struct bytes value = BYTES_EMPTY;
     if (op_is(kind, OP_TAKES_VALUE)) {
-        error = read_sized(reader, VALUE_BYTES_MAX, &value);
+        error = read_sized(reader, op_value_bytes_max(options), &value);
         if (error != 0) {
             return error;
         }

@@ -42,6 +42,7 @@ enum {
     OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
     OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
     OP_OPTION_GROUP_TXN = 16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
+    OP_OPTION_LARGE_TXN = 32, /* TXN_PART, instead of V0_3_STEPS; needs NODE_LEVEL_V0_4 */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
 };
@@ -88,7 +89,15 @@ static inline uint64_t op_ttl_options(uint64_t ttl_ms, bool keep_ttl)
 
 static inline uint32_t op_level_with(enum op_kind kind, uint64_t options)
 {
+    if ((options & OP_OPTION_LARGE_TXN) != 0) {
+        return NODE_LEVEL_V0_4;
+    }
     return options != 0 ? NODE_LEVEL_V0_3 : op_level(kind);
+}
+
+static inline size_t op_value_bytes_max(uint64_t options)
+{
+    return (options & OP_OPTION_LARGE_TXN) != 0 ? TXN_CHUNK_BYTES_MAX : VALUE_BYTES_MAX;
 }
 
 void block_put_header(struct buf *out, const struct block_header *header);

@@ -6,6 +6,8 @@
 enum {
     KEY_BYTES_MAX = 4096,
     VALUE_BYTES_MAX = 8 * 1024 * 1024, /* also after an append */
+    /* a chunk of a large transaction: one step of the largest size fits with its header */
+    TXN_CHUNK_BYTES_MAX = VALUE_BYTES_MAX + 3 * KEY_BYTES_MAX,
     SHARD_COUNT_MAX = 16384,
     OPERATION_TIMES_COUNT = 18, /* classes of how long an operation took: shardkv.proto */
     GROUPS_MAX = 1024,

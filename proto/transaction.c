@@ -6,6 +6,8 @@
 #include "proto/counter.h"
 #include "proto/limits.h"
 
+#include <stdlib.h>
+
 static bool has_value(enum txn_step_kind kind)
 {
     return kind == TXN_IF_VALUE || kind == TXN_PUT || kind == TXN_APPEND || kind >= TXN_PUT_TTL;
@@ -44,6 +46,9 @@ uint64_t txn_op_options(enum op_kind kind, struct bytes value)
 {
     struct txn_part part;
     if (kind == OP_TXN_PART && txn_part_read(value, &part) == 0) {
+        if (part.large) {
+            return OP_OPTION_LARGE_TXN;
+        }
         value = part.steps;
     } else if (kind != OP_TXN) {
         return 0;
@@ -61,7 +66,7 @@ uint64_t txn_op_options(enum op_kind kind, struct bytes value)
 void txn_put(struct buf *out, const struct txn_step *steps, uint32_t count)
 {
     ASSERT_CMP(count, >, 0);
-    ASSERT_CMP(count, <=, TXN_STEPS_MAX);
+    ASSERT_CMP(count, <=, TXN_LARGE_STEPS_MAX);
     put_varint(out, count);
     for (uint32_t i = 0; i < count; i++) {
         put_u8(out, (uint8_t)steps[i].kind);
@@ -91,6 +96,33 @@ int txn_read(struct bytes packed, struct txn_step *steps, uint32_t *count)
     return reader_done(&reader) ? 0 : ERR_INVALID;
 }
 
+int txn_read_large(struct bytes packed, struct txn_step **steps, uint32_t *count)
+{
+    struct reader reader = reader_of(packed);
+    uint64_t wanted = get_varint(&reader);
+    if (reader.failed || wanted == 0 || wanted > reader_left(&reader)) {
+        return ERR_INVALID;
+    }
+    if (wanted > TXN_LARGE_STEPS_MAX) {
+        return ERR_TOO_LARGE;
+    }
+    struct txn_step *read = mem_calloc(wanted, sizeof(*read));
+    uint64_t bytes = 0;
+    bool valid = true;
+    for (uint64_t i = 0; i < wanted && valid; i++) {
+        valid = read_step(&reader, &read[i]);
+        bytes += read[i].key.size + read[i].value.size;
+    }
+    valid = valid && reader_done(&reader);
+    if (!valid || bytes > TXN_LARGE_BYTES_MAX) {
+        free(read);
+        return valid ? ERR_TOO_LARGE : ERR_INVALID;
+    }
+    *steps = read;
+    *count = (uint32_t)wanted;
+    return 0;
+}
+
 /* ---- parts of a transaction over several shards ---------------------------------------------- */
 
 void txn_part_add_key(struct buf *keys, struct bytes key)
@@ -108,14 +140,18 @@ bool txn_part_key(struct bytes *keys, struct bytes *key)
 
 void txn_part_put(struct buf *out, const struct txn_part *part)
 {
-    put_u8(out, (uint8_t)part->verb);
+    put_u8(out, (uint8_t)(part->verb + (part->large ? TXN_VERB_LARGE : 0)));
     put_u64(out, part->id.part[0]);
     put_u64(out, part->id.part[1]);
-    if (part->verb == TXN_PREPARE) {
+    if (part->verb == TXN_PREPARE || part->verb == TXN_BEGIN) {
         put_varint(out, part->owner_ms);
         put_sized(out, part->home);
+        if (part->verb == TXN_PREPARE && part->large) {
+            put_varint(out, part->chunk);
+            put_u8(out, part->reports_version);
+        }
     } else if (part->verb == TXN_DECIDE) {
-        put_varint(out, part->epoch);
+        put_varint(out, part->large ? part->owner_ms : part->epoch);
         put_varint(out, part->key_count);
         buf_append_bytes(out, part->keys);
     } else if (part->verb == TXN_RESOLVE) {
@@ -128,9 +164,10 @@ void txn_part_put(struct buf *out, const struct txn_part *part)
 static bool read_keys(struct reader *reader, struct txn_part *out)
 {
     uint64_t count = get_varint(reader);
+    uint64_t count_max = out->large ? SHARD_COUNT_MAX + 1 : TXN_SHARDS_MAX;
     const uint8_t *start = reader->at;
     for (uint64_t i = 0; i < count && !reader->failed; i++) {
-        if (i == TXN_SHARDS_MAX || get_sized(reader, KEY_BYTES_MAX).size == 0) {
+        if (i == count_max || get_sized(reader, KEY_BYTES_MAX).size == 0) {
             return false;
         }
     }
@@ -139,13 +176,41 @@ static bool read_keys(struct reader *reader, struct txn_part *out)
     return count > 0;
 }
 
+/* What follows the ID. */
+static bool read_large_part(struct reader *reader, struct txn_part *out)
+{
+    if (out->verb == TXN_RENEW) {
+        return true;
+    }
+    out->owner_ms = get_varint(reader);
+    if (out->owner_ms > TXN_LEASE_MS_MAX) {
+        return false;
+    }
+    if (out->verb == TXN_DECIDE) {
+        return read_keys(reader, out);
+    }
+    out->home = get_sized(reader, KEY_BYTES_MAX);
+    if (out->verb != TXN_PREPARE) {
+        return out->verb == TXN_BEGIN && out->home.size > 0;
+    }
+    uint64_t chunk = get_varint(reader);
+    out->chunk = (uint32_t)chunk;
+    out->reports_version = get_u8(reader) != 0;
+    out->steps = get_bytes(reader, reader_left(reader));
+    return out->home.size > 0 && chunk < TXN_LARGE_STEPS_MAX;
+}
+
 int txn_part_read(struct bytes packed, struct txn_part *out)
 {
     struct reader reader = reader_of(packed);
     unsigned verb = get_u8(&reader);
-    *out = (struct txn_part){.verb = (enum txn_verb)verb};
+    *out = (struct txn_part){.verb = (enum txn_verb)(verb % TXN_VERB_LARGE),
+                             .large = verb >= TXN_VERB_LARGE};
     out->id.part[0] = get_u64(&reader);
     out->id.part[1] = get_u64(&reader);
+    if (out->large) {
+        return read_large_part(&reader, out) && reader_done(&reader) ? 0 : ERR_INVALID;
+    }
     bool right = verb >= TXN_PREPARE && verb <= TXN_FORGET;
     if (verb == TXN_PREPARE) {
         out->owner_ms = get_varint(&reader);
@@ -164,4 +229,10 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
         out->steps = get_bytes(&reader, reader_left(&reader));
     }
     return right && reader_done(&reader) ? 0 : ERR_INVALID;
+}
+
+int txn_part_of(const struct op *op, struct txn_part *out)
+{
+    int error = txn_part_read(op->value, out);
+    return out->large == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
 }

@@ -31,7 +31,20 @@
  *                       if there is none, records the failure
  *
  * BUSY: a key is locked, or there is no room; it was not executed, and the same command may come again. Only PREPARE
- * and DECIDE must run once, and need a client's session; the others may come any number of times. */
+ * and DECIDE must run once, and need a client's session; the others may come any number of times.
+ *
+ * A *large* transaction prepares each of its shards, the home too, in *chunks*. It holds a lease at the home instead
+ * of an epoch. These commands add TXN_VERB_LARGE to the verb, and need OP_OPTION_LARGE_TXN:
+ *
+ *     BEGIN     varint lease in milliseconds, sized key of the home. Takes the lease; needs a session
+ *     RENEW     nothing. Extends the lease, also after DECIDE. NOT_FOUND: it is lost
+ *     PREPARE   as above, with varint chunk index and u8 `reports_version` before the steps. NOT_FOUND: the previous
+ *               chunk is gone, or (version RESULT_NO_LOCK_MEMORY) the locks do not fit; cancel and start again
+ *     DECIDE    varint lease, and the keys as above, with the home's again at the end; no steps. NOT_FOUND: the
+ *               lease is lost
+ *
+ * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous
+ * one only if it has no other key. FINISH applies one chunk, and CANCEL drops all. FORGET also gives up the lease. */
 #ifndef PROTO_TRANSACTION_H
 #define PROTO_TRANSACTION_H
 
@@ -41,11 +54,16 @@
 #include "proto/operations.h"
 
 enum {
-    TXN_STEPS_MAX = 1024,
+    TXN_STEPS_MAX = 1024, /* of one command */
+    TXN_LARGE_STEPS_MAX = 1024 * 1024,
+    TXN_LARGE_BYTES_MAX = 1024 * 1024 * 1024, /* keys and values */
     /* What the values that are appended to may have together before the transaction: each replica has all of them
      * in memory at once, however short the appends are. */
     TXN_APPENDED_BYTES_MAX = 16 * 1024 * 1024,
-    TXN_SHARDS_MAX = 256, /* of one transaction */
+    TXN_SHARDS_MAX = 256, /* of a transaction that is not large */
+    TXN_LEASE_MS = 5000,
+    TXN_LEASE_MS_MAX = 80 * 1000,
+    RESULT_NO_LOCK_MEMORY = 1,
     /* For so long its owner is let alone with it; then the shards' leaders bring it to an end. */
     TXN_OWNER_MS = 2000,
     /* The version that comes with BUSY when an operation meets a locked key: it is worth waiting a little. Of a read it
@@ -53,6 +71,16 @@ enum {
     RESULT_LOCKED = 1,
     TXN_OWNER_MS_MAX =
         10000, /* what PREPARE may ask for: one shard after the other takes its time */
+};
+
+/* Added to the version that FINISH returns if the shard has more chunks of the transaction. */
+#define RESULT_MORE_CHUNKS (1ull << 63)
+
+/* The version that ASK returns. */
+enum txn_fate {
+    TXN_ABORTED = 0,
+    TXN_COMMITTED = 1,
+    TXN_LEASED = 2, /* its client is still at work: ask again later */
 };
 
 enum txn_step_kind {
@@ -106,6 +134,9 @@ void txn_put(struct buf *out, const struct txn_step *steps, uint32_t count);
 /* Views into `packed`; room for TXN_STEPS_MAX. ERR_INVALID: an unknown step, a key that is none, too many or
  * none at all, or bytes that are not right. */
 int txn_read(struct bytes packed, struct txn_step *steps, uint32_t *count) MUST_USE;
+/* As txn_read, for up to TXN_LARGE_STEPS_MAX steps. gives *steps. ERR_TOO_LARGE: more steps than that, or more than
+ * TXN_LARGE_BYTES_MAX. */
+int txn_read_large(struct bytes packed, struct txn_step **steps, uint32_t *count) MUST_USE;
 
 enum txn_verb {
     TXN_PREPARE = 1,
@@ -115,7 +146,10 @@ enum txn_verb {
     TXN_ASK = 5,
     TXN_FORGET = 6,
     TXN_RESOLVE = 7, /* only with a request tag: docs/internals/request-ids.md */
+    TXN_BEGIN = 8,
+    TXN_RENEW = 9,
 };
+enum { TXN_VERB_LARGE = 0x80 };
 
 struct txn_id { /* drawn at random for each attempt */
     uint64_t part[2];
@@ -132,10 +166,13 @@ struct txn_part {
     struct bytes home;
     uint64_t epoch;     /* DECIDE, and: */
     struct bytes keys;  /* as packed, for txn_part_key */
-    uint32_t key_count; /* up to TXN_SHARDS_MAX */
+    uint32_t key_count; /* up to TXN_SHARDS_MAX, unless it is large */
     struct bytes steps; /* PREPARE, DECIDE: for txn_read */
     int failure;        /* RESOLVE: an enum err, or 0 to record nothing */
     uint64_t failed_step;
+    bool large;           /* BEGIN and DECIDE then have their lease in owner_ms */
+    uint32_t chunk;       /* of a large PREPARE, and: */
+    bool reports_version; /* its FINISH returns the version of its last write, and not 0 */
 };
 /* Appends to the list that txn_part.keys is. */
 void txn_part_add_key(struct buf *keys, struct bytes key);
@@ -144,5 +181,8 @@ bool txn_part_key(struct bytes *keys, struct bytes *key);
 void txn_part_put(struct buf *out, const struct txn_part *part);
 /* Views into `packed`. The steps are not looked at. ERR_INVALID as txn_read. */
 int txn_part_read(struct bytes packed, struct txn_part *out) MUST_USE;
+/* The same for an operation of the log. Like older replicas, it rejects a large part without its option. */
+struct op;
+int txn_part_of(const struct op *op, struct txn_part *out) MUST_USE;
 
 #endif

@@ -183,7 +183,8 @@ static int check_command(const struct router_command *command)
         !op_number_is_right(command->kind, command->expected_version)) {
         return ERR_INVALID;
     }
-    if (command->key.size > KEY_BYTES_MAX || command->value.size > VALUE_BYTES_MAX) {
+    if (command->key.size > KEY_BYTES_MAX ||
+        command->value.size > op_value_bytes_max(command->options)) {
         return ERR_TOO_LARGE;
     }
     return 0;

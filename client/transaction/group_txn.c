@@ -63,7 +63,7 @@ static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t
 {
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
-    bool eligible = txn_read(packed, steps, &count) == 0;
+    bool eligible = packed.size <= VALUE_BYTES_MAX && txn_read(packed, steps, &count) == 0;
     pthread_mutex_lock(&client->mutex);
     pause_if_throttled(client, now_ns);
     eligible = eligible && now_ns >= client->group_txns_resume_ns &&

@@ -1,5 +1,5 @@
 /* Transactions of the public header: checked and packed, then one command like any other. When their keys turn out to
- * lie in several shards, client__start has them done by txn_across.c. */
+ * lie in several shards, client__start has them done by txn_across.c, and large ones by large_txn.c. */
 #include "client/client_internal.h"
 
 #include "proto/operations.h"
@@ -18,13 +18,20 @@ static_assert((int)SKV_IF_VERSION == (int)TXN_IF_VERSION &&
                   (int)SKV_THEN_PUT_KEEP_TTL == (int)TXN_PUT_KEEP_TTL &&
                   (int)SKV_THEN_INCR == (int)TXN_INCR &&
                   (int)SKV_THEN_INCR_KEEP_TTL == (int)TXN_INCR_KEEP_TTL &&
-                  (int)SKV_STEPS_MAX == (int)TXN_STEPS_MAX,
+                  (int)SKV_STEPS_MAX == (int)TXN_STEPS_MAX &&
+                  (int)SKV_TXN_STEPS_MAX == (int)TXN_LARGE_STEPS_MAX &&
+                  (int)SKV_TXN_BYTES_MAX == (int)TXN_LARGE_BYTES_MAX,
               "one list of steps, said twice");
+
+static bool takes_value(const struct skv_step *step)
+{
+    return step->kind == SKV_IF_VALUE || step->kind == SKV_THEN_PUT ||
+           step->kind == SKV_THEN_APPEND || step->kind >= SKV_THEN_PUT_TTL;
+}
 
 static int check_step(const struct skv_step *step)
 {
-    bool has_value = step->kind == SKV_IF_VALUE || step->kind == SKV_THEN_PUT ||
-                     step->kind == SKV_THEN_APPEND || step->kind >= SKV_THEN_PUT_TTL;
+    bool has_value = takes_value(step);
     if (step->key == NULL || step->key_size == 0 ||
         (has_value && step->value == NULL && step->value_size > 0)) {
         return ERR_INVALID;
@@ -40,6 +47,7 @@ static int take_steps(const struct skv_step *given, size_t count, size_t step_si
 {
     const size_t known =
         offsetof(struct skv_step, version) + sizeof(uint64_t); /* of the first one */
+    uint64_t bytes = 0;
     for (size_t i = 0; i < count; i++) {
         struct skv_step step = {0};
         memcpy(&step, (const char *)given + i * step_size,
@@ -55,16 +63,17 @@ static int take_steps(const struct skv_step *given, size_t count, size_t step_si
         if (!txn_step_is_valid(&out[i])) {
             return ERR_INVALID;
         }
+        bytes += step.key_size + (takes_value(&step) ? step.value_size : 0);
     }
-    return 0;
+    return bytes <= TXN_LARGE_BYTES_MAX ? 0 : ERR_TOO_LARGE;
 }
 
 /* gives what `packed` holds; the command points into it */
 static int make_command(const struct skv_step *steps, size_t count, size_t step_size,
                         uint32_t timeout_ms, struct buf *packed, struct skv_command *out)
 {
-    if (steps == NULL || count == 0 || count > TXN_STEPS_MAX) {
-        return count > TXN_STEPS_MAX ? ERR_TOO_LARGE : ERR_INVALID;
+    if (steps == NULL || count == 0 || count > TXN_LARGE_STEPS_MAX) {
+        return count > TXN_LARGE_STEPS_MAX ? ERR_TOO_LARGE : ERR_INVALID;
     }
     struct txn_step *taken = mem_calloc(count, sizeof(*taken));
     int error = take_steps(steps, count, step_size, taken);

@@ -111,6 +111,21 @@ static struct part *part_of(struct txn_across *across, uint32_t shard)
     return part;
 }
 
+/* PREPARE also carries the home's key, and DECIDE a key of each shard. */
+static bool parts_fit(const struct txn_across *across)
+{
+    enum { HEADER_BYTES_MAX = 32, KEY_HEADER_BYTES_MAX = 2 };
+    const struct part *home = &across->parts[across->part_count - 1];
+    size_t decide_bytes = HEADER_BYTES_MAX + home->steps.size;
+    for (const struct part *part = across->parts; part <= home; part++) {
+        decide_bytes += KEY_HEADER_BYTES_MAX + part->key.size;
+        if (HEADER_BYTES_MAX + home->key.size + part->steps.size > VALUE_BYTES_MAX) {
+            return false;
+        }
+    }
+    return decide_bytes <= VALUE_BYTES_MAX;
+}
+
 /* Each shard's steps keep their order. */
 static int split(struct txn_across *across, const struct txn_step *steps, uint32_t count,
                  uint32_t shard_count)
@@ -145,7 +160,7 @@ static int split(struct txn_across *across, const struct txn_step *steps, uint32
         txn_put(&part->steps, own, part->count);
     }
     free(own);
-    return 0;
+    return parts_fit(across) ? 0 : ERR_TOO_LARGE;
 }
 
 static bool is_of_one_shard(const struct txn_step *steps, uint32_t count, uint32_t shard_count)
@@ -163,6 +178,10 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
                           skv_done_fn done, void *context, struct txn_across **out)
 {
     *out = NULL;
+    struct reader header = reader_of(bytes_of(command->value, command->value_size));
+    if (command->value_size > VALUE_BYTES_MAX || get_varint(&header) > TXN_STEPS_MAX) {
+        return ERR_TOO_LARGE;
+    }
     pthread_mutex_lock(&client->mutex);
     uint32_t shard_count = router_shard_count(client->router);
     pthread_mutex_unlock(&client->mutex);
@@ -173,8 +192,7 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
     int error = 0;
     if (readable && shard_count > 0 && !is_of_one_shard(steps, count, shard_count)) {
         buf_append(&packed, command->value, command->value_size);
-        error = packed.size > VALUE_BYTES_MAX ? ERR_TOO_LARGE
-                                              : txn_read(buf_view(&packed), steps, &count);
+        error = txn_read(buf_view(&packed), steps, &count);
         struct txn_across *across = mem_calloc(1, sizeof(*across));
         *across = (struct txn_across){
             .client = client,
@@ -359,21 +377,27 @@ static void end_parts(struct txn_across *across, enum txn_verb verb)
 
 /* ---- the result of a request ID ---- */
 
+struct skv_result client__txn_resolved(const struct skv_result *answer)
+{
+    struct skv_result result = {
+        .outcome = answer->outcome, .code = answer->code, .version = answer->version};
+    bool is_final = answer->outcome == SKV_DONE || txn_is_step_failure(-answer->code) ||
+                    answer->code == SKV_INVALID || answer->code == SKV_UNSUPPORTED ||
+                    answer->code == SKV_DENIED;
+    if (!is_final) { /* another attempt may have committed */
+        result.outcome = SKV_UNKNOWN;
+        result.code = answer->code == SKV_NOT_FOUND ? SKV_SESSION_EXPIRED : answer->code;
+    }
+    return result;
+}
+
 static void resolved(void *context, const struct skv_result *result)
 {
     struct txn_across *across = ((struct part *)context)->across;
     struct part *last = &across->parts[across->last_write];
-    across->result = (struct skv_result){
-        .outcome = result->outcome, .code = result->code, .version = result->version};
+    across->result = client__txn_resolved(result);
     if (result->outcome == SKV_DONE && last != home_of(across)) {
         across->result.version = 0; /* parts_ended asks for it */
-    }
-    bool is_final = result->outcome == SKV_DONE || txn_is_step_failure(-result->code) ||
-                    result->code == SKV_INVALID || result->code == SKV_UNSUPPORTED ||
-                    result->code == SKV_DENIED;
-    if (!is_final) { /* another attempt may have committed */
-        across->result.outcome = SKV_UNKNOWN;
-        across->result.code = result->code == SKV_NOT_FOUND ? SKV_SESSION_EXPIRED : result->code;
     }
     end_parts(across, TXN_CANCEL);
 }

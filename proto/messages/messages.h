@@ -719,6 +719,7 @@ struct msg_peer_move_request {
     bool rows_end;
     bool parts;
     bool requests;
+    bool large_txns;
     bool forget;
     bool hurry;
 };

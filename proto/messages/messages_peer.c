@@ -134,6 +134,7 @@ static void put_move(shardkv_peer_v1_MoveRequest *pb, const struct msg_peer_move
     pb->rows_end = message->rows_end;
     pb->parts = message->parts;
     pb->requests = message->requests;
+    pb->large_txns = message->large_txns;
     pb->forget = message->forget;
     pb->hurry = message->hurry;
 }
@@ -153,6 +154,7 @@ static int load_move(const shardkv_peer_v1_MoveRequest *pb, struct msg_peer_move
     out->rows_end = pb->rows_end;
     out->parts = pb->parts;
     out->requests = pb->requests;
+    out->large_txns = pb->large_txns;
     out->forget = pb->forget;
     out->hurry = pb->hurry;
     return 0;

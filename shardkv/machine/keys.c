@@ -220,7 +220,8 @@ bool key_parse_request(struct bytes key, uint64_t *number)
 
 bool key_parse_txn(struct bytes key, uint32_t *shard, uint8_t *role, uint64_t id[2])
 {
-    if (key.size != TXN_KEY_BYTES || key.data[0] != KEY_SPACE_TXN) {
+    if ((key.size != TXN_KEY_BYTES && key.size != TXN_CHUNK_KEY_BYTES) ||
+        key.data[0] != KEY_SPACE_TXN) {
         return false;
     }
     *shard = load_u16_be(key.data + 1);
@@ -263,7 +264,8 @@ bool key_of_row(uint32_t shard, struct bytes row_key, struct store_key *out)
         (row_key.data[0] == KEY_SPACE_SESSION || row_key.data[0] == KEY_SPACE_CHANGE) && rest == 8;
     bool end =
         row_key.data[0] == KEY_SPACE_END && rest > END_BYTES && rest <= END_BYTES + KEY_BYTES_MAX;
-    bool txn = row_key.data[0] == KEY_SPACE_TXN && rest == TXN_KEY_BYTES - KEY_PREFIX_BYTES;
+    bool txn = row_key.data[0] == KEY_SPACE_TXN && (rest == TXN_KEY_BYTES - KEY_PREFIX_BYTES ||
+                                                    rest == TXN_CHUNK_KEY_BYTES - KEY_PREFIX_BYTES);
     bool request = (row_key.data[0] == KEY_SPACE_REQUEST && rest == 8) ||
                    (row_key.data[0] == KEY_SPACE_REQUEST_ID && rest == 16);
     if (!data && !numbered && !end && !txn && !request) {

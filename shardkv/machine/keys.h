@@ -19,6 +19,7 @@
  *     q <shard u16> <number u64>       the result of a write with a request ID (kv_requests.h)
  *     r <shard u16> <request ID>       the number of that record
  *     t <shard u16> <role u8> <id>     what the shard has to do with a transaction over several (txn_table.h)
+ *     t <shard u16> 5 <id> <index u32> a prepared chunk of a large transaction (txn_chunks.h)
  *
  * A row of a move is a store key without its shard, so that the destination makes the same keys of
  * it:
@@ -46,6 +47,7 @@ enum {
     CHANGE_KEY_BYTES = KEY_PREFIX_BYTES + 8,
     PENDING_KEY_BYTES = 2 + 2 + 8,
     TXN_KEY_BYTES = KEY_PREFIX_BYTES + 1 + 16,
+    TXN_CHUNK_KEY_BYTES = TXN_KEY_BYTES + 4,
 };
 static_assert(SHARD_COUNT_MAX <= 65536, "a shard fits the two bytes of a key");
 static_assert((int)STORE_KEY_BYTES_MAX <= (int)MOVE_ROW_KEY_BYTES_MAX, "every row key may travel");

@@ -46,7 +46,7 @@ static bool has_group(enum kv_command_kind kind)
     return kind == KV_COMMAND_DROP || kind == KV_COMMAND_RELEASE || kind == KV_COMMAND_NOTE ||
            kind == KV_COMMAND_HAND_OVER || kind == KV_COMMAND_HAND_OVER_ENDS ||
            kind == KV_COMMAND_HAND_OVER_PARTS || kind == KV_COMMAND_HAND_OVER_REQUESTS ||
-           kind == KV_COMMAND_FORGET;
+           kind == KV_COMMAND_HAND_OVER_LARGE || kind == KV_COMMAND_FORGET;
 }
 
 static bool has_until(enum kv_command_kind kind)
@@ -239,6 +239,7 @@ static bool is_known(uint8_t kind)
            (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_DROP_STALE_ENDS) ||
            kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
            kind == KV_COMMAND_EXPIRE_REQUESTS || kind == KV_COMMAND_HAND_OVER_REQUESTS ||
+           kind == KV_COMMAND_HAND_OVER_LARGE ||
            kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
            kind == KV_COMMAND_CONFIG_ON || kind == KV_COMMAND_SHORT_STEP ||
            kind == KV_COMMAND_FILL || kind == KV_COMMAND_CHUNK_SST ||

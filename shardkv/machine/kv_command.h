@@ -107,6 +107,10 @@ enum kv_command_kind {
     /* kv_floor.c. */
     KV_COMMAND_RAISE_VERSIONS = 0xd8, /* shard 0, number: the floor for all served shards */
     KV_COMMAND_RECOVERED = 0xd9,      /* shard 0, number: Unix time of `recover` in microseconds */
+
+    /* ---- NODE_LEVEL_V0_4 ---- */
+    /* As HAND_OVER_REQUESTS, which is refused while the shard has a large transaction. */
+    KV_COMMAND_HAND_OVER_LARGE = 0xea,
 };
 
 /* From NODE_LEVEL_V0_3 on, this byte and a varint `clock_us` may precede a config command. */

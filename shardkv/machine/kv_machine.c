@@ -410,6 +410,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_FILL_SAMPLED:
     case KV_COMMAND_FILL: /* no earlier command may be applied again once its rows are there */
         return !MUTANT(ingest_skips_barrier);
+    case KV_COMMAND_HAND_OVER_LARGE:
     case KV_COMMAND_HAND_OVER_REQUESTS:
     case KV_COMMAND_HAND_OVER_PARTS:
     case KV_COMMAND_HAND_OVER_ENDS:
@@ -456,6 +457,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_note(machine, command, of->position.index, answer);
     case KV_COMMAND_HAND_OVER:
     case KV_COMMAND_HAND_OVER_ENDS:
+    case KV_COMMAND_HAND_OVER_LARGE:
     case KV_COMMAND_HAND_OVER_REQUESTS:
     case KV_COMMAND_HAND_OVER_PARTS:
         return kv__apply_hand_over(machine, command, time_ms, answer);

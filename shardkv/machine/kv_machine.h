@@ -293,6 +293,8 @@ struct kv_live_state {
     bool rows_end;        /* keys of it expire: only who can read them gets it */
     bool parts;           /* the same of transactions over several shards */
     bool requests;        /* the same of request records */
+    bool large_txns;      /* the same of large transactions */
+    uint64_t chunk_bytes; /* that those have prepared, which are copied while it is frozen */
 };
 struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, uint64_t number,
                                    uint64_t to_group);

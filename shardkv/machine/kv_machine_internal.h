@@ -299,7 +299,17 @@ int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct 
 /* The changes of steps that were judged before. */
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result);
+/* Judges the steps of `row`, which is the next chunk of its transaction. If they pass, completes `row`, and appends
+ * the resolved steps to `resolved`. */
+int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct txn_chunk_row *row,
+                        struct buf *resolved, struct op_result *result);
+/* kv_txn_chunk.c: PREPARE, FINISH and CANCEL of a large transaction */
+int kv__chunk_prepare(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
+                      struct op_result *result);
+int kv__chunk_finish(struct kv_machine *machine, struct txn_entry *entry, struct op_result *result);
+void kv__chunks_cancel(struct kv_machine *machine, struct txn_entry *entry);
 /* kv_txn_part.c */
+void kv__txn_row_put(struct kv_machine *machine, struct bytes store_key, struct bytes value);
 int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_result *result);
 /* Whether an operation on one key has to wait, since a transaction has locked it. Ask only while txns.prepared_count is
  * not 0. */

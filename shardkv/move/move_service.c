@@ -209,7 +209,8 @@ int move__propose_hand_over(struct move_call *call, const struct kv_live_state *
                             move_proposed_fn done)
 {
     return move__propose(call,
-                         state->requests   ? KV_COMMAND_HAND_OVER_REQUESTS
+                         state->large_txns ? KV_COMMAND_HAND_OVER_LARGE
+                         : state->requests ? KV_COMMAND_HAND_OVER_REQUESTS
                          : state->parts    ? KV_COMMAND_HAND_OVER_PARTS
                          : state->rows_end ? KV_COMMAND_HAND_OVER_ENDS
                                            : KV_COMMAND_HAND_OVER,
@@ -226,7 +227,7 @@ bool move__cannot_read(struct move_call *call, const struct kv_live_state *state
 {
     const struct msg_peer_move_request *request = &call->request;
     if ((!state->rows_end || request->rows_end) && (!state->parts || request->parts) &&
-        (!state->requests || request->requests)) {
+        (!state->requests || request->requests) && (!state->large_txns || request->large_txns)) {
         move__set_delay(call, MSG_DELAY_UPGRADE, false);
         return false;
     }
@@ -237,6 +238,7 @@ bool move__cannot_read(struct move_call *call, const struct kv_live_state *state
               (unsigned)request->shard, request->config_number, request->to_group,
               state->rows_end && !request->rows_end ? "the shard has keys with a TTL"
               : state->parts && !request->parts     ? "the shard has cross-shard transactions"
+              : state->large_txns                   ? "the shard has large transactions"
                                                     : "the shard has request IDs");
     move__finish(call, ERR_BUSY, NULL);
     return true;

@@ -330,6 +330,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
     action->rows_end = mover->table->rows_end;
     action->parts = mover->level >= NODE_LEVEL_V0_2;
     action->requests = mover->level >= NODE_LEVEL_V0_3;
+    action->large_txns = mover->level >= NODE_LEVEL_V0_4;
     action->after_change = record->noted_to;
     action->brakes = task->brakes;
     task->after_change = record->noted_to;

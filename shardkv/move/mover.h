@@ -131,6 +131,7 @@ struct mover_action {
     bool rows_end;         /* we can take keys that expire, */
     bool parts;            /* and parts of transactions over several shards */
     bool requests;         /* and request records */
+    bool large_txns;       /* and large transactions */
     uint32_t bytes_max;
     uint64_t timeout_ns;
 };

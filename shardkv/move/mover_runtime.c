@@ -397,6 +397,7 @@ static const char *encode_call(const struct mover_runtime *runtime,
         .rows_end = action->rows_end,
         .parts = action->parts,
         .requests = action->requests,
+        .large_txns = action->large_txns,
     };
     struct msg_peer_read_request read = {.move = move,
                                          .after_row = buf_view(&action->after_row),

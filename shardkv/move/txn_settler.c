@@ -4,6 +4,7 @@
  *   prepared         ASK at the home; FINISH or CANCEL here
  *   the home         FINISH at each other shard; FORGET here
  *
+ * FINISH is repeated for each chunk of a large transaction. One whose client holds its lease is left alone.
  * What fails is left, and begun anew at a later tick, as the machine still has it. */
 #include "shardkv/move/txn_settler.h"
 
@@ -24,10 +25,12 @@ enum {
     SETTLING_MAX = 32,
     ASKED_GROUPS_MAX = 32,
     ROUNDS_MAX = 16, /* of one tick, over those that wait for a group that rests */
+    LEASED_MAX = 16,
 };
 #define POLL_NS (500 * NS_PER_MS)
 #define REST_NS (2 * NS_PER_S) /* of a group that has not answered: others get their turn */
 #define CALL_NS (3 * NS_PER_S)
+#define LEASED_NS NS_PER_S /* without this pause, each shard of a running transaction would ask */
 
 struct settling {
     struct txn_settler *settler;
@@ -51,10 +54,16 @@ struct asked {
     uint64_t rests_until_ns;
 };
 
+struct leased {
+    struct txn_id id;
+    uint64_t until_ns;
+};
+
 struct txn_settler {
     struct txn_settler_options options;
     struct settling settlings[SETTLING_MAX];
     struct asked groups[ASKED_GROUPS_MAX];
+    struct leased leased[LEASED_MAX]; /* by ID */
     uint64_t used;
     uint64_t next_poll_ns;
     uint32_t passed; /* of those that are due: they had their turn */
@@ -209,6 +218,10 @@ static bool advance(struct settling *settling)
         settling->at_source = true;
         return true;
     }
+    if (settling->error == 0 && settling->verb == TXN_FINISH &&
+        (settling->version & RESULT_MORE_CHUNKS) != 0) {
+        return true;
+    }
     settling->at_source = false;
     if (settling->error != 0 || settling->verb == TXN_FORGET || settling->verb == TXN_CANCEL ||
         (settling->verb == TXN_FINISH && !settling->txn.decided)) {
@@ -219,10 +232,14 @@ static bool advance(struct settling *settling)
     }
     struct bytes all = buf_view(&settling->txn.keys);
     bool own = txn_part_key(&all, &settling->key);
-    settling->verb = settling->txn.decided                                      ? TXN_FORGET
-                     : settling->version == 1 && !MUTANT(committed_txn_aborted) ? TXN_FINISH
-                                                                                : TXN_CANCEL;
+    bool committed = settling->version == TXN_COMMITTED && !MUTANT(committed_txn_aborted);
+    settling->verb = settling->txn.decided ? TXN_FORGET : committed ? TXN_FINISH : TXN_CANCEL;
     return own;
+}
+
+static struct leased *leased_slot(struct txn_settler *settler, struct txn_id id)
+{
+    return &settler->leased[id.part[0] % LEASED_MAX];
 }
 
 static struct settling *place_for(struct txn_settler *settler, const struct kv_due_txn *txn)
@@ -262,7 +279,11 @@ static void go_on(struct txn_settler *settler, const struct config *config, uint
             settling->error == ERR_NOT_LEADER || settling->error == ERR_NO_QUORUM) {
             settling->group->rests_until_ns = now_ns + REST_NS;
         }
-        if (advance(settling)) {
+        if (settling->error == 0 && settling->verb == TXN_ASK && settling->version == TXN_LEASED) {
+            *leased_slot(settler, settling->txn.id) =
+                (struct leased){settling->txn.id, now_ns + LEASED_NS};
+            leave(settling);
+        } else if (advance(settling)) {
             ask(settling, config, now_ns);
         } else {
             log_event(LOG_INFO, "txn.settled", "shard=%u verb=%d error=%s",
@@ -283,7 +304,9 @@ static bool begin_due(struct txn_settler *settler, struct kv_due_txns *due,
     uint32_t turns = 0;
     while (turns < due->count && has_place(settler)) {
         struct settling *settling = place_for(settler, &due->txns[turns]);
-        if (settling != NULL) {
+        const struct leased *leased = leased_slot(settler, due->txns[turns].id);
+        if (settling != NULL &&
+            (leased->until_ns <= now_ns || !txn_id_equal(leased->id, due->txns[turns].id))) {
             begin(settling, &due->txns[turns]);
             ask(settling, config, now_ns);
         }

@@ -192,11 +192,13 @@ int kv__apply_hand_over(struct kv_machine *machine, const struct kv_command *com
         *answer = ERR_INVALID; /* copied ahead: no config has given it away */
         return 0;
     }
-    bool requests_read = command->kind == KV_COMMAND_HAND_OVER_REQUESTS;
+    bool large_read = command->kind == KV_COMMAND_HAND_OVER_LARGE;
+    bool requests_read = large_read || command->kind == KV_COMMAND_HAND_OVER_REQUESTS;
     bool parts_read = requests_read || command->kind == KV_COMMAND_HAND_OVER_PARTS;
     bool ends_read = parts_read || command->kind == KV_COMMAND_HAND_OVER_ENDS;
     if ((record->first_end_ms != 0 && !ends_read) ||
         (shard_record_has_requests(record) && !requests_read) ||
+        (txn_table_has_large(&machine->txns, command->shard) && !large_read) ||
         (txn_table_has(&machine->txns, command->shard) && !parts_read)) {
         *answer = ERR_BUSY; /* nobody would serve it until the destination can read it */
         return 0;
@@ -361,6 +363,8 @@ struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, u
     kv_table_unref(table);
     kv__apply_lock(machine);
     state.parts = txn_table_has(&machine->txns, shard);
+    state.large_txns = txn_table_has_large(&machine->txns, shard);
+    state.chunk_bytes = txn_table_chunk_bytes(&machine->txns, shard);
     kv__apply_unlock(machine);
     return state;
 }

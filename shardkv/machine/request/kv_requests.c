@@ -132,7 +132,8 @@ static int run_finish(const struct attempt *attempt, const struct txn_part *part
                       struct op_result *result)
 {
     int error = attempt->run(attempt->machine, attempt->op, result);
-    if (error != 0 || result->error != 0 || result->version == 0) {
+    uint64_t version = result->version & ~RESULT_MORE_CHUNKS;
+    if (error != 0 || result->error != 0 || version == 0) {
         return error;
     }
     struct request_record link;
@@ -142,7 +143,7 @@ static int run_finish(const struct attempt *attempt, const struct txn_part *part
     }
     return put_record(attempt, (struct request_record){.id = {{link.fingerprint, link.version}},
                                                        .fingerprint = REQUEST_VERSION_FINGERPRINT,
-                                                       .version = result->version});
+                                                       .version = version});
 }
 
 int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_ms, kv_run_fn run,
@@ -159,7 +160,7 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
         return run_write(&attempt, result);
     }
     struct txn_part part;
-    if (txn_part_read(op->value, &part) != 0 || (op->request == NULL && part.verb != TXN_FINISH)) {
+    if (txn_part_of(op, &part) != 0 || (op->request == NULL && part.verb != TXN_FINISH)) {
         return run(machine, op, result);
     }
     switch (part.verb) {
@@ -174,6 +175,8 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
     case TXN_CANCEL:
     case TXN_ASK:
     case TXN_FORGET:
+    case TXN_BEGIN:
+    case TXN_RENEW:
         break;
     }
     return run(machine, op, result);

@@ -15,17 +15,10 @@
 #include "proto/counter.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
+#include "shardkv/machine/transaction/txn_chunks.h"
 
 #include <stdlib.h>
 #include <string.h>
-
-/* A key as it will be after a step. */
-struct key_state {
-    size_t size;
-    uint64_t ttl_ms;                 /* 0: none */
-    uint8_t text[COUNTER_BYTES_MAX]; /* the value, if it fits */
-    bool found;
-};
 
 struct txn_run {
     struct kv_machine *machine;
@@ -34,8 +27,11 @@ struct txn_run {
     struct txn_step steps[TXN_STEPS_MAX];
     uint32_t shards[TXN_STEPS_MAX]; /* of each step */
     uint32_t count;
-    struct key_state states[TXN_STEPS_MAX]; /* after each step that writes */
+    struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
+    /* A chunk of a large transaction; else NULL: */
+    const struct txn_entry *own;         /* its earlier chunks in the shard */
+    const struct txn_key_state *carried; /* what they leave of this chunk's only key */
 };
 
 static bool holds(const struct txn_step *step, const struct kv_row_view *row)
@@ -59,7 +55,7 @@ static bool holds(const struct txn_step *step, const struct kv_row_view *row)
     UNREACHABLE();
 }
 
-static void state_append(struct key_state *state, struct bytes tail)
+static void state_append(struct txn_key_state *state, struct bytes tail)
 {
     if (tail.size > 0 && state->size + tail.size <= sizeof(state->text)) {
         memcpy(state->text + state->size, tail.data, tail.size);
@@ -72,19 +68,23 @@ static void state_append(struct key_state *state, struct bytes tail)
 static int load_state(struct txn_run *run, uint32_t at)
 {
     const struct txn_step *step = &run->steps[at];
-    struct key_state *state = &run->states[at];
+    struct txn_key_state *state = &run->states[at];
     for (uint32_t i = at; i-- > 0;) {
         if (txn_step_writes(&run->steps[i]) && bytes_equal(run->steps[i].key, step->key)) {
             *state = run->states[i]; /* its bytes came with the transaction, or were counted */
             return 0;
         }
     }
+    if (run->carried != NULL) {
+        *state = *run->carried;
+        return 0;
+    }
     struct kv_row_view row;
     int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
     if (error != 0) {
         return error;
     }
-    *state = (struct key_state){0};
+    *state = (struct txn_key_state){0};
     if (row.found) {
         state_append(state, row.row.value);
     }
@@ -106,7 +106,7 @@ static int judge_append(struct txn_run *run, uint32_t at)
 }
 
 /* Resolves the step, and returns why it is refused, or 0. */
-static int resolve(struct txn_step *step, struct key_state *state)
+static int resolve(struct txn_step *step, struct txn_key_state *state)
 {
     if (txn_step_increments(step)) {
         if (state->size > sizeof(state->text)) {
@@ -140,9 +140,9 @@ static int resolve(struct txn_step *step, struct key_state *state)
 static int judge_write(struct txn_run *run, uint32_t at, int *refusal)
 {
     struct txn_step *step = &run->steps[at];
-    struct key_state *state = &run->states[at];
+    struct txn_key_state *state = &run->states[at];
     if (step->kind == TXN_PUT || step->kind == TXN_PUT_TTL || step->kind == TXN_DELETE) {
-        *state = (struct key_state){.ttl_ms = step->ttl_ms};
+        *state = (struct txn_key_state){.ttl_ms = step->ttl_ms};
         if (step->kind != TXN_DELETE) {
             state_append(state, step->value);
         }
@@ -162,7 +162,8 @@ static bool has_ended_undecided(const struct txn_run *run, const struct txn_step
 {
     const struct txn_table *txns = &run->machine->txns;
     return !row->found && row->filed_ms != 0 && txns->prepared_count > 0 &&
-           txn_table_lock(txns, run->shards[step - run->steps], step->key) != TXN_FREE;
+           txn_table_lock_of_others(txns, run->shards[step - run->steps], step->key, run->own) !=
+               TXN_FREE;
 }
 
 /* *refusal: why the step stands in the way, or 0. */
@@ -257,7 +258,8 @@ static int check_keys(struct txn_run *run, const struct op *op)
         }
     }
     for (uint32_t i = 0; i < run->count && txns->prepared_count > 0; i++) {
-        enum txn_lock lock = txn_table_lock(txns, run->shards[i], run->steps[i].key);
+        enum txn_lock lock =
+            txn_table_lock_of_others(txns, run->shards[i], run->steps[i].key, run->own);
         if (lock == TXN_LOCKED || (lock == TXN_READ_ONLY && txn_step_writes(&run->steps[i]) &&
                                    !MUTANT(txn_ignores_read_lock))) {
             return ERR_BUSY;
@@ -301,6 +303,8 @@ static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
     run->txn = change_txn(machine, shard, id);
     run->copied = 0;
     run->locked_ms = 0;
+    run->own = NULL;
+    run->carried = NULL;
     return run;
 }
 
@@ -358,6 +362,69 @@ int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct 
     return error;
 }
 
+/* Checks that the chunk's keys follow those of the earlier chunks. If it continues their last key, it is judged as of
+ * the same time, so that the key cannot expire between two of its steps. */
+static int follow_chunks(struct txn_run *run, struct txn_chunk_row *row)
+{
+    const struct txn_entry *own = run->own;
+    struct bytes last = own->steps[own->step_count - 1].key;
+    uint32_t same = 0;
+    for (uint32_t i = 0; i < run->count; i++) {
+        int order = bytes_compare(run->steps[i].key, last);
+        if (order < 0) {
+            return ERR_INVALID;
+        }
+        same += order == 0;
+    }
+    if (same == run->count) {
+        row->judged_ms = own->number;
+        row->last = own->chunks->last;
+        run->carried = row->last.written ? &row->last.state : NULL;
+    }
+    return same == 0 || same == run->count ? 0 : ERR_INVALID;
+}
+
+static void note_last_key(const struct txn_run *run, struct txn_last_key *last)
+{
+    struct bytes greatest = run->steps[0].key;
+    for (uint32_t i = 0; i < run->count; i++) {
+        int order = bytes_compare(run->steps[i].key, greatest);
+        if (order > 0) {
+            greatest = run->steps[i].key;
+            *last = (struct txn_last_key){0};
+        }
+        if (order >= 0 && txn_step_writes(&run->steps[i])) {
+            *last = (struct txn_last_key){.written = true, .state = run->states[i]};
+        }
+    }
+}
+
+int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct txn_chunk_row *row,
+                        struct buf *resolved, struct op_result *result)
+{
+    struct txn_run *run = run_create(machine, op->shard, &row->part.id);
+    run->own = txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, row->part.id);
+    int error = 0;
+    result->error = read_steps(run, row->part.steps, op->options);
+    if (result->error == 0 && run->own != NULL) {
+        result->error = follow_chunks(run, row);
+    }
+    result->error = result->error != 0 ? result->error : check_keys(run, op);
+    if (result->error == 0) {
+        machine->judged_ms = row->judged_ms;
+        error = judge(run, result);
+        machine->judged_ms = 0;
+    }
+    if (result->error == ERR_BUSY) {
+        result->version = RESULT_LOCKED;
+    } else if (error == 0 && result->error == 0) {
+        note_last_key(run, &row->last);
+        txn_put(resolved, run->steps, run->count);
+    }
+    free(run);
+    return error;
+}
+
 /* How long ago the entry was prepared. A shard that migrated without its clock has no offset to the log time. Its
  * entries count from their arrival, because too large a result would date a transaction before it was sent. */
 static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_entry *entry)
@@ -365,7 +432,7 @@ static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_
     bool has_own_clock = machine->shards[entry->shard].clock_ahead_ms != 0;
     uint64_t since_ms = has_own_clock ? entry->number : entry->since_ms;
     uint64_t now_ms = kv__shard_time(machine, entry->shard);
-    uint64_t locked_ms = now_ms > since_ms ? now_ms - since_ms : 0;
+    uint64_t locked_ms = now_ms > since_ms ? now_ms - since_ms : entry->part.large;
     return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
 }
 

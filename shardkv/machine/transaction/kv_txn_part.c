@@ -9,7 +9,13 @@
  *   2. FINISH comes only after DECIDE was done, CANCEL only when it never will be: it was refused, was never sent, or
  *      carries a former epoch. The sender must see to it. That of DECIDE learned its epoch before it sent the first
  *      PREPARE, and ASK follows a PREPARE: so the epoch that ASK ends is not before that of DECIDE.
- *   3. The home is DECIDED until every other shard has finished: who still has a lock finds it there. */
+ *   3. The home is DECIDED until every other shard has finished: who still has a lock finds it there.
+ *
+ * A large transaction is prepared in chunks (kv_txn_chunk.c), and a lease takes the place of the epoch:
+ *
+ *   (nothing) --BEGIN--> OPEN --DECIDE--> DECIDED        OPEN --FORGET, or ASK after the lease--> (nothing)
+ *
+ * BEGIN runs once, and before the first PREPARE. So if ASK finds nothing, DECIDE will find nothing either. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"
@@ -42,18 +48,22 @@ static void changed(struct kv_machine *machine)
     machine->batch_meta = true;
 }
 
+void kv__txn_row_put(struct kv_machine *machine, struct bytes store_key, struct bytes value)
+{
+    machine->store.ops->batch_put(machine->batch, store_key, value);
+    changed(machine);
+    if (!atomic_exchange(&machine->txns_told, true) && machine->options.changed != NULL) {
+        machine->options.changed(machine->options.context); /* somebody has to look after it */
+    }
+}
+
 static void put_entry(struct kv_machine *machine, const struct txn_entry *entry)
 {
     struct store_key key;
     key_of_txn(entry->shard, (uint8_t)entry->role, entry->id.part, &key);
     buf_clear(&machine->scratch);
     txn_entry_encode(entry, &machine->scratch);
-    machine->store.ops->batch_put(machine->batch, store_key_view(&key),
-                                  buf_view(&machine->scratch));
-    changed(machine);
-    if (!atomic_exchange(&machine->txns_told, true) && machine->options.changed != NULL) {
-        machine->options.changed(machine->options.context); /* somebody has to look after it */
-    }
+    kv__txn_row_put(machine, store_key_view(&key), buf_view(&machine->scratch));
 }
 
 static void remove_entry(struct kv_machine *machine, struct txn_entry *entry)
@@ -143,6 +153,60 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
     return error;
 }
 
+/* The home's entry of the transaction, or NULL. */
+static struct txn_entry *find_at_home(const struct kv_machine *machine, uint32_t shard,
+                                      struct txn_id id)
+{
+    struct txn_entry *entry = txn_table_find(&machine->txns, shard, TXN_ROLE_DECIDED, id);
+    return entry != NULL ? entry : txn_table_find(&machine->txns, shard, TXN_ROLE_OPEN, id);
+}
+
+/* BEGIN, and the DECIDE of a large transaction. */
+static void run_large_at_home(struct kv_machine *machine, const struct op *op,
+                              const struct txn_part *part, struct op_result *result)
+{
+    bool decides = part->verb == TXN_DECIDE;
+    struct txn_entry *former = find_at_home(machine, op->shard, part->id);
+    struct bytes keys = part->keys;
+    struct bytes own_key = part->home;
+    if ((decides && !txn_part_key(&keys, &own_key)) ||
+        shard_of_key(own_key, machine->shard_count) != op->shard ||
+        (former != NULL && (!decides || former->role != TXN_ROLE_OPEN))) {
+        result->error = ERR_INVALID;
+        return;
+    }
+    if (decides && former == NULL) {
+        result->error = ERR_NOT_FOUND;
+        return;
+    }
+    const struct txn_entry made = {.shard = op->shard,
+                                   .role = decides ? TXN_ROLE_DECIDED : TXN_ROLE_OPEN,
+                                   .id = part->id,
+                                   .since_ms = machine->time_ms};
+    struct txn_entry *entry = txn_table_add(&machine->txns, machine->shard_count, &made, op->value);
+    if (entry == NULL) {
+        result->error = ERR_BUSY;
+        return;
+    }
+    put_entry(machine, entry);
+    if (decides) {
+        remove_entry(machine, former);
+        kv__barriers_note_txn(machine, entry, TXN_DECIDE);
+    }
+}
+
+static void run_renew(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
+                      struct op_result *result)
+{
+    struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
+    if (entry == NULL || !entry->part.large) {
+        result->error = ERR_NOT_FOUND;
+        return;
+    }
+    entry->since_ms = machine->time_ms;
+    put_entry(machine, entry);
+}
+
 /* The rows are taken as they were when they were judged, also if their time has come since. */
 static int run_finish(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                       struct op_result *result)
@@ -151,6 +215,13 @@ static int run_finish(struct kv_machine *machine, const struct op *op, const str
         txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id);
     if (entry == NULL) {
         return 0; /* done before */
+    }
+    if (entry->chunks != NULL && part->verb == TXN_FINISH) {
+        return kv__chunk_finish(machine, entry, result);
+    }
+    if (entry->chunks != NULL) {
+        kv__chunks_cancel(machine, entry);
+        return 0;
     }
     int error = 0;
     if (part->verb == TXN_FINISH) {
@@ -169,8 +240,16 @@ static int run_finish(struct kv_machine *machine, const struct op *op, const str
 static void run_ask(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                     struct op_result *result)
 {
-    if (txn_table_find(&machine->txns, op->shard, TXN_ROLE_DECIDED, part->id) != NULL) {
-        result->version = 1;
+    struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
+    if (entry != NULL) {
+        if (entry->part.large && entry->since_ms + entry->part.owner_ms > machine->time_ms) {
+            result->version = TXN_LEASED;
+        } else if (entry->role == TXN_ROLE_DECIDED) {
+            result->version = TXN_COMMITTED;
+        } else {
+            remove_entry(machine, entry);
+            metric_add(&txn_part_given_up_count, 1);
+        }
         return;
     }
     struct txn_entry made = {.shard = op->shard,
@@ -189,8 +268,8 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
 int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
     struct txn_part part;
-    result->error = txn_part_read(op->value, &part);
-    bool once = part.verb == TXN_PREPARE || part.verb == TXN_DECIDE;
+    result->error = txn_part_of(op, &part);
+    bool once = part.verb == TXN_PREPARE || part.verb == TXN_DECIDE || part.verb == TXN_BEGIN;
     if (result->error == 0 && once && op->sequence == 0) {
         result->error = ERR_INVALID; /* without a session it might run twice */
     }
@@ -200,9 +279,18 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     struct txn_entry *entry = NULL;
     switch (part.verb) {
     case TXN_PREPARE:
-        return run_prepare(machine, op, &part, result);
+        return part.large ? kv__chunk_prepare(machine, op, &part, result)
+                          : run_prepare(machine, op, &part, result);
+    case TXN_BEGIN:
     case TXN_DECIDE:
-        return run_decide(machine, op, &part, result);
+        if (!part.large) {
+            return run_decide(machine, op, &part, result);
+        }
+        run_large_at_home(machine, op, &part, result);
+        return 0;
+    case TXN_RENEW:
+        run_renew(machine, op, &part, result);
+        return 0;
     case TXN_FINISH:
     case TXN_CANCEL:
         return run_finish(machine, op, &part, result);
@@ -213,7 +301,7 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
         result->error = ERR_INVALID; /* it has no request tag */
         return 0;
     case TXN_FORGET:
-        entry = txn_table_find(&machine->txns, op->shard, TXN_ROLE_DECIDED, part.id);
+        entry = find_at_home(machine, op->shard, part.id);
         if (entry != NULL) {
             remove_entry(machine, entry);
         }
@@ -229,8 +317,9 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
                     struct kv_due_txns *out)
 {
     for (; entry != NULL && out->count < KV_DUE_TXNS_MAX; entry = entry->next) {
-        bool prepared = entry->role == TXN_ROLE_PREPARED;
-        if (entry->since_ms + (prepared ? entry->part.owner_ms : TXN_OWNER_MS) > time_ms) {
+        bool decided = entry->role == TXN_ROLE_DECIDED;
+        uint64_t owner_ms = decided && !entry->part.large ? TXN_OWNER_MS : entry->part.owner_ms;
+        if (entry->since_ms + owner_ms > time_ms) {
             continue;
         }
         if (*pass > 0) {
@@ -238,9 +327,10 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
             continue;
         }
         struct kv_due_txn *due = &out->txns[out->count++];
-        *due = (struct kv_due_txn){.shard = entry->shard, .decided = !prepared, .id = entry->id};
-        if (prepared) {
-            txn_part_add_key(&due->keys, entry->steps[0].key);
+        *due = (struct kv_due_txn){.shard = entry->shard, .decided = decided, .id = entry->id};
+        if (!decided) {
+            bool open = entry->role == TXN_ROLE_OPEN; /* the home asks itself */
+            txn_part_add_key(&due->keys, open ? entry->part.home : entry->steps[0].key);
             txn_part_add_key(&due->keys, entry->part.home);
         } else {
             buf_append_bytes(&due->keys, entry->part.keys);
@@ -262,6 +352,7 @@ bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv
         if (machine->shards[i].state == SHARD_SERVING) {
             add_due(txns->shards[i].prepared, time_ms, &pass, out);
             add_due(txns->shards[i].decided, time_ms, &pass, out);
+            add_due(txns->shards[i].open, time_ms, &pass, out);
         }
     }
     atomic_store(&machine->txns_told, any);

@@ -4,13 +4,18 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "shardkv/machine/keys.h"
+#include "shardkv/machine/transaction/txn_chunks.h"
 
 #include <stdlib.h>
 
 static void free_entry(struct txn_entry *entry)
 {
     blob_unref(entry->packed);
-    free(entry->steps);
+    if (entry->chunks != NULL) {
+        txn_chunks_destroy(entry->chunks);
+    } else {
+        free(entry->steps);
+    }
     free(entry);
 }
 
@@ -27,6 +32,16 @@ void txn_table_sweep(struct txn_table *table)
 {
     free_list(table->removed);
     table->removed = NULL;
+    for (size_t i = 0; i < table->held.count; i++) {
+        blob_unref(table->held.items[i]);
+    }
+    ARRAY_DEINIT(&table->held);
+    table->sweep_count++;
+}
+
+void txn_table_hold(struct txn_table *table, struct blob *blob)
+{
+    ARRAY_PUSH(&table->held, blob);
 }
 
 void txn_table_deinit(struct txn_table *table)
@@ -54,7 +69,9 @@ void txn_entry_encode(const struct txn_entry *entry, struct buf *out)
 static int open_packed(struct txn_entry *entry, struct bytes packed)
 {
     int error = txn_part_read(packed, &entry->part);
-    enum txn_verb verb = entry->role == TXN_ROLE_PREPARED ? TXN_PREPARE : TXN_DECIDE;
+    enum txn_verb verb = entry->role == TXN_ROLE_PREPARED ? TXN_PREPARE
+                         : entry->role == TXN_ROLE_OPEN   ? TXN_BEGIN
+                                                          : TXN_DECIDE;
     error = error == 0 && entry->part.verb != verb ? ERR_INVALID : error;
     if (error != 0 || entry->role != TXN_ROLE_PREPARED) {
         return error;
@@ -78,7 +95,8 @@ static int read_row(struct bytes store_key, struct bytes value, struct txn_entry
     *out = (struct txn_entry){.since_ms = get_u64(&reader), .number = get_u64(&reader)};
     *packed = get_bytes(&reader, reader_left(&reader));
     bool right = key_parse_txn(store_key, &out->shard, &role, out->id.part) &&
-                 reader_done(&reader) && role >= TXN_ROLE_PREPARED && role <= TXN_ROLE_EPOCH;
+                 store_key.size == TXN_KEY_BYTES && reader_done(&reader) &&
+                 role >= TXN_ROLE_PREPARED && role <= TXN_ROLE_OPEN;
     out->role = (enum txn_role)role;
     right = right && (role != TXN_ROLE_EPOCH || (out->id.part[0] == 0 && out->id.part[1] == 0));
     return right && (role == TXN_ROLE_EPOCH) == (packed->size == 0) ? 0 : ERR_CORRUPT;
@@ -88,6 +106,9 @@ bool txn_row_is_valid(struct bytes store_key, struct bytes value)
 {
     struct txn_entry entry;
     struct bytes packed;
+    if (txn_is_chunk_key(store_key)) {
+        return txn_chunk_row_is_valid(store_key, value);
+    }
     bool valid = read_row(store_key, value, &entry, &packed) == 0 &&
                  (entry.role == TXN_ROLE_EPOCH || open_packed(&entry, packed) == 0);
     if (valid) {
@@ -100,10 +121,11 @@ int txn_row_downgrade(struct bytes store_key, struct bytes value, struct buf *ou
 {
     struct txn_entry entry;
     struct bytes packed;
-    if (read_row(store_key, value, &entry, &packed) != 0) {
+    bool is_chunk = txn_is_chunk_key(store_key);
+    if (!is_chunk && read_row(store_key, value, &entry, &packed) != 0) {
         return ERR_CORRUPT;
     }
-    if (entry.role != TXN_ROLE_PREPARED || txn_op_options(OP_TXN_PART, packed) == 0) {
+    if (is_chunk || entry.role != TXN_ROLE_PREPARED || txn_op_options(OP_TXN_PART, packed) == 0) {
         buf_append_bytes(out, value);
         return 0;
     }
@@ -123,7 +145,7 @@ int txn_row_downgrade(struct bytes store_key, struct bytes value, struct buf *ou
 
 static uint64_t ttl_prepared_ms(const struct txn_entry *entry)
 {
-    for (uint32_t i = 0; i < entry->step_count; i++) {
+    for (uint32_t i = 0; i < entry->step_count && entry->chunks == NULL; i++) {
         if (entry->steps[i].kind >= TXN_PUT_TTL) {
             return entry->number;
         }
@@ -168,14 +190,28 @@ static struct txn_entry **list_of(const struct txn_table *table, uint32_t shard,
         return &at->decided;
     case TXN_ROLE_EPOCH:
         return &at->epoch;
+    case TXN_ROLE_OPEN:
+        return &at->open;
     }
     UNREACHABLE();
 }
 
+static uint32_t counted_steps(const struct txn_entry *entry)
+{
+    return entry->chunks == NULL ? entry->step_count : 0;
+}
+
+static bool is_of_home(const struct txn_entry *entry)
+{
+    return entry->role == TXN_ROLE_DECIDED || entry->role == TXN_ROLE_OPEN;
+}
+
 static size_t entry_bytes(const struct txn_entry *entry)
 {
+    /* Not sizeof(): replicas of all versions must refuse the same commands. */
+    enum { ENTRY_BYTES = 184, STEP_BYTES = 48 };
     size_t packed = entry->packed == NULL ? 0 : blob_view(entry->packed).size;
-    return sizeof(*entry) + packed + entry->step_count * sizeof(*entry->steps);
+    return entry->chunks != NULL ? 0 : ENTRY_BYTES + packed + (size_t)entry->step_count * STEP_BYTES;
 }
 
 static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry)
@@ -189,15 +225,104 @@ static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn
     entry->next = *list;
     *list = entry;
     table->bytes += entry_bytes(entry);
-    table->shards[entry->shard].step_count += entry->step_count;
-    table->shards[entry->shard].decided_count += entry->role == TXN_ROLE_DECIDED;
+    table->shards[entry->shard].step_count += counted_steps(entry);
+    table->shards[entry->shard].decided_count += is_of_home(entry);
     table->prepared_count += entry->role == TXN_ROLE_PREPARED;
-    table->decided_count += entry->role == TXN_ROLE_DECIDED;
+    table->decided_count += is_of_home(entry);
+}
+
+struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_count, uint32_t shard,
+                                      const struct txn_chunk_row *row)
+{
+    struct txn_entry *entry = txn_table_find(table, shard, TXN_ROLE_PREPARED, row->part.id);
+    if (entry == NULL || entry->chunks == NULL) {
+        struct buf packed = {0};
+        struct txn_part header = row->part;
+        header.steps = BYTES_EMPTY;
+        txn_part_put(&packed, &header);
+        entry = mem_alloc(sizeof(*entry));
+        *entry = (struct txn_entry){.shard = shard,
+                                    .role = TXN_ROLE_PREPARED,
+                                    .id = header.id,
+                                    .packed = blob_take_buf(&packed),
+                                    .chunks = txn_chunks_create()};
+        int error = txn_part_read(blob_view(entry->packed), &entry->part);
+        ASSERT(error == 0);
+        link_entry(table, shard_count, entry);
+    }
+    table->chunk_lock_bytes -= entry->chunks->lock_bytes;
+    txn_chunks_add(entry->chunks, row);
+    table->chunk_lock_bytes += entry->chunks->lock_bytes;
+    entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+    entry->since_ms = row->since_ms;
+    entry->number = row->judged_ms;
+    return entry;
+}
+
+void txn_table_remove_chunk(struct txn_table *table, struct txn_entry *entry)
+{
+    table->chunk_lock_bytes -= entry->chunks->lock_bytes;
+    txn_chunks_remove_first(entry->chunks);
+    table->chunk_lock_bytes += entry->chunks->lock_bytes;
+    entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+}
+
+bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id)
+{
+    uint64_t others = table->chunk_lock_bytes;
+    for (uint32_t i = 0; i < table->shard_count && others >= TXN_CHUNK_LOCK_BYTES_MAX; i++) {
+        const struct txn_entry *own = txn_table_find(table, i, TXN_ROLE_PREPARED, id);
+        others -= own != NULL && own->chunks != NULL ? own->chunks->lock_bytes : 0;
+    }
+    return others < TXN_CHUNK_LOCK_BYTES_MAX;
+}
+
+uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard)
+{
+    uint64_t bytes = 0;
+    const struct txn_entry *entry =
+        shard < table->shard_count ? table->shards[shard].prepared : NULL;
+    for (; entry != NULL; entry = entry->next) {
+        bytes += entry->chunks != NULL ? entry->chunks->step_bytes : 0;
+    }
+    return bytes;
+}
+
+static bool any_is_large(const struct txn_entry *entry)
+{
+    while (entry != NULL && !entry->part.large) {
+        entry = entry->next;
+    }
+    return entry != NULL;
+}
+
+bool txn_table_has_large(const struct txn_table *table, uint32_t shard)
+{
+    return shard < table->shard_count &&
+           (table->shards[shard].open != NULL || any_is_large(table->shards[shard].prepared) ||
+            any_is_large(table->shards[shard].decided));
+}
+
+static int load_chunk(struct txn_table *table, uint32_t shard_count, struct bytes store_key,
+                      struct bytes value, uint64_t since_ms)
+{
+    uint32_t shard = load_u16_be(store_key.data + 1);
+    struct txn_chunk_row row;
+    if (shard >= shard_count || !txn_chunk_row_is_valid(store_key, value) ||
+        txn_chunk_row_decode(value, &row) != 0) {
+        return ERR_CORRUPT;
+    }
+    row.since_ms = since_ms != 0 ? since_ms : row.since_ms;
+    (void)txn_table_add_chunk(table, shard_count, shard, &row);
+    return 0;
 }
 
 int txn_table_load(struct txn_table *table, uint32_t shard_count, struct bytes store_key,
                    struct bytes value, uint64_t since_ms)
 {
+    if (txn_is_chunk_key(store_key)) {
+        return load_chunk(table, shard_count, store_key, value, since_ms);
+    }
     struct txn_entry read;
     struct bytes packed;
     int error = read_row(store_key, value, &read, &packed);
@@ -230,7 +355,7 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
     const struct txn_shard *shard = &table->shards[entry->shard];
     size_t bytes = entry_bytes(entry);
     return shard->step_count + entry->step_count <= TXN_LOCKED_STEPS_MAX &&
-           (entry->role != TXN_ROLE_DECIDED || shard->decided_count < TXN_DECIDED_MAX) &&
+           (!is_of_home(entry) || shard->decided_count < TXN_DECIDED_MAX) &&
            (table->bytes == 0 || table->bytes + bytes <= TXN_TABLE_BYTES_MAX);
 }
 
@@ -273,17 +398,18 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     }
     *at = entry->next;
     table->bytes -= entry_bytes(entry);
-    table->shards[entry->shard].step_count -= entry->step_count;
-    table->shards[entry->shard].decided_count -= entry->role == TXN_ROLE_DECIDED;
+    table->shards[entry->shard].step_count -= counted_steps(entry);
+    table->shards[entry->shard].decided_count -= is_of_home(entry);
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
-    table->decided_count -= entry->role == TXN_ROLE_DECIDED;
+    table->decided_count -= is_of_home(entry);
+    table->chunk_lock_bytes -= entry->chunks != NULL ? entry->chunks->lock_bytes : 0;
     entry->next = table->removed;
     table->removed = entry;
 }
 
 void txn_table_drop_shard(struct txn_table *table, uint32_t shard)
 {
-    for (int role = TXN_ROLE_PREPARED; role <= TXN_ROLE_EPOCH && shard < table->shard_count;
+    for (int role = TXN_ROLE_PREPARED; role <= TXN_ROLE_OPEN && shard < table->shard_count;
          role++) {
         struct txn_entry *entry = NULL;
         while ((entry = *list_of(table, shard, (enum txn_role)role)) != NULL) {
@@ -302,17 +428,40 @@ uint64_t txn_table_epoch(const struct txn_table *table, uint32_t shard)
 
 enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, struct bytes key)
 {
+    return txn_table_lock_of_others(table, shard, key, NULL);
+}
+
+enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
+                                       struct bytes key, const struct txn_entry *own)
+{
     enum txn_lock lock = TXN_FREE;
     const struct txn_entry *entry =
         shard < table->shard_count ? table->shards[shard].prepared : NULL;
     for (; entry != NULL && lock != TXN_LOCKED; entry = entry->next) {
-        for (uint32_t i = 0; i < entry->step_count && lock != TXN_LOCKED; i++) {
+        bool sorted = entry->chunks != NULL;
+        uint32_t i = sorted ? txn_chunks_seek(entry->chunks, key) : 0;
+        for (; entry != own && i < entry->step_count && lock != TXN_LOCKED; i++) {
             if (bytes_equal(entry->steps[i].key, key)) {
                 lock = txn_step_writes(&entry->steps[i]) ? TXN_LOCKED : TXN_READ_ONLY;
+            } else if (sorted) {
+                break;
             }
         }
     }
     return lock;
+}
+
+/* The index of a large entry's first lock that is not below a key of the store. */
+static uint32_t seek_store_key(const struct txn_entry *entry, struct bytes store_key)
+{
+    struct store_key first;
+    struct store_key end;
+    key_range(KEY_SPACE_DATA, entry->shard, &first, &end);
+    if (bytes_has_prefix(store_key, store_key_view(&first))) {
+        return txn_chunks_seek(entry->chunks,
+                               bytes_of(store_key.data + first.size, store_key.size - first.size));
+    }
+    return bytes_compare(store_key, store_key_view(&first)) < 0 ? 0 : entry->step_count;
 }
 
 bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct bytes from,
@@ -323,7 +472,14 @@ bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct 
     const struct txn_entry *entry =
         shard < table->shard_count ? table->shards[shard].prepared : NULL;
     for (; entry != NULL; entry = entry->next) {
-        for (uint32_t i = 0; i < entry->step_count; i++) {
+        uint32_t first = 0;
+        uint32_t end = entry->step_count;
+        if (entry->chunks != NULL) { /* only one of its sorted locks can be the first */
+            uint32_t next = seek_store_key(entry, backward ? to : from);
+            first = backward && next > 0 ? next - 1 : next;
+            end = first < end ? first + 1 : end;
+        }
+        for (uint32_t i = first; i < end; i++) {
             struct bytes locked = entry->steps[i].key;
             key_of_data(shard, locked, &at);
             int order = found ? bytes_compare(locked, *key) : 0;

@@ -6,10 +6,14 @@
  *              the others for who would change them
  *   DECIDED    the shard is the home, and the transaction is done; other shards may still have to finish
  *   EPOCH      no transaction: how often this home has said that an undecided one never will be decided. One that
- *              began under a former epoch cannot be decided any more */
+ *              began under a former epoch cannot be decided any more
+ *   OPEN       the shard is the home of an undecided large transaction, whose client holds a lease
+ *
+ * A large transaction has one PREPARED entry in each shard, whose rows are its chunks (txn_chunks.h). */
 #ifndef SHARDKV_MACHINE_TXN_TABLE_H
 #define SHARDKV_MACHINE_TXN_TABLE_H
 
+#include "base/containers/array.h"
 #include "proto/transaction.h"
 
 enum {
@@ -18,8 +22,10 @@ enum {
     TXN_DECIDED_MAX = 4096, /* of one shard */
 };
 #define TXN_TABLE_BYTES_MAX (64ull * 1024 * 1024) /* of all shards; one transaction always fits */
+/* A large transaction gets more locks while those of the other large ones take less memory than this. */
+#define TXN_CHUNK_LOCK_BYTES_MAX (128ull * 1024 * 1024)
 
-enum txn_role { TXN_ROLE_PREPARED = 1, TXN_ROLE_DECIDED = 2, TXN_ROLE_EPOCH = 3 };
+enum txn_role { TXN_ROLE_PREPARED = 1, TXN_ROLE_DECIDED = 2, TXN_ROLE_EPOCH = 3, TXN_ROLE_OPEN = 4 };
 
 struct txn_entry {
     struct txn_entry *next; /* of its shard and role */
@@ -32,14 +38,18 @@ struct txn_entry {
     struct txn_part part;   /* views into it */
     struct txn_step *steps; /* PREPARED */
     uint32_t step_count;
+    /* PREPARED and large; else NULL. Then `steps` are its remaining locks: sorted by key, and without values.
+     * The times are those of the newest chunk. */
+    struct txn_chunks *chunks;
 };
 
 struct txn_shard {
     struct txn_entry *prepared;
     struct txn_entry *decided;
     struct txn_entry *epoch; /* NULL: 0 */
-    uint32_t step_count;
-    uint32_t decided_count;
+    struct txn_entry *open;
+    uint32_t step_count;    /* without those of large transactions */
+    uint32_t decided_count; /* with the open ones, also in txn_table */
 };
 
 struct txn_table { /* zeroed: empty */
@@ -49,6 +59,9 @@ struct txn_table { /* zeroed: empty */
     uint32_t decided_count;
     uint64_t bytes;
     struct txn_entry *removed; /* what the overlay may still borrow from, until txn_table_sweep */
+    ARRAY(struct blob *) held; /* the same for rows of chunks */
+    uint64_t sweep_count;
+    uint64_t chunk_lock_bytes; /* of all large transactions; not part of `bytes` */
 };
 
 void txn_table_deinit(struct txn_table *table);
@@ -70,6 +83,16 @@ int txn_table_load(struct txn_table *table, uint32_t shard_count, struct bytes s
 /* The part must be right (txn_part_read, txn_read). NULL: there is no room. */
 struct txn_entry *txn_table_add(struct txn_table *table, uint32_t shard_count,
                                 const struct txn_entry *made, struct bytes packed);
+/* Adds a valid chunk after the others of its transaction, and returns their entry. */
+struct txn_chunk_row;
+struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_count, uint32_t shard,
+                                      const struct txn_chunk_row *row);
+/* Unlocks the entry's first chunk, which is not its last. */
+void txn_table_remove_chunk(struct txn_table *table, struct txn_entry *entry);
+/* Whether the large transaction `id` may lock more keys. */
+bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id);
+/* takes `blob`, and keeps it until the next sweep. */
+void txn_table_hold(struct txn_table *table, struct blob *blob);
 struct txn_entry *txn_table_find(const struct txn_table *table, uint32_t shard, enum txn_role role,
                                  struct txn_id id);
 void txn_table_remove(struct txn_table *table, struct txn_entry *entry);
@@ -80,11 +103,17 @@ static inline bool txn_table_has(const struct txn_table *table, uint32_t shard)
 {
     return shard < table->shard_count &&
            (table->shards[shard].prepared != NULL || table->shards[shard].decided != NULL ||
-            table->shards[shard].epoch != NULL);
+            table->shards[shard].epoch != NULL || table->shards[shard].open != NULL);
 }
+/* The size of the shard's prepared chunks in the store. */
+uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard);
+bool txn_table_has_large(const struct txn_table *table, uint32_t shard);
 
 enum txn_lock { TXN_FREE, TXN_READ_ONLY, TXN_LOCKED };
 enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, struct bytes key);
+/* The same without the locks of `own`, which may be NULL. */
+enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
+                                       struct bytes key, const struct txn_entry *own);
 /* The locked key that a reader meets first behind all that are `before`: the least (backward: the greatest) key in
  * [from, to), as keys of the store. False: there is none. */
 bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct bytes from,

@@ -596,7 +596,7 @@ static void test_damaged_parts_are_refused(void **state)
     for (size_t size = 0; size < 1 + 16 + 2 + 1 + 2; size++) {
         assert_int_equal(txn_part_read(bytes_of(packed.data, size), &read), ERR_INVALID);
     }
-    packed.data[0] = TXN_RESOLVE + 1;
+    packed.data[0] = TXN_RENEW + 1;
     assert_int_equal(txn_part_read(buf_view(&packed), &read), ERR_INVALID);
     packed.data[0] = TXN_FORGET; /* which has nothing behind the id */
     assert_int_equal(txn_part_read(buf_view(&packed), &read), ERR_INVALID);

@@ -63,6 +63,7 @@ static const struct {
     {KV_COMMAND_DROP_STALE_ENDS, 0xdf},
     {KV_COMMAND_EXPIRE_REQUESTS, 0xe8},
     {KV_COMMAND_HAND_OVER_REQUESTS, 0xe9},
+    {KV_COMMAND_HAND_OVER_LARGE, 0xea},
 };
 
 static void test_levels_keep_their_numbers(void **state)
