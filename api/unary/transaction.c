@@ -97,7 +97,7 @@ static bool decode(struct bytes request, struct msg_api_operations *out, struct 
     int error = msg_api_transaction_decode(request, out);
     const char *why = err_text(error);
     if (error == ERR_TOO_LARGE) {
-        why = "the transaction has more than 1024 conditions and mutations";
+        why = "the transaction has more than 131072 conditions and mutations";
     } else if (error == 0 && out->count == 0) {
         error = ERR_INVALID;
         why = "the transaction has no conditions and no mutations";
@@ -114,17 +114,13 @@ static void fail(struct api_call *call, const struct skv_result *result)
 {
     struct rpc_status status;
     int code = result->code;
-    bool is_oversized = code == SKV_TOO_LARGE && result->version == API_NOT_STARTED;
-    if (is_oversized) {
-        api_status_of(code, result->outcome, "the transaction exceeds 8 MiB or 256 shards",
-                      &status);
-    } else if (code == SKV_VERSION_MISMATCH) {
+    if (code == SKV_VERSION_MISMATCH) {
         api_status_of(code, result->outcome, "the condition does not hold", &status);
     } else {
         api_call_status(call, result, &status);
     }
     if (code == SKV_VERSION_MISMATCH || code == SKV_NOT_INTEGER || code == SKV_OVERFLOW ||
-        (code == SKV_TOO_LARGE && !is_oversized)) {
+        (code == SKV_TOO_LARGE && result->version != API_NOT_STARTED)) {
         blame_step(&status, result->version);
     }
     rpc_call_fail_status(call->rpc, &status);
@@ -155,7 +151,12 @@ void api_unary_transaction(void *context, struct rpc_call *rpc, struct bytes req
     } else {
         rpc_call_fail_status(rpc, &failure);
     }
-    if (call != NULL) {
+    /* The library keeps a copy of the steps, and an index of them. */
+    if (call != NULL &&
+        !api_call_reserve(call, packed.size + operations.count * sizeof(struct txn_step))) {
+        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, NULL);
+        api_call_unref(call);
+    } else if (call != NULL) {
         struct skv_command command = {.op = SKV_TXN,
                                       .key = operations.items[0].key.data,
                                       .key_size = operations.items[0].key.size,

@@ -15,7 +15,7 @@
 #include "client/client_internal.h"
 
 #include "base/rng.h"
-#include "base/thread.h"
+#include "base/threads/thread.h"
 #include "client/transaction/txn_plan.h"
 
 #include <stdlib.h>

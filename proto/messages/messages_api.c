@@ -198,11 +198,12 @@ int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *ou
 {
     *out = (struct msg_api_operations){0};
     int error = decode_list(input, TAG(TransactionRequest, conditions), decode_condition,
-                            TXN_STEPS_MAX, out);
+                            MSG_API_STEPS_MAX, out);
     if (error != 0) {
         return error;
     }
-    return decode_list(input, TAG(TransactionRequest, mutations), decode_oneof, TXN_STEPS_MAX, out);
+    return decode_list(input, TAG(TransactionRequest, mutations), decode_oneof, MSG_API_STEPS_MAX,
+                       out);
 }
 
 static bool write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number)

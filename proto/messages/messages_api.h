@@ -48,6 +48,7 @@ struct msg_api_operations {
     struct bytes request_id;
 };
 int msg_api_batch_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
+enum { MSG_API_STEPS_MAX = 128 * 1024 }; /* conditions and mutations together */
 int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
 
 enum msg_api_outcome { MSG_API_EXECUTED = 1, MSG_API_NOT_EXECUTED = 2, MSG_API_UNKNOWN = 3 };

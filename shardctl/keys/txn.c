@@ -1,5 +1,6 @@
 /* txn: conditions and changes of several keys, all or nothing. Thread: main. */
 #include "shardctl/ctl.h"
+#include "base/containers/array.h"
 #include "formats/encoding.h"
 #include "shardctl/keys/txn_syntax.h"
 
@@ -7,15 +8,20 @@
 #include <stdlib.h>
 #include <string.h>
 
+struct step_text {
+    struct buf key;
+    struct buf value;
+    char *line;
+};
+
 struct reading {
     struct ctl *ctl;
     enum encoding encoding;
     bool literal;
     bool noted_quotes;
-    struct skv_step steps[SKV_STEPS_MAX];
-    struct buf bytes[SKV_STEPS_MAX][2]; /* keys and values */
-    char *lines[SKV_STEPS_MAX];
-    size_t count;
+    ARRAY(struct skv_step) steps;
+    ARRAY(struct step_text) texts;
+    size_t bytes; /* of keys and values */
 };
 
 static enum skv_step_kind kind_with_options(const struct typed_step *typed)
@@ -29,8 +35,8 @@ static enum skv_step_kind kind_with_options(const struct typed_step *typed)
 /* Returns NULL, or why the step is invalid. */
 static const char *add_step(struct reading *reading, const struct typed_step *typed)
 {
-    struct buf *key = &reading->bytes[reading->count][0];
-    struct buf *value = &reading->bytes[reading->count][1];
+    struct buf *key = &reading->texts.items[reading->steps.count].key;
+    struct buf *value = &reading->texts.items[reading->steps.count].value;
     if (encoding_decode(reading->encoding, buf_view(&typed->key), key) != 0 ||
         encoding_decode(reading->encoding, buf_view(&typed->value), value) != 0) {
         return reading->encoding == ENCODING_HEX ? "the key or value is not hexadecimal"
@@ -42,24 +48,26 @@ static const char *add_step(struct reading *reading, const struct typed_step *ty
     if (typed->kind == SKV_THEN_INCR) {
         buf_printf(value, "%lld", (long long)typed->delta);
     }
-    reading->steps[reading->count++] = (struct skv_step){
+    reading->bytes += key->size + value->size;
+    const struct skv_step step = {
         .kind = kind_with_options(typed),
         .key = key->data,
         .key_size = key->size,
         .value = value->size > 0 ? (const void *)value->data : "",
         .value_size = value->size,
         .version = typed->kind == SKV_IF_VERSION ? typed->version : typed->ttl_ms};
+    ARRAY_PUSH(&reading->steps, step);
     return NULL;
 }
 
 static int take_step(struct reading *reading, const char *line)
 {
-    if (reading->count == SKV_STEPS_MAX) {
+    if (reading->steps.count == SKV_TXN_STEPS_MAX) {
         return ctl_usage(reading->ctl, "a transaction cannot have more than %d steps",
-                         SKV_STEPS_MAX);
+                         SKV_TXN_STEPS_MAX);
     }
     struct typed_step typed;
-    reading->lines[reading->count] = mem_strdup(line);
+    ARRAY_PUSH(&reading->texts, (struct step_text){.line = mem_strdup(line)});
     const char *error = typed_step_parse(line, reading->literal, &typed);
     error = error != NULL ? error : add_step(reading, &typed);
     /* The value might be a JSON string, whose quotes are data. */
@@ -68,6 +76,9 @@ static int take_step(struct reading *reading, const char *line)
         reading->noted_quotes = true;
     }
     typed_step_deinit(&typed);
+    if (reading->bytes > SKV_TXN_BYTES_MAX) {
+        return ctl_usage(reading->ctl, "a transaction cannot have more than 1 GiB of keys and values");
+    }
     return error == NULL ? CTL_DONE
                          : ctl_usage(reading->ctl, "invalid step '%.100s': %s", line, error);
 }
@@ -109,12 +120,12 @@ static int execute(struct reading *reading)
     if (code != CTL_DONE) {
         return code;
     }
-    (void)skv_txn(client, reading->steps, reading->count, sizeof(reading->steps[0]),
+    (void)skv_txn(client, reading->steps.items, reading->steps.count, sizeof(struct skv_step),
                   (uint32_t)(ctl->timeout_ns / NS_PER_MS), &result);
     (void)ctl_reason(client, result.code, why);
     skv_close(client);
     code = ctl_exit_of_result(result.outcome, result.code);
-    bool has_step = result.version < reading->count;
+    bool has_step = result.version < reading->steps.count;
     if (code == CTL_UNKNOWN) {
         return ctl_fail(ctl, code,
                         "outcome unknown: %s; the whole transaction may have been executed or "
@@ -123,16 +134,16 @@ static int execute(struct reading *reading)
     }
     if (code == CTL_VERSION_MISMATCH && has_step) {
         return ctl_fail(ctl, code, "nothing was changed because this condition does not hold: %s",
-                        reading->lines[result.version]);
+                        reading->texts.items[result.version].line);
     }
     if (result.code == SKV_TOO_LARGE && has_step) {
         return ctl_fail(ctl, code,
                         "nothing was changed because the value would be too large: %.100s",
-                        reading->lines[result.version]);
+                        reading->texts.items[result.version].line);
     }
     if ((result.code == SKV_NOT_INTEGER || result.code == SKV_OVERFLOW) && has_step) {
         return ctl_fail(ctl, code, "nothing was changed: %s: %.100s", why,
-                        reading->lines[result.version]);
+                        reading->texts.items[result.version].line);
     }
     if (code != CTL_DONE) {
         return ctl_fail(ctl, code, "nothing was changed: %s", why);
@@ -148,11 +159,13 @@ static int execute(struct reading *reading)
 
 static void reading_free(struct reading *reading)
 {
-    for (size_t i = 0; i < SKV_STEPS_MAX; i++) {
-        buf_deinit(&reading->bytes[i][0]);
-        buf_deinit(&reading->bytes[i][1]);
-        free(reading->lines[i]);
+    for (size_t i = 0; i < reading->texts.count; i++) {
+        buf_deinit(&reading->texts.items[i].key);
+        buf_deinit(&reading->texts.items[i].value);
+        free(reading->texts.items[i].line);
     }
+    ARRAY_DEINIT(&reading->texts);
+    ARRAY_DEINIT(&reading->steps);
     free(reading);
 }
 
@@ -189,7 +202,7 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .positional_min = 0,
-        .positional_max = SKV_STEPS_MAX};
+        .positional_max = SKV_TXN_STEPS_MAX};
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     int count = 0;
     int code = CTL_DONE;
@@ -208,7 +221,7 @@ int ctl_txn(struct ctl *ctl, int argc, char **argv)
         code = take_step(reading, words[i]);
     }
     code = code == CTL_DONE && count == 0 ? take_lines(reading) : code;
-    if (code == CTL_DONE && reading->count == 0) {
+    if (code == CTL_DONE && reading->steps.count == 0) {
         code = ctl_usage(ctl, "no steps given; pass them as arguments or on standard input");
     }
     code = code == CTL_DONE ? execute(reading) : code;

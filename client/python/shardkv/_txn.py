@@ -7,7 +7,8 @@ from . import _library
 from ._errors import Code, ConditionFailed, Unknown
 from ._words import Answer, Duration, Text, not_done, to_count, to_delta, to_key, to_ttl_ms, to_value
 
-STEPS_MAX = 1024
+STEPS_MAX = 1024 * 1024
+BYTES_MAX = 1024 * 1024 * 1024
 IF_VERSION, IF_VALUE, IF_PRESENT, PUT, APPEND, DELETE, PUT_TTL = 1, 2, 3, 16, 17, 18, 19
 PUT_KEEP_TTL, INCR, INCR_KEEP_TTL = 20, 21, 22
 STEP_FAILURES: dict[int, str] = {
@@ -98,10 +99,10 @@ def pack(steps: tuple[Step, ...]) -> tuple[bytes, bytes]:
             raise TypeError(f"a step is of type {type(step).__name__}; create steps with if_version, then_put, ...")
     if not 1 <= len(steps) <= STEPS_MAX:
         raise ValueError(f"{len(steps)} steps; give 1 to {STEPS_MAX}")
-    packed = _varint(len(steps)) + b"".join(step.packed for step in steps)
-    if len(packed) > _library.VALUE_BYTES_MAX:
-        raise ValueError(f"the steps have {len(packed)} bytes in total; give at most {_library.VALUE_BYTES_MAX}")
-    return steps[0].key, packed
+    size = sum(len(step.packed) for step in steps)
+    if size > BYTES_MAX:
+        raise ValueError(f"the steps have {size} bytes in total; give at most {BYTES_MAX}")
+    return steps[0].key, b"".join([_varint(len(steps)), *(step.packed for step in steps)])
 
 
 def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:

@@ -416,7 +416,7 @@ int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct 
         machine->judged_ms = 0;
     }
     if (result->error == ERR_BUSY) {
-        result->version = RESULT_LOCKED;
+        result->version = 0; /* not RESULT_LOCKED, whose quick retries would flood the log */
     } else if (error == 0 && result->error == 0) {
         note_last_key(run, &row->last);
         txn_put(resolved, run->steps, run->count);

@@ -14,8 +14,7 @@ enum { CHUNK_BYTES = 512, LOCK_BYTES = 48 };
 void txn_chunk_key(uint32_t shard, struct txn_id id, uint32_t index, struct store_key *out)
 {
     key_of_txn(shard, TXN_ROLE_CHUNK, id.part, out);
-    store_u16_be(out->data + TXN_KEY_BYTES, (uint16_t)(index >> 16U));
-    store_u16_be(out->data + TXN_KEY_BYTES + 2, (uint16_t)index);
+    store_u32_be(out->data + TXN_KEY_BYTES, index);
     out->size = TXN_CHUNK_KEY_BYTES;
 }
 

@@ -149,11 +149,11 @@ class Calls(Case):
                 ("Touch", {"key": self.key}, "ttl_ms"),
                 ("Batch", {"operations": [put] * 4097}, "4096"),
                 ("Transaction", {}, "no conditions"),
-                ("Transaction", {"mutations": [put] * 1025}, "1024"),
+                ("Transaction", {"mutations": [put] * 131073}, "131072"),
                 ("Transaction", {"mutations": [put, {}]}, "step 1"),
                 ("Transaction", {"mutations": [put], "conditions": [{"key": b"k"}]}, "step 0"),
                 ("Transaction", {"mutations": [{"put": {"key": self.key, "request_id": "x"}}]}, "request_id"),
-                ("Transaction", {"mutations": [{"put": {"key": self.key, "value": bytes(5 * MIB)}}] * 2}, "8 MiB")):
+                ("Transaction", {"mutations": [{"put": {"key": self.key, "value": bytes(8 * MIB + 1)}}]}, "8 MiB")):
             with self.subTest(method, text=text):
                 self.fails(self.kv.start(method, **fields), "INVALID_ARGUMENT", text)
         for method in ("Put", "Batch", "Transaction"):

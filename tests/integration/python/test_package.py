@@ -207,7 +207,7 @@ class Commands(WithClient):
         self.assertRaisesRegex(ValueError, "ttl is 0", shardkv.then_put, "lock", "me", ttl=0)
         self.assertRaisesRegex(ValueError, "0 steps", db.txn)
         half = shardkv.then_put("{t}a", b"x" * (4 * 1024 * 1024))
-        self.assertRaisesRegex(ValueError, "the steps have .* bytes in total", db.txn, half, half)
+        self.assertRaisesRegex(ValueError, "the steps have .* bytes in total", db.txn, *[half] * 257)
         self.assertRaisesRegex(TypeError, keywords("step", "type str"), db.txn, "x")
 
     def test_many_keys_are_read_in_their_order(self) -> None:
