@@ -165,7 +165,7 @@ def to_command(op: int, key: Text, value: Text | Update, version: int, timeout_s
         command = Command(op, key_bytes, len(key_bytes), ctypes.addressof(value), ctypes.sizeof(value), version, to_ms(timeout_s))
         command.update = value  # keeps it alive
         return command
-    value_bytes = to_value(value)
+    value_bytes = to_bytes("steps", value) if op == _library.TXN else to_value(value)
     return Command(op, key_bytes, len(key_bytes), value_bytes, len(value_bytes), version, to_ms(timeout_s))
 
 
