@@ -77,7 +77,7 @@ static void test_log_entry_truncated_or_longer_is_corrupt(void **state)
     assert_int_equal(count, 3);
     buf_append(&entry, "x", 1);
     assert_int_equal(walk_entry(buf_view(&entry), &count), ERR_CORRUPT);
-    entry.data[0] = 3;
+    entry.data[0] = 4;
     assert_int_equal(walk_entry(buf_view(&entry), &count), ERR_UNSUPPORTED);
     buf_deinit(&entry);
 }
