@@ -566,6 +566,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     }
     if (error == 0) {
         node_fill_status(service->node, response);
+        response->unix_time_ns = clock_wall_ns(clock_system());
         response->config_number = config_machine_latest_number(service->machine);
         if (service->options.auth != NULL) {
             response->roles_version = auth_roles_version(service->options.auth);

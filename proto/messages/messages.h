@@ -617,6 +617,7 @@ struct msg_status_response {
     uint64_t foundation;            /* 0: belongs to no group yet */
     char attention[TEXT_BYTES_MAX]; /* "": nothing */
     char peers[TEXT_BYTES_MAX];     /* a controller's --peers: "host:port,host:port" */
+    uint64_t unix_time_ns;          /* a controller's wall clock; 0: not reported */
     uint64_t disk_free_bytes;
     uint64_t disk_total_bytes; /* 0: not known */
     struct msg_scrub_status scrub;

@@ -169,6 +169,7 @@ static void status_put_numbers(shardkv_v1_StatusResponse *pb,
     pb->foundation = message->foundation;
     pb->cluster_shards = message->cluster_shards;
     pb->roles_version = message->roles_version;
+    pb->unix_time_ns = message->unix_time_ns;
     pb->disk_free_bytes = message->disk_free_bytes;
     pb->disk_total_bytes = message->disk_total_bytes;
     pb->level = message->level;
@@ -407,6 +408,7 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->foundation = pb->foundation;
     out->cluster_shards = pb->cluster_shards;
     out->roles_version = pb->roles_version;
+    out->unix_time_ns = pb->unix_time_ns;
     out->disk_free_bytes = pb->disk_free_bytes;
     out->disk_total_bytes = pb->disk_total_bytes;
     out->level = pb->level;
