@@ -92,4 +92,10 @@ bool call_was_blocked(const struct call *call);
 /* After call_block, replaces an argument for the later runs, as XREAD does with "$". Copies it. */
 void call_rewrite(struct call *call, size_t index, struct bytes argument);
 
+/* Call it before a pop changes `object`. True: it is a blocking pop, whose elements must be put back if
+ * the client does not receive them. The caller then passes each further argument of `command`, which
+ * does that, to call_undo_argument. The key is its first argument. */
+bool call_undo_with(struct call *call, const char *command, const struct object *object);
+void call_undo_argument(struct call *call, struct bytes argument); /* copies it */
+
 #endif

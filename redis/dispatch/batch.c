@@ -43,6 +43,8 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     state->turn.db = state->session.db;
     state->block.requested = false;
     state->block.woken = false;
+    popped_discard(state->block.popped);
+    state->block.popped = NULL;
     const struct request *request = state->queue.first;
     for (size_t i = 0; i < state->turn.request_count; i++, request = request->next) {
         struct call call = call_of(tx, state, request);
@@ -108,7 +110,7 @@ static void run_turns(struct tx *tx, void *context)
         prepare_turn(tx, state);
         may_block |= starts_with(state, COMMAND_BLOCKING);
     }
-    /* A pop should wait for an outage in its read, because its commit cannot be withdrawn. */
+    /* A pop should wait for an outage in its read, because a commit is costly to undo. */
     if (batch->writes && !may_block) {
         tx_expect_writes(tx);
     }
@@ -149,6 +151,25 @@ static void deliver_failure(const struct batch *batch, struct session_state *sta
     session__complete(state, 0);
 }
 
+/* Sends the replies of blocking pops. Gives the elements that no client will receive. */
+static struct popped *hand_over_pops(struct batch *batch, enum skv_outcome outcome)
+{
+    struct popped *unsent = NULL;
+    for (struct session_state *state = TAILQ_FIRST(&batch->sessions); state != NULL;
+         state = TAILQ_NEXT(state, link)) {
+        struct session *session = &state->session;
+        if (outcome != SKV_DONE || session->connection == NULL) {
+            popped_move(&unsent, &state->block.popped);
+        } else if (state->block.popped != NULL) {
+            session->transport->send_popped(session->connection, buf_view(&state->reply.buf),
+                                            state->block.popped);
+            state->block.popped = NULL;
+            buf_clear(&state->reply.buf);
+        }
+    }
+    return unsent;
+}
+
 void batch_run(void *context)
 {
     struct batch *batch = context;
@@ -162,6 +183,7 @@ void batch_run(void *context)
         log_event(LOG_WARN, "redis.unknown_outcome", "reason=\"%s\"", skv_code_text(result.code));
     }
     scheduler_release(batch);
+    struct popped *unsent = hand_over_pops(batch, result.outcome);
     for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
@@ -176,6 +198,13 @@ void batch_run(void *context)
             state->session.resp3 = state->reply.resp3;
             session__complete(state, state->turn.done_count);
         }
+    }
+    if (result.doubt != NULL) {
+        popped__settle(unsent, batch->store, result.doubt);
+    } else if (result.outcome == SKV_DONE && unsent != NULL) {
+        popped_put_back(unsent);
+    } else {
+        popped_discard(unsent);
     }
     store_unref(batch->store);
     free(batch);

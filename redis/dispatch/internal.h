@@ -61,6 +61,8 @@ struct block {
     struct buf keys;     /* { sized key } */
     struct buf rewrites; /* { varint index, sized argument } */
 
+    struct popped *popped; /* by the current run, or NULL */
+
     struct interest *interests; /* not NULL while the session is blocked */
     struct buf arguments;       /* the rewrites that the request points into */
     struct event *timer;
@@ -142,6 +144,10 @@ void interest_notify(const struct object *object);
 void block_park(struct session_state *state);
 void block_wake(struct session_state *state);
 void block_clear(struct session_state *state);
+
+/* ---- popped.c ---- */
+/* Suspends. Takes `list` and `doubt`, and puts the elements back if the commit was executed. */
+void popped__settle(struct popped *list, struct store *store, struct tx_doubt *doubt);
 
 /* ---- multi.c ---- */
 bool multi_is_exec(const struct request *request);

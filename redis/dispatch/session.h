@@ -2,6 +2,7 @@
 #ifndef REDIS_DISPATCH_SESSION_H
 #define REDIS_DISPATCH_SESSION_H
 
+#include "redis/dispatch/popped.h"
 #include "redis/protocol/request.h"
 #include "redis/storage/store.h"
 
@@ -9,6 +10,9 @@
 struct session_transport {
     /* Copies the bytes, and writes them before the loop polls again. */
     void (*send)(void *connection, struct bytes bytes);
+    /* The same for the reply of a blocking pop. Takes `popped`, and puts it back if the client turns
+     * out to have left. */
+    void (*send_popped)(void *connection, struct bytes bytes, struct popped *popped);
     size_t (*unsent_bytes)(void *connection);
     /* Stops reading, and closes the connection: after the unsent bytes if `flush` is set. */
     void (*close)(void *connection, bool flush);
@@ -57,7 +61,7 @@ bool session_unblock(struct session *session, bool with_error);
 struct session_totals {
     uint64_t commands;
     uint64_t blocked;      /* sessions */
-    uint64_t running;      /* sessions with a command in progress that is not blocked */
+    uint64_t running;      /* commands in progress that are not blocked, and pops being undone */
     uint64_t queued_bytes; /* in all sessions, including closed ones and MULTI queues */
 };
 struct session_totals session_totals(void);

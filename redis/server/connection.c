@@ -23,6 +23,7 @@ enum {
     UNAUTHENTICATED_BYTES_MAX = 1024 * 1024,
     STALL_TIMEOUT_MS = 60 * 1000, /* of a TLS handshake, or of the final replies */
     LINGER_MS = 1000,
+    RECEIPT_POLL_MS = 2,
     HALF_CLOSE_MS = 250, /* a client that closes its side sooner may still read, as netcat does */
 };
 
@@ -106,6 +107,7 @@ static void destroy(struct redis_connection *connection)
     event_free(connection->readable);
     event_free(connection->writable);
     event_free(connection->next_turn);
+    receipts_close(&connection->receipts, &connection->socket);
     client_socket_close(&connection->socket);
     queue_discard(&connection->output);
     free(connection->labels.name);
@@ -179,6 +181,18 @@ static void transport_send(void *context, struct bytes bytes)
     }
 }
 
+static void transport_send_popped(void *context, struct bytes bytes, struct popped *popped)
+{
+    struct redis_connection *connection = context;
+    if (connection->state >= CONNECTION_FLUSHING) {
+        popped_put_back(popped);
+        return;
+    }
+    (void)receipts_poll(&connection->receipts, &connection->socket);
+    receipts_add(&connection->receipts, popped, byte_queue_size(&connection->output) + bytes.size);
+    transport_send(connection, bytes);
+}
+
 static size_t transport_unsent_bytes(void *context)
 {
     const struct redis_connection *connection = context;
@@ -198,6 +212,7 @@ static void transport_progress(void *context)
 
 static const struct session_transport transport = {
     .send = transport_send,
+    .send_popped = transport_send_popped,
     .unsent_bytes = transport_unsent_bytes,
     .close = transport_close,
     .progress = transport_progress,
@@ -254,7 +269,7 @@ static void finish_requests(struct redis_connection *connection)
         }
         advance(connection, CONNECTION_FLUSHING);
     } else if ((connection->socket.ended || draining) && session_is_blocked(connection->session)) {
-        /* The client may be gone, and an element that was popped for it would be lost. */
+        /* The client may be gone, so nothing should be popped for it. */
         advance(connection, CONNECTION_FLUSHING);
     }
 }
@@ -273,11 +288,13 @@ static void write_replies(struct redis_connection *connection)
     if (unsent.size == 0 || connection->socket.full || connection->state == CONNECTION_CLOSED) {
         return;
     }
+    uint64_t wire_offset = connection->socket.wire_bytes;
     size_t size = client_socket_write(&connection->socket, unsent);
     if (size == 0) {
         return;
     }
     queue_consume(&connection->output, size);
+    receipts_note_write(&connection->receipts, size, wire_offset);
     totals.sent_bytes += size;
     connection->active_ms = loop_monotonic_ms();
     if (connection->state < CONNECTION_FLUSHING && unsent.size >= SESSION_UNSENT_BYTES_MAX) {
@@ -309,17 +326,21 @@ static void update_events(struct redis_connection *connection)
     if (connection->parsed_bytes >= TURN_BYTES_MAX || postpones_write(connection) ||
         (connection->reading && connection->socket.has_buffered)) {
         error |= event_add(connection->next_turn, &(struct timeval){0});
+    } else if (connection->state == CONNECTION_LINGERING && connection->receipts.open.count > 0) {
+        struct timeval delay = loop_timeval(RECEIPT_POLL_MS);
+        error |= event_add(connection->next_turn, &delay);
     }
     if (error != 0) {
         connection_kill(connection);
     }
 }
 
-static bool is_done(const struct redis_connection *connection)
+static bool is_done(struct redis_connection *connection)
 {
     bool may_send_more = !connection->socket.ended && (!draining || connection->discarded_input);
     return connection->socket.failed ||
-           (connection->state == CONNECTION_LINGERING && !may_send_more);
+           (connection->state == CONNECTION_LINGERING && !may_send_more &&
+            !receipts_poll(&connection->receipts, &connection->socket));
 }
 
 static void serve(void *context)
@@ -457,6 +478,7 @@ void connections_tick(void)
 {
     for (size_t i = 0; i < connections_count(); i++) {
         struct redis_connection *connection = connections_at(i);
+        (void)receipts_poll(&connection->receipts, &connection->socket);
         if (has_timed_out(connection) || login_is_revoked(connection->login)) {
             connection_kill(connection);
         } else if (connection_memory_bytes(connection) == 0) {

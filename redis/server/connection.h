@@ -6,6 +6,7 @@
 #include "redis/protocol/parser.h"
 #include "redis/runtime/loop.h"
 #include "redis/server/login.h"
+#include "redis/server/receipts.h"
 #include "redis/server/socket.h"
 
 /* A connection only moves down this list, and may skip states. */
@@ -14,7 +15,7 @@ enum connection_state {
     CONNECTION_FINISHING, /* waits for the submitted requests; discards input from here on */
     CONNECTION_FLUSHING,  /* has no session, and writes the remaining replies */
     /* Waits briefly for the client to close. Closing a socket with unread input would reset the
-     * connection, and could destroy replies that are in transit. */
+     * connection, and could destroy replies that are in transit. It also waits for `receipts`. */
     CONNECTION_LINGERING,
     CONNECTION_CLOSED,
 };
@@ -42,6 +43,7 @@ struct redis_connection {
     struct request_parser parser;
     struct byte_queue input;
     struct byte_queue output;
+    struct receipts receipts;
     size_t parsed_bytes; /* since the last event */
     bool backlogged;     /* `input` may contain complete requests */
     bool reading;        /* `readable` has been added */

@@ -11,6 +11,7 @@
 #include "redis/server/credentials.h"
 #include "redis/server/options.h"
 #include "redis/server/warning.h"
+#include "redis/storage/cluster_time.h"
 #include "redis/storage/sweeper.h"
 
 #include <ctype.h>
@@ -25,6 +26,7 @@ enum {
     UNUSED_TIMEOUT_MS = 15 * 60 * 1000,
     RECHECK_INTERVAL_MS_MAX = 60 * 1000,
     RECHECKS_PER_TICK = 8,
+    CLOCK_INTERVAL_MS = 5000,
     AUTHORIZATION_CHECK_INTERVAL_MS = 60 * 1000,
 };
 
@@ -53,8 +55,12 @@ static size_t opening_count;
 static ARRAY(struct fiber *) opening_queue;
 static uint64_t authorization_check_due_ms;
 
+/* Suspends. */
 static struct store *create_store(struct skv_client *client)
 {
+    if (!cluster_time_is_synchronized()) {
+        cluster_time_synchronize(client);
+    }
     struct store *store =
         store_create(client, (uint32_t)(gateway_options()->timeout_ns / NS_PER_MS));
     sweeper_add_store(store);
@@ -168,8 +174,36 @@ static void start_rechecks(void)
     }
 }
 
+/* Takes a reference to the store. */
+static void synchronize_time(void *store)
+{
+    cluster_time_synchronize(store_client(store));
+    store_unref(store);
+}
+
+/* The gateway need not have credentials of its own, so any accepted login serves. */
+static void start_synchronizing_time(void)
+{
+    static uint64_t due_ms;
+    static size_t cursor;
+    if (loop_monotonic_ms() < due_ms) {
+        return;
+    }
+    struct store *store = own_store;
+    size_t count = hash_table_count(&logins);
+    for (size_t i = 0; i < count && store == NULL; i++) {
+        const struct login *login = hash_table_at(&logins, cursor++ % count);
+        store = login->rejected ? NULL : login->store;
+    }
+    if (store != NULL) {
+        due_ms = loop_monotonic_ms() + CLOCK_INTERVAL_MS;
+        fiber_start(synchronize_time, store_ref(store));
+    }
+}
+
 void logins_tick(void)
 {
+    start_synchronizing_time();
     start_rechecks();
     struct login *login = find_longest_unused();
     if (login != NULL && loop_monotonic_ms() - login->released_ms >= UNUSED_TIMEOUT_MS) {

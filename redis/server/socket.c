@@ -5,10 +5,12 @@
 #include "redis/server/warning.h"
 
 #include <errno.h>
+#include <linux/sockios.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 enum { KEEPALIVE_PROBES = 3 };
@@ -73,6 +75,11 @@ static void check_tls_error(struct client_socket *socket, int error)
     }
 }
 
+static void count_tls_output(struct client_socket *socket)
+{
+    socket->wire_bytes = BIO_number_written(SSL_get_wbio(socket->tls));
+}
+
 static size_t read_tls(struct client_socket *socket, uint8_t *data, size_t size)
 {
     size_t total = 0;
@@ -93,6 +100,7 @@ static size_t read_tls(struct client_socket *socket, uint8_t *data, size_t size)
         total += count;
         socket->has_buffered = SSL_has_pending(socket->tls) == 1;
     } while (socket->has_buffered && total < size);
+    count_tls_output(socket); /* a handshake writes */
     return total;
 }
 
@@ -111,6 +119,7 @@ static size_t write_tls(struct client_socket *socket, struct bytes bytes)
         }
         total += count;
     }
+    count_tls_output(socket);
     return total;
 }
 
@@ -143,6 +152,7 @@ size_t client_socket_write(struct client_socket *socket, struct bytes bytes)
     }
     size_t count = check_transfer(socket, send(socket->fd, bytes.data, bytes.size, 0));
     socket->full = count < bytes.size;
+    socket->wire_bytes += count;
     return count;
 }
 
@@ -150,10 +160,28 @@ void client_socket_shutdown(struct client_socket *socket)
 {
     if (socket->tls != NULL && !socket->failed) {
         SSL_shutdown(socket->tls);
+        count_tls_output(socket);
         SSL_free(socket->tls);
         socket->tls = NULL;
         socket->has_buffered = false;
         socket->read_needs_write = false;
     }
     shutdown(socket->fd, SHUT_WR);
+}
+
+uint64_t client_socket_acknowledged_bytes(const struct client_socket *socket)
+{
+    int queued = 0;
+    if (ioctl(socket->fd, SIOCOUTQ, &queued) != 0 || queued < 0) {
+        return socket->wire_bytes;
+    }
+    return (uint64_t)queued < socket->wire_bytes ? socket->wire_bytes - (uint64_t)queued : 0;
+}
+
+bool client_socket_is_dead(const struct client_socket *socket)
+{
+    struct tcp_info info;
+    socklen_t size = sizeof(info);
+    return getsockopt(socket->fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
+           info.tcpi_state == TCP_CLOSE;
 }

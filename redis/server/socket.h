@@ -16,6 +16,7 @@ struct client_socket {
     bool full;             /* the last write must be continued when the socket is writable */
     bool read_needs_write; /* TLS: so must the last read */
     bool has_buffered;     /* TLS: a read may return data although the socket is not readable */
+    uint64_t wire_bytes;   /* written to TCP, including the overhead of TLS */
     char peer[SOCKET_ADDRESS_BYTES];
     char local[SOCKET_ADDRESS_BYTES];
 };
@@ -30,6 +31,10 @@ size_t client_socket_read(struct client_socket *socket, uint8_t *data, size_t si
 size_t client_socket_write(struct client_socket *socket, struct bytes bytes);
 /* Ends the output. Later reads are only good for discarding input. */
 void client_socket_shutdown(struct client_socket *socket);
+/* How many of the `wire_bytes` the client's machine has acknowledged; after a shutdown, maybe one less. */
+uint64_t client_socket_acknowledged_bytes(const struct client_socket *socket);
+/* Whether TCP will deliver nothing more, as after a reset. */
+bool client_socket_is_dead(const struct client_socket *socket);
 
 /* Writes "HOST:PORT", and returns the port. */
 uint16_t socket_local_address(int fd, char text[SOCKET_ADDRESS_BYTES]);

@@ -3,6 +3,7 @@
 #include "base/metrics.h"
 #include "client/batching.h"
 #include "client/reason.h"
+#include "client/request_id.h"
 #include "proto/access.h"
 #include "proto/command.h"
 #include "redis/runtime/fiber.h"
@@ -208,6 +209,26 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
               struct skv_result *results)
 {
     return store_read(store, commands, count, results, NULL);
+}
+
+struct skv_result store_run_once(struct store *store, struct skv_command command,
+                                 struct request_id id)
+{
+    struct skv_result result;
+    struct window window = {.fiber = fiber_current(), .left = 1};
+    struct operation operation = {&window, &result, NULL};
+    command.timeout_ms = store->timeout_ms;
+    metric_add(&redis_cluster_write_count, 1);
+    int error = client__start_once(store->client, &command, id, 0, on_done, &operation);
+    if (error != 0) {
+        return (struct skv_result){.outcome = SKV_NOT_DONE, .code = -error};
+    }
+    if (!store->flush.queued) {
+        loop_defer(&store_ref(store)->flush); /* it also notices throttling */
+    }
+    fiber_suspend();
+    store->admitted_count++;
+    return result;
 }
 
 bool store_is_outage(int code)

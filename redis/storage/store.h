@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "client/shardkv.h"
+#include "proto/request/request_id.h"
 
 /* Open the client with these limits. */
 enum { STORE_OUTSTANDING_MAX = 16384, STORE_OUTSTANDING_BYTES_MAX = 256 * 1024 * 1024 };
@@ -26,6 +27,10 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
 /* The same for gets. Those with equal `reply_ids` are one linearizable read (client/batching.h). */
 int store_read(struct store *store, const struct skv_command *commands, size_t count,
                struct skv_result *results, uint64_t *reply_ids);
+
+/* Suspends. Runs a write at most once for each `id`; a repetition returns the first result. */
+struct skv_result store_run_once(struct store *store, struct skv_command command,
+                                 struct request_id id);
 
 /* How many commands may share a transaction. A rate limit counts cluster operations, and never admits
  * a transaction with too many shards. So the number starts low, grows with each operation, and is 1

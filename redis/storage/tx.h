@@ -51,9 +51,16 @@ struct tx_result {
     enum skv_outcome outcome;
     int code;                      /* the cluster's reason, or SKV_INVALID after tx_abort */
     char error[STORE_ERROR_BYTES]; /* unless it is done: a Redis error, with its code */
+    struct tx_doubt *doubt;        /* gives; NULL unless tx_track_outcome was called */
 };
 /* Suspends. Runs the body and commits, and repeats that after conflicts until the store's timeout. */
 void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_result *result);
+
+/* If this run's commit has an unknown outcome, the result gets a `doubt`. It costs a request ID. */
+void tx_track_outcome(struct tx *tx);
+/* Suspends, for up to five minutes. Takes `doubt`. Repeats the commit, which executes at most once,
+ * until the cluster reports its outcome. */
+enum skv_outcome tx_settle(struct store *store, struct tx_doubt *doubt);
 
 /* Discards all changes, and fails the transaction with this Redis error. */
 _Noreturn void tx_abort(struct tx *tx, const char *format, ...)
@@ -71,7 +78,7 @@ _Noreturn void tx_rethrow(struct tx *tx);
 void tx_cleanup(struct tx *tx, void (*run)(void *context, bool committed), void *context);
 
 struct store *tx_store(const struct tx *tx);
-int64_t tx_now_ms(struct tx *tx); /* Unix time; constant from its first use in a run */
+int64_t tx_now_ms(struct tx *tx); /* cluster_time.h; constant from its first use in a run */
 
 /* ---- memory: aligned, not zeroed, and limited by TX_MEMORY_BYTES_MAX ---- */
 
@@ -88,8 +95,14 @@ void tx_charge(struct tx *tx, size_t size);
 
 /* ---- keys ---- */
 
-/* Never NULL, and the same pointer for the same key. The commit depends on what it read. */
+/* Never NULL, and the same pointer for the same key. The commit depends on what it read. A key whose
+ * deadline has passed by the end of the read is absent. */
 struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key);
+/* Whether a key that the run has not changed exists, even with a corrupt value. The commit does not
+ * depend on it. */
+bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key);
+/* For the sweeper: this run sees keys whose deadline has passed, for as long as their heads exist. */
+void tx_keep_overdue(struct tx *tx);
 /* As tx_get and object_reset, but without reading the key. */
 struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum object_type type);
 /* The next tx_get that must read from the cluster also reads this key, in parallel. */
@@ -125,7 +138,7 @@ void object_copy(struct object *to, struct object *from);
 /* A time up to tx_now_ms deletes the key. */
 void object_expire_at(struct object *object, int64_t unix_ms);
 void object_persist(struct object *object);
-/* The remaining time by the cluster's clock, which decides when the key expires. -1: no TTL. */
+/* The time until expire_at_ms; at least 1. -1: no TTL. */
 int64_t object_ttl_ms(struct object *object);
 
 #endif

@@ -4,13 +4,31 @@
 #include "redis/commands/groups.h"
 #include "redis/commands/multi_pop.h"
 
-static struct members pop_members(struct tx *tx, struct object *zset, uint64_t count, bool highest)
+#include <stdio.h>
+
+static void undo_with_zadd(struct call *call, const struct object *zset, struct members members)
+{
+    if (!call_undo_with(call, "zadd", zset)) {
+        return;
+    }
+    call_undo_argument(call, bytes_of_string("nx")); /* a later ZADD of the member wins */
+    for (size_t i = 0; i < members.count; i++) {
+        char score[32];
+        (void)snprintf(score, sizeof(score), "%.17g", members.items[i].score);
+        call_undo_argument(call, bytes_of_string(score));
+        call_undo_argument(call, members.items[i].name);
+    }
+}
+
+static struct members pop_members(struct call *call, struct object *zset, uint64_t count,
+                                  bool highest)
 {
     uint64_t size = members_count(zset);
     count = count < size ? count : size;
     struct rank_range range = {highest ? size - count : 0, count};
-    struct members members = zset_range(tx, zset, range, highest);
-    zset_remove_range(tx, zset, range);
+    struct members members = zset_range(call->tx, zset, range, highest);
+    undo_with_zadd(call, zset, members);
+    zset_remove_range(call->tx, zset, range);
     return members;
 }
 
@@ -21,7 +39,7 @@ static void pop_from_key(struct call *call, bool highest)
     if (zset == NULL) {
         return;
     }
-    struct members popped = pop_members(call->tx, zset, count, highest);
+    struct members popped = pop_members(call, zset, count, highest);
     if (call->argc == 3) {
         members_reply_array(call->reply, popped, MEMBER_SCORE);
     } else {
@@ -36,7 +54,7 @@ static void pop_blocking(struct call *call, bool highest)
     if (zset == NULL) {
         return;
     }
-    struct members popped = pop_members(call->tx, zset, 1, highest);
+    struct members popped = pop_members(call, zset, 1, highest);
     reply_array(call->reply, 1 + 2 * popped.count);
     reply_bulk(call->reply, zset->key);
     members_reply(call->reply, popped, MEMBER_NAME | MEMBER_SCORE);
@@ -68,7 +86,7 @@ static void run_zmpop(struct call *call)
     if (pop.object == NULL) {
         return;
     }
-    struct members popped = pop_members(call->tx, pop.object, pop.count, pop.from_back);
+    struct members popped = pop_members(call, pop.object, pop.count, pop.from_back);
     reply_array(call->reply, 2);
     reply_bulk(call->reply, pop.object->key);
     reply_array(call->reply, popped.count);

@@ -154,8 +154,7 @@ static void run_persist(struct call *call)
 
 const struct command expiry_commands[] = {
     {"expire", run_expire, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0},
-     .difference = "Every TTL starts when its write commits, and may pause while the key's group "
-                   "has no leader. A key can therefore outlive its EXPIRETIME."},
+     .difference = "Every TTL starts when the gateway runs the command, before its write commits."},
     {"expireat", run_expireat, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
     {"expiretime", run_expiretime, 2, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
     {"persist", run_persist, 2, COMMAND_WRITE, .keys = {1, 1, 1, 0}},

@@ -66,12 +66,14 @@ static void delete_keys(struct tx *tx, void *context)
     /* A user who may not list a later database gets an error before anything is deleted. */
     bool is_empty[LAYOUT_DATABASES] = {false};
     for (uint32_t db = flush->first_db + 1; db < flush->end_db; db++) {
-        struct key_listing probe = {.db = db, .pattern = bytes_of_string("*")};
+        struct key_listing probe = {
+            .db = db, .pattern = bytes_of_string("*"), .with_overdue = true};
         (void)key_listing_next(tx, &probe, 1);
         is_empty[db] = probe.finished && probe.count == 0;
     }
     for (uint32_t db = flush->first_db; db < flush->end_db; db++) {
-        struct key_listing listing = {.db = db, .pattern = bytes_of_string("*")};
+        struct key_listing listing = {
+            .db = db, .pattern = bytes_of_string("*"), .with_overdue = true};
         while (!is_empty[db] && key_listing_next(tx, &listing, BATCH_ROWS)) {
             if (flush->nested) {
                 delete_in_transaction(tx, &listing);

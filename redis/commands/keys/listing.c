@@ -11,7 +11,7 @@
 enum {
     TYPICAL_KEY_BYTES = 256, /* longer keys end a page early */
     READ_AHEAD_BYTES = 8 * 1024 * 1024,
-    TYPE_BATCH_KEYS = 256,
+    TYPE_BATCH_KEYS = 1024,
 };
 
 /* The part of a page's work that runs on a pool thread. */
@@ -77,7 +77,8 @@ static bool take_row(struct page_scan *page, const struct skv_row *row, struct b
         pattern_matches(listing->pattern, buf_view(key))) {
         listing->keys[listing->count++] = (struct listed_key){
             .key = bytes_of(memcpy(page->memory, key->data, key->size), key->size),
-            .must_read = listing->with_types || layout_is_intent(row->ttl_ms)};
+            .must_read = listing->with_types || layout_is_intent(row->ttl_ms) ||
+                         (row->ttl_ms != 0 && !listing->with_overdue)};
         page->memory += key->size;
         page->memory_left -= key->size;
     }
@@ -133,6 +134,7 @@ static void overlay_changes(struct tx *tx, struct key_listing *listing, struct b
 
 struct type_batch {
     uint32_t db;
+    bool with_types;
     struct listed_key *keys[TYPE_BATCH_KEYS];
     size_t count;
     bool complete;
@@ -146,8 +148,10 @@ static void read_batch(struct tx *tx, void *context)
     }
     for (size_t i = 0; i < batch->count; i++) {
         struct listed_key *listed = batch->keys[i];
-        listed->type = tx_get(tx, batch->db, listed->key)->type;
-        listed->absent = listed->type == OBJECT_NONE;
+        listed->absent = !tx_is_stored(tx, batch->db, listed->key);
+        if (batch->with_types) {
+            listed->type = tx_get(tx, batch->db, listed->key)->type;
+        }
     }
     /* The keys need not be read at one instant. A commit would check that, and retry after writes. */
     batch->complete = true;
@@ -158,7 +162,7 @@ static void read_batch(struct tx *tx, void *context)
 static void read_types(struct tx *tx, struct key_listing *listing)
 {
     for (size_t at = 0; at < listing->count;) {
-        struct type_batch batch = {.db = listing->db};
+        struct type_batch batch = {.db = listing->db, .with_types = listing->with_types};
         for (; at < listing->count && batch.count < TYPE_BATCH_KEYS; at++) {
             if (listing->keys[at].must_read) {
                 batch.keys[batch.count++] = &listing->keys[at];

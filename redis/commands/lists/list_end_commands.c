@@ -68,9 +68,18 @@ static struct bytes take_value(struct call *call, struct object *list, enum list
     return value;
 }
 
+static bool undo_with_push(struct call *call, const struct object *list, enum list_end end)
+{
+    return call_undo_with(call, end == LIST_LEFT ? "lpush" : "rpush", list);
+}
+
 static void pop_value(struct call *call, struct object *list, enum list_end end)
 {
-    reply_bulk(call->reply, take_value(call, list, end));
+    struct bytes value = take_value(call, list, end);
+    reply_bulk(call->reply, value);
+    if (undo_with_push(call, list, end)) {
+        call_undo_argument(call, value);
+    }
     object_changed(list);
 }
 
@@ -84,6 +93,11 @@ static void pop_array(struct call *call, struct object *list, enum list_end end,
     reply_array(call->reply, count);
     for (uint64_t i = 0; i < count; i++) {
         reply_bulk(call->reply, tree_at(tree, end == LIST_LEFT ? i : length - 1 - i).value);
+    }
+    if (undo_with_push(call, list, end)) {
+        for (uint64_t i = count; i-- > 0;) {
+            call_undo_argument(call, tree_at(tree, end == LIST_LEFT ? i : length - 1 - i).value);
+        }
     }
     if (count > 0) {
         tree_remove_range(tree, first, count);

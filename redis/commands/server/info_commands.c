@@ -9,6 +9,7 @@
 #include "redis/script/script.h"
 #include "redis/server/gateway.h"
 #include "redis/server/listener.h"
+#include "redis/storage/cluster_time.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -44,11 +45,6 @@ static void add_size(struct buf *out, const char *name, uint64_t bytes)
                (double)bytes / (double)unit_bytes, *unit);
 }
 
-static uint64_t unix_us(void)
-{
-    return clock_wall_ns(clock_system()) / NS_PER_US;
-}
-
 static const char *process_run_id(void)
 {
     static char id[41];
@@ -73,7 +69,7 @@ static void write_server(struct buf *out)
     add_number(out, "process_id", (uint64_t)getpid());
     add_text(out, "run_id", process_run_id());
     add_number(out, "tcp_port", redis_listener_port());
-    add_number(out, "server_time_usec", unix_us());
+    add_number(out, "server_time_usec", (uint64_t)cluster_time_us());
     add_number(out, "uptime_in_seconds", uptime_s);
     add_number(out, "uptime_in_days", uptime_s / (24 * 3600));
 }
@@ -206,7 +202,7 @@ static void run_resetstat(struct call *call)
 
 static void run_time(struct call *call)
 {
-    int64_t now_us = (int64_t)unix_us();
+    int64_t now_us = cluster_time_us();
     reply_array(call->reply, 2);
     reply_bulk(call->reply, text_of_integer(call->tx, now_us / 1000000));
     reply_bulk(call->reply, text_of_integer(call->tx, now_us % 1000000));

@@ -19,8 +19,8 @@ static const struct reference_row general_differences[] = {
                  "Sentinel mode."},
     {"Unknown outcome", "If the gateway cannot learn within `--timeout` whether a write was "
                         "committed, it closes the connection."},
-    {"Expiry", "The cluster's clock decides. A key never expires early, but an outage of its group "
-               "delays the expiry."},
+    {"Expiry", "Deadlines and `TIME` follow the median of the controllers' clocks, not the "
+               "gateway's clock."},
     {"Blocked clients", "They are served in order on each gateway, but not across gateways. A "
                         "command that closely follows a push can take the element first."},
     {"Rate limits", "They count cluster operations. A command can need several, and combined "

@@ -148,7 +148,7 @@ static void assign(struct call *call, struct object *string, struct bytes value)
     string_write(call->tx, string, 0, value);
 }
 
-/* Unlike object_reset, it keeps the TTL, which only the cluster knows exactly. */
+/* Unlike object_reset, it keeps the TTL. */
 static void assign_over_any_type(struct call *call, struct object *object, struct bytes value)
 {
     tree_remove_range(object_tree(object), 0, tree_count(object_tree(object)));

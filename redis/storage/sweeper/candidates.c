@@ -67,6 +67,7 @@ static void keep_page(void *context, struct page_id id)
 static void keep_reachable(struct tx *tx, void *context)
 {
     struct candidates *key = context;
+    tx_keep_overdue(tx);
     struct object *object = tx_get(tx, key->db, buf_view(&key->key));
     key->head_has_pages = false;
     if (key->pages.count > 0) {

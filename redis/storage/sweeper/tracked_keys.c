@@ -8,6 +8,7 @@
 #include "base/metrics.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
+#include "redis/storage/cluster_time.h"
 
 #include <event2/event.h>
 
@@ -140,7 +141,7 @@ static void sweep_key(struct tracked_key *key)
     }
     /* Another gateway may have extended the TTL, or the cluster's clock may be behind. */
     if (sweep.has_live_pages && sweep.expire_at_ms != 0 && !key->reported) {
-        int64_t now_ms = loop_unix_ms();
+        int64_t now_ms = cluster_time_ms();
         key->expiry_check_at_ms = expiry_check_after(
             sweep.expire_at_ms > now_ms ? (uint64_t)(sweep.expire_at_ms - now_ms) : RETRY_MS);
     }

@@ -42,7 +42,11 @@ struct skv_result tx__write(struct tx *tx, const struct txn_step *steps, size_t 
 {
     struct skv_command command = tx__pack(tx, steps, count);
     struct skv_result result;
-    (void)store_run(tx->store, &command, 1, &result);
+    if (tx->tracks_outcome) {
+        result = tx__write_tracked(tx, command);
+    } else {
+        (void)store_run(tx->store, &command, 1, &result);
+    }
     if (command.op == SKV_CAS_EX && result.code == SKV_VERSION_MISMATCH) {
         result.version = 0; /* the failed step, as for a transaction */
     }
@@ -265,6 +269,7 @@ void tx__commit(struct tx *tx)
         committed = commit_plan(tx, make_plan(tx, false), &version);
     }
     if (!committed) {
+        tx->tracks_outcome = false;
         authorize_rows(tx);
         tx__commit_large(tx);
         if (tx->rows.count > 0 && !tx_try(tx, put_rows_in_order, NULL)) {

@@ -61,6 +61,9 @@ struct tx_retries {
     uint64_t awaited_since_ms;
 };
 
+/* For the writes with which a reader replaces an intent or deletes an overdue head. */
+enum { TX_REPAIR_TIMEOUT_MS = 2000 };
+
 enum { TX_INLINE_BYTES = 16 * 1024 }; /* enough for a pipeline of 16 small reads */
 
 /* One run of a body. */
@@ -71,6 +74,8 @@ struct tx {
     jmp_buf *catcher;
     bool retry; /* the reason of the abort is a conflict */
     bool expects_writes;
+    bool keeps_overdue;
+    bool tracks_outcome;
     uint64_t started_ms;
     int64_t now_ms;
 
@@ -117,7 +122,9 @@ static inline struct skv_command tx__command(enum skv_op op, struct bytes key)
 /* Runs reads, and aborts unless all are done. `reply_ids` may be NULL. */
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
                             uint64_t *reply_ids);
-/* Reads the entries' rows as they are, including intents. */
+/* A reply ID that no other read has. */
+uint64_t tx__new_reply_id(void);
+/* Reads the entries' rows as they are, including intents and overdue heads. */
 void tx__fetch(struct tx *tx, const struct tx_list *entries);
 void tx__load_wanted(struct tx *tx);
 /* Sets stored_ttl_ms of all loaded entries that expire. */
@@ -127,6 +134,11 @@ struct tx_entry *tx__find_stale(struct tx *tx, const struct tx_list *entries);
 bool tx__is_stale(struct tx_entry *entry);
 /* For a run that changed nothing: retries unless its reads were all current at one instant. */
 void tx__validate(struct tx *tx);
+
+/* ---- overdue.c ---- */
+bool tx__is_overdue(const struct tx_entry *entry);
+/* Makes the overdue ones among freshly fetched entries absent. Returns those to fetch again. */
+struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries);
 
 /* ---- object.c ---- */
 struct tx_entry *tx__mark_changed(struct object *object);
@@ -160,6 +172,10 @@ static inline struct txn_step tx__version_step(const struct tx_entry *entry)
     return (struct txn_step){
         .kind = TXN_IF_VERSION, .key = entry->row_key, .version = entry->version};
 }
+
+/* ---- doubt.c ---- */
+/* Runs the commit's command, and sets tx->result->doubt if its outcome is unknown. */
+struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command);
 
 /* ---- large_commit.c ---- */
 /* Commits the heads, but not tx->pages or tx->rows. */

@@ -59,7 +59,7 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
 {
     const struct tx_entry *entry =
         find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
-    return entry != NULL && entry->reply_id != 0 && entry->version != 0;
+    return entry != NULL && entry->reply_id != 0 && entry->stored.size > 0;
 }
 
 static void want(struct tx_entry *entry)
@@ -75,6 +75,17 @@ void tx_prefetch(struct tx *tx, uint32_t db, struct bytes key)
     if (layout_key_fits(key)) {
         want(entry_of(tx, db, key));
     }
+}
+
+bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key)
+{
+    struct tx_entry *entry = entry_of(tx, db, key);
+    ASSERT(!entry->changed);
+    if (!entry->loaded) {
+        want(entry);
+        tx__load_wanted(tx);
+    }
+    return entry->stored.size > 0;
 }
 
 struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
@@ -148,7 +159,10 @@ uint64_t object_version(struct object *object)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
     entry->watched = true;
-    return entry->changed ? UINT64_MAX : entry->version;
+    if (entry->changed) {
+        return UINT64_MAX;
+    }
+    return entry->stored.size > 0 || entry->tx->keeps_overdue ? entry->version : 0;
 }
 
 static struct tree *open_tree(struct object *object, size_t index)
@@ -241,10 +255,8 @@ int64_t object_ttl_ms(struct object *object)
     if (object->expire_at_ms == 0) {
         return -1;
     }
-    if (!entry->ttl_set && entry->stored_ttl_ms == 0) {
-        tx__load_ttls(entry->tx);
-    }
-    return entry->ttl_set ? entry->ttl_ms : entry->stored_ttl_ms;
+    int64_t left_ms = object->expire_at_ms - tx_now_ms(entry->tx);
+    return left_ms > 0 ? left_ms : 1;
 }
 
 void tx__encode(struct tx_entry *entry)

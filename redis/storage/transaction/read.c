@@ -3,9 +3,13 @@
 
 #include "redis/runtime/fiber.h"
 
-#define SNAPSHOT_REPLY_ID UINT64_MAX
-
 enum { READ_WINDOW = 2048 };
+
+uint64_t tx__new_reply_id(void)
+{
+    static uint64_t last_id; /* the library's IDs count upward */
+    return --last_id;
+}
 
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
                             uint64_t *reply_ids)
@@ -76,13 +80,15 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
     uint64_t *reply_ids = tx_alloc(tx, entries->count * sizeof(*reply_ids));
     const struct skv_result *results =
         as_snapshot ? read_snapshot(tx, entries) : read_heads(tx, entries, SKV_GET, reply_ids);
+    uint64_t snapshot_id = tx__new_reply_id();
     tx->loaded_bytes += tx->memory_bytes - memory_bytes;
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
         entry->loaded = true;
+        entry->is_intent = false;
         entry->stored = bytes_of(results[i].value, results[i].value_size);
         entry->version = results[i].version;
-        entry->reply_id = as_snapshot ? SNAPSHOT_REPLY_ID : reply_ids[i];
+        entry->reply_id = as_snapshot ? snapshot_id : reply_ids[i];
         entry->read_ms = tx->started_ms;
     }
 }
@@ -92,11 +98,14 @@ void tx__load_wanted(struct tx *tx)
     struct tx_list entries = tx->wanted;
     tx->wanted = (struct tx_list){0};
     if (entries.count == 1 && tx->expects_writes && tx->retries->runs == 0 &&
-        head_cache_load(entries.items[0])) {
+        head_cache_load(entries.items[0]) && !tx__is_overdue(entries.items[0])) {
         return;
     }
-    tx__fetch(tx, &entries);
-    tx__resolve_intents(tx, &entries);
+    while (entries.count > 0) {
+        tx__fetch(tx, &entries);
+        tx__resolve_intents(tx, &entries);
+        entries = tx__delete_overdue(tx, &entries);
+    }
 }
 
 /* A plain get does not return the TTL, because that can make the leader commit its clock first. */

@@ -6,6 +6,7 @@
 #include "base/metrics.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
+#include "redis/storage/cluster_time.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -103,7 +104,7 @@ struct store *tx_store(const struct tx *tx)
 int64_t tx_now_ms(struct tx *tx)
 {
     if (tx->now_ms == 0) {
-        tx->now_ms = loop_unix_ms();
+        tx->now_ms = cluster_time_ms();
     }
     return tx->now_ms;
 }
@@ -111,6 +112,11 @@ int64_t tx_now_ms(struct tx *tx)
 void tx_expect_writes(struct tx *tx)
 {
     tx->expects_writes = true;
+}
+
+void tx_keep_overdue(struct tx *tx)
+{
+    tx->keeps_overdue = true;
 }
 
 /* The next run reads all these keys at once, which shortens its window for conflicts. */
@@ -150,6 +156,7 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
     struct tx_retries retries = {.deadline_ms =
                                      now_ms + (store != NULL ? store_timeout_ms(store) : 0)};
     metric_add(&redis_transaction_count, 1);
+    result->doubt = NULL;
     for (bool again = true; again; retries.runs++) {
         _Alignas(max_align_t) uint8_t memory[TX_INLINE_BYTES];
         struct tx tx = {.store = store,

@@ -1,0 +1,16 @@
+/* The elements that a blocking pop has removed, until its client has received them. If the client is
+ * gone, they are put back, as a later push would do it. */
+#ifndef REDIS_DISPATCH_POPPED_H
+#define REDIS_DISPATCH_POPPED_H
+
+struct popped;
+
+/* Moves *popped, if there is one, to the front of a list, so that the pops are undone in reverse order.
+ * The functions below also take such a list. */
+void popped_move(struct popped **list, struct popped **popped);
+/* Takes it. The client has, or may have, received the reply. NULL is fine. */
+void popped_discard(struct popped *popped);
+/* Takes it. Puts the elements back in the background, and retries during an outage. */
+void popped_put_back(struct popped *popped);
+
+#endif

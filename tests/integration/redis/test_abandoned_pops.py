@@ -1,0 +1,133 @@
+"""A blocking pop whose client does not receive the reply loses no element, and one whose client does repeats none."""
+import contextlib
+import os
+import socket
+import struct
+import unittest
+from pathlib import Path
+
+from cluster import Cluster, wait_until
+from page_rows import MeteredGateway, await_value
+from redis_gateway import BIN_DIR, encode
+
+LIST = [b"a", b"b", b"c"]
+SCORES = [b"a", b"-inf", b"b", b"0.10000000000000001", b"c", b"3"]
+
+
+def reset(client):
+    client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    client.close()
+
+
+class AbandonedPops(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cluster = Cluster(BIN_DIR)
+        cls.stall_file = Path(cluster.work, "stall")
+        plain = cluster.environment
+        cluster.environment = plain | {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"),
+                                       "STALL_SYNC_FILE": str(cls.stall_file), "ASAN_OPTIONS": "verify_asan_link_order=0"}
+        cls.cluster = cls.enterClassContext(cluster)
+        cluster.environment = plain
+
+    def start(self, *flags):
+        self.gateway = self.enterContext(MeteredGateway(self.cluster, "--sweep-interval=24h", *flags))
+        self.client = self.enterContext(self.gateway.client())
+        self.fill()
+
+    def fill(self):
+        await_value(lambda: self.client.pipeline([("DEL", "list", "zset"), ("RPUSH", "list", *LIST), ("EXPIRE", "list", 5000),
+                                                  ("ZADD", "zset", "-inf", "a", 0.1, "b", 3, "c")])[1:], [3, 1, 3])
+
+    def contents(self):
+        return self.client.pipeline([("LRANGE", "list", 0, -1), ("ZRANGE", "zset", 0, -1, "WITHSCORES")])
+
+    def assert_unchanged(self):
+        await_value(self.contents, [LIST, SCORES])
+        self.assertEqual(round(self.client("TTL", "list"), -3), 5000)
+
+    @contextlib.contextmanager
+    def commit_in_flight(self, command):
+        """Gives a client whose pop has read its key, but cannot commit because no replica can sync its log."""
+        client = self.enterContext(self.gateway.client())
+        before = self.gateway.metric("cluster_write_total")
+        self.stall_file.touch()
+        try:
+            client.send(*command.split())
+            wait_until(lambda: self.gateway.metric("cluster_write_total") > before, "the gateway commits the pop")
+            yield client
+        finally:
+            self.stall_file.unlink()
+
+    def await_returns(self, count):
+        wait_until(lambda: self.gateway.metric("returned_pop_total") == count, "the elements are back")
+
+    def test_a_client_that_leaves_during_the_commit_loses_nothing(self):
+        self.start()
+        commands = ["BLPOP list 0", "BRPOP none list 0", "BLMPOP 0 1 list LEFT COUNT 2", "BLMPOP 0 1 list RIGHT COUNT 9",
+                    "BZPOPMIN zset 0", "BZPOPMAX zset 0", "BZMPOP 0 1 zset MIN COUNT 9"]
+        for number, command in enumerate(commands, 1):
+            with self.subTest(command):
+                with self.commit_in_flight(command) as client:
+                    if number % 2:
+                        client.close()
+                    else:
+                        reset(client)
+                    self.assertEqual(self.client("PING"), "PONG")
+                self.await_returns(number)
+                self.assert_unchanged()
+
+    def test_a_client_that_leaves_at_once_loses_nothing(self):
+        self.start()
+        with self.gateway.client() as client:
+            client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)  # the request and the close arrive together
+            client.send("BLPOP", "list", 0)
+        wait_until(lambda: self.gateway.metric("clients") == 1 and self.gateway.metric("connections_total") == 3, "it has left")
+        self.assert_unchanged()
+
+    def test_the_next_blocked_client_gets_the_element(self):
+        self.start()
+        with self.commit_in_flight("BLMPOP 0 1 list LEFT COUNT 9") as client:
+            client.close()
+            self.client.send("BLPOP", "list", 60)
+        self.assertEqual(self.client.read(), [b"list", b"a"])
+
+    def test_a_commit_that_outlasts_the_timeout_loses_nothing(self):
+        self.start("--timeout=2s")
+        for number, command in enumerate(("BLPOP list 0", "BLMPOP 0 1 list LEFT COUNT 9"), 1):
+            with self.commit_in_flight(command) as client:
+                with self.assertRaises(ConnectionError):
+                    self.fail(client.read())
+            self.await_returns(number)
+            self.assert_unchanged()
+
+    def test_a_graceful_shutdown_waits_for_the_elements(self):
+        self.start("--stop-grace=60s")
+        with self.commit_in_flight("BLPOP list 0") as client:
+            client.close()
+            self.gateway.process.terminate()
+            wait_until(lambda: "redis.stopping" in self.gateway.log(), "the gateway is stopping")
+        self.assertEqual(self.gateway.process.wait(90), 0)
+        self.gateway.start()
+        with self.gateway.client() as client:
+            self.assertEqual(client("LRANGE", "list", 0, -1), LIST)
+
+    def test_a_received_element_is_not_put_back(self):
+        self.start()
+        for element, half_closes, leave in zip(LIST, (True, False, False), (reset, reset, lambda client: client.close()), strict=True):
+            client = self.gateway.client()
+            client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, half_closes)
+            client.socket.sendall(encode("BLPOP", "list", 0))
+            if half_closes:
+                client.socket.shutdown(socket.SHUT_WR)
+            self.assertEqual(client.read(), [b"list", element])
+            leave(client)
+        self.gateway.process.terminate()
+        self.assertEqual(self.gateway.process.wait(90), 0)
+        self.gateway.start()
+        with self.gateway.client() as client:
+            self.assertEqual(client("EXISTS", "list"), 0)
+
+
+if __name__ == "__main__":
+    unittest.main()
