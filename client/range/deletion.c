@@ -1,9 +1,13 @@
 /* Deletes a range: scans its keys, and deletes them with one batch in flight at a time. Scans and
  * commands already follow failovers and migrations.
  *
- * A plain delete does not report whether the key existed. Each key is therefore deleted by the
- * transaction "if present, delete", which keeps the count exact when keys expire or other clients
- * delete them, and gives watchers no duplicate change.
+ * Each key is deleted by a transaction that depends on the version that the scan saw. An attempt
+ * whose outcome is unknown may arrive after the deletion has finished, but then it cannot delete a
+ * newer value. The condition also keeps the count exact when keys expire or other clients delete
+ * them, and gives watchers no duplicate change.
+ *
+ * After a mismatch, the deletion reads the version again. A key that keeps changing is finally
+ * deleted whatever its version. If that attempt has an unknown outcome, the deletion cannot succeed.
  *
  * Threads: the caller's, except for on_reply. */
 #include "client/range/deletion.h"
@@ -23,16 +27,20 @@ enum {
     BATCH_KEYS_MAX = 4096,
     BATCH_BYTES_MAX = 256 * 1024, /* of the keys that one step adds */
     READ_AHEAD_BYTES = 8 * 1024 * 1024,
+    CONDITIONAL_TRIES = 3,
 };
 
 struct entry {
     struct skv_deletion *deletion;
     struct buf key;
     struct buf steps;
+    uint64_t version; /* 0: the next command reads it */
+    uint32_t mismatches;
     bool uncertain;     /* an attempt is in flight, or had an unknown outcome */
     bool was_uncertain; /* before the current attempt */
     enum skv_outcome outcome;
     int code;
+    uint64_t reply_version;
 };
 
 struct skv_deletion {
@@ -50,6 +58,7 @@ struct skv_deletion {
     uint32_t count;
     atomic_uint sent; /* the first `sent` entries belong to on_reply until all have replies */
     struct skv_deletion_progress progress;
+    int final_failure; /* an unconditional delete may still arrive */
 
     pthread_mutex_t mutex; /* guards all below */
     pthread_cond_t batch_done;
@@ -71,7 +80,7 @@ static void destroy(struct skv_deletion *deletion)
 
 /* ---- finding keys ---- */
 
-static void add_key(struct skv_deletion *deletion, struct bytes key)
+static void add_key(struct skv_deletion *deletion, struct bytes key, uint64_t version)
 {
     if (deletion->keep != NULL && deletion->keep(deletion->keep_context, key)) {
         return;
@@ -80,15 +89,13 @@ static void add_key(struct skv_deletion *deletion, struct bytes key)
         deletion->progress.deleted++;
         return;
     }
-    const struct txn_step steps[] = {{.kind = TXN_IF_PRESENT, .key = key},
-                                     {.kind = TXN_DELETE, .key = key}};
     struct entry *entry = &deletion->entries[deletion->count++];
     entry->deletion = deletion;
+    entry->version = version;
+    entry->mismatches = 0;
     entry->uncertain = false;
     buf_clear(&entry->key);
     buf_append_bytes(&entry->key, key);
-    buf_clear(&entry->steps);
-    txn_put(&entry->steps, steps, 2);
 }
 
 static bool is_throttled(int code)
@@ -113,7 +120,7 @@ static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
             break;
         }
         bytes += row->key_size;
-        add_key(deletion, bytes_of(row->key, row->key_size));
+        add_key(deletion, bytes_of(row->key, row->key_size), row->version);
     }
     deletion->scan_finished = code == SKV_NOT_FOUND;
     bool transient = code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || is_throttled(code);
@@ -132,6 +139,7 @@ static void on_reply(void *context, const struct skv_result *result)
     struct skv_deletion *deletion = entry->deletion;
     entry->outcome = result->outcome;
     entry->code = result->code;
+    entry->reply_version = result->version;
     pthread_mutex_lock(&deletion->mutex);
     bool last = ++deletion->replies == deletion->sent;
     bool abandoned = last && deletion->closed;
@@ -151,6 +159,33 @@ static void set_uncertain(struct entry *entry, bool uncertain)
     entry->uncertain = uncertain;
 }
 
+static bool is_unconditional(const struct entry *entry)
+{
+    return entry->mismatches >= CONDITIONAL_TRIES;
+}
+
+static struct skv_command next_command(struct entry *entry)
+{
+    struct bytes key = buf_view(&entry->key);
+    struct skv_command command = {.op = SKV_TTL, /* reads the version without the value */
+                                  .key = key.data,
+                                  .key_size = key.size,
+                                  .timeout_ms = entry->deletion->timeout_ms};
+    if (entry->version != 0) {
+        const struct txn_step steps[] = {
+            is_unconditional(entry)
+                ? (struct txn_step){.kind = TXN_IF_PRESENT, .key = key}
+                : (struct txn_step){.kind = TXN_IF_VERSION, .key = key, .version = entry->version},
+            {.kind = TXN_DELETE, .key = key}};
+        buf_clear(&entry->steps);
+        txn_put(&entry->steps, steps, 2);
+        command.op = SKV_TXN;
+        command.value = entry->steps.data;
+        command.value_size = entry->steps.size;
+    }
+    return command;
+}
+
 /* Sends as many entries as the client's limits allow. */
 static int send_batch(struct skv_deletion *deletion)
 {
@@ -159,18 +194,14 @@ static int send_batch(struct skv_deletion *deletion)
     for (uint32_t i = 0; i < deletion->count; i++) {
         struct entry *entry = &deletion->entries[i];
         contexts[i] = entry;
-        commands[i] = (struct skv_command){.op = SKV_TXN,
-                                           .key = entry->key.data,
-                                           .key_size = entry->key.size,
-                                           .value = entry->steps.data,
-                                           .value_size = entry->steps.size,
-                                           .timeout_ms = deletion->timeout_ms};
+        commands[i] = next_command(entry);
     }
     int error = client__start_together(deletion->client, commands, NULL, deletion->count,
                                        CLIENT_WAITS, on_reply, contexts, &deletion->sent);
     for (uint32_t i = 0; i < deletion->sent; i++) {
-        deletion->entries[i].was_uncertain = deletion->entries[i].uncertain;
-        set_uncertain(&deletion->entries[i], true);
+        struct entry *entry = &deletion->entries[i];
+        entry->was_uncertain = entry->uncertain;
+        set_uncertain(entry, entry->uncertain || entry->version != 0);
     }
     free(contexts);
     free(commands);
@@ -190,37 +221,64 @@ static bool wait_for_batch(struct skv_deletion *deletion, uint64_t deadline_ns)
     return done;
 }
 
-/* True if the key is gone. A key that a retry finds absent stays in the unknown count: either the
- * earlier attempt or another client deleted it. */
-static bool count_reply(struct entry *entry)
+enum reply { REPLY_GONE, REPLY_CHANGED, REPLY_FAILED };
+
+/* A key that a retry finds absent stays in the unknown count: either the earlier attempt or another
+ * client deleted it. */
+static enum reply count_reply(struct entry *entry)
 {
+    struct skv_deletion *deletion = entry->deletion;
+    if (entry->version == 0) {
+        entry->version = entry->code == SKV_OK ? entry->reply_version : 0;
+        return entry->code == SKV_NOT_FOUND ? REPLY_GONE
+               : entry->code == SKV_OK      ? REPLY_CHANGED
+                                            : REPLY_FAILED;
+    }
     bool deleted = entry->outcome == SKV_DONE;
-    entry->deletion->progress.deleted += deleted;
+    deletion->progress.deleted += deleted;
     set_uncertain(entry, !deleted && (entry->was_uncertain || entry->outcome == SKV_UNKNOWN));
-    return deleted || entry->code == SKV_VERSION_MISMATCH;
+    if (entry->outcome == SKV_UNKNOWN && is_unconditional(entry)) {
+        deletion->final_failure = entry->code;
+    }
+    if (entry->code != SKV_VERSION_MISMATCH) {
+        return deleted ? REPLY_GONE : REPLY_FAILED;
+    }
+    if (is_unconditional(entry)) {
+        return REPLY_GONE;
+    }
+    entry->mismatches++;
+    entry->version = 0;
+    return REPLY_CHANGED;
 }
 
-/* Counts the replies, and keeps the failed and unsent entries for the next step. */
+/* Counts the replies, and keeps the unfinished entries for the next step. */
 static int finish_batch(struct skv_deletion *deletion)
 {
     int failure = SKV_OK;
     uint32_t kept = 0;
+    bool advanced = false;
     for (uint32_t i = 0; i < deletion->count; i++) {
         struct entry *entry = &deletion->entries[i];
         if (i < deletion->sent) {
-            if (count_reply(entry)) {
+            enum reply reply = count_reply(entry);
+            advanced |= reply != REPLY_FAILED;
+            if (reply == REPLY_GONE) {
                 continue;
             }
-            failure = failure == SKV_OK || is_throttled(failure) ? entry->code : failure;
+            if (reply == REPLY_FAILED && (failure == SKV_OK || is_throttled(failure))) {
+                failure = entry->code;
+            }
         }
         struct entry spare = deletion->entries[kept];
         deletion->entries[kept++] = *entry;
         *entry = spare;
     }
-    bool advanced = kept < deletion->count;
     deletion->count = kept;
     deletion->sent = 0;
     deletion->replies = 0;
+    if (deletion->final_failure != SKV_OK) {
+        return deletion->final_failure;
+    }
     /* A rate limit may admit less than a batch within the timeout. */
     return advanced && is_throttled(failure) ? SKV_OK : failure;
 }
@@ -233,7 +291,7 @@ int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
         return SKV_SHUTDOWN;
     }
     uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
-    int code = SKV_OK;
+    int code = deletion->final_failure; /* its entry remains, so the deletion never finishes */
     if (deletion->count == 0 && !deletion->scan_finished) {
         code = fill_batch(deletion, wait_ms);
     }

@@ -1,4 +1,5 @@
 /* skv_deletion on a cluster of real processes. */
+#include "client/client_internal.h"
 #include "integration/locks/two_groups.h"
 #include "support/suite.h"
 
@@ -181,6 +182,87 @@ static void test_resumes_after_an_outage(void)
     two_groups_stop();
 }
 
+/* ---- a network that delays a request until after its deadline ---- */
+
+static struct {
+    bool rewrites;      /* another client writes the key before each delete */
+    uint32_t countdown; /* the delete that takes it to 0 is delayed */
+    struct buf steps;   /* of that delete */
+} network;
+
+static void put_late_key(const char *value)
+{
+    struct skv_result result;
+    CHECK_EQ(skv_put(client, "k/late", 6, value, strlen(value), HANG_MS, &result), SKV_OK);
+}
+
+__typeof__(client__start_together) __real_client__start_together, __wrap_client__start_together;
+int __wrap_client__start_together(struct skv_client *owner, const struct skv_command *commands,
+                                  const struct request_tag *const *tags, uint32_t count,
+                                  uint32_t manner, skv_done_fn done, void *const *contexts,
+                                  atomic_uint *started)
+{
+    bool deletes = commands[0].op == SKV_TXN;
+    if (deletes && network.rewrites) {
+        put_late_key("hot");
+    }
+    if (!deletes || network.countdown == 0 || --network.countdown > 0) {
+        return __real_client__start_together(owner, commands, tags, count, manner, done, contexts,
+                                             started);
+    }
+    buf_clear(&network.steps);
+    buf_append(&network.steps, commands[0].value, commands[0].value_size);
+    *started = 1;
+    done(contexts[0], &(struct skv_result){.outcome = SKV_UNKNOWN, .code = SKV_TIMEOUT});
+    return 0;
+}
+
+/* Retries after failures. Returns whether the deletion finishes. */
+static bool delete_with_retries(struct skv_deletion_progress *progress)
+{
+    struct skv_deletion *deletion = open_deletion(client, all_keys);
+    bool finished = false;
+    for (int i = 0; i < 20 && !finished; i++) {
+        finished = skv_deletion_step(deletion, HANG_MS, progress) == SKV_OK && progress->finished;
+    }
+    skv_deletion_close(deletion);
+    return finished;
+}
+
+static void test_late_attempt_spares_newer_value(void)
+{
+    struct skv_deletion_progress progress;
+    struct skv_result result;
+    two_groups_start();
+    put_late_key("old");
+    network.countdown = 1;
+    CHECK(delete_with_retries(&progress));
+    CHECK_EQ(progress.deleted, 1);
+    put_late_key("new");
+    const struct skv_command late = {.op = SKV_TXN,
+                                     .key = "k/late",
+                                     .key_size = 6,
+                                     .value = network.steps.data,
+                                     .value_size = network.steps.size,
+                                     .timeout_ms = HANG_MS};
+    CHECK_EQ(skv_run_many(client, &late, 1, &result), SKV_VERSION_MISMATCH);
+    CHECK_EQ(count_keys(), 1);
+
+    /* A key that changes before every attempt is deleted too. */
+    network.rewrites = true;
+    CHECK(delete_with_retries(&progress));
+    CHECK_EQ(progress.deleted, 1);
+    CHECK_EQ(count_keys(), 0);
+
+    /* Its last attempt has no version. While that may still arrive, there is no success. */
+    put_late_key("old");
+    network.countdown = 4;
+    CHECK(!delete_with_retries(&progress));
+    CHECK_EQ(progress.unknown, 1);
+    buf_deinit(&network.steps);
+    two_groups_stop();
+}
+
 struct writer {
     atomic_bool stop;
     uint64_t puts;
@@ -231,6 +313,7 @@ int main(int argc, char **argv)
     static const struct suite_test tests[] = {
         {"EachKeyCountsOnce", test_each_key_counts_once},
         {"ResumesAfterAnOutage", test_resumes_after_an_outage},
+        {"LateAttemptSparesNewerValue", test_late_attempt_spares_newer_value},
         {"MillionKeys", test_million_keys},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));
