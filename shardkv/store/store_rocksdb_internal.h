@@ -74,6 +74,7 @@ struct store__space {
     pthread_mutex_t tuning_mutex; /* taken last */
     struct store__tuning tuning;
     double pass_blob_gc_share;
+    bool is_canceling; /* a pass: automatic compactions pause */
     uint64_t resized_memtable_bytes; /* replaces memtable_bytes; 0: never resized */
 };
 

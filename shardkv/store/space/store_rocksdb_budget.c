@@ -158,7 +158,8 @@ static struct store__tuning choose(struct store_rocksdb *db, const struct store_
     uint64_t disk_limit = guarded ? disk->size_bytes / MEMTABLE_DISK_SHARE : UINT64_MAX;
     uint64_t limit = smaller(disk_limit, disk->free_bytes / MEMTABLE_FREE_SHARE);
     uint64_t blob_bytes = store__property(db, "rocksdb.live-blob-file-size");
-    struct store__tuning tuning = {.blob_gc_share = space->pass_blob_gc_share};
+    struct store__tuning tuning = {.blob_gc_share = space->pass_blob_gc_share,
+                                   .paused = space->is_canceling};
     if (tuning.blob_gc_share == 0 && (!guarded || blob_bytes / 2 < disk->free_bytes) &&
         wants_blob_gc(db, shrink(STORE__VALUES_FILE_BYTES, disk_limit))) {
         tuning.blob_gc_share = 0.25;
@@ -174,7 +175,7 @@ static struct store__tuning choose(struct store_rocksdb *db, const struct store_
     uint64_t other_bytes = (uint64_t)((double)blob_bytes * tuning.blob_gc_share) +
                            2 * tuning.memtable_bytes + disk->reserve_bytes / 4;
     uint64_t usable = disk->free_bytes - disk->free_bytes / 4; /* clients write meanwhile */
-    tuning.paused =
+    tuning.paused |=
         sst_bytes + other_bytes > usable && largest_compaction_bytes(db) + other_bytes > usable;
     atomic_store(&space->is_cramped,
                  tuning.table_bytes < STORE__TABLE_BYTES || sst_bytes * 2 > disk->free_bytes);

@@ -260,6 +260,16 @@ static void delete_canceled_output(const struct store_rocksdb *db)
     (void)store__failed(db, "delete_files", message);
 }
 
+/* Before RocksDB 9.2, a cancellation waits for automatic compactions (docs/internals/rocksdb.md), and
+ * this thread cannot watch the disk meanwhile. So no further one may start. */
+static void set_canceling(struct store_rocksdb *db, bool is_canceling)
+{
+    pthread_mutex_lock(&db->space.tuning_mutex);
+    db->space.is_canceling = is_canceling;
+    pthread_mutex_unlock(&db->space.tuning_mutex);
+    (void)store__tune(db);
+}
+
 /* One manual compaction on a second thread, while this one watches the disk. */
 static int compact(struct store_rocksdb *db, bool rewrites_bottom)
 {
@@ -281,10 +291,12 @@ static int compact(struct store_rocksdb *db, bool rewrites_bottom)
         }
     }
     if (started) {
+        set_canceling(db, error != 0);
         rocksdb_disable_manual_compaction(db->db);
         pthread_join(thread, NULL);
         rocksdb_enable_manual_compaction(db->db);
         delete_canceled_output(db);
+        set_canceling(db, false);
     }
     atomic_store(&db->space.floor_bytes, 0);
     store__end_aside(db);

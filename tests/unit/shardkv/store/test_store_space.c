@@ -9,8 +9,11 @@
 #include "shardkv/store/space/store_space.h"
 
 #include <dirent.h>
+#include <dlfcn.h>
+#include <rocksdb/c.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
@@ -211,6 +214,65 @@ static void test_write_that_does_not_fit_waits_until_space_or_shutdown(void **st
     store_rocksdb_close(&store);
 }
 
+/* These three wrap RocksDB's functions. The pass of `blocked_store` is stopped while its manual
+ * compaction waits, as it does behind an automatic one. */
+static const struct store *blocked_store;
+static atomic_bool auto_compactions_paused, cancel_began, paused_when_canceled;
+
+#define CALL_REAL(name, ...)                                                                       \
+    do {                                                                                           \
+        __typeof__(name) *real;                                                                    \
+        void *symbol = dlsym(RTLD_NEXT, #name);                                                    \
+        memcpy(&real, &symbol, sizeof(real));                                                      \
+        real(__VA_ARGS__);                                                                         \
+    } while (0)
+
+void rocksdb_set_options(rocksdb_t *db, int count, const char *const keys[],
+                         const char *const values[], char **errptr)
+{
+    CALL_REAL(rocksdb_set_options, db, count, keys, values, errptr);
+    for (int i = 0; i < count; i++) {
+        if (strcmp(keys[i], "disable_auto_compactions") == 0) {
+            auto_compactions_paused = strcmp(values[i], "1") == 0;
+        }
+    }
+}
+
+void rocksdb_compact_range_opt(rocksdb_t *db, rocksdb_compactoptions_t *opt, const char *start_key,
+                               size_t start_key_len, const char *limit_key, size_t limit_key_len)
+{
+    if (blocked_store != NULL) {
+        store_space_stop(blocked_store);
+        for (int ms = 0; ms < 60000 && !cancel_began; ms++) {
+            thread_rest(NS_PER_MS, NS_PER_MS);
+        }
+    }
+    CALL_REAL(rocksdb_compact_range_opt, db, opt, start_key, start_key_len, limit_key,
+              limit_key_len);
+}
+
+void rocksdb_disable_manual_compaction(rocksdb_t *db)
+{
+    paused_when_canceled = auto_compactions_paused;
+    cancel_began = true;
+    CALL_REAL(rocksdb_disable_manual_compaction, db);
+}
+
+static void test_no_automatic_compaction_starts_while_a_pass_is_canceled(void **state)
+{
+    struct store store = open_store(*state);
+    assert_int_equal(write_rows(&store, 100, 1, SMALL), 0);
+    assert_false(auto_compactions_paused);
+    cancel_began = false;
+    blocked_store = &store;
+    int error = store_space_compact(&store, false);
+    blocked_store = NULL;
+    assert_int_equal(error, ERR_SHUTDOWN);
+    assert_true(paused_when_canceled);
+    assert_false(auto_compactions_paused);
+    store_rocksdb_close(&store);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
 
 int main(void)
@@ -220,6 +282,7 @@ int main(void)
         TEST(test_pinned_garbage_counts_again_when_the_snapshot_ends),
         TEST(test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing),
         TEST(test_write_that_does_not_fit_waits_until_space_or_shutdown),
+        TEST(test_no_automatic_compaction_starts_while_a_pass_is_canceled),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
