@@ -14,19 +14,32 @@ static bool is_before(const void *left, const void *right)
     return bytes_compare(a->row.key, b->row.key) < 0;
 }
 
+static enum shard_step advance(struct class_rows *rows, struct class_shard *shard)
+{
+    enum shard_step step;
+    enum intents_result result = INTENTS_SKIP;
+    do {
+        step = past_rows_next(&shard->rows, &shard->row);
+    } while (step == SHARD_FILE_ROW &&
+             (result = intents_resolve(rows->intents, &shard->row)) == INTENTS_SKIP);
+    rows->why = result == INTENTS_FAILED ? rows->intents->why : shard->rows.why;
+    return result == INTENTS_FAILED ? SHARD_FILE_BROKEN : step;
+}
+
 bool class_rows_open(struct class_rows *rows, const struct class_source *source, uint32_t class)
 {
     uint32_t shard_count = source->backup->manifest.shard_count;
-    *rows = (struct class_rows){.count = (shard_count - class - 1) / source->classes + 1};
+    *rows = (struct class_rows){.intents = source->intents,
+                                .count = (shard_count - class - 1) / source->classes + 1};
     rows->shards = mem_calloc(rows->count, sizeof(*rows->shards));
     heap_init(&rows->heap, is_before, NULL);
     for (uint32_t i = 0; i < rows->count; i++) {
         struct class_shard *shard = &rows->shards[i];
         bool open = past_rows_open(&shard->rows, source->past, source->catalog, source->backup,
                                    class + i * source->classes);
-        enum shard_step step = open ? past_rows_next(&shard->rows, &shard->row) : SHARD_FILE_BROKEN;
+        rows->why = shard->rows.why;
+        enum shard_step step = open ? advance(rows, shard) : SHARD_FILE_BROKEN;
         if (step == SHARD_FILE_BROKEN) {
-            rows->why = shard->rows.why;
             return false;
         }
         if (step == SHARD_FILE_ROW) {
@@ -39,10 +52,8 @@ bool class_rows_open(struct class_rows *rows, const struct class_source *source,
 enum shard_step class_rows_next(struct class_rows *rows, struct shard_row *row)
 {
     if (rows->given) {
-        struct class_shard *first = heap_first(&rows->heap);
-        enum shard_step step = past_rows_next(&first->rows, &first->row);
+        enum shard_step step = advance(rows, heap_first(&rows->heap));
         if (step == SHARD_FILE_BROKEN) {
-            rows->why = first->rows.why;
             return step;
         }
         if (step == SHARD_FILE_END) {

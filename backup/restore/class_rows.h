@@ -1,18 +1,21 @@
-/* The rows of a class of a backup's shards (spread.h), all together in the order of their keys. One thread. */
+/* The rows of a class of a backup's shards (spread.h), all together in the order of their keys. Redis intents
+ * are resolved (intents.h). One thread. */
 #ifndef CLIENT_CTL_BACKUP_CLASS_ROWS_H
 #define CLIENT_CTL_BACKUP_CLASS_ROWS_H
 
-#include "backup/restore/past.h"
+#include "backup/restore/intents.h"
 #include "base/containers/heap.h"
 
 struct class_source {        /* all borrowed */
     const struct past *past; /* as of past_rows_open, as the next two */
     const struct catalog *catalog;
     const struct catalog_entry *backup;
+    struct intents *intents;
     uint32_t classes; /* shard N is in class N % classes; at most the number of shards */
 };
 
 struct class_rows {
+    struct intents *intents;
     struct class_shard *shards;
     size_t count;
     struct heap heap; /* those with a row, the lowest key first */

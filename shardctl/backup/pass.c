@@ -1,5 +1,6 @@
 /* See pass.h. A row takes up to three commands: a get, a TTL query if the value is equal, and a put if something
- * differs. Callbacks must not wait for a free slot, so the calling thread starts each of them. */
+ * differs. A page that is put during the read-back starts over once. Callbacks must not wait for a free slot,
+ * so the calling thread starts each command. */
 #include "shardctl/backup/pass.h"
 
 #include "backup/restore/class_rows.h"
@@ -47,6 +48,9 @@ struct pass_row {
     struct runner *runner;
     struct pass_row *next;  /* in runner->ready */
     enum skv_op op;         /* in flight, or to be started */
+    uint64_t sent_ms;       /* of that command, since the start of the restore */
+    bool untouched;         /* it still has the version that was saved */
+    bool rewritten;         /* by the read-back */
     struct shard_row saved; /* its key and value follow this struct */
 };
 
@@ -76,57 +80,100 @@ static void count_failure(struct runner *runner, const struct pass_row *row, int
     }
 }
 
+static bool writes_rows(const struct pass *pass)
+{
+    return pass->kind == PASS_ADD || pass->kind == PASS_OVERWRITE;
+}
+
 static enum skv_op write_op(const struct pass *pass, const struct shard_row *row)
 {
-    return row->ttl_ms != 0 ? SKV_PUT_TTL : pass->kind == PASS_ADD ? SKV_CAS : SKV_PUT;
+    return row->ttl_ms != 0 ? SKV_PUT_TTL : pass->kind == PASS_OVERWRITE ? SKV_PUT : SKV_CAS;
+}
+
+static uint64_t elapsed_ms(const struct pass *pass)
+{
+    return (clock_now_ns(pass->ctl->clock) - pass->start_ns) / NS_PER_MS;
+}
+
+/* The row was written or found with `left_ms` to live. */
+static void note_expiry(const struct pass_row *row, uint64_t left_ms)
+{
+    const struct pass *pass = row->runner->pass;
+    if (writes_rows(pass) && row->saved.ttl_ms != 0) {
+        expiries_add(pass->expiries, row->saved.key, row->sent_ms + left_ms);
+    }
+}
+
+/* For the read-back. */
+static bool may_expire_within(const struct pass_row *row, uint64_t left_ms)
+{
+    const struct pass *pass = row->runner->pass;
+    return row->saved.ttl_ms != 0 && elapsed_ms(pass) + left_ms + TTL_TOLERANCE_MS >=
+                                         expiries_earliest_ms(pass->expiries, row->saved.key);
 }
 
 /* A TTL runs down, so it counts as equal if the key expires no earlier than it originally would have, and no later than
  * if it were restored now. That includes rows that an interrupted restore has written. */
-static bool is_ttl_equal(const struct pass *pass, uint64_t saved_ms, int64_t left_ms)
+static bool is_ttl_equal(const struct pass_row *row, int64_t left_ms)
 {
+    const struct pass *pass = row->runner->pass;
+    uint64_t saved_ms = row->saved.ttl_ms;
     if (saved_ms == 0 || left_ms < 0) {
         return saved_ms == 0 && left_ms == SKV_FOR_GOOD;
     }
     uint64_t expiry_ms = clock_wall_ns(pass->ctl->clock) / NS_PER_MS + (uint64_t)left_ms;
-    return expiry_ms + TTL_TOLERANCE_MS >= pass->point_ms + saved_ms &&
-           (uint64_t)left_ms <= saved_ms + TTL_TOLERANCE_MS;
+    bool lasts = pass->kind == PASS_READ_BACK
+                     ? may_expire_within(row, (uint64_t)left_ms)
+                     : expiry_ms + TTL_TOLERANCE_MS >= pass->point_ms + saved_ms;
+    return row->untouched || (lasts && (uint64_t)left_ms <= saved_ms + TTL_TOLERANCE_MS);
 }
 
 enum match { MATCH_EQUAL, MATCH_ABSENT, MATCH_OTHER_VALUE, MATCH_OTHER_TTL, MATCH_TTL_UNKNOWN };
 
-static enum match match_of(const struct pass_row *row, const struct skv_result *result)
+static enum match match_of(struct pass_row *row, const struct skv_result *result)
 {
     const struct pass *pass = row->runner->pass;
     if (result->code == SKV_NOT_FOUND) {
-        return row->saved.ttl_ms != 0 && pass->reads_back ? MATCH_EQUAL : MATCH_ABSENT;
+        bool expired = pass->kind == PASS_READ_BACK && may_expire_within(row, 0);
+        return expired ? MATCH_EQUAL : MATCH_ABSENT;
     }
+    /* Any change of a TTL changes the version too. */
+    row->untouched = pass->same_cluster && result->code == SKV_OK &&
+                     result->version == row->saved.version;
     if (row->op == SKV_TTL) {
         int64_t left_ms =
             result->code == SKV_UNSUPPORTED ? SKV_FOR_GOOD : skv_result_ttl_ms(result);
-        return is_ttl_equal(pass, row->saved.ttl_ms, left_ms) ? MATCH_EQUAL : MATCH_OTHER_TTL;
+        if (!is_ttl_equal(row, left_ms)) {
+            return MATCH_OTHER_TTL;
+        }
+        note_expiry(row, (uint64_t)left_ms);
+        return MATCH_EQUAL;
     }
     if (!bytes_equal(row->saved.value, bytes_of(result->value, result->value_size))) {
         return MATCH_OTHER_VALUE;
     }
-    /* Any change of a TTL changes the version too. */
-    bool untouched = pass->same_cluster && result->version == row->saved.version;
-    return untouched || pass->reads_back ? MATCH_EQUAL : MATCH_TTL_UNKNOWN;
+    bool needs_expiry = writes_rows(pass) && row->saved.ttl_ms != 0;
+    return row->untouched && !needs_expiry ? MATCH_EQUAL : MATCH_TTL_UNKNOWN;
 }
 
 /* Returns true if the row needs another command, row->op. */
 static bool count_match(struct runner *runner, struct pass_row *row, enum match match)
 {
     struct pass_counts *counts = &runner->counts;
-    bool writes = runner->pass->kind != PASS_COMPARE;
-    if (match == MATCH_TTL_UNKNOWN || (writes && match != MATCH_EQUAL)) {
+    bool writes = writes_rows(runner->pass);
+    bool rewrites = runner->pass->kind == PASS_READ_BACK && match == MATCH_ABSENT &&
+                    !row->rewritten && is_redis_page_key(row->saved.key);
+    if (match == MATCH_TTL_UNKNOWN || rewrites || (writes && match != MATCH_EQUAL)) {
         row->op = match == MATCH_TTL_UNKNOWN ? SKV_TTL : write_op(runner->pass, &row->saved);
+        row->rewritten |= rewrites;
+        counts->rewritten += rewrites;
         return true;
     }
     counts->there += writes;
     counts->done += !writes && match == MATCH_EQUAL;
-    counts->other_ttl += match == MATCH_OTHER_TTL;
-    counts->absent_pages += match == MATCH_ABSENT && is_redis_page_key(row->saved.key);
+    if (match == MATCH_OTHER_TTL && counts->other_ttl++ == 0) {
+        pass_show_key(row->saved.key, counts->other_ttl_key);
+    }
     if (match == MATCH_ABSENT && counts->absent++ == 0) {
         pass_show_key(row->saved.key, counts->absent_key);
     }
@@ -153,7 +200,12 @@ static void row_done(void *context, const struct skv_result *result)
     if (has_no_ttls ||
         (result->outcome == SKV_DONE && (row->op == SKV_GET || row->op == SKV_TTL))) {
         continues = count_match(runner, row, match_of(row, result));
+    } else if (row->rewritten &&
+               (result->outcome == SKV_DONE || result->code == SKV_VERSION_MISMATCH)) {
+        row->op = SKV_GET;
+        continues = true;
     } else if (result->outcome == SKV_DONE) {
+        note_expiry(row, row->saved.ttl_ms);
         runner->counts.done++;
     } else if (result->code == SKV_VERSION_MISMATCH) {
         runner->counts.there++;
@@ -226,6 +278,7 @@ static void start_command(struct runner *runner, struct pass_row *row)
 {
     const struct skv_command command = command_for(runner->pass, row);
     while (runner->failed == 0) {
+        row->sent_ms = elapsed_ms(runner->pass);
         pthread_mutex_unlock(&runner->mutex);
         int error = skv_start(runner->pass->client, &command, row_done, row);
         if (error == SKV_BUSY) {
@@ -259,7 +312,7 @@ static void start_row(struct runner *runner, const struct shard_row *saved)
     const struct pass *pass = runner->pass;
     size_t bytes = saved->key.size + saved->value.size;
     enum skv_op write = write_op(pass, saved);
-    bool compares = pass->kind == PASS_COMPARE || (!pass->was_empty && write != SKV_CAS);
+    bool compares = !writes_rows(pass) || (!pass->was_empty && write != SKV_CAS);
     struct pass_row *row = mem_alloc(sizeof(*row) + bytes);
     uint8_t *data = (uint8_t *)(row + 1);
     *row = (struct pass_row){.runner = runner, .op = compares ? SKV_GET : write, .saved = *saved};
@@ -317,7 +370,7 @@ struct lane { /* one that is read */
 static void take_row(struct runner *runner, const struct shard_row *row)
 {
     runner->rows++;
-    runner->sum += row_sum(row->key, 0, row->value);
+    runner->sum += row_sum(row->key, row->ttl_ms != 0, row->value);
     if (runner->filler != NULL) {
         filler_add(runner->filler, row);
     } else {
@@ -348,8 +401,7 @@ static bool step_lane(struct runner *runner, struct lane *lane)
             break;
         }
         bytes += row.key.size + row.value.size;
-        if (bytes_has_prefix(row.key, runner->pass->prefix) &&
-            (!runner->pass->only_pages || is_redis_page_key(row.key))) {
+        if (bytes_has_prefix(row.key, runner->pass->prefix)) {
             take_row(runner, &row);
         }
     }
@@ -363,7 +415,7 @@ static bool step_lane(struct runner *runner, struct lane *lane)
 static const struct lane *open_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
 {
     const struct pass *pass = runner->pass;
-    const struct class_source source = {pass->past, pass->catalog, pass->backup,
+    const struct class_source source = {pass->past, pass->catalog, pass->backup, pass->intents,
                                         runner->spread.plan.classes};
     for (size_t i = 0; i < SPREAD_MAX && runner->group_is_free; i++) {
         struct lane *lane = &lanes[i];
@@ -410,7 +462,7 @@ static void runner_init(struct runner *runner, const struct pass *pass)
     (void)pthread_cond_init(&runner->ended, &attributes);
     (void)pthread_condattr_destroy(&attributes);
     /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
-    bool fills = (pass->kind == PASS_ADD && !pass->only_pages) ||
+    bool fills = pass->kind == PASS_ADD ||
                  (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));
     const struct spread_plan plan = spread_plan(&(struct spread_task){
         .backup_shards = pass->backup->manifest.shard_count,
@@ -496,7 +548,8 @@ int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
     uint64_t sum = 0;
     const struct skv_row *row;
     while ((row = skv_scan_next(scan, pass_timeout_ms(pass)))->code == SKV_OK) {
-        sum += row_sum(bytes_of(row->key, row->key_size), 0, bytes_of(row->value, row->value_size));
+        sum += row_sum(bytes_of(row->key, row->key_size), row->ttl_ms != 0,
+                       bytes_of(row->value, row->value_size));
         rate_wait(&rate, row->key_size + row->value_size, ctl->clock);
         if (++rows % ROWS_A_LOOK == 0) {
             progress_show(&progress, rows, rows, of->rows, clock_now_ns(ctl->clock));

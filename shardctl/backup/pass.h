@@ -3,7 +3,8 @@
 #ifndef CLIENT_CTL_BACKUP_PASS_H
 #define CLIENT_CTL_BACKUP_PASS_H
 
-#include "backup/restore/past.h"
+#include "backup/restore/expiries.h"
+#include "backup/restore/intents.h"
 #include "backup/write/rate.h"
 #include "shardctl/ctl.h"
 
@@ -11,22 +12,27 @@ enum pass_kind {
     PASS_COMPARE = 1, /* look whether the cluster has the row */
     PASS_ADD,         /* put it where its key is absent; one that expires also where it differs */
     PASS_OVERWRITE,   /* put it where its key is absent, or has another value or TTL */
+    /* COMPARE after ADD or OVERWRITE. A row may be absent if its TTL can have run out since then. A
+     * Redis gateway deletes pages that arrive before their head, so an absent page is written again
+     * and then read again. */
+    PASS_READ_BACK,
 };
 
 enum { PASS_KEY_SHOWN_MAX = 80 };
 
 struct pass_counts {
     uint64_t rows;          /* of the backup, with the prefix */
-    uint64_t sum;           /* of these: row_sum of each, with version 0 */
+    uint64_t sum;           /* of these: row_sum of each, with version 1 if it expires, else 0 */
     uint64_t done;          /* COMPARE: the cluster has the same; else: they were put */
     uint64_t absent, other; /* COMPARE */
-    uint64_t absent_pages;  /* COMPARE: the absent rows that are pages of the Redis gateway */
+    uint64_t rewritten;     /* READ_BACK: pages that were written again */
     uint64_t other_ttl;     /* COMPARE: the value is equal, but the TTL is not */
     uint64_t there;         /* ADD, OVERWRITE: nothing had to be written */
     /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
     bool confirmed;
     char other_key[PASS_KEY_SHOWN_MAX]; /* one of those with another value, for people */
     char absent_key[PASS_KEY_SHOWN_MAX];
+    char other_ttl_key[PASS_KEY_SHOWN_MAX];
 };
 
 struct pass {
@@ -42,8 +48,9 @@ struct pass {
     bool was_empty;    /* the cluster had no key with the prefix */
     bool same_cluster; /* the cluster is the one that was backed up */
     uint64_t point_ms; /* the Unix time from which the rows' TTLs count */
-    bool reads_back;   /* COMPARE: only values count, and a key with a TTL may be gone again */
-    bool only_pages;   /* skip all rows but the pages of the Redis gateway */
+    uint64_t start_ns; /* of the restore */
+    struct intents *intents;
+    struct expiries *expiries; /* ADD and OVERWRITE fill it for READ_BACK */
     const char *what;  /* for the progress: "rows compared" */
     enum pass_kind kind;
 };

@@ -47,7 +47,9 @@ struct restorer {
     struct policy_plan policy;
     struct extra_keys extra; /* as last counted */
     uint64_t deleted;
-    uint64_t start_ns;
+    uint64_t kept_ttls; /* keys that keep a different TTL, for lack of --overwrite */
+    struct intents intents;
+    struct expiries expiries;
 };
 
 static int run(struct restorer *restorer, enum pass_kind kind, const char *what,
@@ -97,7 +99,7 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
                          const char *message)
 {
     double seconds =
-        (double)(clock_now_ns(restorer->ctl->clock) - restorer->start_ns) / (double)NS_PER_S;
+        (double)(clock_now_ns(restorer->ctl->clock) - restorer->pass.start_ns) / (double)NS_PER_S;
     json_t *json =
         json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:f}", "outcome", outcome, "folder",
                   restorer->pass.catalog->place->path, "rows", (json_int_t)compared->rows, "put",
@@ -110,6 +112,7 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
                         (json_int_t)pass->point_ms, "backup", pass->backup->name, "journal",
                         pass->past != NULL, "users",
                         policy_action_name(restorer->policy.action, restorer->flags->dry_run)));
+    (void)json_object_set_new(json, "missing_users", policy_plan_missing_json(&restorer->policy));
     if (restorer->warning[0] != '\0') {
         (void)json_object_set_new(json, "warning", json_string(restorer->warning));
     }
@@ -192,6 +195,14 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        compared->other > 0 ? compared->other_key : compared->absent_key);
         return fail_with_counts(restorer, added, compared, why);
     }
+    if (compared->other_ttl > restorer->kept_ttls) {
+        char why[512];
+        (void)snprintf(why, sizeof(why),
+                       "%" PRIu64 " keys now have a different TTL, such as %s; stop the clients "
+                       "that write to them and restore again with --overwrite",
+                       compared->other_ttl, compared->other_ttl_key);
+        return fail_with_counts(restorer, added, compared, why);
+    }
     if (restorer->extra.count > 0) {
         char why[512];
         (void)snprintf(why, sizeof(why),
@@ -206,7 +217,7 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
         return CTL_DONE;
     }
     double seconds =
-        (double)(clock_now_ns(restorer->ctl->clock) - restorer->start_ns) / (double)NS_PER_S;
+        (double)(clock_now_ns(restorer->ctl->clock) - restorer->pass.start_ns) / (double)NS_PER_S;
     policy_plan_print(&restorer->policy, "restored", stdout);
     if (restorer->flags->rollback) {
         printf("%" PRIu64 " key%s deleted\n", restorer->deleted, restorer->deleted == 1 ? "" : "s");
@@ -215,6 +226,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
            "back and match the state at %s (%.1f s)\n",
            added->done, added->done == 1 ? "" : "s", compared->rows - added->done, compared->rows,
            restorer->point, seconds);
+    if (compared->other_ttl > 0) {
+        printf("%" PRIu64 " of these keys kept a different TTL\n", compared->other_ttl);
+    }
     return CTL_DONE;
 }
 
@@ -232,24 +246,13 @@ static int read_back(struct restorer *restorer, const struct pass_counts *added,
         *out = (struct pass_counts){.rows = added->rows, .done = added->rows};
         return code;
     }
-    restorer->pass.reads_back = true;
-    return run(restorer, PASS_COMPARE, alone ? "rows read back by key" : "rows read back", out);
-}
-
-/* A running Redis gateway deletes pages that arrive before their heads. Now that all heads are in place, it deletes only
- * pages that were garbage in the backup too, so these writes are not read back. */
-static int rewrite_swept_pages(struct restorer *restorer, struct pass_counts *compared)
-{
-    if (compared->absent == 0 || compared->absent > compared->absent_pages || compared->other > 0) {
-        return CTL_DONE;
+    code = run(restorer, PASS_READ_BACK, alone ? "rows read back by key" : "rows read back", out);
+    if (out->rewritten > 0) {
+        fprintf(stderr,
+                "a Redis gateway deleted %" PRIu64 " pages meanwhile; they were read back after "
+                "writing them again\n",
+                out->rewritten);
     }
-    fprintf(stderr, "a Redis gateway deleted %" PRIu64 " pages meanwhile; writing them again\n",
-            compared->absent);
-    compared->done += compared->absent;
-    compared->absent = 0;
-    restorer->pass.only_pages = true;
-    int code = run(restorer, PASS_ADD, "Redis pages written", &(struct pass_counts){0});
-    restorer->pass.only_pages = false;
     return code;
 }
 
@@ -272,7 +275,6 @@ static int apply(struct restorer *restorer)
     int code = policy_restore_users(&restorer->policy, restorer->ctl);
     code = code == CTL_DONE ? write_rows(restorer, &added) : code;
     code = code == CTL_DONE ? read_back(restorer, &added, &compared) : code;
-    code = code == CTL_DONE ? rewrite_swept_pages(restorer, &compared) : code;
     if (code == CTL_DONE && restorer->flags->rollback) {
         code = rollback_count(&restorer->pass, &restorer->extra);
     }
@@ -311,6 +313,7 @@ static int restore_rows(struct restorer *restorer)
         return refuse(restorer, &compared);
     }
     if (!flags->overwrite && compared.other_ttl > 0) {
+        restorer->kept_ttls = compared.other_ttl;
         fprintf(stderr,
                 "warning: %" PRIu64 " keys have a different TTL in the cluster. Keys without a "
                 "TTL in the backup keep their current TTL unless you add --overwrite\n",
@@ -360,17 +363,19 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                           const struct restore_point *point, const struct restore_flags *flags)
 {
     const struct catalog_entry *backup = point->backup;
-    struct restorer restorer = {.ctl = ctl,
-                                .flags = flags,
-                                .warning = point->warning,
-                                .start_ns = clock_now_ns(ctl->clock)};
+    struct restorer restorer = {.ctl = ctl, .flags = flags, .warning = point->warning};
     restorer.pass = (struct pass){.ctl = ctl,
                                   .catalog = catalog,
                                   .backup = backup,
                                   .past = point->uses_journal ? &point->past : NULL,
                                   .point_ms = point->time_ms,
+                                  .start_ns = clock_now_ns(ctl->clock),
+                                  .intents = &restorer.intents,
+                                  .expiries = &restorer.expiries,
                                   .rate = flags->rate,
                                   .prefix = bytes_of_string(flags->prefix)};
+    restorer.intents =
+        (struct intents){.past = restorer.pass.past, .catalog = catalog, .backup = backup};
     fprintf(stderr, "restore point: %s (backup %s%s)\n",
             past_time_text(point->time_ms, restorer.point), backup->name,
             point->uses_journal ? " and the journal" : "");
@@ -402,6 +407,8 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
     }
     code = code == CTL_DONE ? restore_rows(&restorer) : code;
     policy_plan_deinit(&restorer.policy);
+    intents_deinit(&restorer.intents);
+    expiries_deinit(&restorer.expiries);
     config_free(config);
     skv_close(restorer.pass.client);
     return code;
@@ -412,8 +419,7 @@ static void tell_unfinished(const struct catalog *catalog)
 {
     for (size_t i = 0; i < catalog->count; i++) {
         if (catalog->entries[i].error == ERR_NOT_FOUND) {
-            fprintf(stderr,
-                    "%s/%s has no manifest; skipping this incomplete backup\n",
+            fprintf(stderr, "%s/%s has no manifest; skipping this incomplete backup\n",
                     catalog->place->path, catalog->entries[i].folder);
         }
     }
@@ -486,11 +492,10 @@ static bool parse_users(const char *text, enum policy_mode *out)
     return *out != POLICY_AUTO || strcmp(text, "auto") == 0;
 }
 
-static const char examples[] =
-    "shardctl restore /backups/prod\n"
-    "shardctl restore /backups/prod --until='5m ago' --rollback\n"
-    "shardctl restore /backups/prod --prefix=orders/ --overwrite\n"
-    "shardctl restore /backups/prod --backup=latest --dry-run";
+static const char examples[] = "shardctl restore /backups/prod\n"
+                               "shardctl restore /backups/prod --until='5m ago' --rollback\n"
+                               "shardctl restore /backups/prod --prefix=orders/ --overwrite\n"
+                               "shardctl restore /backups/prod --backup=latest --dry-run";
 
 static const char details[] =
     "By default, restores the newest backup and the changes that 'backup --follow' has\n"
@@ -554,9 +559,8 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         } else if (flags.yes && !flags.rollback) {
             code = ctl_usage(ctl, "--yes applies only to --rollback");
         } else if (rate != NULL && rate_parse(rate, &flags.rate) != 0) {
-            code = ctl_usage(ctl,
-                             "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s",
-                             rate);
+            code = ctl_usage(
+                ctl, "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s", rate);
         } else if (flags.until != NULL && flags.backup[0] != '\0') {
             code = ctl_usage(ctl, "--until selects the backup automatically; leave out --backup");
         } else {

@@ -1,6 +1,7 @@
 /* See restore_policy.h. */
 #include "shardctl/backup/restore_policy.h"
 
+#include "control/issuer.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
 #include "shardctl/backup/policy_fetch.h"
@@ -49,35 +50,75 @@ static bool same_content(const struct roles *a, const struct roles *b)
     return same;
 }
 
+/* Adds the user if necessary. Returns NULL if it does not fit. */
+static struct roles_user *grant(struct roles *roles, const char *name, const char *role)
+{
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+    struct roles_change change = {.kind = ROLES_USER_ADD};
+    (void)snprintf(change.user, sizeof(change.user), "%s", name);
+    (void)snprintf(change.role, sizeof(change.role), "%s", role);
+    bool enabled = roles->enabled;
+    roles->enabled = false; /* or roles_change requires an administrator */
+    int error = roles_change(roles, &change, why, sizeof(why));
+    if (error == 0 || error == ERR_EXISTS) {
+        change.kind = ROLES_USER_GRANT;
+        error = roles_change(roles, &change, why, sizeof(why));
+    }
+    roles->enabled = enabled;
+    bool fits = error == 0 || error == ERR_EXISTS;
+    return fits ? &roles->users[roles_find_user(roles, name) - roles->users] : NULL;
+}
+
 /* Adds the target's users that have the role `node`, which its servers may depend on. */
 static bool keep_server_users(struct roles *wanted, const struct roles *present)
 {
-    char why[RPC_ERROR_TEXT_BYTES_MAX];
-    bool enabled = wanted->enabled;
-    int error = 0;
-    wanted->enabled = false; /* or roles_change requires an administrator */
-    for (uint32_t i = 0; i < present->user_count && (error == 0 || error == ERR_EXISTS); i++) {
+    for (uint32_t i = 0; i < present->user_count; i++) {
         if ((roles_rights(present, &present->users[i]) & RIGHT_NODE) == 0) {
             continue;
         }
-        struct roles_change change = {.kind = ROLES_USER_ADD, .role = ROLES_NODE};
-        memcpy(change.user, present->users[i].name, sizeof(change.user));
-        error = roles_change(wanted, &change, why, sizeof(why));
-        if (error == 0 || error == ERR_EXISTS) {
-            change.kind = ROLES_USER_GRANT;
-            error = roles_change(wanted, &change, why, sizeof(why));
-            struct roles_user *user =
-                &wanted->users[roles_find_user(wanted, change.user) - wanted->users];
-            user->node_version =
-                present->hosts.count > 0 ? present->users[i].node_version : wanted->version;
+        struct roles_user *user = grant(wanted, present->users[i].name, ROLES_NODE);
+        if (user == NULL) {
+            return false;
         }
+        user->node_version =
+            present->hosts.count > 0 ? present->users[i].node_version : wanted->version;
     }
-    wanted->enabled = enabled;
-    return error == 0 || error == ERR_EXISTS;
+    return true;
 }
 
-/* Keeps the target's servers, secret and revocations. Of the backup's hosts, only those that had
- * left are kept: the others may be about to join the target. */
+/* The administrator that `shardctl init` creates in a cluster of nodes, or NULL. */
+static const struct roles_user *find_init_admin(const struct roles *roles)
+{
+    const struct roles_user *user = roles_find_user(roles, ISSUER_ADMIN);
+    bool has_nodes = false;
+    for (uint32_t i = 0; i < roles->hosts.count; i++) {
+        has_nodes |= roles->hosts.items[i].group_id == HOSTS_GROUP_NODES &&
+                     roles->hosts.items[i].left_version == 0;
+    }
+    return has_nodes && (roles_rights(roles, user) & RIGHT_ADMIN) != 0 ? user : NULL;
+}
+
+/* The operator's profile depends on that administrator. It keeps its token too. A token of the
+ * backup must not gain administrator permissions. */
+static bool keep_init_admin(struct roles *wanted, const struct roles *present)
+{
+    const struct roles_user *admin = find_init_admin(present);
+    if (admin == NULL) {
+        return true;
+    }
+    bool was_admin =
+        (roles_rights(wanted, roles_find_user(wanted, admin->name)) & RIGHT_ADMIN) != 0;
+    struct roles_user *user = grant(wanted, admin->name, ROLES_ADMIN);
+    if (user != NULL && (admin->has_token || !was_admin)) {
+        user->has_token = admin->has_token;
+        user->token_expires_ms = admin->token_expires_ms;
+        memcpy(user->token, admin->token, sizeof(user->token));
+    }
+    return user != NULL;
+}
+
+/* Keeps the target's servers, initial administrator, secret and revocations. Of the backup's hosts,
+ * only those that had left are kept: the others may be about to join the target. */
 static bool adapt_to_target(struct roles *wanted, const struct roles *present)
 {
     struct hosts hosts = {0};
@@ -92,7 +133,7 @@ static bool adapt_to_target(struct roles *wanted, const struct roles *present)
     hosts_deinit(&wanted->hosts);
     wanted->hosts = hosts;
     wanted->secret = present->secret;
-    bool fits = keep_server_users(wanted, present);
+    bool fits = keep_server_users(wanted, present) && keep_init_admin(wanted, present);
     for (uint32_t i = 0; fits && i < present->revoked.count; i++) {
         fits = revocations_add(&wanted->revoked, &present->revoked.items[i]) == 0;
     }
@@ -105,6 +146,7 @@ static bool is_replaceable(const struct roles *present, const struct roles *want
     const struct roles interrupted = without_quotas(wanted);
     struct roles servers;
     roles_init(&servers);
+    servers.enabled = present->enabled && find_init_admin(present) != NULL;
     bool empty = adapt_to_target(&servers, present) && same_content(present, &servers);
     roles_deinit(&servers);
     return empty || same_content(present, &interrupted);
@@ -163,6 +205,10 @@ static struct decision decide(const struct ctl *ctl, const struct policy_request
                                  "this cluster's revocations and users with the role 'node' do not "
                                  "fit beside the backup's. Remove some, " OR_SKIP};
     }
+    if (!forced && !request->same_cluster && find_init_admin(present) != NULL) {
+        wanted->enabled |=
+            present->enabled; /* a backup of an open cluster must not open this one */
+    }
     if (same_content(present, wanted)) {
         return (struct decision){POLICY_EQUAL, NULL};
     }
@@ -219,6 +265,17 @@ static int report(struct ctl *ctl, const struct policy_plan *plan, const char *m
     return CTL_DONE;
 }
 
+static void find_missing_users(struct policy_plan *plan, const struct roles *present)
+{
+    for (uint32_t i = 0; i < plan->wanted.user_count; i++) {
+        const struct roles_user *user = &plan->wanted.users[i];
+        bool is_server = roles_rights(&plan->wanted, user) == RIGHT_NODE;
+        if (!is_server && roles_find_user(present, user->name) == NULL) {
+            ARRAY_PUSH(&plan->missing, user->name);
+        }
+    }
+}
+
 int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
                      const struct policy_request *request)
 {
@@ -240,6 +297,9 @@ int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
                                              ? decide(ctl, request, present, &plan->wanted)
                                              : decide_without_users(request, present);
         plan->action = decision.action;
+        if (plan->action == POLICY_KEEP && present != NULL) {
+            find_missing_users(plan, present);
+        }
         code = report(ctl, plan, decision.message, request->dry_run);
     }
     roles_deinit(&roles);
@@ -250,6 +310,7 @@ int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
 void policy_plan_deinit(struct policy_plan *plan)
 {
     roles_deinit(&plan->wanted);
+    ARRAY_DEINIT(&plan->missing);
 }
 
 /* ---- applying ---- */
@@ -349,8 +410,26 @@ const char *policy_action_name(enum policy_action action, bool dry_run)
     return dry_run && action == POLICY_RESTORE ? "would_restore" : names[action];
 }
 
+json_t *policy_plan_missing_json(const struct policy_plan *plan)
+{
+    json_t *names = json_array();
+    for (size_t i = 0; i < plan->missing.count; i++) {
+        (void)json_array_append_new(names, ctl_json_text(bytes_of_string(plan->missing.items[i])));
+    }
+    return names;
+}
+
 void policy_plan_print(const struct policy_plan *plan, const char *verb, FILE *out)
 {
+    enum { SHOWN_MAX = 10 };
+    if (plan->missing.count > 0) {
+        (void)fprintf(out, "the cluster lacks %zu of the backup's users:", plan->missing.count);
+        for (size_t i = 0; i < plan->missing.count && i < SHOWN_MAX; i++) {
+            (void)fprintf(out, " %s", plan->missing.items[i]);
+        }
+        (void)fprintf(out, "%s; --users=replace restores them\n",
+                      plan->missing.count > SHOWN_MAX ? " and others" : "");
+    }
     if (plan->action == POLICY_RESTORE) {
         (void)fprintf(out, "%s %u users, %u roles and %u quotas, with authorization %s\n", verb,
                       plan->wanted.user_count, plan->wanted.role_count, plan->wanted.quotas.count,

@@ -7,6 +7,7 @@
 #define SHARDCTL_BACKUP_RESTORE_POLICY_H
 
 #include "backup/files/saved_policy.h"
+#include "base/containers/array.h"
 #include "policy/roles.h"
 #include "shardctl/ctl.h"
 
@@ -26,6 +27,7 @@ enum policy_action { POLICY_NOT_SAVED, POLICY_KEEP, POLICY_EQUAL, POLICY_RESTORE
 struct policy_plan {
     enum policy_action action;
     struct roles wanted;
+    ARRAY(const char *) missing; /* POLICY_KEEP: the names in `wanted` that the cluster lacks */
 };
 
 /* Changes nothing. Fails if the restore would expose protected rows or lock out the operator.
@@ -39,7 +41,9 @@ int policy_restore_quotas(const struct policy_plan *plan, struct ctl *ctl);
 
 /* For JSON output. Static storage. */
 const char *policy_action_name(enum policy_action action, bool dry_run);
-/* Prints a line that starts with `verb` if the plan changes the policy. */
+json_t *policy_plan_missing_json(const struct policy_plan *plan); /* gives an array of names */
+/* Prints a line that starts with `verb` if the plan changes the policy, or one that names the users
+ * that it leaves out. */
 void policy_plan_print(const struct policy_plan *plan, const char *verb, FILE *out);
 
 #endif

@@ -3,6 +3,7 @@
 
 #include "backup/restore/class_rows.h"
 #include "backup/restore/spread.h"
+#include "proto/keys/redis_page_key.h"
 #include "proto/shard_hash.h"
 #include "shardctl/progress.h"
 #include <string.h>
@@ -52,6 +53,10 @@ static int delete_batch(struct sweep *sweep)
 
 static int add_extra(struct sweep *sweep, struct bytes key)
 {
+    /* Intents outside the prefix may depend on it. A gateway deletes it when none is left. */
+    if (sweep->pass->prefix.size > 0 && is_redis_decision_key(key)) {
+        return CTL_DONE;
+    }
     if (sweep->extra->count++ == 0) {
         pass_show_key(key, sweep->extra->example);
     }
@@ -137,7 +142,8 @@ static int sweep_all(const struct pass *pass, bool deletes, struct extra_keys *o
     struct sweep *sweep = mem_calloc(1, sizeof(*sweep));
     *out = (struct extra_keys){0};
     sweep->pass = pass;
-    sweep->source = (struct class_source){pass->past, pass->catalog, pass->backup, classes};
+    sweep->source =
+        (struct class_source){pass->past, pass->catalog, pass->backup, pass->intents, classes};
     sweep->deletes = deletes;
     sweep->extra = out;
     sweep->rate = pass->rate;

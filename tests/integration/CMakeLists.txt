@@ -96,6 +96,7 @@ nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndS
 nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
     LostMajorityNeedsTheOperator OldControllersReturn AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
+nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa)
 
 # ---- The status page
@@ -157,6 +158,7 @@ skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_te
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
 skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_test.sh ${bin})
 skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
+skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${SHARDKV_RELEASE_DIR})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
 foreach(name Requests Credentials Encryption Prune)

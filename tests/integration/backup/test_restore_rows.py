@@ -1,0 +1,158 @@
+"""Exit code 0 of `shardctl restore` means that the selected rows are there, and that no commit is cut.
+
+test_restore_rows.py BUILD_DIR [unittest arguments]
+"""
+import os
+import signal
+import struct
+import subprocess
+import sys
+import time
+import unittest
+from pathlib import Path
+
+BUILD = Path(sys.argv[1]).resolve()
+SOURCE = Path(__file__).resolve().parents[3]
+os.environ["SHARDKV_LIBRARY"] = f"{BUILD}/lib/libshardkv.so"
+sys.path += [f"{SOURCE}/tests/support/python", f"{SOURCE}/client/python"]
+import shardkv
+from checks import keywords, run_tests
+from cluster import Cluster, is_stopped, wait_until
+
+HOUR = 3600
+INTENT_TTL = 100 * 365 * 24 * HOUR
+
+
+def setUpModule():
+    global cluster, db
+    cluster = unittest.enterModuleContext(Cluster(f"{BUILD}/bin"))
+    db = unittest.enterModuleContext(shardkv.connect(cluster.controllers, timeout=60))
+
+
+class RestoreTest(unittest.TestCase):
+    def setUp(self):
+        self.destination = f"{cluster.work}/{self.id()}"
+        self.clear()
+
+    def clear(self):
+        self.ctl("delete", "--prefix=", "--unbounded")
+
+    def ctl(self, *arguments):
+        done = cluster.ctl(*arguments)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def rows(self):
+        return {row.key: row.value for row in db.scan()}
+
+
+class ReadBack(RestoreTest):
+    """All keys are in one shard, so the restore writes them in order: the test's key comes first."""
+
+    def save(self, key, ttl=None):
+        db.put_many({f"{{a}}z{number}": "x" * 1000 for number in range(300)})
+        db.put(key, "saved", ttl=ttl)
+        self.ctl("backup", self.destination)
+        self.clear()
+
+    def restore_around(self, action, *flags):
+        """Runs `action` after the first rows were written, and before the last."""
+        command = ["setpriv", "--pdeathsig=KILL", f"{BUILD}/bin/shardctl", "restore", self.destination, "--rate=200KB/s", *flags]
+        with subprocess.Popen(command, env=cluster.environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as restore:
+            def has_begun_after_a_step():
+                restore.send_signal(signal.SIGCONT)
+                time.sleep(0.05)
+                restore.send_signal(signal.SIGSTOP)
+                wait_until(lambda: is_stopped(restore.pid), "the restore is paused")
+                return db.count(prefix="{a}z") >= 20
+            try:
+                wait_until(has_begun_after_a_step, "the first rows are restored")
+                action()
+                restore.send_signal(signal.SIGCONT)
+                output = restore.communicate(timeout=120)[0]
+            finally:
+                restore.kill()
+        return restore.returncode, output
+
+    def assert_noticed(self, action, *words):
+        code, output = self.restore_around(action)
+        self.assertEqual(code, 1, output)
+        self.assertRegex(output, keywords(*words))
+
+    def await_expiry(self):
+        wait_until(lambda: not db.exists("{a}key"), "the key expires")
+
+    def test_deleted_row_with_a_ttl_fails(self):
+        self.save("{a}key", HOUR)
+        self.assert_noticed(lambda: db.delete("{a}key"), "1 keys are absent", "{a}key")
+
+    def test_changed_ttl_fails(self):
+        self.save("{a}key")
+        self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key")
+
+    def test_expired_row_passes(self):
+        self.save("{a}key", 4)
+        code, output = self.restore_around(self.await_expiry)
+        self.assertEqual(code, 0, output)
+
+    def test_deleted_page_is_written_again(self):
+        page = b"{a}key\0\1p" + b"0" * 24
+        self.save(page)
+        code, output = self.restore_around(lambda: db.delete(page))
+        self.assertEqual(code, 0, output)
+        self.assertRegex(output, keywords("1 pages", "read back"))
+        self.assertEqual(db.get(page).value, b"saved")
+
+
+def decision_key(head):
+    return head + b"\0\1{" + head + b"}d" + b"%016x%08x" % (7, 0)
+
+
+def put_intent(key, decision, before, after, after_ttl=0):
+    """As a Redis gateway of version 0.3 does. An empty value means that the key is absent."""
+    def sized(data):
+        return bytes([len(data)]) + data
+    value = b"\x0f" + sized(decision) + sized(before) + struct.pack("<Q", 0) + sized(after) + struct.pack("<Q", after_ttl * 1000)
+    db.put(key, value, ttl=INTENT_TTL)
+
+
+class Prefix(RestoreTest):
+    def test_intents_get_the_value_that_their_decision_selects(self):
+        committed, pending, aborted = (decision_key(b"redis:0:a%d" % number) for number in range(3))
+        db.put(committed, "committed")
+        db.put(pending, "pending", ttl=HOUR)
+        put_intent("redis:0:a0", committed, b"old", b"new")
+        put_intent("redis:0:b:changed", committed, b"old", b"new", HOUR)
+        put_intent("redis:0:b:created", committed, b"", b"new")
+        put_intent("redis:0:b:deleted", committed, b"old", b"")
+        put_intent("redis:0:b:pending", pending, b"old", b"new")
+        put_intent("redis:0:b:aborted", aborted, b"", b"new")
+        self.ctl("backup", self.destination)
+        selected = {b"redis:0:b:changed": b"new", b"redis:0:b:created": b"new", b"redis:0:b:pending": b"old"}
+
+        self.clear()
+        self.ctl("restore", self.destination, "--prefix=redis:0:b")
+        self.assertEqual(self.rows(), selected)
+        self.assertAlmostEqual(db.get("redis:0:b:changed", with_ttl=True).ttl, HOUR, delta=120)
+        self.assertEqual(db.get("redis:0:b:created", with_ttl=True).ttl, float("inf"))
+
+        db.put_many({"redis:0:b:deleted": "later", "redis:0:b:created": "later"})
+        self.ctl("restore", self.destination, "--prefix=redis:0:b", "--rollback", "--yes")
+        self.assertEqual(self.rows(), selected)
+
+        self.ctl("restore", self.destination)
+        self.assertEqual(self.rows(), selected | {b"redis:0:a0": b"new"})
+
+    def test_rollback_keeps_a_decision_that_other_keys_need(self):
+        self.ctl("backup", self.destination)
+        decision = decision_key(b"redis:0:a")
+        db.put(decision, "committed")
+        for key in ("redis:0:a", "redis:0:b"):
+            put_intent(key, decision, b"", b"new")
+        self.ctl("restore", self.destination, "--prefix=redis:0:a", "--rollback", "--yes")
+        self.assertEqual(set(self.rows()), {decision, b"redis:0:b"})
+        self.ctl("restore", self.destination, "--rollback", "--yes")
+        self.assertEqual(self.rows(), {})
+
+
+if __name__ == "__main__":
+    run_tests(sys.argv[2:])
