@@ -20,7 +20,7 @@ enum node_level {
     /* Cluster snapshots, key samples, version floors, and shards that migrate with their clock and
      * change history. Increment, and operations with options. */
     NODE_LEVEL_V0_3 = 10,
-    /* Large transactions, linearizable cluster snapshots, and absolute expiry times. */
+    /* Large transactions, and log entries with precise times. */
     NODE_LEVEL_V0_4 = 11,
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_4,
 };

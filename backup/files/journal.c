@@ -165,6 +165,8 @@ static bool pass_item(struct journal_walk *walk, const struct journal_item *item
             item->time_ms > walk->now.whole_ms ? item->time_ms : walk->now.whole_ms;
     } else if (item->kind == JOURNAL_GROUP) {
         place->group = item->number;
+    } else if (item->kind == JOURNAL_CLOCK) {
+        return true;
     } else if (item->number == place->after + 1) {
         place->after = item->number;
     } else {
@@ -261,8 +263,9 @@ void journal_spans_deinit(struct journal_spans *spans)
     *spans = (struct journal_spans){0};
 }
 
-size_t journal_find_start(const struct journal *journal, size_t begin, size_t end,
-                          const struct manifest *manifest)
+/* `manifest` may be NULL. */
+static size_t find_file(const struct journal *journal, size_t begin, size_t end, uint64_t at_ms,
+                        const struct manifest *manifest)
 {
     size_t low = begin; /* this one, or one behind it */
     size_t high = end;
@@ -270,11 +273,22 @@ size_t journal_find_start(const struct journal *journal, size_t begin, size_t en
         size_t middle = low + (high - low) / 2;
         struct journal_reader reader;
         bool before = journal_reader_open(&reader, journal->place, journal->names[middle]) &&
-                      journal_continues(&reader.head, manifest) &&
-                      reader.head.whole_ms <= manifest_time_ms(manifest);
+                      (manifest == NULL || journal_continues(&reader.head, manifest)) &&
+                      reader.head.whole_ms <= at_ms;
         journal_reader_close(&reader);
         low = before ? middle : low;
         high = before ? high : middle;
     }
     return low;
+}
+
+size_t journal_find_start(const struct journal *journal, size_t begin, size_t end,
+                          const struct manifest *manifest)
+{
+    return find_file(journal, begin, end, manifest_time_ms(manifest), manifest);
+}
+
+size_t journal_find_time(const struct journal *journal, size_t begin, size_t end, uint64_t at_ms)
+{
+    return find_file(journal, begin, end, at_ms, NULL);
 }

@@ -68,5 +68,7 @@ bool journal_continues(const struct journal_head *head, const struct manifest *m
  * the policy (saved_policy.h), which have no numbers, so the file must also have begun before the backup. */
 size_t journal_find_start(const struct journal *journal, size_t begin, size_t end,
                           const struct manifest *manifest);
+/* The last file, from `begin` on, that no point after `at_ms` precedes. */
+size_t journal_find_time(const struct journal *journal, size_t begin, size_t end, uint64_t at_ms);
 
 #endif

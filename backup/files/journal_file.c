@@ -25,6 +25,16 @@ enum {
 /* The low bits of the number of a JOURNAL_WHOLE item; see journal_file.h. */
 enum extension { EXTENSION_LOCKED, EXTENSION_TXN, EXTENSION_AHEAD, EXTENSION_POINT };
 enum { EXTENSION_BITS = 2, EXTENSION_MASK = (1 << EXTENSION_BITS) - 1 };
+enum field {
+    FIELD_NONE,
+    FIELD_GROUP,
+    FIELD_TERM,
+    FIELD_LOG_TIME,
+    FIELD_EARLIEST,
+    FIELD_LATEST,
+    FIELD_LEADER,
+    FIELD_BOOT,
+};
 static_assert(CHANGE_TXN_MAX <= UINT64_MAX >> EXTENSION_BITS, "an ID fits beside these bits");
 
 void journal_head_copy(const struct journal_head *head, struct journal_head *out)
@@ -151,16 +161,55 @@ static void put_point(struct journal_writer *writer, const struct journal_item *
             put_item(writer, &item);
         }
     }
-    item = extension_item(EXTENSION_POINT, 0);
+    item = extension_item(EXTENSION_POINT, point->exact);
     item.time_ms = point->time_ms;
     put_item(writer, &item);
 }
 
+static void put_field(struct journal_writer *writer, enum field field, uint64_t value)
+{
+    struct journal_item item = extension_item(EXTENSION_TXN, value);
+    item.time_ms = field;
+    put_item(writer, &item);
+    writer->txn = item.number >> EXTENSION_BITS; /* as readers take it */
+}
+
+static void put_stamp(struct journal_writer *writer, uint64_t group, struct entry_stamp stamp)
+{
+    if (group != writer->group) {
+        put_field(writer, FIELD_GROUP, group);
+    }
+    if (stamp.term != writer->stamp.term) {
+        put_field(writer, FIELD_TERM, stamp.term);
+    }
+    if (stamp.time_us != writer->stamp.time_us) {
+        put_field(writer, FIELD_LOG_TIME, stamp.time_us);
+    }
+    writer->group = group;
+    writer->stamp = stamp;
+}
+
+static void put_clock(struct journal_writer *writer, const struct clock_sample *sample)
+{
+    put_stamp(writer, sample->group, sample->stamp);
+    put_field(writer, FIELD_EARLIEST, sample->earliest_us);
+    put_field(writer, FIELD_LATEST, sample->latest_us);
+    put_field(writer, FIELD_LEADER, sample->leader_us);
+    put_field(writer, FIELD_BOOT, sample->boot_us);
+}
+
 void journal_writer_put(struct journal_writer *writer, const struct journal_item *item)
 {
+    if (item->kind == JOURNAL_CLOCK) {
+        put_clock(writer, &item->clock);
+        return;
+    }
     if (item->kind == JOURNAL_POINT) {
         put_point(writer, item);
         return;
+    }
+    if (journal_is_change(item->kind)) {
+        put_stamp(writer, item->group, item->stamp);
     }
     if (journal_is_change(item->kind) && item->txn != writer->txn) {
         const struct journal_item txn = extension_item(EXTENSION_TXN, item->txn);
@@ -405,6 +454,26 @@ static enum journal_step next_stored(struct journal_reader *reader, struct journ
     return JOURNAL_ITEM;
 }
 
+/* Returns true, and replaces *item, if the field completes a sample. */
+static bool decode_field(struct clock_sample *fields, struct journal_item *item, uint64_t value)
+{
+    uint64_t *const targets[] = {[FIELD_GROUP] = &fields->group,
+                                 [FIELD_TERM] = &fields->stamp.term,
+                                 [FIELD_LOG_TIME] = &fields->stamp.time_us,
+                                 [FIELD_EARLIEST] = &fields->earliest_us,
+                                 [FIELD_LATEST] = &fields->latest_us,
+                                 [FIELD_LEADER] = &fields->leader_us,
+                                 [FIELD_BOOT] = &fields->boot_us};
+    if (item->time_ms != FIELD_NONE && item->time_ms <= FIELD_BOOT) {
+        *targets[item->time_ms] = value;
+    }
+    if (item->time_ms != FIELD_BOOT) {
+        return false;
+    }
+    *item = (struct journal_item){.kind = JOURNAL_CLOCK, .clock = *fields};
+    return true;
+}
+
 /* Returns false if the item only describes later ones. */
 static bool decode_extension(struct journal_reader *reader, struct journal_item *item)
 {
@@ -412,13 +481,15 @@ static bool decode_extension(struct journal_reader *reader, struct journal_item 
     switch ((enum extension)(item->number & EXTENSION_MASK)) {
     case EXTENSION_TXN:
         reader->txn = payload;
-        return false;
+        return decode_field(&reader->fields, item, payload);
     case EXTENSION_AHEAD:
         reader->ahead[item->shard] = payload;
         return false;
     case EXTENSION_POINT:
-        *item = (struct journal_item){
-            .kind = JOURNAL_POINT, .time_ms = item->time_ms, .ahead = reader->ahead};
+        *item = (struct journal_item){.kind = JOURNAL_POINT,
+                                      .time_ms = item->time_ms,
+                                      .ahead = reader->ahead,
+                                      .exact = payload == 1};
         reader->ahead_used = true;
         break;
     case EXTENSION_LOCKED:
@@ -441,6 +512,8 @@ enum journal_step journal_reader_next(struct journal_reader *reader, struct jour
              !decode_extension(reader, item));
     if (step == JOURNAL_ITEM && journal_is_change(item->kind)) {
         item->txn = reader->txn;
+        item->group = reader->fields.group;
+        item->stamp = reader->fields.stamp;
         item->locked_ms = reader->locked_ms;
         reader->locked_ms = 0;
     }

@@ -29,7 +29,14 @@
  *   0            milliseconds, > 0  the next change has this journal_item.locked_ms; time_ms is 0
  *   1            a transaction ID   the following changes of this file have this journal_item.txn; time_ms is 0
  *   2            a count            the shard's last so many changes are not in the next point; time_ms is 0
- *   3            0                  a consistent point
+ *   3            0 or 1             a consistent point; 1: journal_item.exact
+ *
+ * Version 0.3 ignores the time_ms of a transaction ID. With a time_ms of 1 to 7, such an item sets the field of that
+ * number instead, and the transaction ID is repeated before the next change.
+ *
+ *   1, 2, 3      group, term and log time of the following changes and clock samples of this file
+ *   4, 5, 6      earliest_us, latest_us and leader_us of the next clock sample
+ *   7            boot_us, which completes the sample
  *
  * A block is written when it has JOURNAL_BLOCK_BYTES, and whenever the file is to be durable. One thread a file. */
 #ifndef CLIENT_CTL_BACKUP_JOURNAL_FILE_H
@@ -49,6 +56,18 @@ enum journal_kind {
     JOURNAL_GROUP = 9, /* group `number` tells the shard's changes from here on */
     /* As JOURNAL_WHOLE, and those writes are in a consistent point, all of whose changes precede this item. */
     JOURNAL_POINT = 10,
+    JOURNAL_CLOCK = 11, /* a clock sample */
+};
+
+/* A reading of a leader's log time (Kv.Clock), in Unix microseconds by the follower's clock. */
+struct clock_sample {
+    uint64_t group;
+    struct entry_stamp stamp;
+    uint64_t earliest_us, latest_us; /* the log time was stamp.time_us at an instant in between */
+    uint64_t leader_us;              /* the leader's wall clock at that instant */
+    /* The follower's wall clock minus its monotonic clock. Samples that differ in this were taken before and after a
+     * step of its clock, or on different machines, and cannot be compared. */
+    uint64_t boot_us;
 };
 
 struct journal_item {
@@ -63,6 +82,11 @@ struct journal_item {
     uint32_t locked_ms; /* of a change: as msg_key_change.locked_ms */
     /* POINT: [shard_count], how many of each shard's last changes are not in it; NULL: all are */
     const uint64_t *ahead;
+    /* POINT: it was the cluster's state during the millisecond time_ms, and later changes have stamps */
+    bool exact;
+    uint64_t group;            /* of a change: that sent it */
+    struct entry_stamp stamp;  /* of a change: as msg_key_change.stamp */
+    struct clock_sample clock; /* CLOCK */
 };
 
 static inline bool journal_is_change(enum journal_kind kind)
@@ -89,6 +113,8 @@ struct journal_writer {
     uint64_t chain;
     uint32_t shard_count;
     uint64_t txn;    /* of the last change */
+    uint64_t group;  /* of the last change or sample */
+    struct entry_stamp stamp; /* the same */
     uint64_t offset; /* bytes written */
     struct buf body; /* of the block that is being filled */
     uint32_t items;  /* in it */
@@ -127,6 +153,7 @@ struct journal_reader {
     uint32_t items_left;        /* in it */
     uint64_t txn;               /* of the next change */
     uint32_t locked_ms;         /* the same */
+    struct clock_sample fields; /* that were read so far; changes use its group and stamp */
     uint64_t *ahead;            /* [head.shard_count], of the next point */
     bool ahead_used;            /* by the point that was returned last */
     char why[BACKUP_WHY_BYTES]; /* what is wrong, with the offset; "" if nothing is */

@@ -2,6 +2,7 @@
  * merged with the backup's rows, both in the order of keys. */
 #include "backup/restore/past.h"
 
+#include "backup/restore/time_cut.h"
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/mutant.h"
@@ -202,6 +203,7 @@ static uint64_t time_of(uint64_t *times, const struct journal_item *item)
 struct reading {
     struct past *past;
     const struct manifest *manifest;
+    const struct time_cut *exact; /* NULL: changes are chosen by their times */
     struct txn_cut cut;
     struct buf policy_record;
     uint32_t behind; /* shards whose changes are still those that the backup has */
@@ -227,7 +229,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
 {
     struct past *past = reading->past;
     uint64_t known = reading->manifest->shards[item->shard].change;
-    enum txn_cut_lock lock = lock_at(item, past->at_ms);
+    enum txn_cut_lock lock = reading->exact != NULL ? TXN_CUT_UNLOCKED : lock_at(item, past->at_ms);
     item->time_ms = time_of(reading->times, item);
     if (item->number <= known) {
         reading->behind -= item->number == known;
@@ -236,7 +238,9 @@ static enum found take_change(struct reading *reading, struct journal_item *item
         }
         return item->time_ms <= past->at_ms ? FOUND : FOUND_NEWER;
     }
-    bool included = item->time_ms <= past->at_ms && item->number <= reading->limit[item->shard];
+    bool included = reading->exact != NULL ? time_cut_includes(reading->exact, item)
+                                           : item->time_ms <= past->at_ms &&
+                                                 item->number <= reading->limit[item->shard];
     if (!included && item->txn == CHANGE_TXN_NONE) {
         return FOUND;
     }
@@ -380,6 +384,51 @@ static enum found read_once(struct reading *reading, const struct journal *journ
     return found;
 }
 
+/* Reads the window around the requested time. It is usually within the last minute before that time; if not, the walk
+ * begins again at the backup. Returns false if the journal ends earlier, which the caller's own walk then reports. */
+static bool read_window(struct time_cut *cut, const struct past *past, const struct journal *journal,
+                        const struct journal_span *span)
+{
+    enum { RECENT_MS = 60 * 1000 };
+    const struct manifest *manifest = &past->backup->manifest;
+    size_t first = journal_find_start(journal, span->begin, span->end, manifest);
+    uint64_t recent_ms = past->at_ms > RECENT_MS ? past->at_ms - RECENT_MS : 0;
+    for (size_t start = journal_find_time(journal, first, span->end, recent_ms);; start = first) {
+        struct journal_walk walk;
+        struct journal_head head = {0};
+        struct journal_item item;
+        bool closed = false;
+        time_cut_init(cut, manifest, past->at_ms);
+        bool open = journal_walk_open(&walk, journal, start, span->end) &&
+                    journal_same_cluster(&walk.now, manifest);
+        if (open) {
+            journal_head_copy(&walk.now, &head);
+        }
+        while (open && !closed && journal_walk_next(&walk, &item)) {
+            closed = time_cut_take(cut, &walk.now, &item);
+        }
+        closed = closed && time_cut_opens_after(cut, &head);
+        journal_head_deinit(&head);
+        journal_walk_close(&walk);
+        if (closed || start == first) {
+            return closed;
+        }
+        time_cut_deinit(cut);
+    }
+}
+
+static void set_interval(struct past *past, const struct time_cut *cut)
+{
+    past->by_times = !cut->exact && !cut->empty;
+    past->opening_ms = cut->opening.time_ms;
+    past->skew_ms = cut->leader_ahead_ms > cut->leader_behind_ms ? cut->leader_ahead_ms
+                                                                 : cut->leader_behind_ms;
+    past->earliest_ms = past->by_times ? cut->opening.time_ms : past->at_ms;
+    past->earliest_ms -= cut->leader_behind_ms < past->earliest_ms ? cut->leader_behind_ms : 0;
+    past->latest_ms =
+        (past->by_times ? cut->closing.time_ms : cut->latest_ms) + cut->leader_ahead_ms;
+}
+
 /* A leader with a slow clock can give a time before the requested one to a change after the closing point. The rest of
  * that change's transaction may be missing, so a second pass leaves such changes out. */
 static enum found read_changes(struct past *past, const struct journal *journal,
@@ -387,7 +436,12 @@ static enum found read_changes(struct past *past, const struct journal *journal,
 {
     const struct manifest *manifest = &past->backup->manifest;
     uint64_t *limit = mem_calloc(manifest->shard_count, sizeof(*limit));
-    struct reading reading = {.past = past, .manifest = manifest, .limit = limit};
+    struct time_cut window;
+    bool closed = read_window(&window, past, journal, span);
+    struct reading reading = {.past = past,
+                              .manifest = manifest,
+                              .exact = closed && window.exact ? &window : NULL,
+                              .limit = limit};
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
         limit[i] = UINT64_MAX;
     }
@@ -395,10 +449,15 @@ static enum found read_changes(struct past *past, const struct journal *journal,
     if (found == FOUND_LATE) {
         found = read_once(&reading, journal, span, why, why_size);
     }
-    if (found == FOUND_LATE) {
+    if (found == FOUND_LATE || (found == FOUND && reading.closed && !closed)) {
         (void)snprintf(why, why_size, "the journal changed while it was read; try again");
         found = FOUND_GAP;
     }
+    past->earliest_ms = past->latest_ms = past->at_ms;
+    if (closed) {
+        set_interval(past, &window);
+    }
+    time_cut_deinit(&window);
     free(limit);
     return found;
 }
@@ -434,7 +493,7 @@ static void tell_spans(const struct journal_spans *spans, uint64_t at_ms, char *
         }
         size += (size_t)snprintf(why + size, why_size - size, "%s from %s to %s",
                                  told++ == 0 ? "the journal covers the time" : ", and",
-                                 past_time_text(span->first->manifest.ended_ms, from),
+                                 past_time_text(manifest_latest_ms(&span->first->manifest), from),
                                  past_time_text(span->to_ms, to));
     }
     if (told == 0 && size < why_size) {
@@ -490,8 +549,38 @@ bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms,
     return good;
 }
 
+static void report_interval(const struct past *past)
+{
+    enum { RESOLUTION_MS = 2 };
+    char from[PAST_TIME_BYTES];
+    char to[PAST_TIME_BYTES];
+    char opening[PAST_TIME_BYTES];
+    (void)past_time_text(past->earliest_ms, from);
+    (void)past_time_text(past->latest_ms, to);
+    if (past->by_times) {
+        fprintf(stderr,
+                "warning: the real point is between %s and %s. This part of the journal was "
+                "recorded before the upgrade to 0.4 was finished, and is cut by the servers' "
+                "clocks. After an outage or with a wrong clock, a write may be restored without an "
+                "earlier one\n",
+                from, to);
+    } else if (past->skew_ms > 0) {
+        fprintf(stderr,
+                "note: the real point is between %s and %s, because the clocks of the follower "
+                "and a leader differed by %" PRIu64 " ms. The restore point is by the follower's "
+                "clock\n",
+                from, to, past->skew_ms);
+    } else if (past->latest_ms - past->earliest_ms > RESOLUTION_MS) {
+        fprintf(stderr,
+                "note: the real point is between %s and %s, because the order of the writes in "
+                "that interval is uncertain. To restore none of them, use --until='%s'\n",
+                from, to, past_time_text(past->opening_ms, opening));
+    }
+}
+
 void past_report(const struct past *past)
 {
+    report_interval(past);
     if (past->may_split) {
         fprintf(stderr,
                 "warning: a transaction that was committing at that time may be restored in part. "
@@ -506,7 +595,7 @@ void past_report(const struct past *past)
     if (past->undated > 0) {
         fprintf(stderr,
                 "note: %" PRIu64 " of the included transactions may have committed after that "
-                "time. A restart of their group lost the time at which they were prepared, and "
+                "time. A restart or migration lost the time at which they were prepared, and "
                 "they are included in case they were already acknowledged\n",
                 past->undated);
     }

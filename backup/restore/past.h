@@ -1,8 +1,8 @@
 /* The rows of a cluster as they were at a moment: those of a backup from before, and what the journal says was changed
  * from there until then.
  *
- * A change is restored if its time in the journal is not after the requested time, or if it completes a transaction
- * that has such a change (txn_cut.h). One thread. */
+ * A change is restored if it is in the cut for the requested time (time_cut.h), or if it completes a transaction that has
+ * such a change (txn_cut.h). A journal from before version 0.4 is cut by the times of its changes. One thread. */
 #ifndef CLIENT_CTL_BACKUP_PAST_H
 #define CLIENT_CTL_BACKUP_PAST_H
 
@@ -13,6 +13,11 @@
 struct past {
     uint64_t at_ms;
     const struct catalog_entry *backup; /* that its rows begin with */
+    /* The rows have every write that was acknowledged before the first time, and none that was sent after the second. */
+    uint64_t earliest_ms, latest_ms;
+    uint64_t opening_ms; /* the last consistent point before `at_ms` */
+    uint64_t skew_ms;    /* between the clocks of the follower and a leader; the times above allow for it */
+    bool by_times;       /* the journal is from before version 0.4, so a dependency may be missing */
     bool may_split;     /* the journal lacks what is needed to keep transactions whole */
     uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
     /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
@@ -31,7 +36,7 @@ struct past {
  * past_deinit. */
 bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms, char *why,
                size_t why_size);
-/* Says on standard error how transactions were handled. */
+/* Says on standard error how transactions were handled, and how exact the point is. */
 void past_report(const struct past *past);
 void past_deinit(struct past *past); /* also of a zeroed one */
 

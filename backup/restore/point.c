@@ -24,8 +24,14 @@ __attribute__((format(printf, 2, 3))) static void add_sentence(char text[POINT_T
 static bool use_backup(struct restore_point *point, const struct catalog_entry *backup)
 {
     point->backup = backup;
-    point->time_ms = backup != NULL ? manifest_time_ms(&backup->manifest) : 0;
-    return backup != NULL;
+    if (backup == NULL) {
+        return false;
+    }
+    const struct manifest *manifest = &backup->manifest;
+    point->time_ms = manifest_time_ms(manifest);
+    point->earliest_ms = manifest->consistent ? point->time_ms : manifest->begun_ms;
+    point->latest_ms = manifest_latest_ms(manifest);
+    return true;
 }
 
 static bool use_journal(struct restore_point *point, const struct catalog *catalog, uint64_t at_ms)
@@ -33,6 +39,8 @@ static bool use_journal(struct restore_point *point, const struct catalog *catal
     point->uses_journal = past_read(&point->past, catalog, at_ms, point->why, sizeof(point->why));
     point->backup = point->past.backup;
     point->time_ms = at_ms;
+    point->earliest_ms = point->past.earliest_ms;
+    point->latest_ms = point->past.latest_ms;
     return point->uses_journal;
 }
 
@@ -41,6 +49,25 @@ static void suggest_backup(struct restore_point *point, const struct catalog_ent
     char time[PAST_TIME_BYTES];
     add_sentence(point->why, "To restore the backup of %s without the journal, use --backup=%s",
                  past_time_text(manifest_time_ms(&backup->manifest), time), backup->name);
+}
+
+void point_report(const struct restore_point *point)
+{
+    char from[PAST_TIME_BYTES];
+    char to[PAST_TIME_BYTES];
+    fprintf(stderr, "restore point: %s (backup %s%s)\n", past_time_text(point->time_ms, from),
+            point->backup->name, point->uses_journal ? " and the journal" : "");
+    if (point->warning[0] != '\0') {
+        fprintf(stderr, "warning: %s\n", point->warning);
+    }
+    if (point->uses_journal) {
+        past_report(&point->past);
+    } else if (!point->backup->manifest.linearizable) {
+        fprintf(stderr,
+                "note: the real point is between %s and %s, because the backup was taken with a "
+                "version before 0.4\n",
+                past_time_text(point->earliest_ms, from), past_time_text(point->latest_ms, to));
+    }
 }
 
 void point_deinit(struct restore_point *point)

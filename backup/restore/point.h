@@ -9,7 +9,8 @@
 enum { POINT_TEXT_BYTES = 2 * BACKUP_WHY_BYTES };
 
 struct restore_point {
-    uint64_t time_ms; /* point_find_at selects the same point for it */
+    uint64_t time_ms;                /* point_find_at selects the same point for it */
+    uint64_t earliest_ms, latest_ms; /* as in struct past */
     const struct catalog_entry *backup;
     bool uses_journal;
     struct past past;               /* if `uses_journal` */
@@ -29,6 +30,8 @@ bool point_find_at(struct restore_point *point, const struct catalog *catalog, u
 /* A backup alone. `name` is as for catalog_find, POINT_LATEST, or one of the backup's times. */
 bool point_find_backup(struct restore_point *point, const struct catalog *catalog,
                        const char *name);
+/* Prints the point, and any doubt about it, on standard error. */
+void point_report(const struct restore_point *point);
 void point_deinit(struct restore_point *point); /* also of a zeroed one */
 
 static inline const struct saved_policy *point_policy(const struct restore_point *point)

@@ -11,6 +11,8 @@
  * A transaction locks its keys before it makes its first change. So rule 2 selects a further transaction only if the
  * servers' clocks disagree. No clock affects rules 1 and 2.
  *
+ * Rules 2 and 3 matter only for journals from before version 0.4; time_cut.h satisfies both for later ones.
+ *
  * Rule 3 is for a transaction whose coordinator shard has only conditions. Its commit makes no change, and the client
  * may acknowledge it long before a participant makes one. If the participant restarted in between, it cannot tell when it
  * locked the keys. They then count as locked, so that no acknowledged transaction is omitted. Pure; one thread. */

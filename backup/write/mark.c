@@ -35,21 +35,24 @@ static void check_skew(struct mark_source *source, uint64_t began_ms, uint64_t s
     }
 }
 
+/* Reads where a new watch would begin, which needs no log entry. If the previous mark is a point and no shard has
+ * changed since, then that point is still the cluster's state. */
 static bool take_positions(struct mark_source *source, struct mark *out, char *why, size_t why_size)
 {
     struct skv_watch *watch;
-    out->kind = MARK_POSITIONS;
     out->time_ms = wall_ms(source);
     if (skv_watch_open(source->client, NULL, WATCH_TIMEOUT_MS, &watch, why, why_size) != SKV_OK) {
         return false;
     }
     struct watch_place *places = mem_calloc(source->shard_count, sizeof(*places));
     watch_places(watch, places);
+    /* A prepared transaction may have committed without a change so far. */
+    out->idle = out->kind == MARK_POINT && !watch_begun_with_prepared(watch);
     for (uint32_t i = 0; i < source->shard_count; i++) {
+        out->idle = out->idle && out->versions[i] == places[i].after;
         out->versions[i] = places[i].after;
     }
     free(places);
-    out->prepared = watch_begun_with_prepared(watch);
     uint64_t server_ms = watch_begun_ms(watch);
     if (server_ms != 0) {
         check_skew(source, out->time_ms, server_ms);
@@ -61,7 +64,8 @@ static bool take_positions(struct mark_source *source, struct mark *out, char *w
 /* Replaces the positions in *out, unless the cluster refuses snapshots. */
 static bool take_snapshot(struct mark_source *source, struct mark *out, char *why, size_t why_size)
 {
-    const struct cluster_snapshot_options options = {.timeout_ns = SNAPSHOT_TIMEOUT_NS};
+    const struct cluster_snapshot_options options = {.linearizable = true,
+                                                     .timeout_ns = SNAPSHOT_TIMEOUT_NS};
     struct cluster_snapshot snapshot;
     int error = cluster_snapshot_take(source->client, &options, &snapshot, why, why_size);
     if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
@@ -72,7 +76,8 @@ static bool take_snapshot(struct mark_source *source, struct mark *out, char *wh
                     why);
         }
         source->reported_refusal = true;
-        out->kind = MARK_NO_SNAPSHOT;
+        out->kind = MARK_POSITIONS;
+        out->exact = false;
         return true;
     }
     if (error != 0) {
@@ -80,8 +85,9 @@ static bool take_snapshot(struct mark_source *source, struct mark *out, char *wh
     }
     ASSERT_CMP(snapshot.shard_count, ==, source->shard_count);
     source->reported_refusal = false;
-    out->kind = MARK_SNAPSHOT;
-    out->time_ms = snapshot.began_ms;
+    out->kind = MARK_POINT;
+    out->exact = snapshot.linearizable;
+    out->time_ms = snapshot.linearizable ? snapshot.instant_us / 1000 : snapshot.began_ms;
     for (uint32_t i = 0; i < source->shard_count; i++) {
         out->versions[i] = snapshot.shards[i].version;
     }
@@ -89,17 +95,20 @@ static bool take_snapshot(struct mark_source *source, struct mark *out, char *wh
     return true;
 }
 
-bool mark_take(struct mark_source *source, bool wants_snapshot, struct mark *out)
+void mark_take(struct mark_source *source, struct mark *mark)
 {
     char why[BACKUP_WHY_BYTES] = "";
-    /* Positions come first even if a snapshot is wanted. While a group is down, a snapshot would fail, and would pause
-     * transactions in the other groups for nothing. */
-    bool taken =
-        take_positions(source, out, why, sizeof(why)) &&
-        (!(wants_snapshot || out->prepared) || take_snapshot(source, out, why, sizeof(why)));
+    /* Positions come first. While a group is down, a snapshot would fail, and would pause writes in the other groups
+     * for nothing. */
+    bool taken = take_positions(source, mark, why, sizeof(why));
+    bool was_upgraded = !mark->exact && !mark->clocks.unsupported;
+    mark->idle = taken && mark->idle && !was_upgraded;
+    taken = taken && (mark->idle || take_snapshot(source, mark, why, sizeof(why)));
     if (!taken && !source->reported_failure) {
         fprintf(stderr, "note: %s; later times cannot be restored until all groups answer\n", why);
     }
     source->reported_failure = !taken;
-    return taken;
+    clock_samples_take(source->client, source->clock, source->shard_count, &mark->clocks);
+    mark->kind = taken ? mark->kind : MARK_NONE;
+    mark->exact = taken && mark->exact && !mark->clocks.unsupported;
 }

@@ -3,19 +3,21 @@
 #ifndef CLIENT_CTL_BACKUP_MARK_H
 #define CLIENT_CTL_BACKUP_MARK_H
 
-#include "client/watch/watch_internal.h"
+#include "backup/write/clock_sampler.h"
 
 enum mark_kind {
-    MARK_POSITIONS, /* where a new watch begins: needs no log entry, but may split a transaction */
-    MARK_SNAPSHOT,  /* a cluster snapshot: splits no transaction */
-    MARK_NO_SNAPSHOT, /* as MARK_POSITIONS, because the cluster refuses snapshots */
+    MARK_NONE,      /* a group did not answer: the mark has only clock samples */
+    MARK_POSITIONS, /* the cluster refuses snapshots, so the mark may split a transaction */
+    MARK_POINT,     /* a consistent point */
 };
 
 struct mark {
     enum mark_kind kind;
-    uint64_t time_ms;   /* Unix time by this machine's clock */
-    uint64_t *versions; /* [shard_count]: the newest change of each shard */
-    bool prepared; /* a transaction was prepared: only a snapshot has it if it was acknowledged */
+    bool exact;                  /* as journal_item.exact */
+    bool idle;                   /* nothing has changed since the previous point */
+    uint64_t time_ms;            /* Unix time by this machine's clock */
+    uint64_t *versions;          /* [shard_count]: the newest change of each shard */
+    struct clock_samples clocks; /* taken after `versions` */
 };
 
 struct mark_source {
@@ -26,8 +28,8 @@ struct mark_source {
     bool reported_failure, reported_refusal, reported_skew;
 };
 
-/* Fills *out, whose `versions` the caller has allocated. Returns false if the cluster did not answer in time. Reports
- * problems on standard error. */
-bool mark_take(struct mark_source *source, bool wants_snapshot, struct mark *out) MUST_USE;
+/* Replaces the previous mark in *mark, whose `versions` the caller has allocated. Takes a linearizable cluster snapshot
+ * unless the cluster is idle. Reports problems on standard error. */
+void mark_take(struct mark_source *source, struct mark *mark);
 
 #endif

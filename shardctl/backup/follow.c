@@ -6,8 +6,7 @@
  *             mark's time, and the recorder writes a consistent point (journal_file.h)
  *   tracker   polls the users, roles and quotas (policy_fetch.h); the recorder writes their changes before each point
  *
- * A mark is a cluster snapshot only if a transaction is prepared, or was recorded since the last snapshot. Otherwise the
- * recorder's own position is consistent, so a cluster without transactions gets no log entries.
+ * The marker also samples the leaders' clocks (clock_sampler.h), by which a restore dates the changes between two points.
  *
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
@@ -33,6 +32,7 @@
 #define RETRY_S         30
 #define OPEN_TIMEOUT_MS 30000
 #define CLOCK_BACK_MS   5000 /* a larger step back begins a new chain */
+#define IDLE_CLOCKS_NS  (10 * NS_PER_S) /* between the clock samples of an idle cluster */
 /* Of files that can only be made durable as a whole: */
 #define PIECE_BYTES_MAX (8ull * 1024 * 1024)
 #define PIECE_EVERY_NS  (10 * NS_PER_S)
@@ -56,8 +56,8 @@ struct follower {
     bool has_point;   /* likewise */
     bool broken;      /* changes are missing: `now` begins another chain */
     bool silent;      /* some group has not answered, and it was said */
-    /* [now.shard_count]: the newest change that may belong to a transaction, unless a snapshot has it; 0: none */
-    uint64_t *txn_changes;
+    struct clock_samples clocks; /* the newest */
+    uint64_t clocks_written_ns;
 
     pthread_mutex_t mutex; /* guards the rest */
     pthread_cond_t changed;
@@ -65,8 +65,6 @@ struct follower {
     bool wants_backup;
     struct mark mark;
     bool has_mark; /* false: the marker is to bring the next, and owns `mark` */
-    bool wants_snapshot;
-    bool mark_rejected;  /* the next one is wanted at once */
     uint32_t last_marks; /* of those that the recorder waits for before it ends; 0: it goes on */
 };
 
@@ -111,6 +109,16 @@ static void begin_chain(struct follower *follower)
     pthread_mutex_unlock(&follower->mutex);
 }
 
+static void put_clocks(struct follower *follower)
+{
+    for (size_t i = 0; i < follower->clocks.list.count; i++) {
+        const struct journal_item item = {.kind = JOURNAL_CLOCK,
+                                          .clock = follower->clocks.list.items[i]};
+        journal_writer_put(&follower->writer, &item);
+    }
+    follower->clocks_written_ns = clock_now_ns(follower->ctl->clock);
+}
+
 static void open_file(struct follower *follower)
 {
     char name[BACKUP_PATH_BYTES_MAX];
@@ -122,6 +130,7 @@ static void open_file(struct follower *follower)
     follower->opened_ns = clock_now_ns(follower->ctl->clock);
     follower->changes = 0;
     follower->has_point = false;
+    put_clocks(follower);
 }
 
 static void close_file(struct follower *follower)
@@ -163,7 +172,6 @@ static void lose(struct follower *follower, uint32_t shard, uint64_t number)
 {
     char until[PAST_TIME_BYTES];
     follower->now.places[shard].after = number;
-    follower->txn_changes[shard] = number;
     if (!follower->broken) {
         fprintf(stderr,
                 "note: changes are missing from %s on, because the servers no longer have them; "
@@ -179,11 +187,17 @@ static uint64_t wall_ms(const struct follower *follower)
     return clock_wall_ns(follower->ctl->clock) / NS_PER_MS;
 }
 
-/* A change was made after the last mark and before now. That limits the error of a leader's clock. */
-static uint64_t bound_time(const struct follower *follower, uint64_t leader_ms)
+/* By this machine's clock, if a sample relates the change's term to it. Otherwise by the leader's clock, whose error is
+ * limited: the change was made after the last mark and before now. */
+static uint64_t time_of(const struct follower *follower, const struct taken_change *change)
 {
+    const struct clock_sample *sample =
+        clock_samples_find(&follower->clocks, change->group, change->stamp.term);
+    uint64_t time_ms =
+        sample != NULL ? (sample->earliest_us + change->stamp.time_us - sample->stamp.time_us) / 1000
+                       : change->time_ms;
     uint64_t now_ms = wall_ms(follower);
-    uint64_t time_ms = leader_ms > follower->now.whole_ms ? leader_ms : follower->now.whole_ms;
+    time_ms = time_ms > follower->now.whole_ms ? time_ms : follower->now.whole_ms;
     return time_ms < now_ms ? time_ms : now_ms;
 }
 
@@ -202,11 +216,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
     if (follower->writer.sink == NULL) {
         open_file(follower);
     }
-    uint64_t txn = given->txn;
-    txn = txn <= CHANGE_TXN_MAX ? txn : CHANGE_TXN_UNKNOWN;
-    if (txn != CHANGE_TXN_NONE) {
-        follower->txn_changes[shard] = change->version;
-    }
+    uint64_t txn = given->txn <= CHANGE_TXN_MAX ? given->txn : CHANGE_TXN_UNKNOWN;
     journal_writer_put(
         &follower->writer,
         &(struct journal_item){.kind = (enum journal_kind)change->kind,
@@ -214,7 +224,9 @@ static void take_change(struct follower *follower, const struct skv_change *chan
                                .number = change->version,
                                .txn = txn,
                                .locked_ms = given->locked_ms,
-                               .time_ms = bound_time(follower, change->time_ms),
+                               .group = given->group,
+                               .stamp = given->stamp,
+                               .time_ms = time_of(follower, given),
                                .ttl_ms = change->ttl_ms,
                                .key = bytes_of(change->key, change->key_size),
                                .value = bytes_of(change->value, change->value_size)});
@@ -238,16 +250,6 @@ static void put_groups(struct follower *follower)
     free(places);
 }
 
-/* Whether the recorder's position may split a transaction. */
-static bool has_open_txns(const struct follower *follower)
-{
-    bool found = false;
-    for (uint32_t i = 0; i < follower->now.shard_count && !found; i++) {
-        found = follower->txn_changes[i] != 0;
-    }
-    return found;
-}
-
 /* Times in a chain must ascend: a restore stops at the first point that is late enough. */
 static void check_clock(struct follower *follower, uint64_t mark_ms)
 {
@@ -262,64 +264,69 @@ static void check_clock(struct follower *follower, uint64_t mark_ms)
     }
 }
 
-/* The recorder has reached the mark. Returns false if the mark is of no use, and a snapshot is needed. */
-static bool write_mark(struct follower *follower, const struct mark *mark)
+/* The recorder has reached the mark. */
+static void write_point(struct follower *follower, const struct mark *mark)
 {
-    struct journal_item item = {.kind = JOURNAL_POINT, .time_ms = mark->time_ms};
-    uint64_t *ahead = NULL;
-    if (mark->kind == MARK_SNAPSHOT) {
-        ahead = mem_calloc(follower->now.shard_count, sizeof(*ahead));
-        for (uint32_t i = 0; i < follower->now.shard_count; i++) {
-            ahead[i] = follower->now.places[i].after - mark->versions[i];
-            if (follower->txn_changes[i] <= mark->versions[i]) {
-                follower->txn_changes[i] = 0;
-            }
-        }
-        item.ahead = ahead;
-    } else if (has_open_txns(follower) || mark->prepared) {
-        if (mark->kind == MARK_POSITIONS) {
-            return false;
-        }
-        item.kind = JOURNAL_WHOLE;
-    }
-    check_clock(follower, mark->time_ms);
-    if (follower->writer.sink == NULL) {
-        open_file(follower);
+    uint64_t *ahead = mem_calloc(follower->now.shard_count, sizeof(*ahead));
+    for (uint32_t i = 0; i < follower->now.shard_count; i++) {
+        ahead[i] = follower->now.places[i].after - mark->versions[i];
     }
     put_groups(follower);
     policy_tracker_write(follower->policy, &follower->writer, follower->now.places[0].group,
                          !follower->has_point);
     follower->has_point = true;
+    const struct journal_item item = {.kind = mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
+                                      .time_ms = mark->time_ms,
+                                      .ahead = ahead,
+                                      .exact = mark->exact};
     journal_writer_put(&follower->writer, &item);
     if (mark->time_ms > follower->now.whole_ms) {
         follower->now.whole_ms = mark->time_ms;
     }
     free(ahead);
-    return true;
+}
+
+static void write_mark(struct follower *follower, const struct mark *mark)
+{
+    if (mark->kind != MARK_NONE) {
+        check_clock(follower, mark->time_ms);
+    }
+    if (follower->writer.sink == NULL) {
+        open_file(follower);
+    }
+    clock_samples_copy(&mark->clocks, &follower->clocks);
+    if (!mark->idle ||
+        clock_now_ns(follower->ctl->clock) - follower->clocks_written_ns >= IDLE_CLOCKS_NS) {
+        put_clocks(follower);
+    }
+    if (mark->kind != MARK_NONE) {
+        write_point(follower, mark);
+    }
 }
 
 /* Once everything is written that the marker has seen. */
 static void put_mark(struct follower *follower)
 {
+    const struct mark *mark = &follower->mark;
     pthread_mutex_lock(&follower->mutex);
     bool there = follower->has_mark;
     pthread_mutex_unlock(&follower->mutex);
-    for (uint32_t i = 0; i < follower->now.shard_count && there; i++) {
-        there = follower->now.places[i].after >= follower->mark.versions[i];
+    bool has_point = there && mark->kind != MARK_NONE;
+    for (uint32_t i = 0; i < follower->now.shard_count && has_point && there; i++) {
+        there = follower->now.places[i].after >= mark->versions[i];
     }
-    bool written = there && write_mark(follower, &follower->mark);
-    if (follower->silent && there) { /* all groups have answered */
+    if (!there) {
+        return;
+    }
+    write_mark(follower, mark);
+    if (follower->silent && has_point) { /* all groups have answered */
         fprintf(stderr, "note: the cluster is available again; recording has resumed\n");
         follower->silent = false;
     }
     pthread_mutex_lock(&follower->mutex);
-    follower->wants_snapshot = has_open_txns(follower);
-    if (there) {
-        follower->has_mark = false;
-        follower->mark_rejected = !written;
-        follower->last_marks -= written && follower->last_marks > 1;
-        pthread_cond_broadcast(&follower->changed);
-    }
+    follower->has_mark = false;
+    follower->last_marks -= has_point && follower->last_marks > 1;
+    pthread_cond_broadcast(&follower->changed);
     pthread_mutex_unlock(&follower->mutex);
 }
 
@@ -385,20 +392,18 @@ static void *take_marks(void *context)
                                  .shard_count = follower->now.shard_count};
     pthread_mutex_lock(&follower->mutex);
     for (;;) { /* as long as the process */
-        bool wants_snapshot = follower->wants_snapshot;
         pthread_mutex_unlock(&follower->mutex);
-        bool taken = mark_take(&source, wants_snapshot, &follower->mark);
+        mark_take(&source, &follower->mark);
         policy_tracker_sync(follower->policy);
         pthread_mutex_lock(&follower->mutex);
-        follower->has_mark = taken;
-        follower->mark_rejected = false;
+        follower->has_mark = true;
         while (follower->has_mark) {
             pthread_cond_wait(&follower->changed, &follower->mutex);
         }
         struct timespec until;
         (void)clock_gettime(CLOCK_MONOTONIC, &until);
         until.tv_sec++;
-        while (follower->last_marks == 0 && !follower->mark_rejected &&
+        while (follower->last_marks == 0 &&
                pthread_cond_timedwait(&follower->changed, &follower->mutex, &until) == 0) {
         }
     }
@@ -523,11 +528,8 @@ static int open_watch(struct follower *follower, const struct config *config)
     }
     follower->wants_backup = true; /* main looks whether there is one */
     follower->mark.versions = mem_calloc(config->shard_count, sizeof(*follower->mark.versions));
-    follower->txn_changes = mem_calloc(config->shard_count, sizeof(*follower->txn_changes));
-    for (uint32_t i = 0; i < config->shard_count; i++) {
-        follower->txn_changes[i] = follower->now.places[i].after;
-    }
-    follower->wants_snapshot = has_open_txns(follower);
+    clock_samples_take(follower->client, follower->ctl->clock, config->shard_count,
+                       &follower->clocks);
     fprintf(stderr, "every change %s%s is recorded in %s/" JOURNAL_FOLDER "\n",
             goes_on ? "since " : "from now on",
             goes_on ? past_time_text(follower->now.whole_ms, until) : "", follower->address->path);

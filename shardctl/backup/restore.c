@@ -44,6 +44,7 @@ struct restorer {
     const struct restore_flags *flags;
     char point[PAST_TIME_BYTES];
     const char *warning; /* about the point */
+    uint64_t earliest_ms, latest_ms; /* as in struct restore_point */
     struct policy_plan policy;
     struct extra_keys extra; /* as last counted */
     uint64_t deleted;
@@ -113,6 +114,9 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
                         pass->past != NULL, "users",
                         policy_action_name(restorer->policy.action, restorer->flags->dry_run)));
     (void)json_object_set_new(json, "missing_users", policy_plan_missing_json(&restorer->policy));
+    (void)json_object_update_new(
+        json, json_pack("{s:I, s:I}", "earliest_unix_ms", (json_int_t)restorer->earliest_ms,
+                        "latest_unix_ms", (json_int_t)restorer->latest_ms));
     if (restorer->warning[0] != '\0') {
         (void)json_object_set_new(json, "warning", json_string(restorer->warning));
     }
@@ -363,7 +367,11 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                           const struct restore_point *point, const struct restore_flags *flags)
 {
     const struct catalog_entry *backup = point->backup;
-    struct restorer restorer = {.ctl = ctl, .flags = flags, .warning = point->warning};
+    struct restorer restorer = {.ctl = ctl,
+                                .flags = flags,
+                                .warning = point->warning,
+                                .earliest_ms = point->earliest_ms,
+                                .latest_ms = point->latest_ms};
     restorer.pass = (struct pass){.ctl = ctl,
                                   .catalog = catalog,
                                   .backup = backup,
@@ -376,15 +384,8 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                                   .prefix = bytes_of_string(flags->prefix)};
     restorer.intents =
         (struct intents){.past = restorer.pass.past, .catalog = catalog, .backup = backup};
-    fprintf(stderr, "restore point: %s (backup %s%s)\n",
-            past_time_text(point->time_ms, restorer.point), backup->name,
-            point->uses_journal ? " and the journal" : "");
-    if (point->warning[0] != '\0') {
-        fprintf(stderr, "warning: %s\n", point->warning);
-    }
-    if (point->uses_journal) {
-        past_report(&point->past);
-    }
+    (void)past_time_text(point->time_ms, restorer.point);
+    point_report(point);
     struct config *config = NULL;
     int code = look_at_files(ctl, catalog, backup, &restorer.pass.chain);
     if (code == CTL_DONE) {

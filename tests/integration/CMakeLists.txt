@@ -156,6 +156,7 @@ skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh $
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
 skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
+skv_test(cluster.PointInTimeExact integration NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${SHARDKV_RELEASE_DIR})
 skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_test.sh ${bin})
 skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
 skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${SHARDKV_RELEASE_DIR})

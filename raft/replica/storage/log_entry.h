@@ -1,9 +1,9 @@
 /* What a RAFT_ENTRY_COMMAND's payload holds: many commands and the log time they share.
  *
- *     u8     version       1, or 3 for version 2, from NODE_LEVEL_V0_4 on
- *     u64    time          log time in milliseconds (version 1) or microseconds (version 2). Its
+ *     u8     version       1, or 3 from NODE_LEVEL_V0_4 on
+ *     u64    time          log time in milliseconds (version 1) or microseconds (version 3). Its
  *                          milliseconds are never below those of an earlier entry
- *     varint unix_ms       only in version 2: the leader's wall clock, for watchers
+ *     varint unix_ms       only in version 3: the leader's wall clock, for watchers
  *     varint count         1 .. LOG_ENTRY_COMMANDS_MAX
  *     count x sized command
  *
@@ -27,7 +27,7 @@ struct log_entry_time {
     uint64_t log_us;
     uint64_t unix_ms;
 };
-void log_entry_put_header_v2(struct buf *out, struct log_entry_time time, uint32_t count);
+void log_entry_put_header_v3(struct buf *out, struct log_entry_time time, uint32_t count);
 void log_entry_put_command(struct buf *out, struct bytes command);
 
 struct log_entry_reader {

@@ -425,14 +425,15 @@ int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct 
     return error;
 }
 
-/* How long ago the entry was prepared. A shard that migrated without its clock has no offset to the log time. Its
- * entries count from their arrival, because too large a result would date a transaction before it was sent. */
+/* How long ago the entry was prepared. That is unknown if it has migrated since, which restarts `since_ms`: the shard's
+ * clock omits an outage of its former group. */
 static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_entry *entry)
 {
-    bool has_own_clock = machine->shards[entry->shard].clock_ahead_ms != 0;
-    uint64_t since_ms = has_own_clock ? entry->number : entry->since_ms;
-    uint64_t now_ms = kv__shard_time(machine, entry->shard);
-    uint64_t locked_ms = now_ms > since_ms ? now_ms - since_ms : entry->part.large;
+    if (entry->number != entry->since_ms + machine->shards[entry->shard].clock_ahead_ms) {
+        return CHANGE_LOCKED_UNKNOWN;
+    }
+    uint64_t now_ms = machine->time_ms;
+    uint64_t locked_ms = now_ms > entry->since_ms ? now_ms - entry->since_ms : entry->part.large;
     return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
 }
 

@@ -120,8 +120,8 @@ static void found(void *context, struct watch *watch)
 /* locked_ms is in log time, which omits an outage of all replicas. Every such outage precedes this process's start. */
 static uint32_t locked_ms_of(const struct key_watch *hub, const struct kept_change *change)
 {
-    if (change->locked_ms == 0) {
-        return 0;
+    if (change->locked_ms == 0 || change->locked_ms == CHANGE_LOCKED_UNKNOWN) {
+        return change->locked_ms;
     }
     uint64_t joined_ms = node_joined_log_time(hub->options.node);
     bool spans_restart =

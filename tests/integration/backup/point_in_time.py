@@ -2,7 +2,7 @@
 
 point_in_time.py transfer SHARDCTL WORK    transfers while WORK/running exists; logs to WORK/transfers
 point_in_time.py choose WORK FROM TO       prints times, in Unix ms, at which a transfer was half applied
-point_in_time.py check WORK TIME           checks the export in WORK/restored
+point_in_time.py check WORK TIME LATEST    checks the export in WORK/restored against the printed times
 """
 
 import collections
@@ -17,8 +17,6 @@ import time
 
 ACCOUNTS = 16
 WRITERS = 3
-# A busy machine delays the servers' clock readings. test_backup_points checks the exact cut.
-TOLERANCE_MS = 1000
 
 
 def now_ms():
@@ -89,7 +87,7 @@ def choose(work, from_ms, to_ms):
     print(*(began for _, began in slowest))
 
 
-def check(work, until_ms):
+def check(work, until_ms, latest_ms):
     amounts = collections.defaultdict(list)
     for line in (work / "restored").read_text().splitlines():
         for entry in json.loads(line)["value"].split(";")[:-1]:
@@ -99,9 +97,9 @@ def check(work, until_ms):
     assert total == 0, f"the total is {total}; split: {[n for n, a in amounts.items() if len(a) != 2]}"
     for line in (work / "transfers").read_text().splitlines():
         name, sent, acknowledged = json.loads(line)
-        if acknowledged is not None and acknowledged < until_ms - TOLERANCE_MS:
+        if acknowledged is not None and acknowledged < until_ms:
             assert name in amounts, f"{name} was acknowledged {until_ms - acknowledged} ms before, and is missing"
-        if sent > until_ms + TOLERANCE_MS:
+        if sent > latest_ms:
             assert name not in amounts, f"{name} was sent {sent - until_ms} ms later, and is there"
     print(f"{len(amounts)} whole transfers at {until_ms}")
 

@@ -33,16 +33,17 @@ end_phase() {
     phases+=("$phase_began $(now)")
 }
 restore_phase() { # INDEX
-    local time times span
+    local time times span latest
     read -r -a span <<<"${phases[$1]}"
     times=$("${bank[@]}" choose "$work" "${span[@]}") || fail "phase $1 has no time to restore"
     for time in $times; do
-        expect 0 "" "$ctl" restore "$work/backup" --overwrite \
+        expect 0 "" "$ctl" restore "$work/backup" --overwrite --json \
             --until "$(date -u -d "@${time%???}.${time: -3}" +%FT%T.%3NZ)"
         ! grep -q warning "$work/err" || fail "restore warns in phase $1"
+        latest=$(python3 -c 'import json, sys; print(json.load(sys.stdin)["latest_unix_ms"])' <"$work/out")
         rm -f "$work/restored"
         expect 0 "" "$ctl" export --output "$work/restored"
-        "${bank[@]}" check "$work" "$time" || fail "wrong rows at $time, in phase $1"
+        "${bank[@]}" check "$work" "$time" "$latest" || fail "wrong rows at $time, in phase $1"
     done
 }
 
@@ -99,7 +100,7 @@ wait "${process[bank]}" || fail "the bank failed"
 unset "process[bank]"
 catch_up
 
-# A cluster without transactions needs no snapshots, and its journal still advances.
+# An idle cluster needs no snapshots, and its journal still advances.
 # shellcheck disable=SC2317  # called by until_true
 advances_without_log_entries() {
     local before

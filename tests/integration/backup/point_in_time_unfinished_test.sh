@@ -58,7 +58,7 @@ PY
 expect_restored() { # UNIX_MS VALUE [NOTE]
     expect 0 "" "$ctl" del cart
     expect 0 "${3:-}" "$ctl" restore "$work/backup" --overwrite --until "$(date -u -d "@${1%???}.${1: -3}" +%FT%T.%3NZ)"
-    [ -n "${3:-}" ] || ! grep -q "may have committed" "$work/err" || fail "a needless note at $1"
+    ! grep -q warning "$work/err" || fail "a needless warning at $1"
     [ "$("$ctl" get cart)" = "$2" ] || fail "cart is not '$2' at $1"
 }
 
@@ -116,9 +116,9 @@ send_part decide "$(at 1)" 3
 catch_up
 end follow TERM
 
-expect_restored "$committed" new
+expect_restored "$committed" new "real point is between"
 expect_restored "$before" old
-expect_restored "$in_outage" new "1 of & transactions & committed after"
+expect_restored "$in_outage" new "real point is between"
 expect_restored "$before_outage" older
 expect_restored "$after_outage" oldest
 [ "$failures" -eq 0 ]

@@ -450,7 +450,7 @@ class ManualCluster(Cluster):
 
     @contextlib.contextmanager
     def stalled(self, servers: list[Server], part: str) -> Iterator[None]:
-        """Blocks a part of each server; see support/cluster/stall_server.c."""
+        """Blocks a part of each server, or sets its clock back; see support/cluster/stall_server.c."""
         with contextlib.ExitStack() as stack:
             for server in servers:
                 path = server.data.with_suffix(f".stall-{part}")

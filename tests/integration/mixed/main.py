@@ -29,6 +29,7 @@ from api_streams import ApiStreams  # noqa: E402
 from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noqa: E402
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
+from chains import Chains  # noqa: E402
 from cluster import PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
@@ -66,7 +67,7 @@ from workload import Round, Workload, now  # noqa: E402
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
-    Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials,
+    Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
@@ -121,7 +122,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments.build = arguments.build.resolve()
     needed = [arguments.build / name for name in PROGRAMS]
     arguments.stall_library = None
-    if set(faults.STALLS) & set(arguments.faults):
+    if {*faults.STALLS, "journal-faults"} & set(arguments.faults):
         arguments.stall_library = arguments.build / "tests/libstall-server.so"
         needed.append(arguments.stall_library)
     if arguments.old:

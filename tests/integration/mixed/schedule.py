@@ -10,7 +10,7 @@ from faults import Faults
 from workload import Round, now
 
 # Ordered so that the cluster has enough groups for each step.
-TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
+TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["journal-faults"], ["no-owner"],
         ["kill", "migration", "gateway-kill"], ["wipe", "partition"], ["blocked-log", "stuck-apply"],
         ["rolling-restart", "leave", "gateway-kill"], ["sst-migration"], ["ca-rotation"]]
 

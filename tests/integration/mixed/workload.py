@@ -89,6 +89,7 @@ class Image:
     consistent: bool  # all rows are from one point in time
     prefix: str = ""
     expiring: set[str] | None = None  # the keys that have a TTL, if the reader reports it
+    causal: bool = False  # with a write, it has every write that was acknowledged before that one was sent
 
 
 class Round:

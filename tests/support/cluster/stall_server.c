@@ -2,10 +2,14 @@
  *
  *   $STALL_PREFIX.stall-log      writes to the standard error that the process started with
  *   $STALL_PREFIX.stall-worker   the apply worker, which reads the clock before each job
- *   $STALL_PREFIX.stall-store    lookups in RocksDB, on whichever thread applies */
+ *   $STALL_PREFIX.stall-store    lookups in RocksDB, on whichever thread applies
+ *
+ * While $STALL_PREFIX.stall-clock exists, the wall clock is 0.4 seconds slow. */
 #include <dlfcn.h>
 #include <errno.h>
 #include <limits.h>
+#include <stdatomic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +19,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { POLL_US = 10 * 1000, POLLS_MAX = 30 * 1000 };
+enum { POLL_US = 10 * 1000, POLLS_MAX = 30 * 1000, SLOW_NS = 400 * 1000 * 1000 };
 
 void *rocksdb_get_pinned(void *db, const void *options, const char *key, size_t size, char **error);
 
@@ -26,19 +30,41 @@ __attribute__((constructor)) static void remember_log_file(void)
     (void)fstat(STDERR_FILENO, &log_file);
 }
 
-static void stall(const char *part)
+static bool is_wanted(const char *part)
 {
     const char *prefix = getenv("STALL_PREFIX");
     if (prefix == NULL) {
-        return;
+        return false;
     }
     int saved_errno = errno;
     char path[PATH_MAX];
     (void)snprintf(path, sizeof(path), "%s.stall-%s", prefix, part);
-    for (int i = 0; i < POLLS_MAX && access(path, F_OK) == 0; i++) {
+    bool wanted = access(path, F_OK) == 0;
+    errno = saved_errno;
+    return wanted;
+}
+
+static void stall(const char *part)
+{
+    int saved_errno = errno;
+    for (int i = 0; i < POLLS_MAX && is_wanted(part); i++) {
         (void)usleep(POLL_US);
     }
     errno = saved_errno;
+}
+
+static void set_back(struct timespec *time)
+{
+    static _Atomic long checked_tenth = -1;
+    static _Atomic bool slow;
+    long tenth = time->tv_sec * 10 + time->tv_nsec / (100L * 1000 * 1000);
+    if (atomic_exchange(&checked_tenth, tenth) != tenth) {
+        slow = is_wanted("clock");
+    }
+    if (slow) {
+        time->tv_sec -= time->tv_nsec < SLOW_NS;
+        time->tv_nsec = (time->tv_nsec - SLOW_NS + 1000L * 1000 * 1000) % (1000L * 1000 * 1000);
+    }
 }
 
 ssize_t write(int fd, const void *buf, size_t n)
@@ -61,7 +87,11 @@ int clock_gettime(clockid_t clock_id, struct timespec *tp)
     if (strcmp(thread_name, "raft-apply") == 0) {
         stall("worker");
     }
-    return next(clock_id, tp);
+    int error = next(clock_id, tp);
+    if (error == 0 && clock_id == CLOCK_REALTIME) {
+        set_back(tp);
+    }
+    return error;
 }
 
 void *rocksdb_get_pinned(void *db, const void *options, const char *key, size_t size, char **error)

@@ -25,6 +25,8 @@ from workload import Image, Round, Workload, now
 
 import shardkv
 
+CLOCK_S = 0.01  # printed times are whole milliseconds
+
 
 def listed(ctl: Shardctl, place: Path, field: str) -> list[dict[str, Any]]:
     """A list from `backup ls`. It is empty if the backup was stopped before it had written anything."""
@@ -66,20 +68,38 @@ def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str, *
 
 
 def check_restore(round_: Round, source: str, place: Path, began: float, ended: float, *flags: str) -> None:
+    """The rows must date from between `began` and `ended`, or from up to the end of the interval that restore prints."""
+    upgraded = began > round_.upgraded_since
     with round_.restore_lock, scratch_cluster(round_.cluster, round_.directory / "scratch") as ctl:
         if (key_file := place.with_suffix(".key")).exists():
             ctl.environment = {**ctl.environment, "SHARDKV_BACKUP_KEY_FILE": str(key_file)}
         restore_began = now()
         result = ctl("restore", place, "--json", *flags)
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
+        printed = json.loads(result.out)
+        point, latest = (printed[field] / 1000 - time.time() + now() for field in ("point_unix_ms", "latest_unix_ms"))
+        if upgraded and printed["journal"]:
+            ended = max(ended, latest + CLOCK_S)
+            round_.count("points within 10 ms" if latest - point <= CLOCK_S else "points with a wider interval")
+        if upgraded and round_.timed:
+            began, ended = max(began, point - CLOCK_S), min(ended, latest + CLOCK_S)
         export = ctl.until_done("export", "--confirm=never").out
         check_users(round_, ctl)
         with connect(ctl, "root") as db:
-            check_rollback(ctl, db, place, json.loads(result.out)["point"], *(flag for flag in flags if not flag.startswith("--until")))
+            check_rollback(ctl, db, place, printed["point"], *(flag for flag in flags if not flag.startswith("--until")))
             for workload in list(round_.workloads.values()):
                 workload.check_restored(db, restore_began)
         audit_restored(round_, ctl, Image(source, {}, began, ended, True))
-    round_.check_image(image_of_export(source, export, began, ended, began > round_.new_binaries_since))
+    image = image_of_export(source, export, began, ended, began > round_.new_binaries_since)
+    image.causal = upgraded and "before the upgrade" not in result.err
+    expect(image.causal or round_.upgraded_since > 0, f"{source} is not exact: {result}")
+    round_.check_image(image)
+
+
+def check_point(round_: Round, place: Path, point_ms: int) -> None:
+    until = datetime.datetime.fromtimestamp(point_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
+    point = point_ms / 1000 - time.time() + now()
+    check_restore(round_, f"restore --until={until}", place, point - CLOCK_S, point + CLOCK_S, f"--until={until}")
 
 
 class Backups(Workload):
@@ -174,7 +194,6 @@ class PointInTime(Workload):
     name = "pitr"
     pause_s = 2
     whole_step_is_active = False
-    CLOCK_S = 0.01  # journal times are whole milliseconds
 
     def set_up(self) -> None:
         self.place = self.round.directory / self.name
@@ -222,8 +241,7 @@ class PointInTime(Workload):
         if not spans:
             return False
         for moment_ms in self.choose_moments(rng, *rng.choice(spans), offset_s):
-            moment = moment_ms / 1000 - offset_s
-            self.check_until(moment_ms, moment - self.CLOCK_S, moment + self.CLOCK_S)
+            check_point(self.round, self.place, moment_ms)
         self.check_latest()
         if rng.random() < 0.5:  # otherwise the next follower resumes this journal
             shutil.rmtree(self.place)
@@ -278,7 +296,7 @@ class PointInTime(Workload):
         if last["from_unix_ms"] > listed_ms:  # the journal has a gap
             return False
         moment_ms = self.choose_moments(rng, listed_ms, last["to_unix_ms"], offset_s)[0]
-        self.check_until(moment_ms, first["to_unix_ms"] / 1000 - offset_s - self.CLOCK_S, now())
+        self.check_until(moment_ms, first["to_unix_ms"] / 1000 - offset_s - CLOCK_S, now())
         self.check_latest()
         return True
 

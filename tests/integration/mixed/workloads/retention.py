@@ -9,7 +9,7 @@ import threading
 import time
 from pathlib import Path
 
-from backups import PointInTime, check_restore
+from backups import CLOCK_S, PointInTime, check_restore
 from cluster import Shardctl, expect
 from workload import now
 
@@ -75,5 +75,5 @@ class EncryptedRetention(PointInTime):
         point_ms, target_ms = times
         until = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(target_ms // 1000)) + f".{target_ms % 1000:03}Z"
         check_restore(self.round, f"restore --until={until} after a prune", self.place,
-                      point_ms / 1000 - offset_s - self.CLOCK_S, now(), f"--until={until}")
+                      point_ms / 1000 - offset_s - CLOCK_S, now(), f"--until={until}")
         return True

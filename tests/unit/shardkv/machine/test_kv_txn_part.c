@@ -532,15 +532,14 @@ static uint32_t locked_ms_after_migration(struct fixture *from, bool with_clock)
     return locked_ms;
 }
 
-static void test_time_since_the_prepare_survives_a_migration(void **state)
+static void test_time_since_the_prepare_is_unknown_after_a_migration(void **state)
 {
-    assert_in_range(locked_ms_after_migration(*state, true), 2 * LOCKED_MS,
-                    2 * LOCKED_MS + ENTRIES_MS);
+    assert_int_equal(locked_ms_after_migration(*state, true), CHANGE_LOCKED_UNKNOWN);
 }
 
-static void test_time_since_the_prepare_restarts_without_the_shard_clock(void **state)
+static void test_time_since_the_prepare_is_unknown_without_the_shard_clock(void **state)
 {
-    assert_in_range(locked_ms_after_migration(*state, false), LOCKED_MS, LOCKED_MS + ENTRIES_MS);
+    assert_int_equal(locked_ms_after_migration(*state, false), CHANGE_LOCKED_UNKNOWN);
 }
 
 /* ---- bounds ---- */
@@ -624,8 +623,8 @@ int main(void)
         TEST(test_group_scan_waits_only_for_a_lock_within_its_page),
         TEST(test_moves_with_its_shard),
         TEST(test_finished_change_has_the_time_since_the_prepare),
-        TEST(test_time_since_the_prepare_survives_a_migration),
-        TEST(test_time_since_the_prepare_restarts_without_the_shard_clock),
+        TEST(test_time_since_the_prepare_is_unknown_after_a_migration),
+        TEST(test_time_since_the_prepare_is_unknown_without_the_shard_clock),
         TEST(test_too_many_locked_steps_wait),
         TEST(test_damaged_parts_are_refused),
     };

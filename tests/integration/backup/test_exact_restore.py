@@ -1,0 +1,163 @@
+"""Restored points have a prefix of a chain of dependent puts, and keep to the printed interval.
+
+test_exact_restore.py BUILD_DIR
+
+The clock of group 2 is 0.4 s slow. The journal is recorded with and without a running follower, through a crash of
+group 2, and through a migration.
+"""
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import threading
+import time
+import unittest
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+BUILD = pathlib.Path(sys.argv.pop(1)).resolve()
+sys.path[:0] = [str(ROOT / "tests/support/python"), str(ROOT / "client/python")]
+os.environ.setdefault("SHARDKV_LIBRARY", str(BUILD / "lib/libshardkv.so"))
+
+from cluster import CLUSTER, free_ports  # noqa: E402
+from two_groups import TwoGroups  # noqa: E402
+
+import shardkv  # noqa: E402
+
+KEYS = ("session", "cart")  # in shards 1 and 2 of 16
+
+
+def now_ms():
+    return time.time() * 1000
+
+
+class Servers(TwoGroups):
+    """Each group has one replica."""
+
+    def __init__(self):
+        super().__init__(str(BUILD / "bin"), shards=16)
+        self.addresses = {group: [f"127.0.0.1:{port}"] for group, port in enumerate(free_ports(2), 1)}
+        self.place = os.path.join(self.work, "backup")
+        self.slow_clock = pathlib.Path(self.work, "g2.stall-clock")
+
+    def start_member(self, group, number=1):
+        if number == 1:
+            plain = self.environment
+            self.environment = plain | {"LD_PRELOAD": str(BUILD / "tests/libstall-server.so"),
+                                        "STALL_PREFIX": os.path.join(self.work, f"g{group}")}
+            super().start_member(group, number)
+            self.environment = plain
+
+    def follow(self):
+        command = ["setpriv", "--pdeathsig=KILL", os.path.join(self.bin_dir, "shardctl"), "backup", self.place, "--follow"]
+        with open(os.path.join(self.work, "follower.log"), "ab") as log:
+            self.processes["follower"] = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
+        self.catch_up()
+
+    def catch_up(self):
+        began_ms = now_ms()
+        self.must("backup", "ls", self.place, "--json",
+                  accept=lambda out: any(span["to_unix_ms"] > began_ms for span in json.loads(out)["journal"]))
+
+    def end(self, name, terminate):
+        process = self.processes.pop(name)
+        (process.terminate if terminate else process.kill)()
+        process.wait()
+
+
+class ExactRestore(unittest.TestCase):
+    def setUp(self):
+        self.servers = self.enterContext(Servers())
+        self.db = self.enterContext(shardkv.connect(self.servers.controllers, cluster=CLUSTER, timeout=60))
+        self.writes = []  # (sent, acknowledged) of put 0, 1, ...
+        for group in (1, 2):
+            self.servers.ctl("move", "--wait", str(group), str(group))
+        self.assertEqual(json.loads(self.servers.must("query", "--json"))["owners"][1:3], [1, 2])
+        self.write(0)
+
+    def write(self, seconds):
+        """Extends the chain for that long, and returns three times in between."""
+        began_ms, count = now_ms(), len(self.writes)
+        while len(self.writes) < count + len(KEYS) or now_ms() < began_ms + seconds * 1000:
+            sent_ms, link = now_ms(), len(self.writes)
+            self.db.put(KEYS[link % len(KEYS)], str(link))
+            self.writes.append((sent_ms, now_ms()))
+        return [int(began_ms + (now_ms() - began_ms) * share) for share in (0.2, 0.5, 0.8)]
+
+    def quiet_time(self):
+        time.sleep(0.5)
+        time_ms = int(now_ms())
+        time.sleep(0.5)
+        return time_ms
+
+    def restore(self, *flags):
+        """Returns the JSON result, the messages, and the number of restored puts."""
+        result = self.servers.ctl("restore", self.servers.place, "--rollback", "--yes", "--json", *flags)
+        self.assertEqual(result.returncode, 0, result)
+        printed, links = json.loads(result.stdout), sorted(int(self.db.get(key).value) for key in KEYS)
+        self.assertEqual(links[0] + 1, links[1], f"a put is restored without the previous one: {result}")
+        count = links[1] + 1
+        self.assertLess(self.writes[count - 1][0], printed["latest_unix_ms"] + 1, f"a later put is restored: {result}")
+        if count < len(self.writes):
+            self.assertGreaterEqual(self.writes[count][1], printed["point_unix_ms"], f"a put is missing: {result}")
+        if printed["latest_unix_ms"] - printed["earliest_unix_ms"] > 2:
+            self.assertIn("the real point is between", result.stderr)
+        self.assertNotIn("warning: the real point", result.stderr)
+        return printed, result.stderr, count
+
+    def test_journal_is_cut_in_causal_order(self):
+        servers = self.servers
+        servers.follow()
+        times = self.write(1)
+        quiet = {self.quiet_time(): len(self.writes)}
+        servers.slow_clock.touch()
+        skewed = self.write(1.5)
+        servers.catch_up()
+        servers.end("follower", terminate=True)
+
+        times += self.write(0.5)
+        quiet[self.quiet_time()] = len(self.writes)
+        servers.end("g2r1", terminate=False)
+        quiet[self.quiet_time()] = len(self.writes)
+        servers.start_member(2)
+        times += self.write(0.5)
+        servers.follow()
+
+        migration = threading.Thread(target=servers.migrate, args=[2])
+        migration.start()
+        while migration.is_alive():
+            during_migration = self.write(0.3)
+        servers.catch_up()
+        servers.end("follower", terminate=True)
+
+        for time_ms in times + during_migration:
+            self.restore(f"--until={time_ms}")
+        for time_ms, count in quiet.items():
+            self.assertEqual(self.restore(f"--until={time_ms}")[2], count)
+        self.restore(f"--until={skewed[1]}")
+        printed, messages, _ = self.restore(f"--until={skewed[2]}")
+        self.assertIn("clocks of the follower and a leader differed", messages)
+        self.assertLessEqual(printed["earliest_unix_ms"], skewed[2] - 400)
+        self.assertEqual(self.restore()[2], len(self.writes))
+
+    def test_backup_under_load_is_a_prefix(self):
+        done = threading.Event()
+
+        def keep_writing():
+            while not done.is_set():
+                self.write(0)
+
+        writer = threading.Thread(target=keep_writing)
+        writer.start()
+        try:
+            names = [json.loads(self.servers.must("backup", self.servers.place, "--json"))["backup"] for _ in range(6)]
+        finally:
+            done.set()
+            writer.join()
+        for name in names:
+            printed, _, _ = self.restore(f"--backup={name}")
+            self.assertEqual(printed["earliest_unix_ms"], printed["latest_unix_ms"])
+
+
+if __name__ == "__main__":
+    unittest.main()
