@@ -154,6 +154,10 @@ static void found(struct replica *replica)
         member->incarnation = member->id == replica->options.replica_id
                                   ? replica->identity.incarnation
                                   : seen->incarnation;
+        /* During a rolling upgrade. The group would refuse a member that cannot read its level. */
+        if (member->id != replica->options.replica_id && seen->reads < membership.level) {
+            membership.level = seen->reads;
+        }
     }
     replica->founding = true;
     replica__found_submit(replica, &membership);

@@ -616,6 +616,21 @@ static void test_founding_rolled_back_removal_keeps_the_incarnation(void **state
     harness_destroy(harness);
 }
 
+static void test_founding_with_older_members_uses_their_level(void **state)
+{
+    (void)state;
+    struct harness_options options = options_with_kv(1);
+    struct harness *harness = harness_create(&options);
+    harness_set_reads(harness, 2, NODE_LEVEL_V0_3);
+    for (uint32_t slot = 0; slot < 3; slot++) {
+        assert_int_equal(harness_start(harness, slot), 0);
+    }
+    assert_true(kv_put(harness, "a", "1", LIMIT_NS));
+    assert_true(harness_run_until(harness, all_are_sound_voters, NULL, LIMIT_NS));
+    assert_int_equal(status_of(harness, 0).raft.membership.level, NODE_LEVEL_V0_3);
+    harness_destroy(harness);
+}
+
 /* Two run the newest version, the third the one before: what is written is for all three. */
 static void test_founding_level_is_what_the_oldest_member_reads(void **state)
 {
@@ -746,6 +761,7 @@ int main(void)
             test_founding_given_the_log_of_a_former_group_survives_a_crash_at_every_step),
         cmocka_unit_test(test_founding_group_of_the_first_release_is_given_a_foundation),
         cmocka_unit_test(test_founding_rolled_back_removal_keeps_the_incarnation),
+        cmocka_unit_test(test_founding_with_older_members_uses_their_level),
         cmocka_unit_test(test_founding_level_is_what_the_oldest_member_reads),
         cmocka_unit_test(test_founding_level_is_kept_until_the_upgrade_is_finished),
         cmocka_unit_test(test_founding_two_that_are_given_an_old_log_elect_nobody),
