@@ -1,20 +1,29 @@
-# Released programs and data against this version. The programs are built from the repository's history.
+# Released programs and data against this version. The programs are built from the repository's history. That takes
+# minutes, so only the full tier builds 0.1.0, and the newest release is built without optimization.
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 set(v0_1 ${SHARDKV_RELEASE_DIR}/release-programs)
 set(v0_2 ${SHARDKV_RELEASE_DIR}/release-programs-0.2)
-skv_test(cluster.ReleasePrograms long TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
+set(v0_3 ${SHARDKV_RELEASE_DIR}/release-programs-0.3)
+skv_test(cluster.ReleasePrograms full TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_1} ${CMAKE_C_COMPILER_LAUNCHER})
 skv_test(cluster.ReleasePrograms0.2 long TIMEOUT 900 ENV RELEASE_COMMIT=48de3df PROPERTIES FIXTURES_SETUP v0_2
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_2} ${CMAKE_C_COMPILER_LAUNCHER})
+skv_test(cluster.ReleasePrograms0.3 long TIMEOUT 900 ENV RELEASE_COMMIT=10f6be6 RELEASE_CFLAGS=-O0 PROPERTIES FIXTURES_SETUP v0_3
+    COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_3} ${CMAKE_C_COMPILER_LAUNCHER})
 
+set(with_0_3 ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PROPERTIES FIXTURES_REQUIRED v0_3)
 set(with_0_1 ENV SHARDKV_OLD_BIN_DIR=${v0_1}/bin PROPERTIES FIXTURES_REQUIRED v0_1)
-skv_test(cluster.Released integration ${with_0_1} COMMAND ${here}/released_test.sh ${bin})
+skv_test(cluster.Released integration COMMAND ${here}/released_test.sh ${bin})
+skv_test(cluster.ReleasedRollback full ${with_0_1} COMMAND ${here}/released_test.sh ${bin})
 skv_test(cluster.ReleasedAmidMoves full ${with_0_1} COMMAND ${here}/released_moves_test.sh ${bin})
-skv_test(cluster.ReleasedShardctl integration ${with_0_1} COMMAND ${here}/released_shardctl_test.sh ${bin})
-skv_test(cluster.UpgradeFinish integration ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
+skv_test(cluster.ReleasedShardctl full ${with_0_1} COMMAND ${here}/released_shardctl_test.sh ${bin})
+skv_test(cluster.UpgradeFinish full ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
 skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_library_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(cluster.ReleasedNode integration COMMAND ${here}/released_node_test.sh ${bin} ${PROJECT_SOURCE_DIR})
+skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 ${with_0_3} RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${SHARDKV_RELEASE_DIR})
 skv_test(api.Upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${PYTHON3} ${here}/../integration/api/test_unary.py ${bin} Upgrade)
 skv_test(forwarding.OldLeader integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
@@ -34,10 +43,12 @@ if(SHARDKV_OTHER_BIN_DIR)  # programs of this version that were built with other
 endif()
 
 # released_library_test.sh compiles these applications itself. The target gives the linters their compile commands.
-add_library(released-applications OBJECT EXCLUDE_FROM_ALL released/0.1.0/client.c released/0.2.0/client.c)
+add_library(released-applications OBJECT EXCLUDE_FROM_ALL released/0.1.0/client.c released/0.2.0/client.c
+    released/0.3.0/client.c)
 
 # deploy/rolling.sh. The case NobodyNotices is a benchmark: see tests/bench/rolling.sh.
 skv_suite(rolling TIMEOUT 600 FULL StopsAtTheFirstTrouble)
-skv_test(rolling.ForwardAndBack integration TIMEOUT 600 ${with_0_1} COMMAND rolling_suite ForwardAndBack)
+skv_test(rolling.ForwardAndBack integration TIMEOUT 600 ${with_0_3} COMMAND rolling_suite ForwardAndBack)
+skv_test(rolling.ForwardAndBack0.1 full TIMEOUT 600 ${with_0_1} COMMAND rolling_suite ForwardAndBack)
 # They count elections and bound the latency of calls.
-set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack PROPERTIES RUN_SERIAL ON)
+set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack rolling.ForwardAndBack0.1 PROPERTIES RUN_SERIAL ON)

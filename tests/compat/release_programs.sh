@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the servers and shardctl of the first release from this repository's history, for tests that begin with them.
 #   release_programs.sh SOURCE_DIR BUILD_DIR [COMPILER_LAUNCHER]     the programs are in BUILD_DIR/bin
-# RELEASE_COMMIT in the environment names another release.
+# RELEASE_COMMIT in the environment names another release, and RELEASE_CFLAGS replaces -O1.
 # 77: the history is not here, as in an archive of the source or a shallow clone.
 set -euo pipefail
 release=${RELEASE_COMMIT:-6cb13a0}
@@ -14,8 +14,8 @@ git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
 rm -rf "$build"
 mkdir -p "$build/source"
 git -C "$source" archive "$release" | tar x -C "$build/source"
-cmake -G Ninja -S "$build/source" -B "$build" -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_FLAGS_RELEASE=-O1 -DBUILD_TESTING=OFF \
-    -DCMAKE_C_COMPILER=gcc -DCMAKE_C_COMPILER_LAUNCHER="$launcher" >"$build/log" 2>&1 &&
+cmake -G Ninja -S "$build/source" -B "$build" -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_FLAGS_RELEASE="${RELEASE_CFLAGS:--O1}" \
+    -DBUILD_TESTING=OFF -DCMAKE_C_COMPILER=gcc -DCMAKE_C_COMPILER_LAUNCHER="$launcher" >"$build/log" 2>&1 &&
     ninja -C "$build" shardctl-bin shardctrler-bin shardkv-bin >>"$build/log" 2>&1 || {
     tail -n 30 "$build/log"
     exit 1

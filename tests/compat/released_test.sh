@@ -51,7 +51,7 @@ for archive in "$here"/released/*.tgz; do
         expect 0 "" "$ctl" delete between
         expect 0 "" "$ctl" put between versions
         stop_all
-    else
+    elif [ -n "${SHARDKV_OLD_BIN_DIR:-}" ]; then
         echo "SKIP: the rollback, because SHARDKV_OLD_BIN_DIR does not contain the programs of 0.1.0"
     fi
 

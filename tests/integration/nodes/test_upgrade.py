@@ -1,0 +1,57 @@
+"""A rolling upgrade of nodes from release 0.3.0 (10f6be6), under load. SHARDKV_OLD_BIN_DIR has that release's programs."""
+import json
+import os
+from pathlib import Path
+
+from fixture import NodesTest, main
+
+OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
+OLD_LEVEL = 10
+
+
+class Upgrade(NodesTest):
+    def start(self, cluster, number, bin_dir):
+        current, cluster.bin = cluster.bin, bin_dir
+        cluster[number].start()
+        cluster.bin = current
+
+    def roll(self, cluster, numbers, bin_dir):
+        """As docs/operations/upgrade.md describes it."""
+        for number in numbers:
+            cluster.ctl("node", "drain", cluster[number].host)
+            self.assertEqual(cluster[number].stop(), 0)
+            self.start(cluster, number, bin_dir)
+            cluster.ctl("node", "wait")
+
+    def levels(self, cluster):
+        return [(group["state"], group["level"]) for group in json.loads(cluster.ctl("upgrade", "status", "--json"))["groups"]]
+
+    def test_UpgradeAndRollBack(self):
+        with self.cluster() as cluster:
+            for number in (1, 2, 3):
+                self.start(cluster, number, OLD)
+            cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=4")
+            cluster.settle(3)
+            self.put_rows(cluster)
+            with cluster.load():
+                self.roll(cluster, [1], cluster.bin)
+                self.assert_fails(cluster.run("upgrade", "finish"), 1, "older version")
+                self.roll(cluster, [2, 3], cluster.bin)
+                self.assertEqual(set(self.levels(cluster)), {("kept", OLD_LEVEL)})
+                self.roll(cluster, [1, 2, 3], OLD)
+            self.assertEqual(set(self.levels(cluster)), {("done", OLD_LEVEL)})
+            self.assert_rows(cluster)
+
+            for number in (1, 2, 3):
+                cluster[number].kill()
+                self.start(cluster, number, cluster.bin)
+            cluster.ctl("node", "wait")
+            cluster.ctl("upgrade", "finish")
+            for state, level in self.levels(cluster):
+                self.assertEqual(state, "done")
+                self.assertGreater(level, OLD_LEVEL)
+            self.assert_rows(cluster)
+
+
+if __name__ == "__main__":
+    main()
