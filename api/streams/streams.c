@@ -45,6 +45,12 @@ static bool on_delete_range(void *context, struct rpc_stream *stream, struct byt
     return start_stream(&API_DELETE_RANGE_TASK, context, stream, request, owner);
 }
 
+static bool on_snapshot(void *context, struct rpc_stream *stream, struct bytes request,
+                        struct blob *owner)
+{
+    return start_stream(&API_SNAPSHOT_STREAM_TASK, context, stream, request, owner);
+}
+
 static void on_writable(void *context, struct rpc_stream *stream)
 {
     (void)context;
@@ -83,6 +89,10 @@ int api_streams_add_methods(struct api_streams *streams, struct rpc_server *serv
     if (error == 0) {
         events.message = on_delete_range;
         error = rpc_server_add_stream(server, METHOD_API_DELETE_RANGE, &events, streams);
+    }
+    if (error == 0) {
+        events.message = on_snapshot;
+        error = rpc_server_add_stream(server, METHOD_API_SNAPSHOT_STREAM, &events, streams);
     }
     return error;
 }

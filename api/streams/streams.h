@@ -10,7 +10,7 @@ struct api_streams;
 
 struct api_streams *api_streams_create(struct api_clients *clients,
                                        struct api_compression *compression); /* gives */
-/* Adds the three streaming methods. Before the server starts. */
+/* Adds the streaming methods. Before the server starts. */
 int api_streams_add_methods(struct api_streams *streams, struct rpc_server *server) MUST_USE;
 /* An rpc_unary_fn whose context is the api_streams. */
 void api_snapshot_read(void *context, struct rpc_call *call, struct bytes request,

@@ -20,6 +20,7 @@ static const uint32_t SLOTS_MAX[SLOT_KINDS] = {
     [SLOT_CONSISTENT_SCAN] = 64, /* each has a thread that renews its snapshot */
     [SLOT_DELETION] = 16,        /* half of the blocking threads */
     [SLOT_SNAPSHOT_READ] = 768,  /* with api/budget.h, below the RPC server's limit on calls */
+    [SLOT_LARGE_SNAPSHOT] = 16,  /* each pins a view, and may have a million keys */
 };
 
 TAILQ_HEAD(task_list, task);
@@ -53,6 +54,7 @@ bool task_take_slot(struct task *task, enum task_slot slot)
     atomic_uint *taken = &task->streams->slots_taken[slot];
     for (unsigned count = atomic_load(taken); count < SLOTS_MAX[slot];) {
         if (atomic_compare_exchange_weak(taken, &count, count + 1)) {
+            task_release_slot(task);
             task->slot = slot;
             return true;
         }

@@ -28,7 +28,7 @@ struct task_kind {
     void (*close)(struct task *task);
 };
 extern const struct task_kind API_SCAN_TASK, API_WATCH_TASK, API_DELETE_RANGE_TASK,
-    API_SNAPSHOT_READ_TASK;
+    API_SNAPSHOT_READ_TASK, API_SNAPSHOT_STREAM_TASK;
 
 /* Costly activities, each with its own limit. */
 enum task_slot {
@@ -37,6 +37,7 @@ enum task_slot {
     SLOT_CONSISTENT_SCAN,
     SLOT_DELETION,
     SLOT_SNAPSHOT_READ,
+    SLOT_LARGE_SNAPSHOT,
     SLOT_KINDS
 };
 
@@ -83,7 +84,7 @@ void task_wake(void *context);
 uint64_t task_fail(struct task *task, int code, const char *text);
 /* Whether the failure `code` is temporary, and the caller's deadline allows more waiting. */
 bool task_may_wait(struct task *task, int code, uint64_t now_ns);
-/* False: all slots of that kind are taken. Closing a task releases its slot. */
+/* Replaces the task's slot. False: all of that kind are taken. Closing a task releases its slot. */
 bool task_take_slot(struct task *task, enum task_slot slot);
 void task_release_slot(struct task *task);
 

@@ -19,12 +19,12 @@ static void take_shards(void *context, const struct snapshot_part *part)
     for (uint32_t i = 0; i < shards->count; i++) {
         snapshot->shards[shards->items[i]] =
             (struct snapshot_shard){.group = part->group->id,
-                                    .index = part->response.moment,
+                                    .index = part->moment,
                                     .version = part->response.versions.items[i]};
     }
     ARRAY_PUSH(&snapshot->groups,
                (struct snapshot_group){.id = part->group->id,
-                                       .index = part->response.moment,
+                                       .index = part->moment,
                                        .addresses = mem_strdup(part->group->addresses)});
 }
 
@@ -46,6 +46,8 @@ int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapsh
         .shard_count = shard_count,
         .shards = options->wanted,
         .range = options->range,
+        .keys = options->keys,
+        .key_count = options->key_count,
         .pin = options->pin,
         .linearizable = options->linearizable,
         .take_shards = take_shards,

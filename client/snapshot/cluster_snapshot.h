@@ -55,6 +55,10 @@ struct cluster_snapshot_options {
     /* The keys that the caller will read; it needs permission for these only. {0}: all keys. The
      * bytes must outlive the snapshot. */
     struct roles_range range;
+    /* With `pin`, in place of `wanted`: a snapshot that is valid for these keys only, and
+     * linearizable for them. key_view.h reads it. */
+    const struct skv_key *keys;
+    uint32_t key_count;
     bool pin;            /* false: only the versions are wanted */
     bool linearizable;   /* delays all writes by about one commit; ignored with a `range` */
     uint64_t timeout_ns; /* retries through failovers and migrations for this long */

@@ -3,10 +3,26 @@
  * Plain gets come first. They are authorized and rate-limited like any others, and they carry the
  * values while no write is paused. The snapshot protocol then brings only the rows that changed.
  *
+ * Many keys or large values are read from pinned views instead (key_view.h), so that the pause does
+ * not grow with their size. Many keys skip the gets, which would wait for every locked key.
+ *
  * Thread: any of the application's; never a thread of the library. */
+#include "base/threads/thread.h"
+#include "client/snapshot/cluster_snapshot.h"
+#include "client/snapshot/key_view.h"
 #include "client/snapshot/snapshot_protocol.h"
 
 #include <stdlib.h>
+
+enum {
+    SMALL_BYTES_MAX = 4 * 1024 * 1024, /* of values that one VALIDATE may have to return */
+    READ_MS_MIN = 5000,
+    RETRY_MS = 20,
+};
+
+_Static_assert((int)SKV_SNAPSHOT_KEYS_MAX == (int)SNAPSHOT_KEYS_MAX, "servers enforce the limit");
+_Static_assert((int)SKV_SNAPSHOT_KEYS_MAX >= (int)SKV_TXN_STEPS_MAX,
+               "a snapshot can read what one transaction wrote");
 
 static uint32_t left_ms(const struct skv_client *client, const struct snapshot_wanted *wanted)
 {
@@ -49,12 +65,79 @@ static int confirm_by_txn(struct skv_client *client, const struct snapshot_wante
     return code;
 }
 
+/* A read of a silent group leaves time for another snapshot. */
+static uint64_t read_deadline_ns(const struct skv_client *client,
+                                 const struct snapshot_wanted *wanted)
+{
+    uint64_t spare_ms = left_ms(client, wanted) / 2;
+    return wanted->deadline_ns - (spare_ms > READ_MS_MIN ? spare_ms * NS_PER_MS : 0);
+}
+
+static int read_view(struct skv_client *client, const struct snapshot_wanted *wanted,
+                     struct key_view *view)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < wanted->key_count; i++) {
+        struct key_view_row row;
+        int error = key_view_next(view, read_deadline_ns(client, wanted), &row);
+        if (error != 0) {
+            return error;
+        }
+        snapshot__take_row(&wanted->rows[i], row.version, row.value);
+        bytes += wanted->rows[i].value_size;
+        if (bytes > wanted->bytes_max) {
+            return ERR_TOO_LARGE;
+        }
+    }
+    return 0;
+}
+
+/* Brings the rows up to a snapshot. After a lost view, it starts over with the rows that it has. */
+static int read_views(struct skv_client *client, const struct snapshot_wanted *wanted)
+{
+    const struct key_view_options options = {.keys = wanted->keys,
+                                             .key_count = wanted->key_count,
+                                             .known = wanted->rows,
+                                             .deadline_ns = wanted->deadline_ns};
+    for (;;) { /* key_view_open fails after the deadline */
+        struct key_view *view = NULL;
+        int error = key_view_open(client, &options, &view);
+        if (error != 0) {
+            return error;
+        }
+        error = read_view(client, wanted, view);
+        key_view_close(view);
+        if (error != ERR_NOT_FOUND && error != ERR_BUSY && !cluster_snapshot_is_silence(error)) {
+            return error;
+        }
+        thread_rest(RETRY_MS * NS_PER_MS, RETRY_MS * NS_PER_MS);
+    }
+}
+
+static bool has_large_values(const struct snapshot_wanted *wanted)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < wanted->key_count; i++) {
+        bytes += wanted->rows[i].value_size;
+    }
+    return bytes > SMALL_BYTES_MAX;
+}
+
 static int read_together(struct skv_client *client, struct snapshot_wanted *wanted)
 {
     char why[SKV_ERROR_TEXT_BYTES];
+    if (wanted->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {
+        return client__code(read_views(client, wanted));
+    }
     int code = get_all(client, wanted);
     if (code != SKV_OK || wanted->key_count == 1) {
         return code;
+    }
+    if (has_large_values(wanted)) {
+        int error = read_views(client, wanted);
+        if (error != ERR_UNSUPPORTED) {
+            return client__code(error);
+        }
     }
     pthread_mutex_lock(&client->mutex);
     wanted->shard_count = router_shard_count(client->router);
@@ -74,7 +157,7 @@ int client__snapshot(struct skv_client *client, const struct skv_key *keys, size
                      uint32_t timeout_ms, struct skv_result *results, size_t bytes_max)
 {
     for (size_t i = 0; i < count; i++) {
-        results[i] = (struct skv_result){0};
+        results[i] = (struct skv_result){.outcome = SKV_DONE, .code = SKV_NOT_FOUND};
     }
     int code = count > SNAPSHOT_KEYS_MAX ? SKV_TOO_LARGE : SKV_OK;
     for (size_t i = 0; i < count && code == SKV_OK; i++) {

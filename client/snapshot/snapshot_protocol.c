@@ -7,7 +7,10 @@
  *   or a committed transaction is still prepared
  *
  * A linearizable snapshot adds a last OBSERVE round, which defers all writes. The rounds before it
- * show that every group answers and that no transaction needs a write to complete. */
+ * show that every group answers and that no transaction needs a write to complete.
+ *
+ * A large key snapshot first sends its keys with ADD_KEYS. Its VALIDATE pins the views, and if
+ * there are several, a second VALIDATE shows that no key was written until all were pinned. */
 #include "client/snapshot/snapshot_protocol.h"
 
 #include "base/assert.h"
@@ -68,6 +71,11 @@ struct run {
     uint32_t *part_of;  /* [shard_count] 1 + index in `parts`; 0: none */
     ARRAY(struct snapshot_part) parts;
 };
+
+static bool pins_keys(const struct run *run)
+{
+    return run->wanted->key_count > 0 && run->wanted->pin;
+}
 
 /* ---- calls ---- */
 
@@ -225,7 +233,7 @@ static uint32_t defer_ms(const struct run *run)
 
 static uint32_t pause_ms(const struct run *run)
 {
-    if (run->taken.linearizable) {
+    if (run->taken.linearizable || pins_keys(run)) {
         return defer_ms(run);
     }
     /* An application waits for a key snapshot, so that one grows its limit at once. */
@@ -240,14 +248,76 @@ static uint32_t pause_ms(const struct run *run)
     return limit_ms < SNAPSHOT_PAUSE_MS_MAX ? (uint32_t)limit_ms : SNAPSHOT_PAUSE_MS_MAX;
 }
 
-static bool prepare_observe(struct run *run)
+/* Gives each shard and each key to a part. */
+static bool place_all(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
+    bool first = run->parts.count == 0;
     for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
         if ((run->read[shard] || run->coordinators[shard]) && run->part_of[shard] == 0 &&
             !place_shard(run, shard)) {
             return false;
         }
+    }
+    for (uint32_t i = 0; first && i < wanted->key_count; i++) {
+        msg_numbers_add(&run->parts.items[run->part_of[run->key_shards[i]] - 1].key_indexes, i);
+    }
+    return true;
+}
+
+/* Puts the part's keys from `from` to `to` into its request. */
+static void put_keys(const struct run *run, struct snapshot_part *part, uint64_t from, uint64_t to)
+{
+    for (uint64_t at = from; at < to; at++) {
+        const struct skv_key *key = &run->wanted->keys[part->key_indexes.items[at]];
+        msg_views_add(&part->request.keys, bytes_of(key->key, key->size));
+    }
+}
+
+/* All groups get their last keys in the last round, so that none takes its barrier as abandoned. */
+static enum outcome add_keys(struct run *run)
+{
+    if (!place_all(run)) {
+        return OUTCOME_ERROR;
+    }
+    uint32_t most = 0;
+    for (uint32_t i = 0; i < run->parts.count; i++) {
+        uint32_t count = run->parts.items[i].key_indexes.count;
+        most = count > most ? count : most;
+    }
+    uint64_t rounds = (most + SNAPSHOT_REQUEST_KEYS_MAX - 1) / SNAPSHOT_REQUEST_KEYS_MAX;
+    for (uint64_t round = 0; round < rounds; round++) {
+        for (uint32_t i = 0; i < run->parts.count; i++) {
+            struct snapshot_part *part = &run->parts.items[i];
+            uint32_t count = part->key_indexes.count;
+            msg_snapshot_request_deinit(&part->request);
+            part->request =
+                (struct msg_snapshot_request){.header = {.cluster_id = run->client->cluster_id},
+                                              .step = SNAPSHOT_ADD_KEYS,
+                                              .id = run->id,
+                                              .key_count = count,
+                                              .key_offset = (uint32_t)(count * round / rounds),
+                                              .prefix = run->wanted->range.prefix};
+            put_keys(run, part, part->request.key_offset, count * (round + 1) / rounds);
+            part->pending = part->request.keys.count > 0;
+        }
+        if (!call_round(run)) {
+            /* A server before 0.4 does not know the step. */
+            run->error = run->error == ERR_INVALID ? ERR_UNSUPPORTED : run->error;
+            return OUTCOME_ERROR;
+        }
+        if (any_conflict(run)) {
+            return OUTCOME_CONFLICT;
+        }
+    }
+    return OUTCOME_VALID;
+}
+
+static bool prepare_observe(struct run *run)
+{
+    const struct snapshot_wanted *wanted = run->wanted;
+    if (!place_all(run)) {
+        return false;
     }
     for (struct snapshot_part *part = run->parts.items; part < run->parts.items + run->parts.count;
          part++) {
@@ -262,7 +332,11 @@ static bool prepare_observe(struct run *run)
                                           .prefix = wanted->range.prefix,
                                           .after_key = wanted->range.after,
                                           .before_key = wanted->range.before};
-        part->key_indexes.count = 0;
+        if (pins_keys(run)) {
+            part->request.key_count = part->key_indexes.count;
+        } else {
+            put_keys(run, part, 0, part->key_indexes.count);
+        }
         part->pending = true;
     }
     for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
@@ -272,11 +346,6 @@ static bool prepare_observe(struct run *run)
         if (run->coordinators[shard]) {
             msg_numbers_add(&run->parts.items[run->part_of[shard] - 1].request.coordinators, shard);
         }
-    }
-    for (uint32_t i = 0; i < wanted->key_count; i++) {
-        struct snapshot_part *part = &run->parts.items[run->part_of[run->key_shards[i]] - 1];
-        msg_views_add(&part->request.keys, bytes_of(wanted->keys[i].key, wanted->keys[i].size));
-        msg_numbers_add(&part->key_indexes, i);
     }
     return true;
 }
@@ -346,7 +415,7 @@ static bool plan_round(struct run *run)
     if (run->defer && settled) {
         return false;
     }
-    if (observed.txns && !run->pause) {
+    if ((observed.txns || pins_keys(run)) && !run->pause) {
         run->pause = true; /* without it, validation would almost surely fail */
         run->defer = false;
         return true;
@@ -377,7 +446,7 @@ static enum outcome observe(struct run *run)
 
 /* ---- validation ---- */
 
-static void take_row(struct skv_result *row, uint64_t version, struct bytes value)
+void snapshot__take_row(struct skv_result *row, uint64_t version, struct bytes value)
 {
     if (version != row->version) {
         skv_result_free(row);
@@ -398,14 +467,15 @@ static bool take_answer(const struct run *run, struct snapshot_part *part)
     struct msg_snapshot_request *request = &part->request;
     uint32_t count = response->versions.count;
     if (request->keys.count == 0) {
+        part->moment = request->pin ? response->moment : part->moment;
         return count == request->shards.count && (response->moment != 0) == request->pin;
     }
     if (count == 0 || count > request->keys.count || count != response->values.count) {
         return false;
     }
     for (uint32_t i = 0; i < count; i++) {
-        take_row(&run->wanted->rows[part->key_indexes.items[i]], response->versions.items[i],
-                 response->values.items[i]);
+        snapshot__take_row(&run->wanted->rows[part->key_indexes.items[i]],
+                           response->versions.items[i], response->values.items[i]);
     }
     uint32_t left = request->keys.count - count;
     memmove(request->keys.items, request->keys.items + count, left * sizeof(struct bytes));
@@ -418,16 +488,21 @@ static bool take_answer(const struct run *run, struct snapshot_part *part)
 static enum outcome validate(struct run *run)
 {
     struct snapshot_part *end = run->parts.items + run->parts.count;
+    uint32_t view_count = 0;
+    for (const struct snapshot_part *part = run->parts.items; part < end; part++) {
+        view_count += pins_keys(run) && part->request.shards.count > 0;
+    }
     for (struct snapshot_part *part = run->parts.items; part < end; part++) {
         part->request.step = SNAPSHOT_VALIDATE;
         part->request.observation = part->response.observation;
         part->request.pin = run->wanted->pin && part->request.shards.count > 0;
+        part->request.keep = part->request.pin && view_count > 1;
         part->has_pin = part->request.pin;
     }
     for (bool more = true; more;) {
         for (struct snapshot_part *part = run->parts.items; part < end; part++) {
             part->request.known_versions.count = 0;
-            for (uint32_t i = 0; i < part->key_indexes.count; i++) {
+            for (uint32_t i = 0; i < part->request.keys.count; i++) {
                 msg_numbers_add(&part->request.known_versions,
                                 run->wanted->rows[part->key_indexes.items[i]].version);
             }
@@ -440,7 +515,10 @@ static enum outcome validate(struct run *run)
                 (void)snprintf(run->why, sizeof(run->why), "a group's answer is malformed");
                 return OUTCOME_ERROR;
             }
-            part->has_barrier = part->has_barrier && part->request.keys.count > 0;
+            part->has_barrier =
+                part->has_barrier && (part->request.keys.count > 0 || part->request.keep);
+            part->request.keep = false;
+            part->request.pin = false;
             part->pending = part->has_barrier;
             more = more || part->pending;
         }
@@ -474,8 +552,8 @@ static enum outcome date_and_validate(struct run *run)
     enum outcome outcome = validate(run);
     uint64_t now_ns = clock_now_ns(clock);
     uint64_t took_ns = now_ns - began_ns;
-    if (outcome == OUTCOME_VALID && run->wanted->pin && took_ns > LATE_MS * NS_PER_MS &&
-        run->late_retries < LATE_RETRIES_MAX &&
+    if (outcome == OUTCOME_VALID && run->wanted->pin && !pins_keys(run) &&
+        took_ns > LATE_MS * NS_PER_MS && run->late_retries < LATE_RETRIES_MAX &&
         now_ns + OBSERVE_ROUNDS_MAX * took_ns < run->wanted->deadline_ns) {
         run->late_retries++;
         return OUTCOME_CONFLICT;
@@ -494,7 +572,8 @@ static enum outcome attempt(struct run *run)
     run->id = rng_seed_from_system() | 1;
     run->taken.linearizable = wanted->linearizable;
     run->defer = false;
-    enum outcome outcome = observe(run);
+    enum outcome outcome = pins_keys(run) ? add_keys(run) : OUTCOME_VALID;
+    outcome = outcome == OUTCOME_VALID ? observe(run) : outcome;
     outcome = outcome == OUTCOME_VALID ? date_and_validate(run) : outcome;
     if (outcome != OUTCOME_VALID) {
         undo(run);
@@ -519,7 +598,7 @@ static bool is_final(int error)
 static void note_failure(struct run *run, enum outcome outcome)
 {
     /* Only a conflict shows that all groups answer. No write is paused for one that does not. */
-    run->pause = outcome == OUTCOME_CONFLICT && !run->taken.linearizable;
+    run->pause = outcome == OUTCOME_CONFLICT && !run->taken.linearizable && !pins_keys(run);
     run->conflicts += outcome == OUTCOME_CONFLICT;
     if (outcome != OUTCOME_ERROR) {
         run->error = ERR_TIMEOUT;

@@ -16,6 +16,7 @@ struct snapshot_part {
     bool pending;                   /* the next snapshot__call_all includes it */
     bool has_barrier;               /* the group may have one for this attempt */
     bool has_pin;
+    uint64_t moment; /* of its pinned view */
     sem_t *answered;
     int error;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
@@ -27,6 +28,8 @@ struct snapshot_part {
  * part that failed, or NULL. */
 struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, size_t count,
                                          uint64_t deadline_ns);
+/* Replaces *row, unless it has this version. */
+void snapshot__take_row(struct skv_result *row, uint64_t version, struct bytes value);
 /* Also ends the use of part->group. */
 void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part);
 
@@ -38,7 +41,8 @@ struct snapshot_wanted {
     bool pin;
     bool linearizable;
     void (*take_shards)(void *context, const struct snapshot_part *part);
-    /* or keys. `rows` holds the result of a get for each, and is brought up to the snapshot. */
+    /* or keys. `rows` holds the result of a get for each, and is brought up to the snapshot.
+     * With `pin` there are no `rows`: `take_shards` gets the views that have them. */
     const struct skv_key *keys;
     struct skv_result *rows;
     uint32_t key_count;

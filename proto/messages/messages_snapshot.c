@@ -24,6 +24,15 @@ void msg_views_add(struct msg_views *list, struct bytes view)
     list->items[list->count++] = view;
 }
 
+void msg_views_place(struct msg_views *list, const struct buf *bytes)
+{
+    size_t offset = 0;
+    for (uint32_t i = 0; i < list->count && bytes->size > 0; i++) {
+        list->items[i].data = bytes->data + offset;
+        offset += list->items[i].size;
+    }
+}
+
 static void put_numbers(pb_callback_t *field, struct wire_numbers_out *out,
                         const struct msg_numbers *list)
 {
@@ -45,7 +54,7 @@ static bool put_view(pb_ostream_t *stream, const pb_field_t *field, const void *
 static int take_value(void *context, struct bytes value)
 {
     struct msg_views *list = context;
-    if (list->count == SNAPSHOT_KEYS_MAX || value.size > VALUE_BYTES_MAX) {
+    if (list->count == SNAPSHOT_REQUEST_KEYS_MAX || value.size > VALUE_BYTES_MAX) {
         return ERR_TOO_LARGE;
     }
     msg_views_add(list, value);
@@ -75,6 +84,10 @@ void msg_snapshot_request_encode(const struct msg_snapshot_request *message, str
     pb.pin = message->pin;
     pb.linearizable = message->linearizable;
     pb.defer_ms = message->defer_ms;
+    pb.key_count = message->key_count;
+    pb.key_offset = message->key_offset;
+    pb.keep = message->keep;
+    pb.moment = message->moment;
     put_numbers(&pb.shards, &numbers[0], &message->shards);
     put_numbers(&pb.coordinators, &numbers[1], &message->coordinators);
     put_numbers(&pb.known_versions, &numbers[2], &message->known_versions);
@@ -95,7 +108,7 @@ int msg_snapshot_request_decode(struct bytes bytes, struct msg_snapshot_request 
     *out = (struct msg_snapshot_request){0};
     wire_bind_numbers(&pb.shards, &numbers[0], &decoder, SHARD_COUNT_MAX);
     wire_bind_numbers(&pb.coordinators, &numbers[1], &decoder, SHARD_COUNT_MAX);
-    wire_bind_numbers(&pb.known_versions, &numbers[2], &decoder, SNAPSHOT_KEYS_MAX);
+    wire_bind_numbers(&pb.known_versions, &numbers[2], &decoder, SNAPSHOT_REQUEST_KEYS_MAX);
     wire_bind_list(&pb.keys, &keys, &decoder, take_key, &out->keys);
     wire_bind_bytes(&pb.prefix, &bounds[0], &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.after_key, &bounds[1], &decoder, KEY_BYTES_MAX);
@@ -104,7 +117,7 @@ int msg_snapshot_request_decode(struct bytes bytes, struct msg_snapshot_request 
     out->shards = take_numbers(&numbers[0]);
     out->coordinators = take_numbers(&numbers[1]);
     out->known_versions = take_numbers(&numbers[2]);
-    if (error == 0 && ((int)pb.step < SNAPSHOT_OBSERVE || (int)pb.step > SNAPSHOT_UNPIN)) {
+    if (error == 0 && ((int)pb.step < SNAPSHOT_OBSERVE || (int)pb.step > SNAPSHOT_READ)) {
         error = ERR_INVALID;
     }
     if (error != 0) {
@@ -119,6 +132,10 @@ int msg_snapshot_request_decode(struct bytes bytes, struct msg_snapshot_request 
     out->pin = pb.pin;
     out->linearizable = pb.linearizable;
     out->defer_ms = pb.defer_ms;
+    out->key_count = pb.key_count;
+    out->key_offset = pb.key_offset;
+    out->keep = pb.keep;
+    out->moment = pb.moment;
     out->prefix = bounds[0].view;
     out->after_key = bounds[1].view;
     out->before_key = bounds[2].view;

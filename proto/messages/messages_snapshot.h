@@ -7,7 +7,8 @@
 #include "proto/messages/messages.h"
 
 enum {
-    SNAPSHOT_KEYS_MAX = 1024,
+    SNAPSHOT_KEYS_MAX = 1024 * 1024,
+    SNAPSHOT_REQUEST_KEYS_MAX = 1024,
     SNAPSHOT_TXNS_MAX = 65536, /* prepared, and as many decided, in one response */
     SNAPSHOT_PAUSE_MS_MAX = 500,
     SNAPSHOT_PREPARED_WIDTH = 3, /* numbers for each transaction */
@@ -20,6 +21,8 @@ enum snapshot_step {
     SNAPSHOT_CANCEL = 3,
     SNAPSHOT_RENEW = 4,
     SNAPSHOT_UNPIN = 5,
+    SNAPSHOT_ADD_KEYS = 6,
+    SNAPSHOT_READ = 7,
 };
 
 struct msg_numbers { /* {0}: empty */
@@ -35,6 +38,8 @@ struct msg_views { /* {0}: empty. The list owns `items`, but not the bytes. */
     uint32_t capacity;
 };
 void msg_views_add(struct msg_views *list, struct bytes view);
+/* For views that have only a size so far: points them at consecutive parts of `bytes`. */
+void msg_views_place(struct msg_views *list, const struct buf *bytes);
 
 struct msg_snapshot_request {
     struct msg_request_header header;
@@ -52,6 +57,10 @@ struct msg_snapshot_request {
     struct bytes before_key;
     bool linearizable;
     uint32_t defer_ms;
+    uint32_t key_count;
+    uint32_t key_offset;
+    bool keep;
+    uint64_t moment;
 };
 void msg_snapshot_request_encode(const struct msg_snapshot_request *message, struct buf *out);
 /* ERR_INVALID: an unknown step, or an empty key. ERR_TOO_LARGE, ERR_PROTOCOL. */

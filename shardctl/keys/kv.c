@@ -8,6 +8,7 @@
 #include "shardctl/keys/list.h"
 
 #include "base/assert.h"
+#include "base/containers/array.h"
 #include "proto/operations.h"
 #include "proto/shard_hash.h"
 #include <errno.h>
@@ -37,6 +38,7 @@ struct kv_words { /* how the value was given */
 #define GET_DETAILS                                                                                \
     "With several keys, get reads them atomically and prints each key, then its value on the\n"    \
     "next line. The exit code is 4 if a key does not exist.\n"                                     \
+    "With --stdin, it reads up to 1,048,576 keys in the same way.\n"                               \
     "For a single key that expires, --json includes the remaining TTL as ttl_ms.\n" KV_DETAILS
 #define VALUE_DETAILS                                                                              \
     "Without --ttl or --keep-ttl, put and cas remove the key's TTL. An append keeps it.\n"         \
@@ -430,6 +432,9 @@ static bool read_number(struct ctl *ctl, enum op_kind kind, const char *word, ui
 
 static int get_keys(struct ctl *ctl, enum encoding encoding, char *const *words, int count)
 {
+    if (count > SKV_SNAPSHOT_KEYS_MAX) {
+        return ctl_usage(ctl, "too many keys; at most %d are allowed", SKV_SNAPSHOT_KEYS_MAX);
+    }
     struct skv_key *keys = mem_calloc((size_t)count, sizeof(*keys));
     struct buf *bytes = mem_calloc((size_t)count, sizeof(*bytes));
     int code = CTL_DONE;
@@ -448,6 +453,37 @@ static int get_keys(struct ctl *ctl, enum encoding encoding, char *const *words,
     return code;
 }
 
+static int get_keys_of_stdin(struct ctl *ctl, enum encoding encoding)
+{
+    ARRAY(char *) lines = {0};
+    char *line = NULL;
+    size_t capacity = 0;
+    int code = CTL_DONE;
+    while (code == CTL_DONE && lines.count <= SKV_SNAPSHOT_KEYS_MAX) {
+        ssize_t size = getline(&line, &capacity, stdin);
+        if (size <= 0) {
+            break;
+        }
+        if (strlen(line) != (size_t)size) {
+            code = ctl_usage(ctl, "line %zu has a NUL byte; use --hex", lines.count + 1);
+        }
+        line[strcspn(line, "\n")] = '\0';
+        ARRAY_PUSH(&lines, mem_strdup(line));
+    }
+    if (code == CTL_DONE && ferror(stdin)) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "cannot read standard input: %s", strerror(errno));
+    }
+    if (code == CTL_DONE && lines.count > 0) {
+        code = get_keys(ctl, encoding, lines.items, (int)lines.count);
+    }
+    for (size_t i = 0; i < lines.count; i++) {
+        free(lines.items[i]);
+    }
+    ARRAY_DEINIT(&lines);
+    free(line);
+    return code;
+}
+
 int ctl_operate(struct ctl *ctl, int argc, char **argv)
 {
     int range_code = CTL_DONE;
@@ -460,7 +496,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     bool has_value = op_is(kind, OP_TAKES_VALUE);
     bool has_number = op_is(kind, OP_TAKES_NUMBER);
     struct list_flags list = {0};
-    struct flag rows[3 + LIST_FLAG_COUNT] = {
+    struct flag rows[4 + LIST_FLAG_COUNT] = {
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Key and value are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL, "Key and value are base64."},
         {"stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
@@ -475,6 +511,9 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
         rows[2 + LIST_FLAG_COUNT] = (struct flag){
             "max-staleness", FLAG_DURATION, &flags.staleness_ns, 0, TTL_NS_MAX, false, NULL, "TIME",
             "Read one key, without its TTL, from any replica that lags by at most this time."};
+        rows[3 + LIST_FLAG_COUNT] = (struct flag){
+            "stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
+            "Read the keys from standard input, one per line."};
     }
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     struct buf key = {0};
@@ -500,9 +539,9 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
                                   .flags = rows,
                                   .flag_count = 2 + (size_t)has_value +
                                                 (kind == OP_PUT || kind == OP_CAS ? 2 : 0) +
-                                                (kind == OP_GET ? LIST_FLAG_COUNT + 1 : 0),
-                                  .positional_min = has_value ? want - 1 : want,
-                                  .positional_max = kind == OP_GET ? SKV_STEPS_MAX : want};
+                                                (kind == OP_GET ? LIST_FLAG_COUNT + 2 : 0),
+                                  .positional_min = has_value || kind == OP_GET ? want - 1 : want,
+                                  .positional_max = kind == OP_GET ? SKV_SNAPSHOT_KEYS_MAX : want};
     if (!ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         free(words);
         return code;
@@ -511,9 +550,10 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
                              : flags.base64 ? ENCODING_BASE64
                                             : ENCODING_PLAIN;
     const struct kv_words given = {has_value, flags.from_stdin,
-                                   ctl_is_behind_dashes(argc, argv, words[count - 1])};
-    bool keys = kind == OP_GET && count > 1 && !list.prefix && !list.from_key;
-    if (count != want - (flags.from_stdin ? 1 : 0) && !keys) {
+                                   count > 0 && ctl_is_behind_dashes(argc, argv, words[count - 1])};
+    bool keys = kind == OP_GET && (flags.from_stdin ? count == 0 : count > 1) && !list.prefix &&
+                !list.from_key;
+    if (!keys && (count == 0 || count != want - (flags.from_stdin ? 1 : 0))) {
         code = ctl_want(ctl, &spec);
     } else if (flags.hex && flags.base64) {
         code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");
@@ -528,7 +568,8 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
         }
     }
     if (code == CTL_DONE && keys) {
-        code = get_keys(ctl, encoding, words, count);
+        code = flags.from_stdin ? get_keys_of_stdin(ctl, encoding)
+                                : get_keys(ctl, encoding, words, count);
         free(words);
         return code;
     }

@@ -3,6 +3,7 @@
  * OBSERVE and VALIDATE each put an entry into the log and answer when it is applied. The entry
  * proves that this replica still leads without relying on a lease, and the writes that were in
  * flight are applied before it. */
+#include "shardkv/machine/read/kv_view.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -198,6 +199,41 @@ static int change_pin(struct snapshot_call *call, enum kv_command_kind kind)
     return 0;
 }
 
+/* ---- ADD_KEYS and READ ---- */
+
+static int add_keys(struct snapshot_call *call)
+{
+    const struct kv_service_options *options = &call->service->options;
+    if (!replicates_pins(call)) {
+        return ERR_UNSUPPORTED;
+    }
+    int error = kv_barrier_add_keys(options->machine, &call->request, node_log_time(options->node),
+                                    &call->response.conflict);
+    if (error == 0) {
+        finish(call, 0, NULL);
+    }
+    return error;
+}
+
+static bool read_job(void *context, bool stopping)
+{
+    struct snapshot_call *call = context;
+    int error = stopping ? ERR_SHUTDOWN
+                         : kv_view_read(call->service->options.machine, &call->request,
+                                        &call->response, &call->values);
+    finish(call, service__view_error(call->service, store_failure_stop(error, "snapshot")), NULL);
+    return true;
+}
+
+static int read_view(struct snapshot_call *call)
+{
+    const struct msg_snapshot_request *request = &call->request;
+    if (request->keys.count == 0 || request->known_versions.count != request->keys.count) {
+        return ERR_INVALID;
+    }
+    return worker_add(call->service->options.worker, read_job, call);
+}
+
 /* ---- requests ---- */
 
 static int check_request(const struct snapshot_call *call, const char **text)
@@ -210,6 +246,9 @@ static int check_request(const struct snapshot_call *call, const char **text)
         call->request.defer_ms > SNAPSHOT_PAUSE_MS_MAX) {
         *text = "a snapshot needs an id other than 0, and a pause of at most 500 ms";
         return ERR_INVALID;
+    }
+    if (call->request.step == SNAPSHOT_READ) {
+        return 0; /* any replica that has the view may answer */
     }
     if (!node_is_leader(call->service->options.node)) {
         return ERR_NOT_LEADER;
@@ -238,6 +277,10 @@ static int start(struct snapshot_call *call)
         return change_pin(call, KV_COMMAND_RENEW);
     case SNAPSHOT_UNPIN:
         return change_pin(call, KV_COMMAND_UNPIN);
+    case SNAPSHOT_ADD_KEYS:
+        return add_keys(call);
+    case SNAPSHOT_READ:
+        return read_view(call);
     }
     return ERR_INVALID;
 }

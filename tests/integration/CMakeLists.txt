@@ -178,6 +178,7 @@ set(snapshot_environment SHARDKV_LIBRARY=${library}
 skv_test_program(cut_probe SOURCES snapshot/cut_probe.c USES client)
 skv_test(snapshot.Cluster integration ENV ${snapshot_environment}
     COMMAND ${PYTHON3} ${here}/snapshot/test_cluster.py ${bin} $<TARGET_FILE:cut_probe>)
+skv_test(snapshot.Keys integration ENV ${snapshot_environment} COMMAND ${PYTHON3} ${here}/snapshot/test_keys.py ${bin})
 skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
 add_dependencies(dependency_tests fork_user)
 skv_test(python.FollowerReads integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_follower_reads.py ${bin})

@@ -89,7 +89,7 @@ export class Client {
     return this.#run(() => transact(this.#connection, transaction, options));
   }
 
-  /** Reads up to 1,024 keys at one point in time. */
+  /** Reads keys at one point in time. Their values may total 16 MiB. */
   async snapshot(keys: readonly Bytes[], options: CallOptions = {}): Promise<(Omit<Entry, 'ttlMs'> | undefined)[]> {
     check.object('options', options, CALL_OPTIONS);
     const request = { keys: check.array('keys', keys).map((key, index) => check.key(`keys[${index}]`, key)) };

@@ -2,8 +2,10 @@
 #include "shardkv/machine/read/kv_barrier.h"
 
 #include "base/mutant.h"
+#include "base/rng.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/read/key_filter.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -33,6 +35,10 @@ struct barrier {
     struct bytes *keys; /* sorted; in `key_bytes` */
     uint32_t key_count;
     struct buf key_bytes;
+    /* In place of `keys`: */
+    struct key_filter *filter;
+    uint32_t filter_count; /* 0: it is not on many keys */
+    uint32_t added_count;  /* to the filter so far */
 };
 
 /* ---- one barrier's scope ---- */
@@ -69,8 +75,16 @@ static bool has_coordinator(const struct barrier *barrier, uint32_t shard)
     return found != NULL && found->coordinator;
 }
 
+static bool is_on_keys(const struct barrier *barrier)
+{
+    return barrier->key_count > 0 || barrier->filter_count > 0;
+}
+
 static bool has_key(const struct barrier *barrier, struct bytes key)
 {
+    if (barrier->filter != NULL) {
+        return key_filter_has(barrier->filter, key);
+    }
     return bsearch(&key, barrier->keys, barrier->key_count, sizeof(key), compare_keys) != NULL;
 }
 
@@ -95,6 +109,7 @@ static void barrier_destroy(struct barrier *barrier)
     if (barrier != NULL) {
         free(barrier->shards);
         free(barrier->keys);
+        key_filter_destroy(barrier->filter);
         buf_deinit(&barrier->key_bytes);
         free(barrier);
     }
@@ -121,8 +136,8 @@ static int check_shards(const struct kv_table *table, const struct msg_numbers *
 
 bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request)
 {
-    return request->linearizable && request->keys.count == 0 && request->prefix.size == 0 &&
-           request->after_key.size == 0 && request->before_key.size == 0;
+    return request->linearizable && request->keys.count == 0 && request->key_count == 0 &&
+           request->prefix.size == 0 && request->after_key.size == 0 && request->before_key.size == 0;
 }
 
 /* gives. The request's lists have passed check_shards. */
@@ -145,6 +160,7 @@ static struct barrier *barrier_create(const struct msg_snapshot_request *request
         r += shard == next_read;
         c += shard == next_coordinator;
     }
+    barrier->filter_count = request->key_count;
     barrier->key_count = request->keys.count;
     barrier->keys = mem_calloc(barrier->key_count + 1, sizeof(*barrier->keys));
     for (uint32_t i = 0; i < barrier->key_count; i++) {
@@ -216,7 +232,8 @@ static int check_scope(struct kv_machine *machine, const struct msg_snapshot_req
     error = error != 0 ? error : check_shards(table, &request->coordinators, shard);
     uint32_t shard_count = table->shard_count;
     kv_table_unref(table);
-    if (error != 0 || request->shards.count + request->coordinators.count == 0) {
+    if (error != 0 || request->shards.count + request->coordinators.count == 0 ||
+        (request->keys.count > 0 && request->key_count > 0)) {
         return error != 0 ? error : ERR_INVALID;
     }
     struct barrier *barrier = barrier_create(request);
@@ -228,6 +245,55 @@ static int check_scope(struct kv_machine *machine, const struct msg_snapshot_req
     }
     *out = barrier;
     return 0;
+}
+
+/* With the set's mutex held. NULL: there is no room. */
+static struct barrier *add_filter_barrier(struct barrier_set *set,
+                                          const struct msg_snapshot_request *request)
+{
+    size_t bytes = key_filter_bytes(request->key_count);
+    for (const struct barrier *other = set->first; other != NULL; other = other->next) {
+        bytes += other->filter != NULL ? key_filter_bytes(other->filter_count) : 0;
+    }
+    if (atomic_load(&set->count) >= KV_BARRIERS_MAX || bytes > KV_BARRIER_FILTERS_BYTES_MAX) {
+        return NULL;
+    }
+    struct barrier *barrier = barrier_create(
+        &(struct msg_snapshot_request){.id = request->id, .key_count = request->key_count});
+    barrier->filter = key_filter_create(request->key_count, rng_seed_from_system());
+    put_in(set, barrier);
+    return barrier;
+}
+
+int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                        uint64_t now_ms, bool *conflict)
+{
+    struct barrier_set *set = &machine->barriers;
+    uint64_t end = (uint64_t)request->key_offset + request->keys.count;
+    if (request->keys.count == 0 || end > request->key_count ||
+        request->key_count > SNAPSHOT_KEYS_MAX) {
+        return ERR_INVALID;
+    }
+    kv__barriers_expire(machine, now_ms);
+    pthread_mutex_lock(&set->mutex);
+    struct barrier *barrier = find(set, request->id);
+    int error = 0;
+    if (barrier == NULL && request->key_offset == 0) {
+        barrier = add_filter_barrier(set, request);
+        error = barrier == NULL ? ERR_BUSY : 0;
+    }
+    *conflict = barrier == NULL || barrier->filter == NULL ||
+                barrier->filter_count != request->key_count ||
+                barrier->added_count < request->key_offset;
+    if (!*conflict) {
+        barrier->raised_ms = now_ms;
+        for (; barrier->added_count < end; barrier->added_count++) {
+            key_filter_add(barrier->filter,
+                           request->keys.items[barrier->added_count - request->key_offset]);
+        }
+    }
+    pthread_mutex_unlock(&set->mutex);
+    return error;
 }
 
 int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_request *request,
@@ -244,6 +310,11 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
     pthread_mutex_lock(&set->mutex);
     struct barrier *former = take_out(set, request->id);
     barrier->raised_ms = now_ms;
+    if (former != NULL && former->filter_count == barrier->filter_count) {
+        barrier->filter = former->filter;
+        barrier->added_count = former->added_count;
+        former->filter = NULL;
+    }
     if (former != NULL && former->pause_until_ms != 0) {
         barrier->pause_ms = former->pause_ms;
         barrier->pause_until_ms = former->pause_until_ms;
@@ -307,7 +378,7 @@ static void list_txns(const struct kv_machine *machine, const struct barrier *ba
     const struct txn_shard *txns = &machine->txns.shards[shard->shard];
     const struct txn_entry *entry = shard->read ? txns->prepared : NULL;
     for (; entry != NULL; entry = entry->next) {
-        if (barrier->key_count == 0 || writes_key(barrier, entry->steps, entry->step_count)) {
+        if (!is_on_keys(barrier) || writes_key(barrier, entry->steps, entry->step_count)) {
             add_id(&out->prepared, entry->id);
             msg_numbers_add(&out->prepared, shard_of_key(entry->part.home, machine->shard_count));
         }
@@ -342,7 +413,8 @@ int kv_barrier_observe(struct kv_machine *machine, uint64_t id, uint64_t index,
     kv__apply_lock(machine);
     pthread_mutex_lock(&set->mutex);
     struct barrier *barrier = find(set, id);
-    out->conflict = barrier == NULL || !observe(machine, barrier, out);
+    out->conflict = barrier == NULL || barrier->shard_count == 0 ||
+                    barrier->added_count < barrier->filter_count || !observe(machine, barrier, out);
     if (barrier != NULL) {
         /* A delayed duplicate of the request observes again. The number tells the two apart, also
          * across restarts and leaders, so that no client validates what it has not seen. */
@@ -400,7 +472,7 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
     bool fits = true;
     for (uint32_t i = 0; i < request->keys.count && fits && !out->conflict; i++) {
         struct bytes key = request->keys.items[i];
-        if (!has_key(barrier, key)) {
+        if (barrier->key_count == 0 || !has_key(barrier, key)) {
             return ERR_INVALID;
         }
         const struct barrier_shard *shard =
@@ -421,15 +493,37 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
         }
         kv__row_release(machine, &row);
     }
-    size_t offset = 0; /* the buffer has stopped growing */
-    for (uint32_t i = 0; i < out->values.count && values->size > 0; i++) {
-        out->values.items[i].data = values->data + offset;
-        offset += out->values.items[i].size;
+    msg_views_place(&out->values, values);
+    return 0;
+}
+
+/* A view shows an expired key as absent, although a prepared transaction may rely on it. */
+static int find_expired_lock(struct kv_machine *machine, const struct barrier *barrier,
+                             uint32_t shard, bool *found)
+{
+    if (shard >= machine->txns.shard_count ||
+        !kv__has_ended(machine, shard, machine->shards[shard].first_end_ms)) {
+        return 0;
+    }
+    const struct txn_entry *entry = machine->txns.shards[shard].prepared;
+    for (; entry != NULL && !*found; entry = entry->next) {
+        for (uint32_t i = 0; i < entry->step_count && !*found; i++) {
+            struct kv_row_view row;
+            if (!has_key(barrier, entry->steps[i].key)) {
+                continue;
+            }
+            int error = kv__row_get(machine, shard, entry->steps[i].key, &row);
+            if (error != 0) {
+                return error;
+            }
+            *found = !row.found && row.filed_ms != 0;
+            kv__row_release(machine, &row);
+        }
     }
     return 0;
 }
 
-static int read_versions(const struct kv_machine *machine, const struct barrier *barrier,
+static int read_versions(struct kv_machine *machine, const struct barrier *barrier,
                          const struct msg_snapshot_request *request,
                          struct msg_snapshot_response *out)
 {
@@ -438,8 +532,15 @@ static int read_versions(const struct kv_machine *machine, const struct barrier 
             return ERR_INVALID;
         }
         const struct barrier_shard *shard = find_shard(barrier, request->shards.items[i]);
+        bool recorded = barrier->closed || barrier->filter != NULL;
         msg_numbers_add(&out->versions,
-                        barrier->closed ? shard->version : machine->shards[shard->shard].version);
+                        recorded ? shard->version : machine->shards[shard->shard].version);
+        int error = barrier->filter != NULL && request->pin
+                        ? find_expired_lock(machine, barrier, shard->shard, &out->conflict)
+                        : 0;
+        if (error != 0) {
+            return error;
+        }
     }
     return 0;
 }
@@ -467,7 +568,8 @@ int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_re
         error = request->keys.count > 0 ? read_keys(machine, barrier, request, out, values)
                                         : read_versions(machine, barrier, request, out);
     }
-    if (error == 0 && !out->conflict && out->versions.count < request->keys.count) {
+    if (error == 0 && !out->conflict &&
+        (request->keep || out->versions.count < request->keys.count)) {
         pthread_mutex_lock(&set->mutex);
         put_in(set, barrier);
         pthread_mutex_unlock(&set->mutex);
@@ -496,8 +598,10 @@ void kv__barriers_note_change(struct kv_machine *machine, const struct kv_row_ch
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        note(barrier, has_key(barrier, change->key) ||
-                          (!change->ended && excludes_writes(barrier, change->shard)));
+        /* Only a barrier that returns the rows itself conflicts with an expiry. */
+        if (!change->ended || barrier->key_count > 0) {
+            note(barrier, has_key(barrier, change->key) || excludes_writes(barrier, change->shard));
+        }
     }
     pthread_mutex_unlock(&set->mutex);
 }
@@ -517,7 +621,7 @@ void kv__barriers_close(struct kv_machine *machine, uint64_t id)
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     struct barrier *barrier = find(set, id);
-    if (barrier != NULL && barrier->key_count == 0 && !barrier->closed) {
+    if (barrier != NULL && !is_on_keys(barrier) && !barrier->closed) {
         barrier->closed = true;
         for (uint32_t i = 0; i < barrier->shard_count; i++) {
             const struct shard_record *record = kv__shard(machine, barrier->shards[i].shard);
@@ -533,7 +637,7 @@ void kv__barriers_note_group_txn(struct kv_machine *machine)
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        note(barrier, barrier->key_count == 0);
+        note(barrier, !is_on_keys(barrier));
     }
     pthread_mutex_unlock(&set->mutex);
 }
@@ -544,7 +648,7 @@ static bool conflicts(const struct barrier *barrier, const struct txn_entry *ent
     if (verb == TXN_DECIDE) {
         return has_coordinator(barrier, entry->shard);
     }
-    if (barrier->key_count == 0) {
+    if (!is_on_keys(barrier)) {
         return reads_shard(barrier, entry->shard);
     }
     return verb == TXN_PREPARE && writes_key(barrier, entry->steps, entry->step_count);
@@ -584,7 +688,7 @@ static bool would_conflict(const struct barrier *barrier, const struct write *wr
     if (write->verb == TXN_DECIDE && has_coordinator(barrier, write->shard)) {
         return true;
     }
-    if (barrier->key_count == 0) {
+    if (!is_on_keys(barrier)) {
         return write->is_group_txn ||
                (write->verb == TXN_PREPARE && reads_shard(barrier, write->shard));
     }

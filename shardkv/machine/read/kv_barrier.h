@@ -16,6 +16,9 @@
  * A linearizable barrier on shards also conflicts with every other write to them. The service
  * defers those (deferral.h). Removing a row that has already expired is not a write.
  *
+ * A barrier on many keys gets them from kv_barrier_add_keys, and keeps only their hashes. It does
+ * not conflict with an expiry: the client pins a view first, and validates again afterward.
+ *
  * Applying a PIN or RENEW with its id closes a barrier on shards: the snapshot is the state at that
  * command, so writes may follow it in the log at once.
  *
@@ -31,6 +34,8 @@
 enum {
     KV_BARRIERS_MAX = 1024,
     KV_BARRIERS_BYTES_MAX = 64 * 1024 * 1024,
+    /* Apart from that, so that large key snapshots cannot keep a backup out. */
+    KV_BARRIER_FILTERS_BYTES_MAX = 64 * 1024 * 1024,
     KV_BARRIER_ABANDONED_MS = 10 * 1000,
     /* A write that has waited this much longer than a barrier's pause passes that barrier, so that
      * overlapping snapshots cannot starve it. */
@@ -41,6 +46,12 @@ enum {
  * needs the permission to read all keys. */
 bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request);
 
+/* Creates the barrier `request->id` without shards, or adds keys to it. A repeated request has no
+ * effect. *conflict: earlier keys are missing, as after a failover. ERR_INVALID: more keys than
+ * `key_count`, or too many. ERR_BUSY: too many barriers. */
+int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                        uint64_t now_ms, bool *conflict) MUST_USE;
+
 /* Creates the barrier `request->id`, or replaces its scope. Its pause starts with the first request
  * that asks for one, and is never extended. ERR_INVALID: the lists are not ascending, or a key is
  * not in one of the shards. ERR_BUSY: too many barriers. ERR_SHARD_RANGE, ERR_WRONG_GROUP,
@@ -50,7 +61,7 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
 
 /* Call it when an entry, at `index`, that was proposed after kv_barrier_raise has been applied.
  * Fills `observation`, `prepared`, `decided` and `linearizable`, or sets `conflict` if the barrier
- * is gone or a shard has left. ERR_BUSY: too many transactions. */
+ * is gone, lacks keys, or a shard has left. ERR_BUSY: too many transactions. */
 int kv_barrier_observe(struct kv_machine *machine, uint64_t id, uint64_t index,
                        struct msg_snapshot_response *out) MUST_USE;
 
@@ -60,7 +71,8 @@ bool kv_barrier_has_conflict(struct kv_machine *machine,
 
 /* Call it when an entry that was proposed after the request arrived has been applied. Fills
  * `conflict`, or `versions` and `values`, which point into `values`. Removes the barrier, unless
- * not all values fit. ERR_INVALID: the request names what the barrier does not cover. Any other
+ * `keep` is set or not all values fit. For a barrier on many keys, the shards' versions are those
+ * at `observe`, and a newer row was ingested since. ERR_INVALID: the request names what the barrier does not cover. Any other
  * error is the store's, and final. */
 int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
                         struct msg_snapshot_response *out, struct buf *values) MUST_USE;

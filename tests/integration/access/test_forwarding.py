@@ -29,7 +29,7 @@ from secured_cluster import HANG_S, Cluster, Server, eventually  # noqa: E402
 ESTABLISHED, CHANGES, LOST, OUTAGE, RECOVERED = range(1, 6)
 PUT, DELETE, EXPIRE = range(1, 4)
 MIB = 1 << 20
-READS = {"Get", "SnapshotRead", "Scan", "Watch"}
+READS = {"Get", "SnapshotRead", "SnapshotStream", "Scan", "Watch"}
 
 
 def requests(prefix: bytes) -> list[tuple[str, dict]]:
@@ -39,6 +39,7 @@ def requests(prefix: bytes) -> list[tuple[str, dict]]:
             ("Increment", {"key": key}), ("Touch", {"key": key, "ttl_ms": 3_600_000}), ("Persist", {"key": key}),
             ("Delete", {"key": other}), ("CompareAndSet", {"key": other}), ("Batch", {"operations": [{"put": {"key": other}}]}),
             ("Transaction", {"mutations": [{"put": {"key": other + b"%d" % i}} for i in range(4)]}),
+            ("SnapshotStream", {"keys": [key, other]}), ("SnapshotRead", {"keys": [key + b"%d" % i for i in range(2000)]}),
             ("SnapshotRead", {"keys": [key, other]}), ("Scan", {"prefix": prefix}), ("Scan", {"prefix": prefix, "consistent": True}),
             ("Watch", {"prefix": prefix}), ("DeleteRange", {"prefix": prefix}), ("Put", {"key": key})]
 
@@ -47,7 +48,7 @@ def status_of(kv: KeyValue, method: str, **fields: Any) -> str:
     try:
         if method == "Watch":
             next(kv.stream(method, **fields))
-        elif method in ("Scan", "DeleteRange"):
+        elif method in ("Scan", "SnapshotStream", "DeleteRange"):
             list(kv.stream(method, **fields))
         elif method == "Batch":
             number = kv(method, **fields).results[0].status
@@ -257,7 +258,7 @@ class Streams(Case):
         self.assertEqual([(row.key, row.value, row.version > 0) for row in entries], [(keys[1], b"v", True), (b"missing", b"", False)])
         for method, fields in (("Scan", {"cursor": b"x"}), ("Scan", {"prefix": bytes(5000)}), ("Watch", {"resume_token": b"x"}),
                                ("Watch", {"key": b"a", "prefix": b"a"}), ("DeleteRange", {}), ("DeleteRange", {"start": b"z", "end": b"a"}),
-                               ("SnapshotRead", {"keys": [b""]}), ("SnapshotRead", {"keys": keys})):
+                               ("SnapshotRead", {"keys": [b""]}), ("SnapshotRead", {"keys": [b"k"] * (MIB + 1)})):
             self.assertEqual(status_of(kv, method, **fields), "INVALID_ARGUMENT", method)
 
         token = next(kv.stream("Watch", prefix=b"k/")).resume_token

@@ -43,7 +43,7 @@ static bool is_stream(const char *name)
     static const char *const streams[] = {
         METHOD_KV_BATCH,         METHOD_KV_WATCH,   METHOD_PEER_MESSAGES,   METHOD_HEALTH_WATCH,
         METHOD_CONTROLLER_WATCH, METHOD_REFLECTION, METHOD_REFLECTION_ALPHA, METHOD_API_SCAN,
-        METHOD_API_WATCH,        METHOD_API_DELETE_RANGE};
+        METHOD_API_WATCH,        METHOD_API_DELETE_RANGE, METHOD_API_SNAPSHOT_STREAM};
     for (size_t i = 0; i < sizeof(streams) / sizeof(streams[0]); i++) {
         if (strcmp(streams[i], name) == 0) {
             return true;

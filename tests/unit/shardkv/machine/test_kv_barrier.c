@@ -4,6 +4,7 @@
 #include "proto/fill_rows.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/read/kv_barrier.h"
+#include "shardkv/machine/read/kv_view.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -544,6 +545,97 @@ static void test_pins_of_one_user_do_not_evict_those_of_another(void **state)
     assert_false(is_pinned(f, first_scan));
 }
 
+/* Sends `key` as number `offset` of `count` keys. True: a conflict. */
+static bool add_key(struct fixture *f, const char *key, uint32_t offset, uint32_t count)
+{
+    struct bytes bytes = KEY(key);
+    const struct msg_snapshot_request request = {
+        .id = ID, .keys = {&bytes, 1, 1}, .key_offset = offset, .key_count = count};
+    bool conflict = false;
+    assert_int_equal(kv_barrier_add_keys(f->machine, &request, f->single.log.time_ms, &conflict),
+                     0);
+    f->request.key_count = count;
+    return conflict;
+}
+
+static void test_many_keys_conflict_only_with_their_writes(void **state)
+{
+    struct fixture *f = *state;
+    f->request.keep = true;
+    assert_false(add_key(f, f->read, 0, 1));
+    assert_false(add_key(f, f->read, 0, 1));
+    put_with_ttl(f, 5);
+    observe(f);
+    pass_time(f, 10);
+    assert_int_equal(
+        kv_single_run(&f->single, &(struct kv_command){.kind = KV_COMMAND_REMOVE_ENDED}), 0);
+    assert_int_equal(kv_single_put(&f->single, 0, f->other, "x").error, 0);
+    assert_int_equal(
+        kv_single_run(&f->single, &(struct kv_command){.kind = KV_COMMAND_PIN, .generation = ID}),
+        0);
+    assert_true(is_valid(f));
+    assert_true(is_valid(f));
+    assert_int_equal(kv_single_put(&f->single, 0, f->read, "x").error, 0);
+    assert_false(is_valid(f));
+}
+
+static void test_many_keys_with_some_missing_conflict(void **state)
+{
+    struct fixture *f = *state;
+    assert_true(add_key(f, f->other, 1, 2));
+    assert_false(add_key(f, f->read, 0, 2));
+    assert_int_equal(raise_barrier(f), 0);
+    assert_int_equal(kv_barrier_observe(f->machine, ID, 1, &f->response), 0);
+    assert_true(f->response.conflict);
+}
+
+static void test_many_keys_with_an_expired_lock_conflict(void **state)
+{
+    struct fixture *f = *state;
+    put_with_ttl(f, 5);
+    run_part(f, TXN_PREPARE, 5, put_of(f->read));
+    pass_time(f, 10);
+    assert_false(add_key(f, f->read, 0, 1));
+    observe(f);
+    f->request.pin = true;
+    assert_false(is_valid(f));
+}
+
+static void test_many_keys_beyond_their_memory_leave_room_for_others(void **state)
+{
+    struct fixture *f = *state;
+    struct bytes key = KEY(f->read);
+    struct msg_snapshot_request request = {
+        .id = ID, .keys = {&key, 1, 1}, .key_count = SNAPSHOT_KEYS_MAX};
+    int error = 0;
+    while (error == 0 && ++request.id < ID + 100) {
+        error = kv_barrier_add_keys(f->machine, &request, f->single.log.time_ms, &(bool){false});
+    }
+    assert_int_equal(error, ERR_BUSY);
+    observe(f);
+    assert_true(is_valid(f));
+}
+
+static void test_view_has_the_rows_at_its_pin(void **state)
+{
+    struct fixture *f = *state;
+    put_with_ttl(f, 5);
+    uint64_t version = kv_single_put(&f->single, 0, f->other, "old").version;
+    pass_time(f, 10);
+    f->request.moment = pin_as(f, 1);
+    assert_int_equal(kv_single_put(&f->single, 0, f->other, "new").error, 0);
+    want_key(f, f->read);
+    want_key(f, f->other);
+    assert_int_equal(kv_view_read(f->machine, &f->request, &f->response, &f->values), 0);
+    assert_int_equal(f->response.versions.count, 2);
+    assert_int_equal(f->response.versions.items[0], 0);
+    assert_int_equal(f->response.versions.items[1], version);
+    assert_true(bytes_equal(f->response.values.items[1], KEY("old")));
+    f->request.moment++;
+    assert_int_equal(kv_view_read(f->machine, &f->request, &f->response, &f->values),
+                     ERR_NOT_FOUND);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
@@ -562,6 +654,11 @@ int main(void)
         TEST(test_linearizable_conflicts_with_an_ingested_file),
         TEST(test_closed_barrier_has_the_state_at_its_closing),
         TEST(test_shards_prepare_conflicts),
+        TEST(test_many_keys_conflict_only_with_their_writes),
+        TEST(test_many_keys_with_some_missing_conflict),
+        TEST(test_many_keys_with_an_expired_lock_conflict),
+        TEST(test_many_keys_beyond_their_memory_leave_room_for_others),
+        TEST(test_view_has_the_rows_at_its_pin),
         TEST(test_shards_decide_and_finish_conflict),
         TEST(test_shard_that_leaves_conflicts),
         TEST(test_duplicate_observe_does_not_hide_a_conflict),
