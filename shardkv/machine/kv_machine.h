@@ -319,6 +319,7 @@ struct kv_history_request {
     uint64_t number, to_group;
     uint64_t after;
     uint64_t now_ms;
+    uint64_t unix_ms; /* the wall clock; 0: unknown */
     size_t bytes_max; /* at least one change is returned, whatever its size */
 };
 int kv_history_read(struct kv_machine *machine, const struct kv_history_request *request,

@@ -73,11 +73,13 @@ static bool history_job(void *context, bool stopping)
     struct move_call *call = context;
     const struct move_service_options *options = &call->service->options;
     struct kv_live_changes history = {0};
+    uint64_t unix_ms = options->clock != NULL ? clock_wall_ns(options->clock) / NS_PER_MS : 0;
     const struct kv_history_request request = {.shard = call->request.shard,
                                                .number = call->request.config_number,
                                                .to_group = call->request.to_group,
                                                .after = call->after_change,
                                                .now_ms = node_log_time(options->node),
+                                               .unix_ms = unix_ms,
                                                .bytes_max = call->bytes_max};
     int error = stopping ? ERR_SHUTDOWN : kv_history_read(options->machine, &request, &history);
     move__reply_read(call->service, call->call,

@@ -31,7 +31,7 @@ struct kept_change {
     uint64_t txn;       /* as msg_key_change.txn */
     uint32_t locked_ms; /* as msg_key_change.locked_ms */
     struct entry_stamp stamp; /* zero for an imported change */
-    uint64_t unix_ms;         /* as sm_command.unix_ms; likewise */
+    uint64_t unix_ms;         /* as sm_command.unix_ms; 0: unknown */
 };
 
 struct change_log *change_log_create(uint64_t bytes_max); /* gives */

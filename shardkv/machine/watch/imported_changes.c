@@ -14,6 +14,7 @@ enum {
 struct imported_change {
     struct blob *data; /* the key, then the value */
     uint64_t time_ms;
+    uint64_t unix_ms;
     uint64_t ttl_ms;
     uint64_t txn;
     uint32_t locked_ms;
@@ -124,6 +125,7 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
     }
     *next_slot(shard) = (struct imported_change){.data = data,
                                                  .time_ms = change->time_ms,
+                                                 .unix_ms = change->unix_ms,
                                                  .ttl_ms = change->ttl_ms,
                                                  .txn = change->txn,
                                                  .locked_ms = change->locked_ms,
@@ -164,6 +166,7 @@ void imported_changes_read(const struct imported_changes *imported, uint32_t sha
             .key = bytes_of(data.data, change->key_size),
             .value = bytes_of(data.data + change->key_size, data.size - change->key_size),
             .time_ms = change->time_ms,
+            .unix_ms = change->unix_ms,
             .ttl_ms = change->ttl_ms,
             .txn = change->txn,
             .locked_ms = change->locked_ms};

@@ -114,6 +114,9 @@ static bool pack_change(const struct kept_change *change, const struct kv_histor
     }
     /* The time of an imported change may be before log time 0, modulo 2^64. */
     int64_t age_ms = (int64_t)(request->now_ms - change->time_ms);
+    if (change->unix_ms != 0 && request->unix_ms != 0) { /* log time omits outages */
+        age_ms = (int64_t)(request->unix_ms - change->unix_ms);
+    }
     put_varint(out, change->number);
     put_u8(out, (uint8_t)change->kind);
     put_varint(out, age_ms > 0 ? (uint64_t)age_ms : 0);
@@ -126,14 +129,16 @@ static bool pack_change(const struct kept_change *change, const struct kv_histor
 }
 
 /* False: malformed. */
-static bool unpack_change(struct reader *reader, uint32_t shard, uint64_t now_ms,
+static bool unpack_change(struct reader *reader, uint32_t shard, const struct kv_machine *machine,
                           struct kept_change *out)
 {
     out->shard = shard;
     out->number = get_varint(reader);
     uint8_t kind = get_u8(reader);
     out->kind = (enum key_change_kind)kind;
-    out->time_ms = now_ms - get_varint(reader);
+    uint64_t age_ms = get_varint(reader);
+    out->time_ms = machine->time_ms - age_ms;
+    out->unix_ms = machine->unix_ms > age_ms ? machine->unix_ms - age_ms : 0;
     out->ttl_ms = get_varint(reader);
     out->txn = get_varint(reader);
     out->locked_ms = (uint32_t)get_varint(reader);
@@ -181,7 +186,7 @@ int kv__apply_history(struct kv_machine *machine, const struct kv_command *comma
     }
     struct kept_change change;
     for (struct reader reader = reader_of(command->rows); reader_left(&reader) > 0;) {
-        if (!unpack_change(&reader, command->shard, machine->time_ms, &change)) {
+        if (!unpack_change(&reader, command->shard, machine, &change)) {
             *answer = ERR_PROTOCOL;
             return 0;
         }
@@ -189,7 +194,7 @@ int kv__apply_history(struct kv_machine *machine, const struct kv_command *comma
     kv__apply_keep(machine, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1});
     struct reader reader = reader_of(command->rows);
     while (reader_left(&reader) > 0 &&
-           unpack_change(&reader, command->shard, machine->time_ms, &change)) {
+           unpack_change(&reader, command->shard, machine, &change)) {
         change_log_import(machine->changes, &change);
     }
     return 0;

@@ -140,6 +140,24 @@ class ExactRestore(unittest.TestCase):
         self.assertLessEqual(printed["earliest_unix_ms"], skewed[2] - 400)
         self.assertEqual(self.restore()[2], len(self.writes))
 
+    def test_watchers_get_the_original_time_after_an_outage(self):
+        outage_ms = 4000
+        with self.db.watch("cart") as watch:
+            token = watch.token
+        self.write(0)
+        sent_ms, acknowledged_ms = self.writes[-1]
+
+        def change_ms():
+            with self.db.watch("cart", token=token) as resumed:
+                return next(iter(resumed)).time * 1000
+
+        self.servers.end("g2r1", terminate=False)
+        time.sleep(outage_ms / 1000)
+        self.servers.start_member(2)
+        self.assertTrue(sent_ms - 2 <= change_ms() <= acknowledged_ms + 2)
+        self.servers.migrate(2)  # which adds the time in transit
+        self.assertTrue(sent_ms - 2 <= change_ms() < sent_ms + outage_ms)
+
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()
 
