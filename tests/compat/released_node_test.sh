@@ -59,10 +59,14 @@ rm -r "${work:?}/data"
 
 echo "== an encrypted full and incremental backup"
 start_node
+expect 0 "" "$ctl" restore "$work/encrypted" --key-file "$work/backup.key" --prefix=redis:0:list
+[ "$("${redis[@]}" lrange list 0 -1 | wc -l)" = 300 ] || fail "a prefix restores a list without its pages"
 json 'o["users"] == "restored"' "$ctl" restore "$work/encrypted" --key-file "$work/backup.key"
 check_rows expected-backup.jsonl "after the restore"
 
 echo "== the journal"
+json 'o["put"] == 11' "$ctl" restore "$work/journal" --prefix=account/1 --until="$(cat "$work/until.txt")"
+[ "$("$ctl" export --prefix=account/ | grep -c '"first"')" = 11 ] || fail "a prefix does not get its part of a transaction"
 json 'o["journal"]' "$ctl" restore "$work/journal" --rollback --yes --until="$(cat "$work/until.txt")"
 check_rows expected-until.jsonl "at the journal's middle"
 json 'o["journal"]' "$ctl" restore "$work/journal" --rollback --yes --users=replace

@@ -11,14 +11,15 @@ import time
 import unittest
 from pathlib import Path
 
-BUILD = Path(sys.argv[1]).resolve()
-SOURCE = Path(__file__).resolve().parents[3]
-os.environ["SHARDKV_LIBRARY"] = f"{BUILD}/lib/libshardkv.so"
-sys.path += [f"{SOURCE}/tests/support/python", f"{SOURCE}/client/python"]
-import shardkv
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
+os.environ["SHARDKV_LIBRARY"] = os.path.abspath(f"{sys.argv[1]}/lib/libshardkv.so")
 from checks import keywords, run_tests
 from cluster import Cluster, is_stopped, wait_until
 
+import shardkv
+
+BUILD = Path(sys.argv[1]).resolve()
 HOUR = 3600
 INTENT_TTL = 100 * 365 * 24 * HOUR
 

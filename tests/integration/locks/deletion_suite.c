@@ -196,6 +196,7 @@ static void put_late_key(const char *value)
     CHECK_EQ(skv_put(client, "k/late", 6, value, strlen(value), HANG_MS, &result), SKV_OK);
 }
 
+/* NOLINTNEXTLINE(bugprone-reserved-identifier): the linker's names for --wrap */
 __typeof__(client__start_together) __real_client__start_together, __wrap_client__start_together;
 int __wrap_client__start_together(struct skv_client *owner, const struct skv_command *commands,
                                   const struct request_tag *const *tags, uint32_t count,
