@@ -95,9 +95,8 @@ class AbandonedPops(unittest.TestCase):
     def test_a_commit_that_outlasts_the_timeout_loses_nothing(self):
         self.start("--timeout=2s")
         for number, command in enumerate(("BLPOP list 0", "BLMPOP 0 1 list LEFT COUNT 9"), 1):
-            with self.commit_in_flight(command) as client:
-                with self.assertRaises(ConnectionError):
-                    self.fail(client.read())
+            with self.commit_in_flight(command) as client, self.cluster.stopped_group(), self.assertRaises(ConnectionError):
+                self.fail(client.read())
             self.await_returns(number)
             self.assert_unchanged()
 
