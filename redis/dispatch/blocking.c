@@ -6,7 +6,6 @@
 #include "base/codec.h"
 #include "redis/storage/layout.h"
 #include "redis/storage/row_watch.h"
-#include "redis/storage/transaction/head.h"
 
 #include <event2/event.h>
 
@@ -98,15 +97,9 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     evtimer_add(state->block.timer, &delay);
 }
 
-/* The command's own run can put intents on absent keys, and must not wake itself. */
 static bool may_add_elements(const struct skv_change *change)
 {
-    struct intent intent;
-    if (change->kind != SKV_CHANGE_PUT) {
-        return change->kind == SKV_CHANGE_LOST;
-    }
-    return !intent_decode(bytes_of(change->value, change->value_size), &intent) ||
-           intent.after.object.size > 0;
+    return change->kind == SKV_CHANGE_PUT || change->kind == SKV_CHANGE_LOST;
 }
 
 static void on_row_event(void *context, const struct row_event *event)

@@ -22,8 +22,9 @@ enum {
 enum row_kind {
     ROW_HEAD = 'h',
     ROW_PAGE = 'p',
+    /* Only gateways of version 0.3 write these two. */
     ROW_LEASE = 'l',    /* protects a commit's pages that were written ahead of their head */
-    ROW_DECISION = 'd', /* the state of a large commit */
+    ROW_DECISION = 'd', /* the state of a commit with intents */
 };
 
 struct row_name {
@@ -48,7 +49,7 @@ void layout_key_of_head(struct buf *out, struct bytes head);
 /* False: it is neither a head nor an auxiliary row. */
 bool layout_parse(struct bytes row_key, struct row_name *out);
 
-/* A large commit temporarily replaces heads with intents. They have a longer TTL than any other
+/* Version 0.3 temporarily replaces heads with intents. They have a longer TTL than any other
  * row, so that a scan of keys alone can recognize them. Only tx_get can say if such a key exists. */
 #define LAYOUT_TTL_MS_MAX (90LL * 365 * 24 * 3600 * 1000)
 static inline bool layout_is_intent(uint64_t ttl_ms)

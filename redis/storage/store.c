@@ -217,7 +217,6 @@ struct skv_result store_run_once(struct store *store, struct skv_command command
     struct skv_result result;
     struct window window = {.fiber = fiber_current(), .left = 1};
     struct operation operation = {&window, &result, NULL};
-    command.timeout_ms = store->timeout_ms;
     metric_add(&redis_cluster_write_count, 1);
     int error = client__start_once(store->client, &command, id, 0, on_done, &operation);
     if (error != 0) {
@@ -240,6 +239,11 @@ void store_error_text(const struct store *store, int code, char text[STORE_ERROR
 {
     char why[SKV_ERROR_TEXT_BYTES];
     client__reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
+    if (code == SKV_UNSUPPORTED) {
+        (void)snprintf(why, sizeof(why),
+                       "it is too large for the cluster's version; upgrade all servers, and run "
+                       "'shardctl upgrade finish'");
+    }
     const char *start = "ERR the command was not executed:";
     if (code == SKV_DENIED) {
         start = "NOPERM";

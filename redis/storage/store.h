@@ -28,7 +28,8 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
 int store_read(struct store *store, const struct skv_command *commands, size_t count,
                struct skv_result *results, uint64_t *reply_ids);
 
-/* Suspends. Runs a write at most once for each `id`; a repetition returns the first result. */
+/* Suspends. Runs a write, which needs a timeout, at most once for each `id`. A repetition returns
+ * the first result. */
 struct skv_result store_run_once(struct store *store, struct skv_command command,
                                  struct request_id id);
 

@@ -1,12 +1,14 @@
 /* Deletes pages that no head refers to, in the background.
  *
- * A page that is unreachable from its key's current head can only become reachable while the lease
- * of its commit exists: a commit either writes its pages atomically with the head, or writes the lease
- * first and is conditional on it. So the sweeper lists the pages, then reads their leases, then reads
- * the head, and deletes the unreachable pages that had no lease.
+ * A commit writes its pages atomically with the head, so a page that is unreachable from the head stays
+ * so. There are two exceptions.
  *
- * A restore breaks that rule, so every deletion of a page first checks the head, and depends on its
- * version. A page can then only vanish before its head is restored, and the restore writes it again. */
+ * A gateway of version 0.3 may write pages first, under a lease on which its commit depends. So the
+ * sweeper lists the pages, then reads their leases, then reads the head, and deletes the unreachable
+ * pages that had no lease.
+ *
+ * A restore writes rows in any order. So every deletion of a page first checks the head, and depends on
+ * its version. A page can then only vanish before its head is restored, and the restore writes it again. */
 #ifndef REDIS_STORAGE_SWEEPER_H
 #define REDIS_STORAGE_SWEEPER_H
 
@@ -24,7 +26,7 @@ void sweeper_flush(uint64_t deadline_ms);
 
 /* None of these suspends. Each copies its arguments, and may be ignored if too much is queued. */
 
-/* Deletes a row that is known to be garbage, after a grace period for readers of the previous head. */
+/* Deletes a page that is known to be garbage, after a grace period for readers of the previous head. */
 void sweeper_delete_row(struct store *store, struct bytes row_key);
 /* Sweeps one key after that period. */
 void sweeper_sweep_key(struct store *store, struct bytes head);

@@ -101,8 +101,9 @@ struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key);
 /* Whether a key that the run has not changed exists, even with a corrupt value. The commit does not
  * depend on it. */
 bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key);
-/* For the sweeper: this run sees keys whose deadline has passed, for as long as their heads exist. */
-void tx_keep_overdue(struct tx *tx);
+/* For the sweeper: this run sees only what the heads hold. A key exists even after its deadline, and an
+ * intent that cannot be replaced fails the run. */
+void tx_read_as_stored(struct tx *tx);
 /* As tx_get and object_reset, but without reading the key. */
 struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum object_type type);
 /* The next tx_get that must read from the cluster also reads this key, in parallel. */

@@ -109,7 +109,8 @@ static void run_randomkey(struct call *call)
 
 const struct command scan_commands[] = {
     {"dbsize", run_dbsize, 1, COMMAND_READONLY | COMMAND_ALONE,
-     .difference = "It counts the keys in linear time. Like KEYS, it is not a snapshot."},
+     .difference = "It counts the keys in linear time, and reads those that have a TTL. "
+                   "Like KEYS, it is not a snapshot."},
     {"keys", run_keys, 2, COMMAND_READONLY | COMMAND_ALONE,
      .difference = "It is not a snapshot, even in MULTI or a script: keys that other clients "
                    "create or delete meanwhile may or may not appear."},

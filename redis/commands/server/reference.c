@@ -19,7 +19,7 @@ static const struct reference_row general_differences[] = {
                  "Sentinel mode."},
     {"Unknown outcome", "If the gateway cannot learn within `--timeout` whether a write was "
                         "committed, it closes the connection."},
-    {"Expiry", "Deadlines and `TIME` follow the median of the controllers' clocks, not the "
+    {"Expiry", "Expiry and `TIME` follow the median of the controllers' clocks, not the "
                "gateway's clock."},
     {"Blocked clients", "They are served in order on each gateway, but not across gateways. A "
                         "command that closely follows a push can take the element first."},
@@ -38,7 +38,8 @@ static const struct reference_row limits[] = {
     {"Element of a collection", "about 8 MB"},
     {"Memory for running one command, transaction or script",
      "1 GiB; 1 MiB while other commands hold more than `--total-client-memory`"},
-    {"Missing keys in one read by a user without write permission", "1,024"},
+    {"Rows in one write: keys read, plus keys and pages written", "1,048,576"},
+    {"Missing keys in one read", "1,048,576"},
     {"Argument or reply", "512 MiB"},
     {"Arguments of a command", "8,388,608"},
     {"Inline command", "64 KiB"},

@@ -6,6 +6,7 @@
 enum {
     DELETE_WINDOW = TXN_SHARDS_MAX - 1, /* without a tag, each page can be in another shard */
     CONDITIONAL_TRIES = 2,
+    TRIES_MAX = 8,
 };
 
 void candidates_reset(struct candidates *key, const struct row_name *name)
@@ -67,7 +68,7 @@ static void keep_page(void *context, struct page_id id)
 static void keep_reachable(struct tx *tx, void *context)
 {
     struct candidates *key = context;
-    tx_keep_overdue(tx);
+    tx_read_as_stored(tx);
     struct object *object = tx_get(tx, key->db, buf_view(&key->key));
     key->head_has_pages = false;
     if (key->pages.count > 0) {
@@ -101,7 +102,11 @@ static int delete_last(struct candidates *key, struct store *store, size_t count
     }
     steps[count] = (struct txn_step){
         .kind = TXN_IF_VERSION, .key = buf_view(&key->head), .version = key->version};
-    txn_put(&packed, steps, (uint32_t)count + conditional);
+    if (!conditional && key->version != 0) {
+        /* Any condition on the head keeps a backup from having the deletion with an older head. */
+        steps[count].kind = TXN_IF_PRESENT;
+    }
+    txn_put(&packed, steps, (uint32_t)count + 1);
     const struct skv_command command = {.op = SKV_TXN,
                                         .key = steps->key.data,
                                         .key_size = steps->key.size,
@@ -121,7 +126,7 @@ static int delete_last(struct candidates *key, struct store *store, size_t count
 int candidates_delete(struct candidates *key, struct store *store, uint64_t *deleted_count)
 {
     int code = SKV_VERSION_MISMATCH;
-    for (unsigned tries = 0; code == SKV_VERSION_MISMATCH && tries <= CONDITIONAL_TRIES; tries++) {
+    for (unsigned tries = 0; code == SKV_VERSION_MISMATCH && tries < TRIES_MAX; tries++) {
         code = candidates_drop_reachable(key, store);
         while (code == SKV_OK && key->pages.count > 0) {
             size_t count = key->pages.count < DELETE_WINDOW ? key->pages.count : DELETE_WINDOW;

@@ -1,7 +1,8 @@
-/* Deletes garbage rows after the grace period. Each store with pending rows has a queue and a fiber,
+/* Deletes garbage pages after the grace period. Each store with pending rows has a queue and a fiber,
  * so that a throttled user delays no other. A later pass finds the rows that could not be deleted. */
 #include "redis/storage/sweeper/internal.h"
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/containers/hash_table.h"
 #include "base/metrics.h"
@@ -64,26 +65,14 @@ static void delete_pages_of_key(struct round *round, struct row_name name)
     candidates_deinit(&key);
 }
 
-static void delete_other_row(struct store *store, struct bytes row)
-{
-    const struct skv_command command = {.op = SKV_DELETE, .key = row.data, .key_size = row.size};
-    struct skv_result result;
-    int code = store_run(store, &command, 1, &result);
-    skv_result_free(&result);
-    metric_add(&redis_sweep_deleted_rows_count, code == SKV_OK);
-    report(code, 1);
-}
-
 static void run_worker(void *context)
 {
     struct round *round = context;
     while (round->next < round->rows.count) {
         struct row_name name;
-        if (next_is_page(round, &name)) {
-            delete_pages_of_key(round, name);
-        } else {
-            delete_other_row(round->store, round->rows.items[round->next++]);
-        }
+        bool is_page = next_is_page(round, &name);
+        ASSERT(is_page);
+        delete_pages_of_key(round, name);
     }
     if (--round->worker_count == 0) {
         fiber_wake(round->waiter);

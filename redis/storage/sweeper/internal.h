@@ -12,12 +12,10 @@ enum { SWEEPER_GRACE_MS = 2000 };
 struct sweep {
     struct store *store;
     bool throttled;
-    struct buf *decisions; /* if not NULL, receives the keys of final decisions (put_sized) */
 
     /* Results; zero them first. */
     int code; /* of the latest failure */
     uint64_t garbage_count;
-    bool has_intents; /* that are still unresolved */
     bool has_leased_pages;
     bool has_live_pages;
     int64_t expire_at_ms; /* of the last key that had pages */

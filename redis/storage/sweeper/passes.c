@@ -25,7 +25,6 @@ struct offer {
 
 static struct hash_table offers; /* by store */
 static uint64_t pass_interval_ms;
-static struct buf earlier_decisions; /* that the previous pass saw */
 
 static bool offers_store(const void *offer, const void *store)
 {
@@ -72,35 +71,14 @@ static int probe_deletion(struct store *store, struct bytes prefix)
     return code;
 }
 
-/* All intents of a decision exist before it is final. So none is left after a later pass that has
- * resolved every intent. */
-static bool sweep_whole_prefix(struct sweep *sweep, struct bytes prefix)
-{
-    struct buf decisions = {0};
-    sweep->decisions = &decisions;
-    bool complete = sweeper__sweep(sweep, prefix);
-    sweep->decisions = NULL;
-    if (complete && sweep->code == SKV_OK && !sweep->has_intents) {
-        for (struct reader rows = reader_of(buf_view(&earlier_decisions));
-             reader_left(&rows) > 0;) {
-            sweeper__delete_patiently(sweep->store, get_sized(&rows, SIZE_MAX));
-            sweep->garbage_count++;
-        }
-    }
-    buf_deinit(&earlier_decisions);
-    earlier_decisions = decisions;
-    return complete;
-}
-
 /* Returns SKV_OK if it has listed all rows of the scope. */
-static int sweep_scope_as(struct store *store, uint32_t scope, struct bytes prefix)
+static int sweep_scope_as(struct store *store, struct bytes prefix)
 {
     struct sweep sweep = {.store = store, .throttled = true, .code = probe_deletion(store, prefix)};
     if (sweep.code != SKV_OK) {
         return sweep.code;
     }
-    bool complete =
-        scope == WHOLE_PREFIX ? sweep_whole_prefix(&sweep, prefix) : sweeper__sweep(&sweep, prefix);
+    bool complete = sweeper__sweep(&sweep, prefix);
     if (sweep.garbage_count > 0) {
         fiber_sleep_ms(SWEEPER_GRACE_MS); /* or the next pass could queue the same rows again */
     }
@@ -123,7 +101,7 @@ static int sweep_scope(uint32_t scope)
             continue;
         }
         struct store *store = store_ref(offer->store);
-        code = sweep_scope_as(store, scope, buf_view(&prefix));
+        code = sweep_scope_as(store, buf_view(&prefix));
         offer = find_offer(store); /* it may have been removed meanwhile */
         if (offer != NULL && code == SKV_DENIED) {
             offer->denied_scopes |= 1U << scope;
@@ -186,7 +164,6 @@ static void await_idle(uint64_t deadline_ms)
 void sweeper_flush(uint64_t deadline_ms)
 {
     sweeper__skip_grace_period();
-    await_idle(deadline_ms); /* queued leases would protect pages from the following sweeps */
     sweeper__hasten_keys();
     await_idle(deadline_ms);
 }

@@ -125,19 +125,6 @@ static void check_pages(struct sweep *sweep, struct candidates *key)
     key->pages.count = 0;
 }
 
-/* A read also succeeds if it cannot write the resolved value, so this checks the row afterwards. */
-static void resolve_intent(struct sweep *sweep, struct candidates *key)
-{
-    struct skv_command command = {.op = SKV_TTL, .key = key->head.data, .key_size = key->head.size};
-    struct skv_result result;
-    if (drop_reachable_pages(sweep, key) &&
-        succeeded(sweep, store_run(sweep->store, &command, 1, &result))) {
-        int64_t ttl_ms = skv_result_ttl_ms(&result);
-        sweep->has_intents |= ttl_ms > 0 && layout_is_intent((uint64_t)ttl_ms);
-        skv_result_free(&result);
-    }
-}
-
 static void move_to_key(struct sweep *sweep, struct candidates *key, const struct row_name *name)
 {
     if (bytes_equal(buf_view(&key->head), name->head) && key->pages.count < CANDIDATES_MAX) {
@@ -150,7 +137,6 @@ static void move_to_key(struct sweep *sweep, struct candidates *key, const struc
 static void visit_row(struct sweep *sweep, struct candidates *key, struct bytes row_key,
                       uint64_t ttl_ms)
 {
-    struct buf *decisions = sweep->decisions;
     struct row_name name;
     if (!layout_parse(row_key, &name)) {
         return;
@@ -160,10 +146,7 @@ static void visit_row(struct sweep *sweep, struct candidates *key, struct bytes 
         candidates_add(key, name.id);
     } else if (name.kind == ROW_HEAD && layout_is_intent(ttl_ms)) {
         move_to_key(sweep, key, &name);
-        resolve_intent(sweep, key);
-    } else if (name.kind == ROW_DECISION && ttl_ms == 0 && decisions != NULL &&
-               decisions->size < SCAN_BUFFER_BYTES) {
-        put_sized(decisions, row_key);
+        (void)drop_reachable_pages(sweep, key); /* reading the head resolves it */
     }
 }
 

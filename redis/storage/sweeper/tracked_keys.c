@@ -20,7 +20,7 @@ enum {
     WORKERS_MAX = 4,
     RETRY_MS = 5000,
     PASS_SPACING_MS = 10,
-    /* By then, the lease and the pages that the commit itself has queued are usually deleted. */
+    /* By then, the pages that the commit itself has queued are usually deleted. */
     SWEEP_DELAY_MS = SWEEPER_GRACE_MS + 200,
 };
 

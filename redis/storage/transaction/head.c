@@ -41,16 +41,6 @@ bool head_decode(struct bytes value, struct head *out)
            out->expire_at_ms >= 0 && out->claims.size % HEAD_CLAIM_BYTES == 0;
 }
 
-void intent_encode(struct buf *out, const struct intent *intent)
-{
-    put_u8(out, TAG_INTENT);
-    put_sized(out, intent->decision_key);
-    put_sized(out, intent->before.object);
-    put_u64(out, (uint64_t)intent->before.ttl_ms);
-    put_sized(out, intent->after.object);
-    put_u64(out, (uint64_t)intent->after.ttl_ms);
-}
-
 bool intent_decode(struct bytes value, struct intent *out)
 {
     if (value.size == 0 || value.data[0] != TAG_INTENT) {

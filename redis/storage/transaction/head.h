@@ -5,8 +5,8 @@
  *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 ttl_ms }
  *   claim   u64 ticket; u32 duration_ms
  *
- * Other first bytes are reserved for later formats. large_commit.c explains intents, and
- * contention.c claims. */
+ * Other first bytes are reserved for later formats. intents.c explains intents, which only version 0.3
+ * writes, and contention.c claims. */
 #ifndef REDIS_STORAGE_TRANSACTION_HEAD_H
 #define REDIS_STORAGE_TRANSACTION_HEAD_H
 
@@ -37,7 +37,6 @@ struct intent {
 /* An absent key is encoded as no bytes. The decoders return views into `value`. */
 void head_encode(struct buf *out, const struct head *head);
 bool head_decode(struct bytes value, struct head *out);
-void intent_encode(struct buf *out, const struct intent *intent);
 bool intent_decode(struct bytes value, struct intent *out);
 
 #endif

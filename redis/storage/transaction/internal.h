@@ -34,8 +34,8 @@ struct tx_entry {
     uint64_t version;
     uint64_t reply_id;     /* equal for entries of one linearizable read; 0: from the cache */
     uint64_t read_ms;      /* of a cached head: when the cluster last authorized a read of it */
-    int64_t stored_ttl_ms; /* 0: not known */
-    bool is_intent;        /* the row is an intent, and `stored` is its outcome */
+    bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
+    int64_t intent_ttl_ms; /* 0: none */
 
     struct head head; /* what `stored` holds, until object_reset */
     struct tree *trees[HEAD_TREES];
@@ -46,7 +46,6 @@ struct tx_entry {
 
     struct bytes encoded; /* the new head; empty: delete it */
     bool has_new_pages;
-    struct bytes lease_key; /* empty unless its pages were written ahead of the commit */
 };
 
 /* What lasts from one run of the body to the next. */
@@ -55,6 +54,7 @@ struct tx_retries {
     uint32_t runs;
     uint32_t conflicts;
     bool wants_snapshot; /* a read-only run has failed its validation */
+    bool lacks_snapshots; /* the cluster has refused one of this size */
     struct buf reads;    /* of the previous run: { varint db, sized key } */
     uint64_t ticket;     /* its position among claims; 0: none yet */
     uint64_t awaited_ticket;
@@ -74,7 +74,7 @@ struct tx {
     jmp_buf *catcher;
     bool retry; /* the reason of the abort is a conflict */
     bool expects_writes;
-    bool keeps_overdue;
+    bool reads_as_stored;
     bool tracks_outcome;
     uint64_t started_ms;
     int64_t now_ms;
@@ -122,15 +122,14 @@ static inline struct skv_command tx__command(enum skv_op op, struct bytes key)
 /* Runs reads, and aborts unless all are done. `reply_ids` may be NULL. */
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
                             uint64_t *reply_ids);
+struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
+                                  uint64_t *reply_ids);
 /* A reply ID that no other read has. */
 uint64_t tx__new_reply_id(void);
 /* Reads the entries' rows as they are, including intents and overdue heads. */
 void tx__fetch(struct tx *tx, const struct tx_list *entries);
 void tx__load_wanted(struct tx *tx);
-/* Sets stored_ttl_ms of all loaded entries that expire. */
-void tx__load_ttls(struct tx *tx);
-/* Reads the entries again, and returns one whose version has changed, or NULL. */
-struct tx_entry *tx__find_stale(struct tx *tx, const struct tx_list *entries);
+/* Whether its version has changed. */
 bool tx__is_stale(struct tx_entry *entry);
 /* For a run that changed nothing: retries unless its reads were all current at one instant. */
 void tx__validate(struct tx *tx);
@@ -149,8 +148,6 @@ struct txn_step *tx__step(struct tx *tx, enum txn_step_kind kind, struct bytes k
 
 /* ---- pager.c ---- */
 extern const struct tree_pager tx__pager; /* its context is an entry */
-/* The key of an auxiliary row of this run's commit. */
-struct bytes tx__commit_row(struct tx_entry *entry, enum row_kind kind, uint32_t number);
 
 /* ---- cache.c ---- */
 void page_cache_put(struct bytes row_key, struct bytes page);
@@ -163,8 +160,6 @@ bool head_cache_load(struct tx_entry *entry);
 void tx__commit(struct tx *tx);
 /* The cheapest command that runs these steps atomically. */
 struct skv_command tx__pack(struct tx *tx, const struct txn_step *steps, size_t count);
-/* Returns a failure of the write instead of aborting. */
-struct skv_result tx__write(struct tx *tx, const struct txn_step *steps, size_t count);
 /* Puts a head with this TTL (0: none), or deletes it if `value` is empty. */
 struct txn_step tx__head_step(const struct tx_entry *entry, struct bytes value, int64_t ttl_ms);
 static inline struct txn_step tx__version_step(const struct tx_entry *entry)
@@ -177,9 +172,7 @@ static inline struct txn_step tx__version_step(const struct tx_entry *entry)
 /* Runs the commit's command, and sets tx->result->doubt if its outcome is unknown. */
 struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command);
 
-/* ---- large_commit.c ---- */
-/* Commits the heads, but not tx->pages or tx->rows. */
-void tx__commit_large(struct tx *tx);
+/* ---- intents.c ---- */
 /* Replaces the intents among freshly fetched entries with their outcomes. */
 void tx__resolve_intents(struct tx *tx, const struct tx_list *entries);
 

@@ -106,7 +106,7 @@ struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
     entry->object.data = entry->head.data;
     entry->claims = entry->head.claims;
     entry->ttl_set = entry->is_intent; /* the row's own TTL is only the marker of an intent */
-    entry->ttl_ms = entry->stored_ttl_ms;
+    entry->ttl_ms = entry->intent_ttl_ms;
     entry->opened = true;
     entry->read = true;
     tx__push(tx, &tx->reads, entry);
@@ -162,7 +162,7 @@ uint64_t object_version(struct object *object)
     if (entry->changed) {
         return UINT64_MAX;
     }
-    return entry->stored.size > 0 || entry->tx->keeps_overdue ? entry->version : 0;
+    return entry->stored.size > 0 || entry->tx->reads_as_stored ? entry->version : 0;
 }
 
 static struct tree *open_tree(struct object *object, size_t index)

@@ -13,7 +13,7 @@
 bool tx__is_overdue(const struct tx_entry *entry)
 {
     struct head head;
-    return !entry->tx->keeps_overdue && head_decode(entry->stored, &head) &&
+    return !entry->tx->reads_as_stored && head_decode(entry->stored, &head) &&
            head.expire_at_ms != 0 && head.expire_at_ms <= cluster_time_ms();
 }
 

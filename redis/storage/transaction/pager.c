@@ -6,19 +6,11 @@
 /* Pages can be megabytes each, so the memory limit is checked after this many. */
 enum { LOAD_WINDOW = 128 };
 
-static struct bytes auxiliary_key(struct tx_entry *entry, enum row_kind kind, struct page_id id)
+static struct bytes page_key(struct tx_entry *entry, struct page_id id)
 {
     struct buf *key = tx__buffer();
-    layout_auxiliary(key, entry->row_key, kind, id);
+    layout_auxiliary(key, entry->row_key, ROW_PAGE, id);
     return tx_copy(entry->tx, buf_view(key));
-}
-
-struct bytes tx__commit_row(struct tx_entry *entry, enum row_kind kind, uint32_t number)
-{
-    while (entry->tx->commit_id == 0) {
-        entry->tx->commit_id = rng_seed_from_system();
-    }
-    return auxiliary_key(entry, kind, (struct page_id){entry->tx->commit_id, number});
 }
 
 static void *pager_alloc(void *context, size_t size)
@@ -43,7 +35,7 @@ static void pager_load(void *context, const struct page_id *ids, size_t count, s
         struct bytes *targets[LOAD_WINDOW];
         size_t miss_count = 0;
         for (; at < count && miss_count < LOAD_WINDOW; at++) {
-            struct bytes key = auxiliary_key(entry, ROW_PAGE, ids[at]);
+            struct bytes key = page_key(entry, ids[at]);
             pages[at] = tx_copy(entry->tx, page_cache_get(key));
             if (pages[at].size == 0) {
                 gets[miss_count] = tx__command(SKV_GET, key);
@@ -65,11 +57,13 @@ static struct page_id pager_store(void *context, struct bytes page)
 {
     struct tx_entry *entry = context;
     struct tx *tx = entry->tx;
-    uint32_t number = (uint32_t)tx->pages.count + 1;
-    tx__push(tx, &tx->pages,
-             tx__step(tx, TXN_PUT, tx__commit_row(entry, ROW_PAGE, number), page, 0));
+    while (tx->commit_id == 0) {
+        tx->commit_id = rng_seed_from_system();
+    }
+    struct page_id id = {tx->commit_id, (uint32_t)tx->pages.count + 1};
+    tx__push(tx, &tx->pages, tx__step(tx, TXN_PUT, page_key(entry, id), page, 0));
     entry->has_new_pages = true;
-    return (struct page_id){tx->commit_id, number};
+    return id;
 }
 
 static void pager_release(void *context, struct page_id id, bool with_descendants)
@@ -79,7 +73,7 @@ static void pager_release(void *context, struct page_id id, bool with_descendant
     tx__mark_changed(&entry->object); /* the old head must not outlive its page */
     entry->needs_sweep |= with_descendants;
     tx__push(tx, &tx->garbage,
-             tx__step(tx, TXN_DELETE, auxiliary_key(entry, ROW_PAGE, id), BYTES_EMPTY, 0));
+             tx__step(tx, TXN_DELETE, page_key(entry, id), BYTES_EMPTY, 0));
 }
 
 static void pager_fail(void *context, enum tree_failure failure)

@@ -1,9 +1,13 @@
 /* Reads heads, and checks that a read-only run saw one state of the cluster. */
 #include "redis/storage/transaction/internal.h"
 
+#include "client/client_internal.h"
 #include "redis/runtime/fiber.h"
 
-enum { READ_WINDOW = 2048 };
+enum {
+    READ_WINDOW = 2048,
+    SNAPSHOT_KEYS_PER_MS = 8, /* a snapshot gets time beyond the timeout, for this rate */
+};
 
 uint64_t tx__new_reply_id(void)
 {
@@ -27,8 +31,8 @@ struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, s
     return results;
 }
 
-static struct skv_result *read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
-                                     uint64_t *reply_ids)
+struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
+                                  uint64_t *reply_ids)
 {
     struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
     for (size_t i = 0; i < entries->count; i++) {
@@ -49,15 +53,17 @@ struct snapshot_call {
 static void call_snapshot(void *context)
 {
     struct snapshot_call *call = context;
-    call->code =
-        skv_snapshot(call->client, call->keys, call->count, call->timeout_ms, call->results);
+    call->code = client__snapshot(call->client, call->keys, call->count, call->timeout_ms,
+                                  call->results, TX_MEMORY_BYTES_MAX);
 }
 
-static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *entries)
+/* NULL: it is too large for the cluster or its version, and not `required`. */
+static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *entries, bool required)
 {
     struct snapshot_call call = {.client = store_client(tx->store),
                                  .count = entries->count,
                                  .timeout_ms = store_timeout_ms(tx->store)};
+    call.timeout_ms += (uint32_t)(call.count / SNAPSHOT_KEYS_PER_MS);
     call.keys = tx_alloc(tx, call.count * sizeof(*call.keys));
     call.results = tx_alloc(tx, call.count * sizeof(*call.results));
     for (size_t i = 0; i < call.count; i++) {
@@ -66,20 +72,35 @@ static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *ent
     }
     fiber_offload(call_snapshot, &call);
     tx__adopt(tx, call.results, call.count);
+    if (!required && (call.code == SKV_UNSUPPORTED || call.code == SKV_TOO_LARGE)) {
+        tx->retries->lacks_snapshots = true;
+        return NULL;
+    }
     if (call.code != SKV_OK) {
         tx_fail(tx, SKV_NOT_DONE, call.code);
     }
     return call.results;
 }
 
+/* Gets are cheaper, but a run that only reads must then validate them. That reads many keys twice, and
+ * rarely succeeds while they are being written. */
+static bool prefers_snapshot(const struct tx *tx, const struct tx_list *entries)
+{
+    bool reads_many = entries->count > SKV_STEPS_MAX && !tx->expects_writes;
+    return (tx->retries->wants_snapshot || reads_many) && !tx->retries->lacks_snapshots;
+}
+
 void tx__fetch(struct tx *tx, const struct tx_list *entries)
 {
-    bool as_snapshot = tx->retries->wants_snapshot && entries->count <= SKV_STEPS_MAX;
-    tx->retries->wants_snapshot = false;
     size_t memory_bytes = tx->memory_bytes;
-    uint64_t *reply_ids = tx_alloc(tx, entries->count * sizeof(*reply_ids));
     const struct skv_result *results =
-        as_snapshot ? read_snapshot(tx, entries) : read_heads(tx, entries, SKV_GET, reply_ids);
+        prefers_snapshot(tx, entries) ? read_snapshot(tx, entries, false) : NULL;
+    tx->retries->wants_snapshot = false;
+    uint64_t *reply_ids = NULL;
+    if (results == NULL) {
+        reply_ids = tx_alloc(tx, entries->count * sizeof(*reply_ids));
+        results = tx__read_heads(tx, entries, SKV_GET, reply_ids);
+    }
     uint64_t snapshot_id = tx__new_reply_id();
     tx->loaded_bytes += tx->memory_bytes - memory_bytes;
     for (size_t i = 0; i < entries->count; i++) {
@@ -88,7 +109,7 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
         entry->is_intent = false;
         entry->stored = bytes_of(results[i].value, results[i].value_size);
         entry->version = results[i].version;
-        entry->reply_id = as_snapshot ? snapshot_id : reply_ids[i];
+        entry->reply_id = reply_ids != NULL ? reply_ids[i] : snapshot_id;
         entry->read_ms = tx->started_ms;
     }
 }
@@ -108,31 +129,6 @@ void tx__load_wanted(struct tx *tx)
     }
 }
 
-/* A plain get does not return the TTL, because that can make the leader commit its clock first. */
-void tx__load_ttls(struct tx *tx)
-{
-    struct tx_list expiring = {0};
-    for (size_t i = 0; i < tx->entries.count; i++) {
-        struct tx_entry *entry = tx->entries.items[i];
-        struct head head;
-        if (entry->loaded && entry->stored_ttl_ms == 0 && head_decode(entry->stored, &head) &&
-            head.expire_at_ms != 0) {
-            /* This estimate remains if the row has changed, or its TTL is too long for a row. */
-            int64_t left_ms = head.expire_at_ms - tx_now_ms(tx);
-            entry->stored_ttl_ms = left_ms > 0 ? left_ms : 1;
-            tx__push(tx, &expiring, entry);
-        }
-    }
-    const struct skv_result *results = read_heads(tx, &expiring, SKV_TTL, NULL);
-    for (size_t i = 0; i < expiring.count; i++) {
-        struct tx_entry *entry = expiring.items[i];
-        int64_t ttl_ms = skv_result_ttl_ms(&results[i]);
-        if (results[i].version == entry->version && ttl_ms > 0) {
-            entry->stored_ttl_ms = ttl_ms;
-        }
-    }
-}
-
 static struct tx_entry *compare(const struct tx_list *entries, const struct skv_result *results)
 {
     for (size_t i = 0; i < entries->count; i++) {
@@ -144,15 +140,15 @@ static struct tx_entry *compare(const struct tx_list *entries, const struct skv_
     return NULL;
 }
 
-struct tx_entry *tx__find_stale(struct tx *tx, const struct tx_list *entries)
+static struct tx_entry *find_stale(struct tx *tx, const struct tx_list *entries)
 {
-    return compare(entries, read_heads(tx, entries, SKV_GET, NULL));
+    return compare(entries, tx__read_heads(tx, entries, SKV_GET, NULL));
 }
 
 bool tx__is_stale(struct tx_entry *entry)
 {
     void *item = entry;
-    return tx__find_stale(entry->tx, &(struct tx_list){.items = &item, .count = 1}) != NULL;
+    return find_stale(entry->tx, &(struct tx_list){.items = &item, .count = 1}) != NULL;
 }
 
 static bool is_one_read(const struct tx_list *entries)
@@ -181,19 +177,15 @@ void tx__validate(struct tx *tx)
         tx__push(tx, entry->version == 0 ? &absent : &present, entry);
     }
     uint64_t *reply_ids = tx_alloc(tx, absent.count * sizeof(*reply_ids));
-    struct tx_entry *stale = compare(&absent, read_heads(tx, &absent, SKV_GET, reply_ids));
+    struct tx_entry *stale = compare(&absent, tx__read_heads(tx, &absent, SKV_GET, reply_ids));
     for (size_t i = 0; i < absent.count; i++) {
         ((struct tx_entry *)absent.items[i])->reply_id = reply_ids[i];
     }
     if (stale == NULL && !is_one_read(&absent)) {
-        if (absent.count > SKV_STEPS_MAX) {
-            tx__commit_large(tx);
-            return;
-        }
-        stale = compare(&absent, read_snapshot(tx, &absent));
+        stale = compare(&absent, read_snapshot(tx, &absent, true));
     }
-    stale = stale != NULL ? stale : tx__find_stale(tx, &present);
-    if (stale != NULL && tx->reads.count > SKV_STEPS_MAX) {
+    stale = stale != NULL ? stale : find_stale(tx, &present);
+    if (stale != NULL && tx->retries->lacks_snapshots) {
         tx__conflict(tx, stale);
     } else if (stale != NULL) {
         head_cache_put(stale, 0);

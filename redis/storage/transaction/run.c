@@ -114,9 +114,9 @@ void tx_expect_writes(struct tx *tx)
     tx->expects_writes = true;
 }
 
-void tx_keep_overdue(struct tx *tx)
+void tx_read_as_stored(struct tx *tx)
 {
-    tx->keeps_overdue = true;
+    tx->reads_as_stored = true;
 }
 
 /* The next run reads all these keys at once, which shortens its window for conflicts. */

@@ -47,6 +47,7 @@ from redis_keys import (  # noqa: E402
     RedisTransfers,
     RedisTtls,
 )
+from redis_large import RedisLargeCommits  # noqa: E402
 from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
 from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -68,7 +69,8 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
-    RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams)}
+    RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
+    RedisLargeCommits)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]

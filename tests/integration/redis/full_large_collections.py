@@ -42,7 +42,7 @@ class LargeCollections(unittest.TestCase):
             for command in fill:
                 self.assertIsInstance(client(*command), int)
             client.close()
-            gateway.process.terminate()  # gracefully, so that it deletes its lease
+            gateway.process.terminate()  # gracefully, so that it deletes its garbage
             self.assertEqual(gateway.process.wait(90), 0)
         self.measure((length_command, key), COUNT, 1)
         for name, *arguments, expected in operations:

@@ -24,11 +24,7 @@ def append(number):
 
 
 def dump_fixed(gateway):
-    """A restored key gets the TTL that it had left, so its expiry time moves by the age of the backup."""
-    def expiry(client, key):
-        ttl_ms = client("PTTL", key)
-        return None if ttl_ms == -1 else round((time.time() * 1000 + ttl_ms - EXPIRY_MS) / 3_600_000)
-    return dump(gateway, "fixed:*", expiry)
+    return dump(gateway, "fixed:*", lambda client, key: client("PEXPIRETIME", key))
 
 
 class Backup(unittest.TestCase):

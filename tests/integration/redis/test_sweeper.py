@@ -80,7 +80,7 @@ class Sweeper(unittest.TestCase):
         self.fill(client, "deleted")
         self.assertEqual(client("DEL", "deleted"), 1)
         victim.kill()
-        # What a gateway leaves if it is killed in the middle of large commits.
+        # What a gateway of 0.3.0 leaves if it is killed in the middle of large commits.
         lease, decision = auxiliary_row("kill:0:live", "l", 1), auxiliary_row("kill:0:committed", "d", 3)
         protected = {lease, auxiliary_row("kill:0:live", "p", 1, 1), "kill:0:corrupt", auxiliary_row("kill:0:corrupt", "p", 1, 1)}
         for row in protected | {auxiliary_row("kill:0:live", "p", 2, 1)}:
@@ -97,14 +97,14 @@ class Sweeper(unittest.TestCase):
         delete_row(lease)
         delete_row("kill:0:corrupt")
         _, client = self.start("kill:", AGGRESSIVE)
-        await_value(lambda: list_rows(cluster, "kill:"), kept)
+        await_value(lambda: list_rows(cluster, "kill:"), kept | {decision})
         self.assertEqual([client("GET", "committed"), client("LRANGE", "live", 0, -1)], [b"new", ELEMENTS])
 
     def test_an_aggressive_sweeper_spares_concurrent_writes(self):
         sweeper, reader = self.start("busy:", AGGRESSIVE)
         _, writer = self.start("busy:")
         generator = random.Random(1)
-        # These pages are written ahead of their heads. Those of the last key are in all shards.
+        # These need large transactions. The pages of the last key are in all shards.
         lists = {key: [generator.randbytes(size) for _ in range(15_000_000 // size)]
                  for key, size in [("large", 7_000_000), ("many", 20_000), ("spread}", 100_000)]}
         for key, values in lists.items():

@@ -7,10 +7,11 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Cluster, wait_until
+from page_rows import MeteredGateway, await_value
 from redis_gateway import BIN_DIR, Error, Gateway, encode
 from two_groups import TwoGroups
 
-MANY = 1500  # more keys than a cluster transaction holds
+MANY = 1500  # needs a large transaction
 
 
 def mset(keys, value):
@@ -132,10 +133,34 @@ class Transactions(unittest.TestCase):
 
     def test_gateway_killed_in_a_large_commit_leaves_all_or_nothing(self):
         keys = names("killed", 20000)
-        with Gateway(self.cluster) as gateway, gateway.client() as client:
+        with MeteredGateway(self.cluster) as gateway, gateway.client() as client:
             client.send(*mset(keys, "x"))
-            wait_until(lambda: self.cluster.ctl("ttl", f"redis:0:{keys[0]}").returncode == 0, "the first intent")
+            wait_until(lambda: gateway.metric("large_commit_total") == 1, "the commit has begun")
         self.assertIn(self.first("EXISTS", *keys[::40]), (0, len(keys) // 40))
+
+    def test_gateway_killed_after_its_commit_point_loses_no_message(self):
+        keys = names("announced", 20000)
+        self.second("SUBSCRIBE", "announcements")
+        with Gateway(self.cluster) as gateway, gateway.client() as client:
+            commands = [["MULTI"], mset(keys, "x"), ("PUBLISH", "announcements", "done"), ["EXEC"]]
+            client.socket.sendall(b"".join(encode(*command) for command in commands))
+            await_value(lambda: self.first("GET", keys[0]), b"x", pause_s=0)
+        self.first("PUBLISH", "announcements", "later")
+        self.assertEqual(self.second.read()[2], b"done")
+        self.assertEqual(self.first("EXISTS", *keys[::40]), len(keys) // 40)
+
+    def test_large_commit_writes_each_row_once(self):
+        with MeteredGateway(self.cluster, "--sweep-interval=24h") as gateway, gateway.client() as client:
+            value = b"0123456789" * 900_000
+            self.assertEqual(client(*mset(names("single", MANY), 1), "single", value), "OK")
+            self.assertEqual(gateway.metric("cluster_write_total"), 1)
+        self.assertTrue(self.second("GET", "single") == value)
+
+    def test_wide_read_is_not_starved_by_writers(self):
+        keys = names("wide", MANY)
+        with self.repeating(lambda client, number: client(*mset(keys[::100], number)), (0, 0)):
+            for _ in range(3):
+                self.assertEqual(len(set(self.second("MGET", *keys)[::100])), 1)
 
     def test_refused_command_does_not_affect_its_neighbors(self):
         self.cluster.ctl("put", "redis:0:foreign", "not a head").check_returncode()

@@ -9,11 +9,11 @@ from server_checks import metric
 ELEMENTS = [b"%0128d" % i for i in range(300)]
 
 
-def await_value(read, expected):
+def await_value(read, expected, pause_s=0.2):
     deadline = time.monotonic() + 120
     while (value := read()) != expected:
         assert time.monotonic() < deadline, f"{value} instead of {expected}"
-        time.sleep(0.2)
+        time.sleep(pause_s)
 
 
 def parse_rows(hex_listing):

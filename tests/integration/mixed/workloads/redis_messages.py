@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import random
 import time
 from typing import Any
@@ -64,9 +65,14 @@ class RedisQueue(RedisWorkload):
         popped = self.popped.copy()
         numbers = [number for number, pop in popped.items() if pop.required_in(window)]
         numbers += [number_of(job, self.REPEATS) for job in ready + backlog]
-        missing = check_sequence("the queue", numbers, self.pushes, window)
+        expect(len(set(numbers)) == len(numbers), f"the queue has duplicates: {numbers[-100:]}")
+        # A job that was put back after a pop with an unknown outcome may follow later ones.
+        done = [number for number in numbers if self.pushes[number].outcome == Outcome.DONE]
+        late = {number for number, highest in zip(done, itertools.accumulate(done, max)) if number < highest}
+        missing = check_sequence("the queue", [number for number in numbers if number not in late], self.pushes, window)
         missing -= {number for number, pop in popped.items() if pop.possible_in(window)}
-        expect(len(missing) <= unknown, f"jobs {sorted(missing)} are missing, but only {unknown} pops have an unknown outcome")
+        missing |= late
+        expect(len(missing) <= unknown, f"jobs {sorted(missing)} are missing or late, but only {unknown} pops have an unknown outcome")
 
 
 class RedisPubSub(RedisWorkload):
