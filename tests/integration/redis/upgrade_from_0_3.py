@@ -1,0 +1,50 @@
+"""A new gateway on servers of 0.3.0, which SHARDKV_OLD_BIN_DIR has, and through their upgrade."""
+import os
+import sys
+import unittest
+
+from cluster import Cluster
+from page_rows import await_value
+from redis_gateway import BIN_DIR, Gateway
+
+OLD_BIN_DIR = os.environ["SHARDKV_OLD_BIN_DIR"]
+KEYS = [f"key:{i}" for i in range(1500)]
+
+
+def mset(keys, value):
+    return ["MSET", *(word for key in keys for word in (key, value))]
+
+
+class Upgrade(unittest.TestCase):
+    def check_unfinished(self, client):
+        small, large, other = client.pipeline([("SET", "small", 1, "EX", 1000), mset(KEYS, "new"), ("INCR", "small")])
+        self.assertEqual((small, other), ("OK", 2))
+        self.assertRegex(large.text, "^ERR .*not executed.*shardctl upgrade finish")
+        self.assertIn("shardctl upgrade finish", client("SET", KEYS[0], "x" * 9_000_000).text)
+        self.assertEqual(client("MGET", *KEYS), [b"old"] * len(KEYS))
+        self.assertEqual(client.pipeline([("RPUSH", "jobs", "job"), ("BLPOP", "jobs", 0)]), [1, [b"jobs", b"job"]])
+
+    def test_large_commits_are_refused_until_the_upgrade_is_finalized(self):
+        with Cluster(OLD_BIN_DIR) as cluster, Gateway(cluster) as gateway, gateway.client() as client:
+            for at in range(0, len(KEYS), 500):
+                self.assertEqual(client(*mset(KEYS[at:at + 500], "old")), "OK")
+            self.check_unfinished(client)
+            cluster.bin_dir = BIN_DIR
+            cluster.processes["c"].kill()
+            cluster.processes["c"].wait()
+            cluster.start("c", "shardctrler", "--id", "1", "--peers", f"1={cluster.controllers}", "--shards", str(cluster.shards))
+            for number in (1, 2, 3):
+                cluster.kill(number)
+                cluster.start_replica(number)
+            await_value(lambda: client("EXISTS", "small"), 1)
+            self.check_unfinished(client)
+            await_value(lambda: cluster.ctl("upgrade", "finish").returncode, 0)
+            self.assertEqual(client(*mset(KEYS, "new")), "OK")
+            self.assertEqual(client("MGET", *KEYS), [b"new"] * len(KEYS))
+
+
+if __name__ == "__main__":
+    if not os.path.exists(f"{OLD_BIN_DIR}/shardkv"):
+        print(f"SKIP: {OLD_BIN_DIR} has no programs")
+        sys.exit(77)
+    unittest.main()
