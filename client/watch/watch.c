@@ -323,6 +323,11 @@ bool watch_change_is_transactional(const struct skv_watch *watch)
     return watch_given(watch)->txn != CHANGE_TXN_NONE;
 }
 
+uint64_t watch_change_txn(const struct skv_watch *watch)
+{
+    return watch_given(watch)->txn;
+}
+
 size_t watch_next_bytes(struct skv_watch *watch)
 {
     pthread_mutex_lock(&watch->room->mutex);

@@ -20,6 +20,8 @@ void watch_report_opening(struct skv_watch *watch);
 uint64_t watch_position(struct skv_watch *watch);
 /* Whether a transaction made the change that skv_watch_next has just returned. */
 bool watch_change_is_transactional(const struct skv_watch *watch);
+/* That transaction, as msg_key_change.txn. */
+uint64_t watch_change_txn(const struct skv_watch *watch);
 /* The key and value bytes of the next change. 0: none has arrived, or it is SKV_CHANGE_LOST. */
 size_t watch_next_bytes(struct skv_watch *watch);
 
