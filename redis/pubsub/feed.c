@@ -33,8 +33,9 @@ static void deliver_to(const struct audience *audience, const struct channel_mes
     }
 }
 
-static void deliver(const struct channel_feed *feed, const struct channel_message *message)
+static void deliver(void *context, const struct channel_message *message)
 {
+    const struct channel_feed *feed = context;
     const struct audience *audience = topic_table_find(&feed->audiences, message->channel);
     if (audience != NULL) {
         deliver_to(audience, message);
@@ -65,7 +66,6 @@ static void disconnect_all(const struct channel_feed *feed, const char *reason)
 static void on_row_event(void *context, const struct row_event *event)
 {
     struct channel_feed *feed = context;
-    struct channel_message message;
     if (event->kind == ROW_WATCH_OPEN) {
         feed->open = true;
     } else if (event->kind == ROW_WATCH_FAILED) {
@@ -76,12 +76,10 @@ static void on_row_event(void *context, const struct row_event *event)
             disconnect_all(feed, "access_ended");
         }
     } else if (event->change->kind == SKV_CHANGE_LOST) {
+        reorder_clear(&feed->reorder);
         disconnect_all(feed, "messages_lost");
-    } else {
+    } else if (reorder_take(&feed->reorder, event, feed->prefix_size, deliver, feed)) {
         feed->version = event->change->version;
-        if (channel_message_parse(event, &message)) {
-            deliver(feed, &message);
-        }
     }
     wait_queue_wake_all(&feed->waiters);
 }
@@ -97,6 +95,7 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
             scope.name.size > 0 ? memcpy(feed + 1, scope.name.data, scope.name.size) : NULL;
         struct buf key = {0};
         channel_row_key(&key, scope);
+        feed->prefix_size = scope.kind == TOPIC_PATTERN ? key.size : SIZE_MAX;
         feed->listener = row_watch_add(store_ref(store), buf_view(&key),
                                        scope.kind == TOPIC_PATTERN, on_row_event, feed);
         buf_deinit(&key);
@@ -116,6 +115,7 @@ void channel_feed_release(struct channel_feed *feed)
     }
     row_watch_remove(feed->listener);
     topic_table_clear(&feed->audiences);
+    reorder_clear(&feed->reorder);
     store_unref(feed->store);
     free(feed->error);
     free(feed);

@@ -3,7 +3,7 @@
 #ifndef REDIS_PUBSUB_FEED_H
 #define REDIS_PUBSUB_FEED_H
 
-#include "redis/pubsub/message.h"
+#include "redis/pubsub/reorder.h"
 #include "redis/runtime/wait_queue.h"
 
 struct subscription;
@@ -18,6 +18,8 @@ struct channel_feed {
     char *error; /* a Redis error, once it has failed */
     int code;
     uint64_t version; /* of the last change that was delivered */
+    size_t prefix_size; /* of its rows' keys; SIZE_MAX: it has one row */
+    struct reorder reorder;
     struct wait_queue waiters;
     struct topic_table audiences;
 };

@@ -13,6 +13,8 @@ enum {
     HEADER_BYTES = 1 + 8,
     MESSAGE_TTL_MS = 5000, /* part of the stored format: see is_restored */
     READ_PAUSE_MS = 1000,
+    MARKER_OPENS = 0x80,
+    MARKER_CLOSES = 0x81,
 };
 static_assert(LAYOUT_PREFIX_BYTES_MAX + sizeof(CHANNELS_TAG) + TOPIC_NAME_BYTES_MAX <=
                   SKV_KEY_BYTES_MAX,
@@ -28,18 +30,43 @@ void channel_row_key(struct buf *out, struct topic topic)
                      topic.kind == TOPIC_PATTERN ? pattern_literal_prefix(topic.name) : topic.name);
 }
 
+static void put_markers(struct tx *tx, const struct bytes *keys, size_t count, bool is_before)
+{
+    for (size_t i = 0; i < count; i++) {
+        struct bytes next = i + 1 < count ? keys[i + 1] : BYTES_EMPTY;
+        size_t shared = 0;
+        while (shared < keys[i].size && shared < next.size &&
+               keys[i].data[shared] == next.data[shared]) {
+            shared++;
+        }
+        uint8_t value[HEADER_BYTES] = {is_before ? MARKER_OPENS : MARKER_CLOSES};
+        store_u64(value + 1, shared);
+        tx_put_row(tx, keys[i], bytes_of(value, sizeof(value)), MESSAGE_TTL_MS);
+    }
+}
+
+/* Strictly increasing within a run, because subscribers sort a large commit's messages by it. */
+static uint64_t next_time_ns(const struct tx *tx)
+{
+    uint64_t now_ns = clock_wall_ns(clock_system());
+    struct bytes last = tx_last_row_value(tx);
+    uint64_t last_ns = last.size >= HEADER_BYTES ? load_u64(last.data + 1) : 0;
+    return now_ns > last_ns ? now_ns : last_ns + 1;
+}
+
 void channel_publish(struct tx *tx, struct topic channel, struct bytes payload)
 {
     static struct buf key; /* a local one would leak in an abort */
     uint8_t *value = tx_scratch(tx, HEADER_BYTES + payload.size, 1);
     value[0] = (uint8_t)channel.kind;
-    store_u64(value + 1, clock_wall_ns(clock_system()));
+    store_u64(value + 1, next_time_ns(tx));
     if (payload.size > 0) {
         memcpy(value + HEADER_BYTES, payload.data, payload.size);
     }
     buf_clear(&key);
     channel_row_key(&key, channel);
     tx_put_row(tx, buf_view(&key), bytes_of(value, HEADER_BYTES + payload.size), MESSAGE_TTL_MS);
+    tx_enclose_rows(tx, put_markers);
 }
 
 /* A restore writes a row with the TTL that it had left. The only other write that has less than the
@@ -63,6 +90,16 @@ bool channel_message_parse(const struct row_event *event, struct channel_message
     out->position = (struct message_position){change->version, get_u64(&value)};
     out->payload = get_bytes(&value, reader_left(&value));
     return !key.failed && !value.failed && (kind == TOPIC_CHANNEL || kind == TOPIC_SHARD_CHANNEL);
+}
+
+bool channel_marker_parse(const struct row_event *event, struct channel_marker *out)
+{
+    const struct skv_change *change = event->change;
+    struct reader value = reader_of(bytes_of(change->value, change->value_size));
+    uint8_t kind = get_u8(&value);
+    *out = (struct channel_marker){kind == MARKER_OPENS, get_u64(&value)};
+    return change->kind == SKV_CHANGE_PUT && event->is_transactional && reader_done(&value) &&
+           (kind == MARKER_OPENS || kind == MARKER_CLOSES);
 }
 
 static int read_last_messages(struct store *store, const struct bytes *names, size_t count,

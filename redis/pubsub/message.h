@@ -3,7 +3,10 @@
  *   key     PREFIX "{channels}:" CHANNEL
  *   value   u8 topic kind, u64 Unix time in nanoseconds at the publishing gateway, payload
  *
- * The tag puts all channels in one shard, so row versions order all messages. */
+ * The tag puts all channels in one shard, so row versions order all messages. A large commit also
+ * writes markers to its channels' rows (reorder.h), which older gateways ignore:
+ *
+ *   value   u8 0x80 before its messages or 0x81 after them, u64 shared_bytes */
 #ifndef REDIS_PUBSUB_MESSAGE_H
 #define REDIS_PUBSUB_MESSAGE_H
 
@@ -31,11 +34,18 @@ struct channel_message {
     struct message_position position;
 };
 
+struct channel_marker {
+    bool opens;
+    /* How many leading bytes the row's key shares with the commit's next higher one. 0: there is none. */
+    uint64_t shared_bytes;
+};
+
 /* Appends the key of a channel's row, or the prefix of all rows that a pattern can match. */
 void channel_row_key(struct buf *out, struct topic topic);
 void channel_publish(struct tx *tx, struct topic channel, struct bytes payload);
 /* False: the change is not a newly published message. */
 bool channel_message_parse(const struct row_event *event, struct channel_message *out);
+bool channel_marker_parse(const struct row_event *event, struct channel_marker *out);
 
 /* Suspends. For each name, finds a version that separates the messages published before the call
  * from those published after it. For a channel, that is the version of its last message. It is 0 if

@@ -149,6 +149,7 @@ static void deliver_changes(struct row_watch *watch)
         bytes += change->key_size + change->value_size;
         struct row_event event = {.kind = ROW_WATCH_CHANGE,
                                   .change = change,
+                                  .txn = watch_change_txn(watch->source),
                                   .is_transactional = watch_change_is_transactional(watch->source)};
         events += 1 + deliver(watch, &event);
     }

@@ -15,6 +15,7 @@ struct row_event {
     enum row_event_kind kind;
     const struct skv_change *change; /* ROW_WATCH_CHANGE */
     bool is_transactional;           /* ROW_WATCH_CHANGE: made by a transaction */
+    uint64_t txn;                    /* if so, equal for all its changes */
     const char *error;               /* ROW_WATCH_FAILED: a Redis error */
     int code;                        /* ROW_WATCH_FAILED */
 };

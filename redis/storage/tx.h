@@ -111,9 +111,15 @@ void tx_prefetch(struct tx *tx, uint32_t db, struct bytes key);
 /* The objects that this run has changed or deleted. */
 size_t tx_changed_count(const struct tx *tx);
 struct object *tx_changed_at(const struct tx *tx, size_t index);
-/* Also puts this row when the transaction commits, in the order of the calls. It must not be a head
- * or an auxiliary row. Copies its arguments. `ttl_ms` may be 0. */
+/* Also puts this row when the transaction commits. It must not be a head or an auxiliary row, and all such
+ * rows must share a shard. Copies its arguments. `ttl_ms` may be 0. */
 void tx_put_row(struct tx *tx, struct bytes row_key, struct bytes value, uint64_t ttl_ms);
+struct bytes tx_last_row_value(const struct tx *tx); /* empty: there is none */
+/* Watchers see those rows in the order of the calls, but a large commit may reorder different keys
+ * toward ascending order. Such a commit calls `enclose` with the distinct keys, ascending, so that it
+ * can put further rows before all others, and again for rows after them. */
+typedef void (*tx_enclose_fn)(struct tx *tx, const struct bytes *keys, size_t count, bool is_before);
+void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* ---- for the dispatcher ---- */
 

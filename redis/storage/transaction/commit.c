@@ -3,6 +3,7 @@
 #include "redis/storage/transaction/internal.h"
 
 #include "base/metrics.h"
+#include "client/batching.h"
 #include "redis/runtime/loop.h"
 #include "redis/storage/sweeper.h"
 
@@ -13,7 +14,7 @@ enum {
     BYTES_PER_MS = 2048,
 };
 
-METRIC(redis_large_commit_count, COUNTER, "commits with more than 1,024 steps or 8 MiB")
+METRIC(redis_large_commit_count, COUNTER, "commits that need a large transaction")
 
 /* If the command is an SKV_TXN, its value is a view of `packed`. */
 static struct skv_command make_command(const struct txn_step *steps, size_t count,
@@ -106,10 +107,18 @@ static struct plan make_plan(struct tx *tx)
     return plan;
 }
 
+/* It may also be true for a plan that is just below the library's limits. */
+static bool is_large(const struct tx *tx, struct plan plan)
+{
+    bool may_have_many_shards = plan.count - tx->rows.count >= TXN_SHARDS_MAX &&
+                                client_shard_count(store_client(tx->store)) > TXN_SHARDS_MAX;
+    return plan.count > SKV_STEPS_MAX || plan.bytes > SKV_VALUE_BYTES_MAX || may_have_many_shards;
+}
+
 static struct skv_result run_plan(struct tx *tx, struct plan plan)
 {
     uint64_t timeout_ms = store_timeout_ms(tx->store);
-    if (plan.count > SKV_STEPS_MAX || plan.bytes > SKV_VALUE_BYTES_MAX) {
+    if (is_large(tx, plan)) {
         tx_charge(tx, 2 * plan.bytes); /* `packed`, and the library's copy */
         metric_add(&redis_large_commit_count, 1);
         timeout_ms += plan.count / STEPS_PER_MS + plan.bytes / BYTES_PER_MS;
@@ -167,7 +176,11 @@ void tx__commit(struct tx *tx)
     for (size_t i = 0; i < tx->changes.count; i++) {
         tx__encode(tx->changes.items[i]);
     }
-    struct skv_result result = run_plan(tx, make_plan(tx));
+    struct plan plan = make_plan(tx);
+    if (is_large(tx, plan) && tx__enclose_rows(tx)) {
+        plan = make_plan(tx);
+    }
+    struct skv_result result = run_plan(tx, plan);
     if (result.outcome == SKV_DONE) {
         after_commit(tx, result.version);
         return;

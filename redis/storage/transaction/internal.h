@@ -87,6 +87,7 @@ struct tx {
     struct tx_list pages;    /* these three hold struct txn_step */
     struct tx_list garbage;
     struct tx_list rows;
+    tx_enclose_fn enclose;
     uint64_t commit_id;
 
     struct tx_cleanup *cleanups;
@@ -133,6 +134,10 @@ void tx__load_wanted(struct tx *tx);
 bool tx__is_stale(struct tx_entry *entry);
 /* For a run that changed nothing: retries unless its reads were all current at one instant. */
 void tx__validate(struct tx *tx);
+
+/* ---- rows.c ---- */
+/* For a large commit. Returns whether it has added to tx->rows. */
+bool tx__enclose_rows(struct tx *tx);
 
 /* ---- overdue.c ---- */
 bool tx__is_overdue(const struct tx_entry *entry);

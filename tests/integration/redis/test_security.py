@@ -161,6 +161,13 @@ class Authentication(SecurityTest):
 
 
 class Permissions(SecurityTest):
+    def test_a_reader_without_write_permission_sees_neither_missing_nor_overdue_keys(self):
+        viewer, overdue = self.connect(tokens["viewer"]), b"\x11" + (1).to_bytes(8, "little") + b"\x011"
+        cluster.ctl(f"put --hex --ttl=1h {b'redis:0:overdue'.hex()} {overdue.hex()}")
+        self.assertEqual(viewer.pipeline([("GET", "overdue"), ("KEYS", "overdue*")]), [None, []])
+        self.assertEqual(viewer("EXISTS", *(f"missing:{i}" for i in range(5000))), 0)
+        cluster.ctl("delete redis:0:overdue")
+
     def test_a_prefix_covers_large_collections(self):
         client, viewer = self.connect(tokens["ann"]), self.connect(tokens["viewer"])
         members = [b"%0100d" % i for i in range(5000)]
@@ -274,6 +281,19 @@ class Channels(SecurityTest):
         writes = [("SET", f"silent:{i}", 1) for i in range(1100)]
         self.assert_error(client.pipeline([["MULTI"], *writes, ("PUBLISH", "news", "x"), ["EXEC"]])[-1], "^EXECABORT.*NOPERM")
         self.assertIsNone(client("GET", "silent:0"))
+
+    def test_a_subscriber_of_some_channels_gets_a_large_commit_in_order(self):
+        for role, prefix in (("middle", "redis:{channels}:m:"), ("publisher", "redis:{channels}:")):
+            cluster.ctl(f"role add {role}")
+            cluster.ctl(f"role grant-permission {role} readwrite {prefix}")
+        token = add_user("middle", "middle")
+        by_pattern, by_name = self.connect(token), self.connect(token)
+        self.assertEqual([by_pattern("PSUBSCRIBE", "m:*")[2], by_name("SUBSCRIBE", "m:3")[2]], [1, 1])
+        messages = [[b"%c:%d" % (b"zma"[i % 3], i % 7), b"%d" % i] for i in range(4000)]
+        self.connect(add_user("publisher", "publisher")).pipeline([["MULTI"], *(("PUBLISH", *message) for message in messages), ["EXEC"]])
+        for subscriber, prefix in ((by_pattern, b"m:"), (by_name, b"m:3")):
+            expected = [message for message in messages if message[0].startswith(prefix)]
+            self.assertTrue([subscriber.read()[-2:] for _ in expected] == expected)
 
     def test_permissions_apply_to_channels(self):
         cluster.ctl("role add news")
