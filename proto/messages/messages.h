@@ -706,6 +706,16 @@ struct msg_frame {
     bool apply_slow;
     uint64_t leader_term; /* 0: log_time_ms is not set */
     uint64_t log_time_ms;
+    uint64_t run; /* 0: a version before 0.4.0, which sends nothing from here to loss_id */
+    char address[ADDRESS_BYTES_MAX];
+    uint32_t listen_port;
+    uint64_t committed_term;
+    uint64_t committed_index;
+    uint64_t last_term;
+    uint64_t last_index;
+    uint64_t to_stored_term;
+    uint64_t to_stored_index;
+    uint64_t loss_id;
     uint32_t message_count;
     struct bytes messages[FRAME_MESSAGES_MAX]; /* packed raft messages; not looked into */
 };

@@ -41,6 +41,17 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.apply_slow = message->apply_slow;
     pb.leader_term = message->leader_term;
     pb.log_time_ms = message->log_time_ms;
+    pb.run = message->run;
+    pb.listen_port = message->listen_port;
+    pb.committed_term = message->committed_term;
+    pb.committed_index = message->committed_index;
+    pb.last_term = message->last_term;
+    pb.last_index = message->last_index;
+    pb.to_stored_term = message->to_stored_term;
+    pb.to_stored_index = message->to_stored_index;
+    pb.loss_id = message->loss_id;
+    struct bytes address = wire_text_view(message->address, sizeof(message->address));
+    wire_put_bytes(&pb.address, &address);
     wire_put_parts(&pb.messages, &messages, message->message_count, frame_put_message, message);
     wire_encode(shardkv_peer_v1_Frame_fields, &pb, out);
 }
@@ -94,7 +105,11 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     shardkv_peer_v1_Frame pb = shardkv_peer_v1_Frame_init_zero;
     struct wire_decoder decoder = {.input = bytes};
     struct wire_list messages;
+    struct wire_text address;
     out->message_count = 0;
+    out->address[0] = '\0';
+    wire_bind_text(&pb.address, &address, &decoder, WIRE_ADDRESS, out->address,
+                   sizeof(out->address));
     wire_bind_list(&pb.messages, &messages, &decoder, frame_take_message, out);
     int error = wire_decode(&decoder, shardkv_peer_v1_Frame_fields, &pb);
     if (error != 0) {
@@ -117,6 +132,15 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->apply_slow = pb.apply_slow;
     out->leader_term = pb.leader_term;
     out->log_time_ms = pb.log_time_ms;
+    out->run = pb.run;
+    out->listen_port = pb.listen_port;
+    out->committed_term = pb.committed_term;
+    out->committed_index = pb.committed_index;
+    out->last_term = pb.last_term;
+    out->last_index = pb.last_index;
+    out->to_stored_term = pb.to_stored_term;
+    out->to_stored_index = pb.to_stored_index;
+    out->loss_id = pb.loss_id;
     return 0;
 }
 

@@ -733,6 +733,15 @@ static void fill_frame(void *message, struct rng *rng)
     frame->members_term = number(rng);
     frame->members_index = number(rng);
     frame->to = number(rng);
+    frame->run = number(rng);
+    frame->committed_term = number(rng);
+    frame->committed_index = number(rng);
+    frame->last_term = number(rng);
+    frame->last_index = number(rng);
+    frame->to_stored_term = number(rng);
+    frame->to_stored_index = number(rng);
+    frame->loss_id = number(rng);
+    frame->listen_port = (uint32_t)rng_below(rng, 65536);
     frame->message_count = (uint32_t)rng_below(rng, 10);
     for (uint32_t i = 0; i < frame->message_count; i++) {
         frame->messages[i] = some_bytes(rng, 0);
