@@ -204,6 +204,9 @@ void raft_core_compact(struct raft_core *core, uint64_t index, uint64_t held_fro
 /* The transport could not reach `peer`, or dropped something for it: leave pipelining, probe. */
 void raft_core_unreachable(struct raft_core *core, uint64_t peer);
 
+/* `peer` has lost entries that it acknowledged. A leader forgets what the peer had, and probes it. */
+void raft_core_peer_lost_entries(struct raft_core *core, uint64_t peer);
+
 /* The connection with `peer` was closed from the other side, which happens at once when its process
  * ends. If `peer` was the leader, and lease_reads is off, this replica no longer waits for it: it
  * soon stands for election and may vote for others. The hint may be wrong without harm: pre-votes

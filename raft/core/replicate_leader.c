@@ -11,8 +11,9 @@
  *   entries not in memory     they are asked from the disk (ready.loads), one request a follower
  *   entries gone              SNAPSHOT
  *
- * Invariants: match < next, match and commit never fall; an entry is committed by counting only if
- * it is of this term (figure 8); this replica counts only what is durable here. */
+ * Invariants: match < next; commit never falls, and match only when the follower has lost entries;
+ * an entry is committed by counting only if it is of this term (figure 8); this replica counts only
+ * what is durable here. */
 #include "raft/core/core_internal.h"
 
 #include "base/mutant.h"
@@ -440,6 +441,18 @@ bool raft_core_awaits(struct raft_core *core, uint64_t peer)
     }
     return progress->mode != RAFT_REPLICATE || progress->inflight_count > 0 ||
            progress->acked_round < core->reads.round;
+}
+
+void raft_core_peer_lost_entries(struct raft_core *core, uint64_t peer)
+{
+    struct core_progress *progress = core__progress_find(core, peer);
+    if (core->state != RAFT_LEADER || progress == NULL || peer == core->options.id) {
+        return;
+    }
+    TRACE(core, "lost_entries peer=%llu match=%llu", (unsigned long long)peer,
+          (unsigned long long)progress->match);
+    progress->match = 0;
+    core__progress_probe(progress, core->log.last.index + 1);
 }
 
 void raft_core_unreachable(struct raft_core *core, uint64_t peer)

@@ -21,6 +21,12 @@ static inline bool raft_position_equal(struct raft_position a, struct raft_posit
     return a.index == b.index && a.term == b.term;
 }
 
+/* Whether a log that ends at `a` is less up to date than one that ends at `b` (paper 5.4.1). */
+static inline bool raft_position_before(struct raft_position a, struct raft_position b)
+{
+    return a.term < b.term || (a.term == b.term && a.index < b.index);
+}
+
 enum raft_entry_kind {
     /* The first entry of every new leader. (A group's very first leader begins with the
      * membership that the group was started with.) */

@@ -90,6 +90,25 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         snprintf(out, size,
                  "has stopped applying its log: check its disk, and restart it if this persists");
         return;
+    case NODE_LOST_ENTRIES:
+        snprintf(out, size,
+                 "has lost log entries that it had acknowledged, as after a revert to a disk "
+                 "snapshot; it votes again once it has caught up. If the group has no leader, start "
+                 "all its replicas, or see `recover --help`");
+        return;
+    case NODE_DIVERGED:
+        snprintf(out, size,
+                 "has committed entries that its leader, replica %" PRIu64 ", lacks: the other "
+                 "disks were reverted. Save its data directory, which has the lost writes; then "
+                 "restart it with an empty one",
+                 peer);
+        return;
+    case NODE_BEHIND:
+        snprintf(out, size,
+                 "is behind: it has applied %" PRIu64 " of %" PRIu64 " log entries; if it does not "
+                 "catch up, check its disk and its log",
+                 status->raft.applied, status->group_commit);
+        return;
     case NODE_STRANGER:
         snprintf(out, size,
                  "belongs to a different instance of this group than replica %" PRIu64 ": one of "

@@ -31,6 +31,7 @@ static void env_members_changed(void *context, const struct raft_membership *mem
 {
     struct node *node = context;
     transport_set_members(node->transport, membership);
+    claims_set_members(&node->claims, membership);
 }
 
 static void env_fatal(void *context, const char *what)
@@ -52,8 +53,7 @@ static struct node_event *event_create(enum node_event_kind kind)
     return event;
 }
 
-/* `stream`: the peer opened it; NULL: it came on one of ours, so it is a reply. */
-static void transport_received(void *context, struct rpc_stream *stream, struct bytes frame,
+static void transport_received(void *context, struct transport_origin origin, struct bytes frame,
                                struct blob *owner)
 {
     struct node *node = context;
@@ -66,7 +66,8 @@ static void transport_received(void *context, struct rpc_stream *stream, struct 
     }
     struct node_event *event = event_create(EVENT_FRAME);
     event->as.frame.bytes = blob_ref(owner);
-    event->as.frame.stream = stream == NULL ? NULL : rpc_stream_ref(stream);
+    event->as.frame.origin = origin;
+    event->as.frame.origin.stream = origin.stream == NULL ? NULL : rpc_stream_ref(origin.stream);
     if (queue_push_always(node->mailbox, event, 0) != 0) {
         node__event_refuse(node, event);
         return;
@@ -194,7 +195,7 @@ int node_hash(struct node *node, node_hash_fn done, void *context)
 static bool peer_message(void *context, struct rpc_stream *stream, struct bytes message,
                          struct blob *owner)
 {
-    transport_received(context, stream, message, owner);
+    transport_received(context, (struct transport_origin){.stream = stream}, message, owner);
     return true;
 }
 
@@ -209,6 +210,7 @@ static void peer_closed(void *context, struct rpc_stream *stream, int error, con
 int node_add_methods(struct node *node, struct rpc_server *server)
 {
     static const struct rpc_stream_events events = {.message = peer_message, .closed = peer_closed};
+    node->server = server;
     int error = rpc_server_add_stream(server, METHOD_PEER_MESSAGES, &events, node);
     return error == 0 ? node__admin_add_methods(node, server) : error;
 }
@@ -267,6 +269,7 @@ static void create_parts(struct node *node, const struct node_options *options)
         .wake = transport_wake,
     };
     node->transport = transport_create(&transport);
+    claims_init(&node->claims, options->tick_ns * options->election_ticks);
     for (size_t i = 0; i < options->member_count; i++) {
         transport_set_second(node->transport, options->members[i].id, options->members[i].address);
     }
@@ -329,6 +332,8 @@ void node_set_frame_hooks(struct node *node, struct node_frame_hooks hooks)
 int node_start(struct node *node)
 {
     ASSERT(!node->started);
+    replica_set_process(node->replica, rng_seed_from_system() | 1,
+                        node->server != NULL ? rpc_server_port(node->server) : 0);
     return node__threads_start(node);
 }
 
@@ -488,6 +493,11 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     if (out->attention[0] == '\0' && atomic_load(&node->room) != NODE_ROOM_ENOUGH) {
         snprintf(out->attention, sizeof(out->attention),
                  "its disk is nearly full: free disk space or move shards away");
+    }
+    if (out->attention[0] == '\0') {
+        pthread_mutex_lock(&node->lock);
+        memcpy(out->attention, node->refused_claim, sizeof(out->attention));
+        pthread_mutex_unlock(&node->lock);
     }
     out->members_committed = status.raft.membership.position.index <= status.raft.commit;
     out->member_count = status.raft.membership.count;

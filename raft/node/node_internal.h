@@ -1,4 +1,4 @@
-/* The insides of a node, shared by node.c, node_threads.c and admin.c only.
+/* The insides of a node, shared by node*.c and admin.c only.
  *
  * Threads and what each owns:
  *   whoever has the turn  `replica`'s machine and what stands under `turn`: one round of the loop
@@ -48,7 +48,7 @@ struct node_event {
     union {
         struct {
             struct blob *bytes;
-            struct rpc_stream *stream; /* a reference; NULL: it came on a stream of ours */
+            struct transport_origin origin; /* with a reference to its stream */
         } frame;
         struct replica_job *job;
         struct {
@@ -108,6 +108,7 @@ struct node {
     struct rpc *rpc;
     struct replica *replica;
     struct transport *transport;
+    struct rpc_server *server; /* that peers connect to; NULL: none */
     struct node_frame_hooks hooks;
     bool seeks; /* under turn: what the transport was told last */
     struct queue *mailbox;
@@ -130,6 +131,8 @@ struct node {
     void *items[NODE_EVENTS_PER_ROUND];
     uint64_t replied[RAFT_MEMBERS_MAX]; /* peers whose replies were taken in this round */
     uint32_t replied_count;
+    struct claims claims;
+    uint64_t claim_logged_ns;
 
     pthread_mutex_t sleep_lock;
     pthread_cond_t woken_changed;
@@ -147,6 +150,7 @@ struct node {
     pthread_mutex_t lock;
     /* under lock */
     struct node_status published;
+    char refused_claim[TEXT_BYTES_MAX]; /* see node__claims_describe */
 };
 
 /* node_threads.c */
@@ -163,6 +167,15 @@ void node__submit(void *context, struct replica_job *job);
 void node__publish(struct node *node);
 /* What an event that nobody will look at any more carries is answered ERR_SHUTDOWN. takes */
 void node__event_refuse(struct node *node, struct node_event *event);
+
+/* node_frames.c */
+/* Gives the sender's ID, or 0 if the frame was refused. */
+uint64_t node__frame_receive(struct node *node, struct blob *bytes,
+                             const struct transport_origin *origin);
+/* Greets the addresses of peers whose frames were dropped. */
+void node__claims_verify(struct node *node);
+/* Names a refused process for the operator; "" if there is none. */
+void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX]);
 
 /* admin.c */
 int node__admin_add_methods(struct node *node, struct rpc_server *server) MUST_USE;

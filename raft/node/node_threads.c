@@ -24,6 +24,7 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* ---- workers --------------------------------------------------------------------------------- */
 
@@ -207,19 +208,9 @@ static void rest_streams(struct node *node)
 
 static void frame_event(struct node *node, struct node_event *event)
 {
-    struct blob *bytes = event->as.frame.bytes;
-    if (node->hooks.received != NULL &&
-        !node->hooks.received(node->hooks.context, blob_view(bytes))) {
-        return;
-    }
-    uint64_t from = replica_receive(node->replica, bytes);
-    if (from != 0 && event->as.frame.stream != NULL) {
-        transport_learn(node->transport, from, event->as.frame.stream);
-    } else if (from != 0) {
+    uint64_t from = node__frame_receive(node, event->as.frame.bytes, &event->as.frame.origin);
+    if (from != 0 && event->as.frame.origin.stream == NULL) {
         note_reply(node, from);
-    } else if (event->as.frame.stream != NULL && !replica_is_meant(node->replica, bytes)) {
-        /* Whom it means may have moved: who hears that nobody of that name is here looks elsewhere. */
-        rpc_stream_finish(event->as.frame.stream);
     }
 }
 
@@ -230,7 +221,7 @@ static void event_free(struct node *node, struct node_event *event)
         atomic_fetch_sub_explicit(&node->frames_bytes, blob_view(event->as.frame.bytes).size,
                                   memory_order_relaxed);
         blob_unref(event->as.frame.bytes);
-        rpc_stream_unref(event->as.frame.stream);
+        rpc_stream_unref(event->as.frame.origin.stream);
         break;
     case EVENT_PROPOSE:
         blob_unref(event->as.propose.owner);
@@ -337,6 +328,12 @@ static void take_request(struct node *node, struct node_event *event)
         break;
     case EVENT_CHANGE:
         event->as.admin.change.address = event->as.admin.address;
+        /* The group may need the member that has moved to elect a leader for this change. */
+        if (event->as.admin.change.kind == RAFT_READDRESS && node->seeks &&
+            event->as.admin.change.id != node->options.replica_id &&
+            raft_membership_find(&node->claims.members, event->as.admin.change.id) != NULL) {
+            transport_suggest(node->transport, event->as.admin.change.id, event->as.admin.address);
+        }
         replica_change_member(node->replica, &event->as.admin.change, event->as.admin.done,
                               event->as.admin.context);
         break;
@@ -441,8 +438,11 @@ void node__publish(struct node *node)
         node->seeks = !node->seeks;
         transport_seek(node->transport, node->seeks);
     }
+    char refused_claim[TEXT_BYTES_MAX];
+    node__claims_describe(node, refused_claim);
     pthread_mutex_lock(&node->lock);
     node->published = status;
+    memcpy(node->refused_claim, refused_claim, strlen(refused_claim) + 1);
     pthread_mutex_unlock(&node->lock);
 }
 
@@ -488,6 +488,7 @@ static void run_round(struct node *node)
     if (!node->replica_stopped) {
         replica_poll(node->replica);
         rest_streams(node);
+        node__claims_verify(node);
     } else {
         node->next_tick_ns = UINT64_MAX;
     }

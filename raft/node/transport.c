@@ -45,6 +45,11 @@ struct peer {
     struct rpc_channel *channel;
     struct rpc_channel *second; /* where it may be as well; NULL: not known */
     bool second_next;           /* whose turn it is */
+    bool is_sought;             /* by transport_greet, since `second` was last tried */
+    /* Of `second`; "": it is the one from transport_set_second. */
+    char suggested[RAFT_ADDRESS_BYTES_MAX];
+    _Atomic enum claim_route route; /* of `ours` */
+    bool hung_up;                   /* `ours` was cancelled, and its answers do not count */
     struct rpc_stream *ours;    /* a reference; NULL: none */
     struct rpc_stream *theirs;  /* where its newest frame came, if it opened that: a reference */
     struct rpc_stream *theirs_other; /* what `theirs` was before: a reference, or NULL */
@@ -292,7 +297,7 @@ void transport_set_members(struct transport *transport, const struct raft_member
         const struct raft_member *member = raft_membership_find(membership, peer->id);
         if (member != NULL && strcmp(member->address, peer->address) == 0) {
             known[member - membership->members] = true;
-        } else if (member != NULL || peer->address[0] != '\0') {
+        } else if (member != NULL || peer->address[0] != '\0' || peer->theirs == NULL) {
             partings[parting_count++] = peer_remove(transport, place - 1);
         }
     }
@@ -375,7 +380,7 @@ void transport_forget(struct transport *transport, struct rpc_stream *stream)
             silent[silent_count++] = rpc_stream_ref(peer->ours);
         }
         wake = note_loss_locked(transport) || wake;
-        if (peer->address[0] == '\0') {
+        if (peer->address[0] == '\0' && peer->second == NULL) {
             (void)peer_remove(transport, place - 1); /* nothing leads to it any more */
         }
     }
@@ -415,14 +420,19 @@ static void open_locked(struct peer *peer)
 {
     struct transport *transport = peer->transport;
     uint64_t now_ns = clock_now_ns(transport->options.clock);
-    if (peer->channel == NULL || now_ns < peer->retry_at_ns) {
+    struct rpc_channel *channel = peer->channel != NULL ? peer->channel : peer->second;
+    if (channel == NULL || now_ns < peer->retry_at_ns) {
         return;
     }
-    struct rpc_channel *channel = peer->channel;
-    if (peer->second != NULL && peer->astray && transport->seeks) {
+    if (peer->second != NULL && peer->astray && (transport->seeks || peer->is_sought)) {
         peer->second_next = !peer->second_next;
-        channel = peer->second_next ? peer->second : peer->channel;
+        peer->is_sought = peer->is_sought && !peer->second_next;
+        channel = peer->second_next ? peer->second : channel;
     }
+    bool is_flag = channel == peer->second && peer->suggested[0] == '\0';
+    peer->route = is_flag ? CLAIM_AT_FLAG : CLAIM_AT_ADDRESS;
+    peer->hung_up = false;
+    atomic_store_explicit(&peer->answered, false, memory_order_relaxed);
     int error = rpc_stream_open(channel, METHOD_PEER_MESSAGES, &stream_events, peer,
                                 TRANSPORT_QUEUE_BYTES_MAX, &peer->ours);
     if (error != 0) {
@@ -430,7 +440,6 @@ static void open_locked(struct peer *peer)
         set_back_off_locked(peer);
         return;
     }
-    atomic_store_explicit(&peer->answered, false, memory_order_relaxed);
     peer->opened_at_ns = now_ns;
     peer->refs++;
     transport->open_count++;
@@ -486,7 +495,7 @@ static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, bool is
     if (known && peer->ours == NULL) {
         open_locked(peer);
     }
-    if (peer->ours != NULL && peer->control == NULL) {
+    if (known && peer->ours != NULL && peer->control == NULL) {
         open_control_locked(peer);
     }
     if (peer->theirs != NULL && is_astray(peer) && is_large) {
@@ -569,6 +578,86 @@ void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
     }
 }
 
+static struct peer *peer_locked(const struct transport *transport, uint64_t id)
+{
+    size_t place = find_locked(transport, id);
+    return place < transport->peer_count ? transport->peers[place] : NULL;
+}
+
+void transport_hang_up(struct transport *transport, uint64_t id)
+{
+    struct rpc_stream *stream = NULL;
+    pthread_mutex_lock(&transport->lock);
+    struct peer *peer = peer_locked(transport, id);
+    if (peer != NULL && peer->ours != NULL) {
+        peer->hung_up = true;
+        stream = rpc_stream_ref(peer->ours);
+    }
+    pthread_mutex_unlock(&transport->lock);
+    if (stream != NULL) {
+        rpc_stream_cancel(stream);
+        rpc_stream_unref(stream);
+    }
+}
+
+void transport_suggest(struct transport *transport, uint64_t id, const char *address)
+{
+    struct rpc_channel *channel = NULL;
+    if (rpc_channel_create(transport->options.rpc, address, &channel) != 0) {
+        return;
+    }
+    bool is_waiting = false;
+    pthread_mutex_lock(&transport->lock);
+    struct peer *peer = peer_locked(transport, id);
+    if (peer == NULL && !transport->stopped && transport->peer_count < TRANSPORT_PEERS_MAX) {
+        peer = add_locked(transport, id);
+    }
+    if (peer != NULL && strcmp(peer->address, address) != 0 &&
+        strcmp(peer->suggested, address) != 0) {
+        struct rpc_channel *former = peer->second;
+        peer->second = channel;
+        channel = former;
+        snprintf(peer->suggested, sizeof(peer->suggested), "%s", address);
+        peer->second_next = false;
+        is_waiting = !atomic_load_explicit(&peer->answered, memory_order_relaxed);
+    }
+    pthread_mutex_unlock(&transport->lock);
+    rpc_channel_destroy(channel);
+    if (is_waiting) { /* for a machine that is gone, perhaps until the connection times out */
+        transport_hang_up(transport, id);
+    }
+}
+
+void transport_greet(struct transport *transport, uint64_t id, struct buf *frame)
+{
+    struct rpc_channel *channels[3] = {NULL}; /* only this thread destroys them */
+    struct rpc_stream *stream = NULL;
+    pthread_mutex_lock(&transport->lock);
+    struct peer *peer = peer_locked(transport, id);
+    if (peer != NULL) {
+        peer->is_sought = true;
+    }
+    if (peer != NULL && peer->ours == NULL) {
+        channels[0] = peer->channel;
+        channels[1] = peer->control_channel;
+        channels[2] = peer->second;
+        peer->retry_at_ns = 0;
+        peer->failures = 0;
+        open_locked(peer);
+    }
+    stream = peer != NULL && peer->ours != NULL ? rpc_stream_ref(peer->ours) : NULL;
+    pthread_mutex_unlock(&transport->lock);
+    for (size_t i = 0; i < sizeof(channels) / sizeof(channels[0]); i++) {
+        if (channels[i] != NULL) {
+            rpc_channel_reset_backoff(channels[i]);
+        }
+    }
+    if (stream != NULL) {
+        (void)send_copy(stream, frame);
+    }
+    buf_deinit(frame);
+}
+
 void transport_rest(struct transport *transport, uint64_t id)
 {
     struct rpc_stream *stream = NULL;
@@ -606,17 +695,24 @@ size_t transport_losses(struct transport *transport, struct transport_loss out[T
 
 /* ---- rpc's callbacks ------------------------------------------------------------------------- */
 
+static bool pass_on(struct peer *peer, enum claim_route route, struct bytes message,
+                    struct blob *owner)
+{
+    struct transport *transport = peer->transport;
+    if (!atomic_load_explicit(&peer->answered, memory_order_relaxed)) {
+        atomic_store_explicit(&peer->answered, true, memory_order_relaxed);
+    }
+    const struct transport_origin origin = {.peer = peer->id, .route = route};
+    transport->options.received(transport->options.context, origin, message, owner);
+    return true;
+}
+
 static bool stream_message(void *context, struct rpc_stream *stream, struct bytes message,
                            struct blob *owner)
 {
     struct peer *peer = context;
-    struct transport *transport = peer->transport;
     (void)stream;
-    if (!atomic_load_explicit(&peer->answered, memory_order_relaxed)) {
-        atomic_store_explicit(&peer->answered, true, memory_order_relaxed);
-    }
-    transport->options.received(transport->options.context, NULL, message, owner);
-    return true;
+    return pass_on(peer, peer->route, message, owner);
 }
 
 static bool control_message(void *context, struct rpc_stream *stream, struct bytes message,
@@ -625,7 +721,9 @@ static bool control_message(void *context, struct rpc_stream *stream, struct byt
     struct peer *peer = context;
     peer->control_trusted_until_ns =
         clock_now_ns(peer->transport->options.clock) + CONTROL_TRUSTED_MS * NS_PER_MS;
-    return stream_message(context, stream, message, owner);
+    (void)stream;
+    /* After a name has moved, the two connections may lead to different processes. */
+    return pass_on(peer, CLAIM_UNVERIFIED, message, owner);
 }
 
 static void stream_closed(void *context, struct rpc_stream *stream, int error, const char *text)
@@ -642,7 +740,8 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
             peer->theirs != NULL && is_astray(peer); /* all has left on the other one, too */
         former = peer->ours;
         peer->ours = NULL;
-        peer->astray = !atomic_load_explicit(&peer->answered, memory_order_relaxed);
+        peer->astray =
+            peer->hung_up || !atomic_load_explicit(&peer->answered, memory_order_relaxed);
         set_back_off_locked(peer);
         wake = !needless && note_unreachable_locked(transport, peer);
     } else if (peer->control == stream) {

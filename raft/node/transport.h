@@ -11,21 +11,21 @@
  * late ones.
  *
  * Somebody whose address is not known - the leader, for a replica that waits to be added and has no
- * membership yet - is answered on the stream it opened to us. So is one that has moved: while nobody
- * answers as this member at the address that we know, everything for it leaves on the stream it
- * opened as well. It goes on as a full member, and its group can agree on its new address.
+ * membership yet - is answered on the stream it opened to us. So is a confirmed process (claims.h)
+ * that no longer answers at its address: everything for it leaves on the stream it opened as well.
  *
  * Urgent frames take a second connection, the control stream, so that they do not wait behind data.
  * It uses the same method, so peers of every version accept it. A peer replies on the stream of the
  * newest frame; that direction carries no data on either stream.
  *
- * Threads: transport_send any; set_members, learn, losses: one at a time (the node's loop).
+ * Threads: transport_send any; the other calls one at a time (the node's loop).
  * Callbacks `received` and `wake` run on rpc's threads and must not block. */
 #ifndef RAFT_NODE_TRANSPORT_H
 #define RAFT_NODE_TRANSPORT_H
 
 #include "base/clock.h"
 #include "raft/core/types.h"
+#include "raft/node/claims.h"
 #include "raft/replica/outbox.h"
 #include "rpc/rpc.h"
 
@@ -37,15 +37,21 @@ enum {
     TRANSPORT_PEERS_MAX = 2 * RAFT_MEMBERS_MAX, /* members, and peers without a known address */
 };
 
+/* Where a frame has come from. */
+struct transport_origin {
+    struct rpc_stream *stream; /* that the sender opened; NULL: it came on one of ours */
+    uint64_t peer;             /* to whom we opened it */
+    enum claim_route route;
+};
+
 struct transport_options {
     struct rpc *rpc;
     const struct clock *clock;
     uint64_t self;
     uint64_t seed;
     void *context;
-    /* A frame on a stream of ours. Borrowed; reference `owner` to keep the bytes. `stream` is NULL:
-     * what comes on streams that peers opened is told with theirs, by who serves them. */
-    void (*received)(void *context, struct rpc_stream *stream, struct bytes frame,
+    /* A frame on a stream of ours. Borrowed; reference `owner` to keep the bytes. */
+    void (*received)(void *context, struct transport_origin origin, struct bytes frame,
                      struct blob *owner);
     /* Some peer became unreachable: ask transport_losses() soon. */
     void (*wake)(void *context);
@@ -58,10 +64,17 @@ void transport_stop(struct transport *transport);
 void transport_destroy(struct transport *transport); /* takes; stopped before */
 
 /* Where `id` may be as well. It is tried by turns with the member's address, while nobody answers there
- * and the group has no leader: so a group that has moved as a whole finds itself. As long as it has
- * one, nobody but the members is asked. Before the first transport_set_members. */
+ * and either the group has no leader or transport_greet looks for the member: so a group that has moved
+ * as a whole finds itself. Before the first transport_set_members. */
 void transport_set_second(struct transport *transport, uint64_t id, const char *address);
 void transport_seek(struct transport *transport, bool has_no_leader);
+/* Replaces the second address with one that an operator or a newer membership gives, until the
+ * member's address changes. `id` need not be a member. */
+void transport_suggest(struct transport *transport, uint64_t id, const char *address);
+/* Sends on the stream to the peer's address, and connects without back-off. takes `frame`'s memory. */
+void transport_greet(struct transport *transport, uint64_t id, struct buf *frame);
+/* The wrong process has answered at the second address: closes the stream to it. */
+void transport_hang_up(struct transport *transport, uint64_t id);
 
 /* Who is to be reached where. Streams to members that are gone, or elsewhere, are cancelled. */
 void transport_set_members(struct transport *transport, const struct raft_membership *membership);

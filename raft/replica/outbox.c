@@ -15,7 +15,7 @@
 _Static_assert(NODE_COMMAND_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX,
                "the largest entry fits a frame of its own");
 
-enum { SENDER_BYTES_MAX = 160 }; /* what a frame says besides its messages */
+enum { SENDER_BYTES_MAX = 400 }; /* what a frame says besides its messages */
 
 void outbox_init(struct outbox *outbox)
 {
@@ -90,14 +90,14 @@ void outbox_greet(struct outbox *outbox, uint64_t peer)
     (void)open_frame(outbox, peer);
 }
 
-static uint64_t incarnation_of(const struct outbox_sender *sender, uint64_t peer)
+static struct outbox_peer peer_of(const struct outbox_sender *sender, uint64_t peer)
 {
     for (uint32_t i = 0; i < sender->peer_count; i++) {
         if (sender->peers[i].id == peer) {
-            return sender->peers[i].incarnation;
+            return sender->peers[i];
         }
     }
-    return 0;
+    return (struct outbox_peer){.id = peer};
 }
 
 void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, outbox_send_fn send,
@@ -122,7 +122,18 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.log_time_ms = sender->log_time_ms;
         about.members_term = sender->members.term;
         about.members_index = sender->members.index;
-        about.to_incarnation = incarnation_of(sender, frame->peer);
+        about.run = sender->run;
+        about.listen_port = sender->listen_port;
+        memcpy(about.address, sender->address, sizeof(about.address));
+        about.committed_term = sender->committed.term;
+        about.committed_index = sender->committed.index;
+        about.last_term = sender->last.term;
+        about.last_index = sender->last.index;
+        about.loss_id = sender->loss_id;
+        struct outbox_peer receiver = peer_of(sender, frame->peer);
+        about.to_incarnation = receiver.incarnation;
+        about.to_stored_term = receiver.stored.term;
+        about.to_stored_index = receiver.stored.index;
         about.message_count = 0; /* they are there already */
         msg_frame_encode(&about, &frame->bytes);
         send(context, frame->peer, &frame->bytes, frame->kind);

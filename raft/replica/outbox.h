@@ -15,6 +15,7 @@ enum frame_kind {
 struct outbox_peer {
     uint64_t id;
     uint64_t incarnation;
+    struct raft_position stored; /* the newest committed entry that this disk is known to have */
 };
 
 /* What every frame of a replica says about its sender, and whom it takes the receiver for. */
@@ -31,6 +32,12 @@ struct outbox_sender {
     struct raft_position members; /* where its newest membership stands */
     uint64_t leader_term;         /* 0: the frames carry no log time */
     uint64_t log_time_ms;
+    uint64_t run; /* see replica_set_process */
+    uint16_t listen_port;
+    char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
+    struct raft_position committed;       /* see replica_loss.c, as for the next two */
+    struct raft_position last;
+    uint64_t loss_id;
     uint32_t peer_count;
     struct outbox_peer peers[2 * RAFT_MEMBERS_MAX];
 };

@@ -281,6 +281,8 @@ void replica_tick(struct replica *replica)
         replica__heal_tick(replica);
         replica__room_tick(replica);
         replica__stall_tick(replica);
+        replica__loss_tick(replica);
+        replica__lag_tick(replica);
         replica__snapshots_tick(replica);
         replica__compaction_tick(replica);
     }
@@ -557,10 +559,8 @@ void replica_status(struct replica *replica, struct node_status *out)
              address_of(&out->raft.membership, out->raft.leader));
     out->progress_count = raft_core_progress(replica->core, out->progress);
     out->foundation = replica->identity.foundation;
+    out->group_commit = replica__group_commit(replica);
     out->attention = replica__attention(replica, &out->attention_peer);
-    if (out->attention == NODE_SOUND && replica->stall.is_stalled) {
-        out->attention = NODE_APPLY_STALLED;
-    }
 }
 
 bool replica_awaits(const struct replica *replica, uint64_t peer)

@@ -153,8 +153,10 @@ uint32_t replica_ticks_at_once(const struct replica *replica);
 uint32_t replica_quiet_ticks(const struct replica *replica);
 /* A frame as `send` of a peer got it. References it. Gives the sender's id, 0 when it was refused. */
 uint64_t replica_receive(struct replica *replica, struct blob *frame);
-/* Whether the frame means this replica, and not one that was here before, or is taken to be here. */
-bool replica_is_meant(const struct replica *replica, struct blob *frame);
+/* Appends a frame for `peer` that has no messages, and only describes this replica. */
+void replica_greeting(struct replica *replica, uint64_t peer, struct buf *out);
+/* What its frames say about this process from now on (raft/node/claims.h). */
+void replica_set_process(struct replica *replica, uint64_t run, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);

@@ -253,5 +253,13 @@ enum node_attention replica__attention(const struct replica *replica, uint64_t *
     /* The part of the log that it has may still tell of its former disk. */
     bool returns =
         self != NULL && (self->returns || (self->role == RAFT_VOTER && !replica->status.votes));
-    return returns ? NODE_CATCHES_UP : NODE_SOUND;
+    if (replica->loss.diverged_term != 0 && replica->loss.diverged_term >= replica->status.term) {
+        *peer = replica->loss.diverged_leader;
+        return NODE_DIVERGED;
+    }
+    return returns                     ? NODE_CATCHES_UP
+           : replica->loss.id != 0     ? NODE_LOST_ENTRIES
+           : replica->stall.is_stalled ? NODE_APPLY_STALLED
+           : replica->lag.is_behind    ? NODE_BEHIND
+                                       : NODE_SOUND;
 }

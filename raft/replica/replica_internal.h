@@ -106,6 +106,7 @@ struct persist_worker {
     bool unsynced; /* something was written since the last sync */
     struct snapshot_staging staging;
     struct identity stored; /* as it is on disk */
+    bool has_loss_marker;
 };
 
 struct apply_worker {
@@ -126,6 +127,23 @@ struct apply_stall {
     uint64_t slow_until_tick;
     uint64_t transfer_term; /* in which this stall started a leadership transfer; 0: none */
     bool is_stalled;
+};
+
+/* See replica_loss.c. Loop. */
+struct entry_loss {
+    struct raft_position committed; /* the newest that any peer has reported */
+    uint64_t id;                    /* 0: this replica is not known to have lost entries */
+    struct raft_position lost;      /* the newest entry that it is known to have lost */
+    struct raft_position goal;      /* a commit of the current leader; zero: none was heard yet */
+    uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
+    uint64_t diverged_leader;
+};
+
+/* See replica_lag.c. Loop. */
+struct apply_lag {
+    uint64_t goal; /* an index; 0: no leader was heard yet */
+    uint64_t due_ns;
+    bool is_behind;
 };
 
 /* A snapshot that can be sent. Loop: all but `reader`, which is the background worker's. `header`
@@ -169,6 +187,9 @@ struct peer_seen {
     uint64_t foundation;
     uint64_t tick;                /* when it came */
     struct raft_position members; /* where its newest membership stands */
+    struct raft_position last;    /* of its log; these three only from frames that count */
+    struct raft_position stored;  /* the newest committed entry that this disk ever had */
+    uint64_t loss_id;
     uint32_t reads;               /* enum node_level */
     bool keeps_level;
     bool little_room;
@@ -218,6 +239,9 @@ struct replica {
     uint64_t heal_tick;                   /* when the leader last looked after its members */
     uint64_t heal_commit;                 /* what was committed then */
     atomic_bool finishes_upgrade;         /* nobody keeps the level any more; any thread */
+
+    struct entry_loss loss;
+    struct apply_lag lag;
 
     /* replica_room.c */
     enum node_room room;         /* of this replica's disk */
@@ -359,6 +383,23 @@ enum node_attention replica__attention(const struct replica *replica, uint64_t *
 
 /* replica_heal.c */
 void replica__heal_tick(struct replica *replica);
+
+/* replica_loss.c */
+/* Reads the loss marker. Before any worker runs. */
+int replica__loss_recover(struct replica *replica);
+/* Takes the evidence in a frame that counts, before its messages. `seen` is its sender. */
+void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
+                           struct peer_seen *seen);
+/* False: the message must not reach the core. May remove a heartbeat's commit index. */
+bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame,
+                          struct raft_message *message);
+/* Puts the current evidence into `sender`. */
+void replica__loss_stamp(struct replica *replica);
+void replica__loss_tick(struct replica *replica);
+
+/* replica_lag.c */
+uint64_t replica__group_commit(const struct replica *replica);
+void replica__lag_tick(struct replica *replica);
 
 /* replica_room.c */
 void replica__room_tick(struct replica *replica);

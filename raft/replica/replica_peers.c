@@ -22,6 +22,7 @@
 #include "raft/replica/message_codec.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 
 METRIC(peer_frames_received_count, COUNTER, "frames received from peers")
 METRIC(peer_frames_refused_count, COUNTER,
@@ -113,21 +114,26 @@ static struct peer_seen *place_for_another(struct replica *replica)
 
 /* Who has nothing yet depends on hearing others soon, and on being heard: what is news to either is
  * answered at once. */
-static void see(struct replica *replica, const struct msg_frame *frame)
+static struct peer_seen *see(struct replica *replica, const struct msg_frame *frame)
 {
     const struct peer_seen *before = replica__seen(replica, frame->from);
     uint64_t own = replica->identity.incarnation;
     bool news = before == NULL || before->incarnation != frame->from_incarnation;
-    bool wants_answer = news || frame->to_incarnation == 0;
+    /* The node answers the greetings of a sender that has a run ID (node_frames.c). */
+    bool wants_answer = news || (frame->to_incarnation == 0 && frame->run == 0);
     bool members_changed =
         before == NULL || !raft_position_equal(before->members, members_of(frame));
     struct peer_seen *seen =
         before != NULL ? &replica->seen[before - replica->seen] : place_for_another(replica);
+    const struct peer_seen kept = news ? (struct peer_seen){0} : *seen;
     *seen = (struct peer_seen){.id = frame->from,
                                .incarnation = frame->from_incarnation,
                                .foundation = frame->foundation,
                                .tick = replica->tick_count,
                                .members = members_of(frame),
+                               .last = kept.last,
+                               .stored = kept.stored,
+                               .loss_id = kept.loss_id,
                                .reads = frame->reads,
                                .keeps_level = frame->keeps_level,
                                .little_room = frame->little_room,
@@ -138,12 +144,12 @@ static void see(struct replica *replica, const struct msg_frame *frame)
     if (wants_answer && (frame->empty || replica__is_empty(replica))) {
         outbox_greet(&replica->outbox, frame->from);
     }
+    return seen;
 }
 
 bool replica__is_newer_membership(const struct replica *replica, struct raft_position position)
 {
-    struct raft_position ours = replica->status.membership.position;
-    return position.term > ours.term || (position.term == ours.term && position.index > ours.index);
+    return raft_position_before(replica->status.membership.position, position);
 }
 
 /* The disk that `id` is taken for: as the membership says, unless it knows a newer one itself; else as we have
@@ -170,21 +176,22 @@ static void sender_add(struct outbox_sender *sender, uint64_t id, uint64_t incar
         }
     }
     if (incarnation != 0 && sender->peer_count < IDENTITY_PEERS_MAX) {
-        sender->peers[sender->peer_count++] = (struct outbox_peer){id, incarnation};
+        sender->peers[sender->peer_count++] =
+            (struct outbox_peer){.id = id, .incarnation = incarnation};
     }
 }
 
-void replica__sender_refresh(struct replica *replica)
+static void sender_rebuild(struct replica *replica)
 {
-    if (!replica->sender_stale && replica->sender.empty == replica__says_it_is_empty(replica)) {
-        return;
-    }
     struct outbox_sender *sender = &replica->sender;
     const struct raft_membership *membership = &replica->status.membership;
     replica->sender_stale = false;
     sender->foundation = replica->identity.foundation;
     sender->empty = replica__says_it_is_empty(replica);
     sender->members = membership->position;
+    const struct raft_member *self = raft_membership_find(membership, sender->replica_id);
+    (void)snprintf(sender->address, sizeof(sender->address), "%s",
+                   self != NULL ? self->address : "");
     sender->peer_count = 0;
     for (uint32_t i = 0; i < membership->count; i++) {
         uint64_t id = membership->members[i].id;
@@ -194,6 +201,37 @@ void replica__sender_refresh(struct replica *replica)
         uint64_t id = replica->seen[i].id;
         sender_add(sender, id, incarnation_of(replica, id));
     }
+}
+
+void replica__sender_refresh(struct replica *replica)
+{
+    if (replica->sender_stale || replica->sender.empty != replica__says_it_is_empty(replica)) {
+        sender_rebuild(replica);
+    }
+    replica__loss_stamp(replica);
+}
+
+void replica_set_process(struct replica *replica, uint64_t run, uint16_t listen_port)
+{
+    replica->sender.run = run;
+    replica->sender.listen_port = listen_port;
+}
+
+static void append_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)
+{
+    (void)peer;
+    (void)kind;
+    buf_append_bytes(context, buf_view(frame));
+}
+
+void replica_greeting(struct replica *replica, uint64_t peer, struct buf *out)
+{
+    struct outbox outbox;
+    outbox_init(&outbox);
+    outbox_greet(&outbox, peer);
+    replica__sender_refresh(replica);
+    outbox_flush(&outbox, &replica->sender, append_frame, out);
+    outbox_deinit(&outbox);
 }
 
 static enum peer_verdict judge_sender(struct replica *replica, const struct msg_frame *frame)
@@ -300,7 +338,7 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
         /* A request for a read index counts toward a quorum, as a reply does. */
         bool answers = raft_message_is_reply(decoded.message.kind) ||
                        decoded.message.kind == RAFT_MSG_READ_INDEX;
-        if ((answers_too || !answers) &&
+        if ((answers_too || !answers) && replica__loss_admits(replica, frame, &decoded.message) &&
             !replica__read_index_receive(replica, &decoded.message) &&
             replica__takes(replica, frame, &decoded.message)) {
             if (decoded.message.kind == RAFT_MSG_HEARTBEAT) {
@@ -326,7 +364,7 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
     if (!frame_is_for_us(replica, &frame)) {
         return 0;
     }
-    see(replica, &frame);
+    struct peer_seen *seen = see(replica, &frame);
     const char *reason = NULL;
     const char *advice = NULL;
     enum peer_verdict verdict = replica__judge_group(replica, &frame, &reason, &advice);
@@ -353,17 +391,9 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
     if (!MUTANT(peer_log_time_ignored)) {
         replica__log_time_receive(replica, &frame);
     }
+    replica__loss_receive(replica, &frame, seen);
     step_messages(replica, &frame, frame_bytes, verdict == PEER_KNOWN);
     return frame.from;
-}
-
-bool replica_is_meant(const struct replica *replica, struct blob *frame_bytes)
-{
-    const struct outbox_sender *self = &replica->sender;
-    struct msg_frame frame;
-    return msg_frame_decode(blob_view(frame_bytes), &frame) == 0 &&
-           frame.cluster_id == self->cluster_id && frame.group_id == self->group_id &&
-           frame.to == self->replica_id;
 }
 
 void replica__identity_stored(struct replica *replica)

@@ -13,6 +13,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "raft/replica/storage/loss_marker.h"
 #include "raft/replica/storage/log_entry.h"
 
 #include <inttypes.h>
@@ -55,6 +56,8 @@ struct persist_job {
     uint64_t foundation;  /* PERSIST_IDENTITY, and below */
     uint32_t peer_count;
     struct identity_peer peers[IDENTITY_PEERS_MAX];
+    bool has_lost_entries;
+    struct raft_position lost;
 };
 
 /* ---- loop: making jobs ----------------------------------------------------------------------- */
@@ -194,6 +197,8 @@ void replica__identity_submit(struct replica *replica)
 {
     struct persist_job *job = job_create(replica, PERSIST_IDENTITY, "identity");
     job->foundation = replica->identity.foundation;
+    job->has_lost_entries = replica->loss.id != 0;
+    job->lost = replica->loss.lost;
     job->peer_count = replica->identity.peer_count;
     memcpy(job->peers, replica->identity.peers, sizeof(job->peers));
     replica__submit(replica, &job->base);
@@ -348,6 +353,12 @@ static bool run_identity(struct replica *replica, struct persist_job *job)
     stored->peer_count = job->peer_count;
     memcpy(stored->peers, job->peers, sizeof(stored->peers));
     int error = identity_store(replica->env.vfs, replica->dir, stored);
+    if (error == 0 && job->has_lost_entries) {
+        error = loss_marker_store(replica->env.vfs, replica->dir, stored, job->lost);
+    } else if (error == 0 && replica->persist.has_loss_marker) {
+        error = loss_marker_remove(replica->env.vfs, replica->dir);
+    }
+    replica->persist.has_loss_marker = job->has_lost_entries;
     if (error != 0) {
         replica__disk_failed(replica, error, "writing the identity file");
     }

@@ -2,6 +2,7 @@
  * Blocks on the disk; runs in replica_create, before any worker.
  *
  *     <dir>/identity       written last on the first start: where it is, the log was complete once
+ *     <dir>/lost-entries   see loss_marker.h
  *     <dir>/wal/           the log
  *     <dir>/snapshot/      see snapshot_store.h
  *
@@ -319,6 +320,13 @@ static int compare_applied(struct recovery *r)
     return 0;
 }
 
+static int recover_loss(struct recovery *r)
+{
+    int error = replica__loss_recover(r->replica);
+    return error == 0 ? 0
+                      : complain(r, error, "cannot read the file `lost-entries`", err_text(error));
+}
+
 static int sweep_attachments(struct recovery *r)
 {
     const struct attached_log log = replica__log(r->replica);
@@ -476,6 +484,7 @@ int replica__recover(struct replica *replica, const struct replica_options *opti
     error = error != 0 ? error : settle_snapshot(r);
     error = error != 0 ? error : compare_applied(r);
     error = error != 0 ? error : recover_log_time(r);
+    error = error != 0 ? error : recover_loss(r);
     error = error != 0 ? error : sweep_attachments(r);
     error = error != 0 ? error : start_core(r);
     if (error == 0) {

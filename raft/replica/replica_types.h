@@ -102,6 +102,9 @@ enum node_attention {
     NODE_REPLACED,   /* the group took another disk for this one */
     NODE_STRANGER,   /* attention_peer belongs to a group of another foundation */
     NODE_APPLY_STALLED,
+    NODE_LOST_ENTRIES, /* its disk was reverted; it votes again once it has caught up */
+    NODE_DIVERGED,     /* it has committed entries that its leader, attention_peer, lacks */
+    NODE_BEHIND,       /* see replica_lag.c */
 };
 
 struct node_status {
@@ -109,6 +112,7 @@ struct node_status {
     uint64_t foundation; /* 0: none yet */
     enum node_attention attention;
     uint64_t attention_peer;
+    uint64_t group_commit; /* the highest commit index that it has heard of */
     enum node_role role;
     uint64_t log_bytes;
     /* Log time minus the monotonic clock, modulo 2^64. A leader keeps it for its whole term. */

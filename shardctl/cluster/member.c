@@ -24,6 +24,15 @@ static int parse_group_name(const struct ctl *ctl, const char *word, uint64_t *o
  * knows of, with commas between; NULL: none. */
 static int take_view(struct ctl *ctl, uint64_t group_id, const char *moved, struct view *out)
 {
+    uint64_t each_ns = ctl->timeout_ns < NS_PER_S ? ctl->timeout_ns : NS_PER_S;
+    if (group_id == 0 && moved != NULL) {
+        /* Controllers that need the moved one for their quorum cannot return a config. */
+        view_controllers(ctl, each_ns, out);
+        if (view_leader(out, 0) == NULL && view_any_controller_answers(out)) {
+            return CTL_DONE;
+        }
+        view_deinit(out);
+    }
     struct config *config = NULL;
     int code = ctl_query(ctl, UINT64_MAX, &config);
     *out = (struct view){0};
@@ -41,8 +50,7 @@ static int take_view(struct ctl *ctl, uint64_t group_id, const char *moved, stru
         (void)snprintf(replica->address, sizeof(replica->address), "%.*s", (int)size, moved);
         moved += size + (moved[size] == ',');
     }
-    view_take_with(ctl, config, ctl->timeout_ns < NS_PER_S ? ctl->timeout_ns : NS_PER_S, VIEW_PLAIN,
-                   out);
+    view_take_with(ctl, config, each_ns, VIEW_PLAIN, out);
     return CTL_DONE;
 }
 

@@ -104,6 +104,8 @@ void harness_set_latency(struct harness *harness, uint32_t slot, enum replica_wo
                          struct harness_latency latency);
 /* Another disk under a slot that is down; takes it. */
 void harness_swap_disk(struct harness *harness, uint32_t slot, struct fake_vfs *disk);
+/* For a test that makes the group lose committed entries: others may be applied in their place. */
+void harness_forget_entries(struct harness *harness);
 /* NULL while the slot is down. */
 struct replica *harness_replica(struct harness *harness, uint32_t slot);
 struct state_machine *harness_machine_of(struct harness *harness, uint32_t slot);

@@ -38,6 +38,13 @@ static struct applied_entry *applied_at(struct harness *harness, uint64_t index)
     return &harness->applied[index];
 }
 
+void harness_forget_entries(struct harness *harness)
+{
+    free(harness->applied);
+    harness->applied = NULL;
+    harness->applied_capacity = 0;
+}
+
 /* Commands of one entry are consecutive in the batch: their checksum stands for the entry. */
 static void note_entry(struct slot *slot, struct raft_position position, uint64_t time_ms,
                        uint32_t checksum)

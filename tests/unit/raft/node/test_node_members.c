@@ -83,10 +83,12 @@ static void wait_address(struct fixture *fixture, uint32_t at, uint32_t i, const
     assert_string_equal(member->address, address);
 }
 
-/* Server i is down, and comes back with its data at the address that was the fourth's. */
+/* Server i is down, and comes back with its data at the address that was the fourth's. All --peers
+ * keep its former address. */
 static void move_house(struct fixture *fixture, uint32_t i)
 {
     char former[64];
+    fixture->members[i].address = fixture->servers[NODES - 1].address;
     struct server *moved = &fixture->servers[i];
     struct server *fourth = &fixture->servers[NODES - 1];
     memcpy(former, moved->address, sizeof(former));
@@ -95,9 +97,29 @@ static void move_house(struct fixture *fixture, uint32_t i)
     server_start(fixture, i);
 }
 
-/* Nobody was told where it is: it speaks to the others, and they answer there. It counts as ever, so that
- * a group that lacks another one can still agree on where it is. */
-static void test_node_that_has_moved_counts_before_its_address_is_known(void **state)
+/* A group without a leader refuses the change, and then looks for the member at the new address. */
+static void announce_address(struct fixture *fixture, uint32_t at, uint32_t i)
+{
+    struct raft_change change = {
+        .kind = RAFT_READDRESS, .id = i + 1, .address = fixture->servers[i].address};
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (find_leader(fixture) >= 0 && now_ns() < end_ns) {
+        nap();
+    }
+    while (find_leader(fixture) < 0 && now_ns() < end_ns) {
+        struct call call;
+        call_init(&call);
+        assert_int_equal(node_change_member(fixture->servers[at].node, &change, change_done, &call),
+                         0);
+        call_wait(&call);
+        call_deinit(&call);
+        nap();
+    }
+}
+
+/* It could be a copy, so it counts only once an operator gives its address. Then a group that lacks
+ * another member can still agree on that address. */
+static void test_node_that_has_moved_counts_once_its_address_is_given(void **state)
 {
     struct fixture *fixture = *state;
     start_members(fixture);
@@ -108,8 +130,9 @@ static void test_node_that_has_moved_counts_before_its_address_is_known(void **s
     wait_applied(fixture, moved, applied);
     server_stop(fixture, moved);
     move_house(fixture, moved);
-    wait_applied(fixture, moved, put(fixture, "b", "2"));
+    put(fixture, "b", "2");
     server_stop(fixture, other);
+    announce_address(fixture, leader, moved);
     for (uint32_t i = 0; i < 20; i++) {
         applied = put(fixture, "c", "3");
     }
@@ -118,9 +141,9 @@ static void test_node_that_has_moved_counts_before_its_address_is_known(void **s
     set_address(fixture, moved, address);
     wait_address(fixture, leader, moved, address);
     wait_address(fixture, moved, moved, address);
-    server_start(fixture, other);
+    server_stop(fixture, leader);
+    server_start(fixture, other); /* it has missed the change, and the moved one needs its vote */
     wait_address(fixture, other, moved, address);
-    server_stop(fixture, leader); /* the other two have to find each other */
     put(fixture, "d", "4");
     assert_value(fixture, "b", "2");
 }
@@ -142,6 +165,7 @@ static void test_node_that_has_moved_is_not_looked_for_at_a_strangers(void **sta
     options.cluster_id = 78;
     assert_int_equal(node_up(fixture, NODES - 1, &options, why, sizeof(why)), 0);
     server_stop(fixture, other);
+    announce_address(fixture, leader, moved);
     wait_applied(fixture, moved, put(fixture, "b", "2"));
     /* And a slip that names the stranger does no harm. */
     set_address(fixture, moved, "127.0.0.1:1");
@@ -331,7 +355,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         NODE_TEST(test_node_new_member_waits_is_added_and_follows),
-        NODE_TEST(test_node_that_has_moved_counts_before_its_address_is_known),
+        NODE_TEST(test_node_that_has_moved_counts_once_its_address_is_given),
         NODE_TEST(test_node_that_has_moved_is_not_looked_for_at_a_strangers),
         NODE_TEST(test_node_group_that_moves_as_a_whole_finds_itself),
         NODE_TEST(test_node_wrong_identity_is_refused),

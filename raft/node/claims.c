@@ -1,0 +1,132 @@
+/* See claims.h. */
+#include "raft/node/claims.h"
+
+#include "base/clock.h"
+#include "proto/messages/messages.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#define GREETING_INTERVAL_NS (50 * NS_PER_MS)
+enum {
+    /* In election timeouts. Every replica greets its peers at least once in ten. */
+    REFUSED_AFTER_ELECTIONS = 4,
+    EXPIRES_AFTER_ELECTIONS = 12,
+};
+
+void claims_init(struct claims *claims, uint64_t election_ns)
+{
+    *claims = (struct claims){.election_ns = election_ns};
+}
+
+void claims_set_members(struct claims *claims, const struct raft_membership *members)
+{
+    claims->members = *members;
+    claims->has_members = true;
+}
+
+/* A new peer replaces the non-member that has been silent for longest. */
+static struct claim *claim_of(struct claims *claims, uint64_t id)
+{
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+        if (claims->peers[i].id == id) {
+            return &claims->peers[i];
+        }
+    }
+    struct claim *oldest = claims->peers;
+    uint64_t oldest_ns = UINT64_MAX;
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+        struct claim *claim = &claims->peers[i];
+        uint64_t heard_ns = claim->id != 0 ? claim->last_ns + 1 : 0;
+        if (heard_ns < oldest_ns && raft_membership_find(&claims->members, claim->id) == NULL) {
+            oldest = claim;
+            oldest_ns = heard_ns;
+        }
+    }
+    *oldest = (struct claim){.id = id};
+    return oldest;
+}
+
+static bool is_current(const struct claims *claims, const struct claim *claim, uint64_t now_ns)
+{
+    return claim->run != 0 &&
+           now_ns - claim->last_ns <= EXPIRES_AFTER_ELECTIONS * claims->election_ns;
+}
+
+/* "ipv4:192.0.2.4:51234" becomes "192.0.2.4:7402". Newer gRPC escapes the brackets of IPv6. */
+static void describe_source(struct claim *claim, const char *source, uint32_t listen_port)
+{
+    const char *host = strchr(source, ':');
+    const char *end = strrchr(source, ':');
+    if (host == end) {
+        return;
+    }
+    host++;
+    bool is_escaped = strncmp(host, "%5B", 3) == 0 && end - host >= 6;
+    int size = (int)(end - host);
+    if (is_escaped) {
+        (void)snprintf(claim->source, sizeof(claim->source), "[%.*s]:%u", size - 6, host + 3,
+                       listen_port);
+    } else {
+        (void)snprintf(claim->source, sizeof(claim->source), "%.*s:%u", size, host, listen_port);
+    }
+}
+
+bool claims_admit(struct claims *claims, const struct msg_frame *frame, enum claim_route route,
+                  const char *source, uint64_t now_ns)
+{
+    if (frame->run == 0 || !claims->has_members) {
+        return frame->run == 0;
+    }
+    const struct raft_member *member = raft_membership_find(&claims->members, frame->from);
+    const struct raft_position theirs = {frame->members_index, frame->members_term};
+    bool disagrees = frame->address[0] != '\0' &&
+                     (member == NULL || strcmp(member->address, frame->address) != 0);
+    bool knows_better = disagrees && raft_position_before(claims->members.position, theirs);
+    if (member == NULL && !knows_better) {
+        return true; /* it has no address to check, and the core counts only members */
+    }
+    struct claim *claim = claim_of(claims, frame->from);
+    /* A copy that was left at a former address does not know the replica's current one. */
+    if (route == CLAIM_AT_ADDRESS || (route == CLAIM_AT_FLAG && (!disagrees || knows_better))) {
+        claim->confirmed_run = frame->run;
+    }
+    if (frame->run == claim->confirmed_run) {
+        claim->run = claim->run == frame->run ? 0 : claim->run;
+        return true;
+    }
+    claim->first_ns = is_current(claims, claim, now_ns) ? claim->first_ns : now_ns;
+    claim->last_ns = now_ns;
+    claim->run = frame->run;
+    describe_source(claim, source, frame->listen_port);
+    (void)snprintf(claim->newer_address, sizeof(claim->newer_address), "%s",
+                   knows_better ? frame->address : "");
+    return false;
+}
+
+const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns)
+{
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+        struct claim *claim = &claims->peers[i];
+        /* The first greeting may find the connection still down. */
+        if (claim->run != 0 && now_ns - claim->last_ns <= claims->election_ns &&
+            (claim->greeted_ns == 0 || now_ns - claim->greeted_ns >= GREETING_INTERVAL_NS)) {
+            claim->greeted_ns = now_ns;
+            return claim;
+        }
+    }
+    return NULL;
+}
+
+const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
+{
+    for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
+        const struct claim *claim = &claims->peers[i];
+        if (is_current(claims, claim, now_ns) &&
+            claim->last_ns - claim->first_ns >= REFUSED_AFTER_ELECTIONS * claims->election_ns &&
+            raft_membership_find(&claims->members, claim->id) != NULL) {
+            return claim;
+        }
+    }
+    return NULL;
+}

@@ -1,0 +1,315 @@
+/* Detects that this replica has lost entries, as it does when its disk is reverted to a snapshot. Loop
+ * thread only.
+ *
+ * A committed entry never leaves a log, except into a snapshot. Each replica therefore remembers the
+ * newest committed entry that each peer has stored, from the peer's frames and acknowledgments, and
+ * repeats it in every frame to that peer. A receiver whose log ends earlier has lost entries:
+ *
+ *   sound --a peer knows of more--> lost --has stored a commit of the current leader--> sound
+ *
+ * While it is lost, its frames carry a loss ID, so the leader forgets its acknowledgments and sends it
+ * the entries or a snapshot again. It does not know what else it has promised, so it takes no part in
+ * elections, with one exception: if it hears from all voters, it supports the most up-to-date log among
+ * them, because no disk has a better one.
+ *
+ * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
+ * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
+ *
+ * If such a candidate has won nevertheless, a replica that has the missing entries ignores it, and
+ * keeps them for the operator. */
+#include "raft/replica/replica_internal.h"
+
+#include "base/log.h"
+#include "proto/messages/messages.h"
+#include "raft/replica/storage/loss_marker.h"
+
+#include <inttypes.h>
+
+static void advance(struct raft_position *position, struct raft_position to)
+{
+    if (raft_position_before(*position, to)) {
+        *position = to;
+    }
+}
+
+/* Zero if the entry is no longer in the log. */
+static struct raft_position position_at(const struct replica *replica, uint64_t index)
+{
+    uint64_t term = raft_core_term_at(replica->core, index);
+    return (struct raft_position){.index = term != 0 ? index : 0, .term = term};
+}
+
+static struct raft_position committed_up_to(const struct replica *replica, uint64_t index)
+{
+    return position_at(replica, index < replica->status.commit ? index : replica->status.commit);
+}
+
+int replica__loss_recover(struct replica *replica)
+{
+    int error =
+        loss_marker_load(replica->env.vfs, replica->dir, &replica->identity, &replica->loss.lost);
+    if (error == 0) {
+        replica->loss.id = rng_next(&replica->rng) | 1;
+        replica->persist.has_loss_marker = true;
+    }
+    return error == ERR_NOT_FOUND ? 0 : error;
+}
+
+/* ---- evidence ---- */
+
+/* `acknowledged` is known only to a leader, and only for the disk that the membership names. */
+static void note_acknowledged(struct replica *replica, struct peer_seen *seen,
+                              uint64_t acknowledged)
+{
+    const struct raft_member *member = raft_membership_find(&replica->status.membership, seen->id);
+    if (member != NULL && member->incarnation == seen->incarnation) {
+        advance(&seen->stored, committed_up_to(replica, acknowledged));
+    }
+}
+
+void replica__loss_stamp(struct replica *replica)
+{
+    struct outbox_sender *sender = &replica->sender;
+    struct raft_progress progress[RAFT_MEMBERS_MAX];
+    size_t progress_count = raft_core_progress(replica->core, progress);
+    sender->committed = committed_up_to(replica, replica->status.durable);
+    sender->last = replica->status.last;
+    sender->loss_id = replica->loss.id;
+    for (uint32_t i = 0; i < replica->seen_count; i++) {
+        struct peer_seen *seen = &replica->seen[i];
+        for (size_t k = 0; k < progress_count; k++) {
+            if (progress[k].id == seen->id) {
+                note_acknowledged(replica, seen, progress[k].match);
+            }
+        }
+        for (uint32_t k = 0; k < sender->peer_count; k++) {
+            struct outbox_peer *peer = &sender->peers[k];
+            if (peer->id == seen->id && peer->incarnation == seen->incarnation) {
+                peer->stored = seen->stored;
+            }
+        }
+    }
+}
+
+static struct raft_position stored_here(const struct replica *replica,
+                                        const struct msg_frame *frame)
+{
+    bool is_meant = frame->to_incarnation == replica->identity.incarnation;
+    return is_meant ? (struct raft_position){frame->to_stored_index, frame->to_stored_term}
+                    : (struct raft_position){0};
+}
+
+static bool lacks(const struct replica *replica, struct raft_position position)
+{
+    /* The leader may learn of an installed snapshot before the loop does. */
+    if (!raft_position_before(replica->status.last, position) || replica->install_pending) {
+        return false;
+    }
+    struct raft_status now; /* replica->status is that of the last poll */
+    raft_core_status(replica->core, &now);
+    return raft_position_before(now.last, position);
+}
+
+static void note_loss(struct replica *replica, struct raft_position lost, uint64_t peer)
+{
+    struct entry_loss *loss = &replica->loss;
+    if (loss->id == 0) {
+        log_event(LOG_WARN, "replica.lost_entries",
+                  "group=%" PRIu64 " replica=%" PRIu64 " last=%" PRIu64 " had=%" PRIu64
+                  " reported_by=%" PRIu64,
+                  replica->options.group_id, replica->options.replica_id,
+                  replica->status.last.index, lost.index, peer);
+        raft_core_step_down(replica->core);
+    }
+    if (loss->id == 0 || raft_position_before(loss->lost, lost)) {
+        loss->id = rng_next(&replica->rng) | 1;
+        loss->lost = lost;
+        replica__identity_changed(replica);
+    }
+}
+
+void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
+                           struct peer_seen *seen)
+{
+    struct entry_loss *loss = &replica->loss;
+    const struct raft_position committed = {frame->committed_index, frame->committed_term};
+    if (frame->foundation != replica->identity.foundation) {
+        return;
+    }
+    seen->last = (struct raft_position){frame->last_index, frame->last_term};
+    advance(&seen->stored, committed);
+    advance(&loss->committed, committed);
+    if (frame->loss_id != 0 && frame->loss_id != seen->loss_id) {
+        raft_core_peer_lost_entries(replica->core, frame->from);
+    }
+    seen->loss_id = frame->loss_id;
+    if (lacks(replica, stored_here(replica, frame))) {
+        note_loss(replica, stored_here(replica, frame), frame->from);
+    }
+    /* A leader's log has all committed entries. One of its own term marks where they end. */
+    if (loss->id != 0 && frame->from == replica->status.leader &&
+        committed.term == replica->status.term && loss->goal.term < committed.term) {
+        loss->goal = committed;
+    }
+}
+
+void replica__loss_tick(struct replica *replica)
+{
+    struct entry_loss *loss = &replica->loss;
+    const struct raft_status *status = &replica->status;
+    if (loss->id == 0) {
+        return;
+    }
+    struct raft_position durable = position_at(replica, status->durable);
+    const struct peer_seen *leader = replica__seen(replica, status->leader);
+    /* A leader of an earlier version reports no commit, so this replica's own must do. */
+    bool uses_own = status->leader == status->id || (leader != NULL && leader->last.index == 0);
+    bool has_goal = uses_own ? replica->sender.committed.term == status->term
+                             : loss->goal.term != 0 && !raft_position_before(durable, loss->goal);
+    if (has_goal && !raft_position_before(durable, loss->lost)) {
+        log_event(LOG_INFO, "replica.entries_restored",
+                  "group=%" PRIu64 " replica=%" PRIu64 " last=%" PRIu64, replica->options.group_id,
+                  replica->options.replica_id, status->last.index);
+        loss->id = 0;
+        loss->goal = (struct raft_position){0};
+        replica__identity_changed(replica);
+    }
+}
+
+/* ---- elections ---- */
+
+static bool is_other_voter(const struct replica *replica, const struct raft_member *member)
+{
+    return member->role == RAFT_VOTER && member->id != replica->options.replica_id;
+}
+
+static bool is_best_log(const struct replica *replica, struct raft_position last)
+{
+    const struct raft_membership *membership = &replica->status.membership;
+    for (uint32_t i = 0; i < membership->count; i++) {
+        const struct peer_seen *seen = replica__seen(replica, membership->members[i].id);
+        if (is_other_voter(replica, &membership->members[i]) &&
+            (!replica__is_there(replica, seen) || seen->reads < NODE_LEVEL_V0_4 ||
+             raft_position_before(last, seen->last))) {
+            return false;
+        }
+    }
+    return !raft_position_before(last, replica->loss.lost);
+}
+
+/* Whether this replica may help to elect a log that ends at `last`. */
+static bool may_support(const struct replica *replica, struct raft_position last)
+{
+    return !raft_position_before(last, replica->loss.committed) &&
+           (replica->loss.id == 0 || is_best_log(replica, last));
+}
+
+/* After a start, the other voters get one election timeout to report a loss. */
+static bool awaits_evidence(const struct replica *replica)
+{
+    const struct raft_membership *membership = &replica->status.membership;
+    bool is_new = replica->tick_count < replica->options.election_ticks;
+    for (uint32_t i = 0; is_new && i < membership->count; i++) {
+        if (is_other_voter(replica, &membership->members[i]) &&
+            replica__seen(replica, membership->members[i].id) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool may_answer_candidate(const struct replica *replica, const struct msg_frame *frame,
+                                 const struct raft_message *request)
+{
+    if (raft_position_before(request->position, replica->status.last)) {
+        return true; /* the core refuses it */
+    }
+    bool may_wait = frame->last_index != 0 && !request->leader_transfer;
+    return may_support(replica, request->position) && !(may_wait && awaits_evidence(replica));
+}
+
+/* ---- replication ---- */
+
+/* The core skips the part of an append that is committed here without comparing it. */
+static bool contradicts_commit(const struct replica *replica, const struct raft_message *append)
+{
+    uint64_t previous = append->position.index;
+    uint64_t commit = replica->status.commit;
+    if (append->term < replica->status.term || previous > commit) {
+        return false;
+    }
+    uint64_t overlap =
+        commit - previous < append->entry_count ? commit - previous : append->entry_count;
+    struct raft_position theirs =
+        overlap == 0 ? append->position : append->entries[overlap - 1].position;
+    uint64_t term = raft_core_term_at(replica->core, theirs.index);
+    return term != 0 && term != theirs.term;
+}
+
+/* A follower answers an append below its commit index with its last committed entry. */
+static bool accepts_another_log(const struct replica *replica, const struct raft_message *reply)
+{
+    const struct raft_status *status = &replica->status;
+    if (reply->reject || reply->term != status->term || reply->position.term == status->term) {
+        return false;
+    }
+    uint64_t term = raft_core_term_at(replica->core, reply->position.index);
+    return term != 0 ? term != reply->position.term : reply->position.index > status->last.index;
+}
+
+static void note_divergence(struct replica *replica, const struct raft_message *append)
+{
+    replica->loss.diverged_term = append->term;
+    replica->loss.diverged_leader = append->from;
+    log_event(LOG_ERROR, "replica.diverged",
+              "group=%" PRIu64 " replica=%" PRIu64 " commit=%" PRIu64 " leader=%" PRIu64
+              " term=%" PRIu64,
+              replica->options.group_id, replica->options.replica_id, replica->status.commit,
+              append->from, append->term);
+}
+
+bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame,
+                          struct raft_message *message)
+{
+    const struct entry_loss *loss = &replica->loss;
+    if (message->term == loss->diverged_term && message->from == loss->diverged_leader) {
+        return false;
+    }
+    switch (message->kind) {
+    case RAFT_MSG_PREVOTE:
+    case RAFT_MSG_VOTE:
+        return may_answer_candidate(replica, frame, message);
+    case RAFT_MSG_PREVOTE_REPLY:
+    case RAFT_MSG_VOTE_REPLY:
+        return message->reject || may_support(replica, replica->status.last);
+    case RAFT_MSG_TIMEOUT_NOW:
+        return loss->id == 0;
+    case RAFT_MSG_APPEND:
+        if (contradicts_commit(replica, message)) {
+            note_divergence(replica, message);
+            return false;
+        }
+        return true;
+    case RAFT_MSG_HEARTBEAT:
+        /* The index refers to the acknowledged log. A reverted one may have other entries there. */
+        if (loss->id != 0 ||
+            (message->commit == frame->to_stored_index &&
+             raft_core_term_at(replica->core, message->commit) != frame->to_stored_term)) {
+            message->commit = 0;
+        }
+        return true;
+    case RAFT_MSG_APPEND_REPLY:
+        /* A probe from the end of the log lets the follower find the contradiction. */
+        if (frame->last_index != 0 && accepts_another_log(replica, message)) {
+            raft_core_peer_lost_entries(replica->core, message->from);
+        }
+        return true;
+    case RAFT_MSG_HEARTBEAT_REPLY:
+    case RAFT_MSG_SNAPSHOT:
+    case RAFT_MSG_SNAPSHOT_REPLY:
+    case RAFT_MSG_READ_INDEX:
+    case RAFT_MSG_READ_INDEX_REPLY:
+        break;
+    }
+    return true;
+}

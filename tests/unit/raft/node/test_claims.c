@@ -1,0 +1,99 @@
+/* Which process counts as a peer. */
+#include "base/clock.h"
+#include "proto/messages/messages.h"
+#include "raft/node/claims.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include <cmocka.h>
+
+enum { ORIGINAL = 11, COPY = 12, RESTARTED = 13 };
+
+static struct claims claims;
+static struct msg_frame frame;
+static uint64_t now_ns;
+
+static int set_up(void **state)
+{
+    (void)state;
+    const struct raft_membership members = {
+        .position = {.index = 5, .term = 2}, .count = 1, .members = {{.id = 3, .address = "c:1"}}};
+    claims_init(&claims, 300 * NS_PER_MS);
+    claims_set_members(&claims, &members);
+    frame = (struct msg_frame){
+        .from = 3, .address = "c:1", .listen_port = 7, .members_index = 5, .members_term = 2};
+    now_ns = NS_PER_S;
+    return 0;
+}
+
+static bool admit(uint64_t run, enum claim_route route)
+{
+    frame.run = run;
+    return claims_admit(&claims, &frame, route, "ipv6:%5B::1%5D:50000", now_ns);
+}
+
+static void test_only_the_last_run_at_the_address_counts(void **state)
+{
+    (void)state;
+    assert_false(admit(ORIGINAL, CLAIM_UNVERIFIED));
+    assert_int_equal(claims_next_to_verify(&claims, now_ns)->id, 3);
+    assert_null(claims_next_to_verify(&claims, now_ns));
+    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
+    assert_true(admit(ORIGINAL, CLAIM_UNVERIFIED));
+    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_true(admit(RESTARTED, CLAIM_AT_ADDRESS));
+    assert_false(admit(ORIGINAL, CLAIM_UNVERIFIED));
+    assert_true(admit(0, CLAIM_UNVERIFIED)); /* an earlier version */
+}
+
+static void test_copy_is_named_while_it_runs(void **state)
+{
+    (void)state;
+    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    now_ns += 2 * NS_PER_S;
+    assert_null(claims_refused(&claims, now_ns)); /* one frame may be a late one */
+    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
+    assert_string_equal(claims_refused(&claims, now_ns)->source, "[::1]:7");
+    assert_null(claims_refused(&claims, now_ns + 10 * NS_PER_S));
+    assert_true(admit(COPY, CLAIM_AT_ADDRESS)); /* the operator has registered its address */
+    assert_null(claims_refused(&claims, now_ns));
+}
+
+static void test_copy_at_a_former_address_in_the_flags_is_refused(void **state)
+{
+    (void)state;
+    assert_true(admit(ORIGINAL, CLAIM_AT_FLAG));
+    (void)snprintf(frame.address, sizeof(frame.address), "former:1");
+    frame.members_index = 4;
+    assert_false(admit(COPY, CLAIM_AT_FLAG));
+    assert_string_equal(claims_next_to_verify(&claims, now_ns)->newer_address, "");
+}
+
+static void test_member_of_a_newer_membership_is_verified_at_its_address(void **state)
+{
+    (void)state;
+    frame.from = 4;
+    frame.members_index = 6;
+    (void)snprintf(frame.address, sizeof(frame.address), "d:1");
+    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_string_equal(claims_next_to_verify(&claims, now_ns)->newer_address, "d:1");
+    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
+    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup(test_only_the_last_run_at_the_address_counts, set_up),
+        cmocka_unit_test_setup(test_copy_is_named_while_it_runs, set_up),
+        cmocka_unit_test_setup(test_copy_at_a_former_address_in_the_flags_is_refused, set_up),
+        cmocka_unit_test_setup(test_member_of_a_newer_membership_is_verified_at_its_address,
+                               set_up),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,289 @@
+/* Disks that are reverted to a snapshot, and replicas that lag. */
+#include "base/log.h"
+#include "support/node/kv_ask.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#define LIMIT_NS (30 * SIM_S)
+enum { SEEDS = 8, MEMBERS = 3 };
+
+struct group {
+    struct harness *harness;
+    uint32_t leader;
+    uint32_t follower;
+    uint32_t other;
+    struct fake_vfs *images[MEMBERS];
+};
+
+static struct node_status status_of(const struct group *group, uint32_t slot)
+{
+    struct node_status status;
+    replica_status(harness_replica(group->harness, slot), &status);
+    return status;
+}
+
+static void take_image(struct group *group, uint32_t slot)
+{
+    fake_vfs_destroy(group->images[slot]);
+    group->images[slot] = fake_vfs_clone(harness_disk(group->harness, slot));
+}
+
+/* Every disk gets an image that has the key "old". */
+static struct group start_group(uint64_t seed)
+{
+    struct harness_options options = harness_options_default(seed);
+    options.machine = kv_machine_for_harness();
+    struct group group = {.harness = harness_create(&options)};
+    harness_start_all(group.harness);
+    assert_true(kv_put(group.harness, "old", "1", LIMIT_NS));
+    harness_run_for(group.harness, 2 * SIM_S);
+    group.leader = (uint32_t)harness_wait_leader(group.harness, LIMIT_NS);
+    group.follower = (group.leader + 1 + (uint32_t)(seed % 2)) % MEMBERS;
+    group.other = MEMBERS - group.leader - group.follower;
+    for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+        group.images[slot] = fake_vfs_clone(harness_disk(group.harness, slot));
+    }
+    return group;
+}
+
+static void end_group(struct group *group)
+{
+    for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+        fake_vfs_destroy(group->images[slot]);
+    }
+    harness_destroy(group->harness);
+}
+
+static void crash(struct group *group, uint32_t slot)
+{
+    harness_crash(group->harness, slot, FAKE_CRASH_ANY);
+}
+
+static void start(struct group *group, uint32_t slot)
+{
+    assert_int_equal(harness_start(group->harness, slot), 0);
+}
+
+static void revert(struct group *group, uint32_t slot)
+{
+    crash(group, slot);
+    harness_swap_disk(group->harness, slot, fake_vfs_clone(group->images[slot]));
+}
+
+static void put_new(struct group *group)
+{
+    assert_true(kv_put(group->harness, "new", "2", LIMIT_NS));
+    harness_run_for(group->harness, SIM_S / 2);
+}
+
+static void assert_repaired(struct group *group)
+{
+    harness_run_for(group->harness, 10 * SIM_S);
+    for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+        assert_true(kv_holds(group->harness, slot, "new", "2"));
+        assert_int_equal(status_of(group, slot).attention, NODE_SOUND);
+    }
+    assert_true(kv_all_equal(group->harness));
+}
+
+static void assert_no_leader(struct group *group)
+{
+    assert_int_equal(harness_wait_leader(group->harness, 10 * SIM_S), -1);
+}
+
+static void test_reverted_follower_catches_up_under_the_same_leader(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        uint64_t term = status_of(&group, group.leader).raft.term;
+        if (seed > SEEDS / 2) { /* so that it needs a snapshot */
+            assert_true(kv_put_many(group.harness, "k", 300, 1000, LIMIT_NS));
+            harness_run_for(group.harness, 2 * SIM_S);
+            assert_true(status_of(&group, group.leader).raft.log_start.index > 10);
+        }
+        put_new(&group);
+        revert(&group, group.follower);
+        start(&group, group.follower);
+        assert_repaired(&group);
+        assert_int_equal(status_of(&group, group.leader).raft.term, term);
+        crash(&group, group.leader); /* it votes again, also after a restart */
+        crash(&group, group.follower);
+        start(&group, group.follower);
+        assert_true(kv_put(group.harness, "last", "3", LIMIT_NS));
+        end_group(&group);
+    }
+}
+
+/* Only the leader and the reverted follower had the write, and the leader fails before the repair. */
+static void test_reverted_follower_elects_no_leader_that_lacks_its_writes(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        crash(&group, group.other);
+        put_new(&group);
+        revert(&group, group.follower);
+        harness_run_for(group.harness, 2 * SIM_S);
+        harness_cut(group.harness, group.follower, group.leader, true);
+        start(&group, group.follower);
+        harness_run_for(group.harness, 2 * SIM_S);
+        assert_int_equal(status_of(&group, group.follower).attention, NODE_LOST_ENTRIES);
+        crash(&group, group.leader);
+        crash(&group, group.follower); /* now only its disk knows of the loss */
+        harness_heal(group.harness);
+        start(&group, group.follower);
+        start(&group, group.other);
+        assert_no_leader(&group);
+        start(&group, group.leader);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+static void test_reverted_leader_is_detected_by_a_follower(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        crash(&group, group.other);
+        put_new(&group);
+        revert(&group, group.leader);
+        harness_cut(group.harness, group.leader, group.follower, true);
+        start(&group, group.leader);
+        harness_run_for(group.harness, 2 * SIM_S);
+        assert_int_equal(status_of(&group, group.leader).attention, NODE_LOST_ENTRIES);
+        harness_heal(group.harness);
+        assert_no_leader(&group);
+        start(&group, group.other);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* The intact replica cannot campaign at first, so the other two would elect each other. With an odd
+ * seed it has restarted, and knows only its own log. */
+static void test_reverted_majority_follows_the_intact_replica(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        put_new(&group);
+        assert_true(kv_put(group.harness, "commit hint", "3", LIMIT_NS));
+        revert(&group, group.follower);
+        revert(&group, group.other);
+        harness_run_for(group.harness, 2 * SIM_S);
+        if (seed % 2 == 1) {
+            crash(&group, group.leader);
+            start(&group, group.leader);
+        }
+        harness_cut(group.harness, group.follower, group.leader, true);
+        harness_cut(group.harness, group.other, group.leader, true);
+        start(&group, group.follower);
+        start(&group, group.other);
+        harness_cut(group.harness, group.follower, group.other, true);
+        harness_run_for(group.harness, 2 * SIM_S);
+        harness_cut(group.harness, group.follower, group.other, false);
+        assert_no_leader(&group);
+        harness_heal(group.harness);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* The image has uncommitted entries at indexes that the replica later acknowledged for others. */
+static void test_reverted_replica_applies_no_overwritten_entry(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct kv_ask puts[4];
+        harness_connect(group.harness, group.leader, false);
+        for (size_t i = 0; i < 4; i++) {
+            static char large[20 * 1024]; /* so that each is an entry of its own */
+            memset(large, 'x', sizeof(large) - 1);
+            kv_ask_init(&puts[i]);
+            kv_ask_put(group.harness, group.leader, "never", large, &puts[i]);
+            harness_run_for(group.harness, 10 * SIM_MS);
+        }
+        harness_run_for(group.harness, 3 * SIM_S);
+        take_image(&group, group.leader);
+        put_new(&group);
+        harness_connect(group.harness, group.leader, true);
+        assert_repaired(&group);
+        revert(&group, group.leader);
+        start(&group, group.leader);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+static void test_replica_keeps_writes_that_a_reverted_majority_has_lost(void **state)
+{
+    (void)state;
+    struct group group = start_group(1);
+    put_new(&group);
+    harness_connect(group.harness, group.leader, false);
+    harness_forget_entries(group.harness);
+    revert(&group, group.follower);
+    revert(&group, group.other);
+    harness_run_for(group.harness, 2 * SIM_S);
+    start(&group, group.follower);
+    start(&group, group.other);
+    assert_true(kv_put_many(group.harness, "k", 5, 10, LIMIT_NS));
+    harness_connect(group.harness, group.leader, true);
+    assert_true(kv_put(group.harness, "later", "3", LIMIT_NS));
+    harness_run_for(group.harness, 10 * SIM_S);
+    assert_int_equal(status_of(&group, group.leader).attention, NODE_DIVERGED);
+    assert_true(kv_holds(group.harness, group.leader, "new", "2"));
+    assert_false(kv_holds(group.harness, group.leader, "later", "3"));
+    end_group(&group);
+}
+
+/* Writes for ten seconds, and returns how often in 100 looks the follower was behind. */
+static uint32_t count_behind(struct group *group, uint64_t sync_ns)
+{
+    uint32_t count = 0;
+    harness_set_latency(group->harness, group->follower, REPLICA_PERSIST,
+                        (struct harness_latency){sync_ns, sync_ns});
+    for (uint32_t i = 0; i < 100; i++) {
+        assert_true(kv_put(group->harness, "new", "2", LIMIT_NS));
+        harness_run_for(group->harness, 100 * SIM_MS);
+        count += status_of(group, group->follower).attention == NODE_BEHIND;
+    }
+    return count;
+}
+
+static void test_lagging_follower_is_reported_steadily(void **state)
+{
+    (void)state;
+    struct group group = start_group(1);
+    assert_int_equal(count_behind(&group, SIM_S), 0);
+    assert_true(count_behind(&group, 7 * SIM_S) > 0);
+    assert_int_equal(count_behind(&group, 7 * SIM_S), 100);
+    assert_int_equal(count_behind(&group, 7 * SIM_S), 100);
+    (void)count_behind(&group, SIM_MS);
+    assert_repaired(&group);
+    end_group(&group);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_reverted_follower_catches_up_under_the_same_leader),
+        cmocka_unit_test(test_reverted_follower_elects_no_leader_that_lacks_its_writes),
+        cmocka_unit_test(test_reverted_leader_is_detected_by_a_follower),
+        cmocka_unit_test(test_reverted_majority_follows_the_intact_replica),
+        cmocka_unit_test(test_reverted_replica_applies_no_overwritten_entry),
+        cmocka_unit_test(test_replica_keeps_writes_that_a_reverted_majority_has_lost),
+        cmocka_unit_test(test_lagging_follower_is_reported_steadily),
+    };
+    log_set_level(LOG_ERROR);
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
