@@ -32,8 +32,9 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
     (void)owner;
     struct agent *agent = context;
     pthread_mutex_lock(&agent->mutex);
-    json_t *body = json_pack("{s:b, s:s, s:s}", "member", agent->is_member, "seed",
-                             agent__seed(agent), "address", agent->address);
+    json_t *body =
+        json_pack("{s:b, s:s, s:s, s:I}", "member", agent->is_member, "seed", agent__seed(agent),
+                  "address", agent->address, "run", (json_int_t)agent->run_id);
     pthread_mutex_unlock(&agent->mutex);
     json_reply(call, &(struct json_reply){.body = body});
 }

@@ -224,9 +224,10 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     if (!is_refused) {
         agent__set_problem(agent, "node.no_contact", "no contact with the controllers: %s", text);
     } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
-        agent__set_problem(
-            agent, "node.refused",
-            "the cluster refuses this node. If it was removed, stop it. The reason: %s", text);
+        agent__set_problem(agent, "node.refused",
+                           "the cluster refuses this node. If it was removed or is a copy, stop "
+                           "it. The reason: %s",
+                           text);
     } else {
         agent__set_problem(agent, "node.refused",
                            "the cluster refuses this node; with your own CA, run 'shardctl user "

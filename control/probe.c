@@ -22,6 +22,7 @@ static int read_answer(struct probe *probe, struct bytes reply)
     }
     json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
     probe->is_member = json_flag(body, "member");
+    probe->run_id = json_uint(body, "run");
     int error = topology_parse_address(bytes_of_string(json_text(body, "address")), probe->node);
     error = error != 0
                 ? error
@@ -30,14 +31,18 @@ static int read_answer(struct probe *probe, struct bytes reply)
     return error != 0 ? ERR_PROTOCOL : 0;
 }
 
-static void answered(void *context, const struct rpc_result *result)
+void probe_take_result(struct probe *probe, const struct rpc_result *result)
 {
-    struct question *question = context;
-    struct probe *probe = question->probe;
     probe->error = result->error != 0 ? result->error : read_answer(probe, result->reply);
     (void)snprintf(probe->text, sizeof(probe->text), "%s",
                    result->error != 0 && result->text[0] != '\0' ? client__plain_text(result->text)
                                                                  : err_text(probe->error));
+}
+
+static void answered(void *context, const struct rpc_result *result)
+{
+    struct question *question = context;
+    probe_take_result(question->probe, result);
     (void)sem_post(question->answered);
 }
 

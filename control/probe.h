@@ -11,10 +11,13 @@ struct probe {
     int error; /* ERR_UNSUPPORTED: a server answers, but it is not a node */
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     bool is_member;
+    uint64_t run_id;              /* drawn when the node started; 0: a version before 0.4.0 */
     char node[ADDRESS_BYTES_MAX]; /* the node's own address */
     char seed[ADDRESS_BYTES_MAX]; /* the node that initializes its cluster */
 };
 
+/* Fills in the results, for a caller that makes the call itself. */
+void probe_take_result(struct probe *probe, const struct rpc_result *result);
 /* Blocks for about a second at most. `port_offset` is added to each address. */
 void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count);
 

@@ -169,6 +169,7 @@ int placement__register(struct placement *placement, struct request *request)
     if (known == NULL) {
         log_event(LOG_INFO, "placement.node_joined", "address=%s", node.address);
         (void)topology_add_node(topology, &node);
+        placement__confirm_claim(placement, node.id, json_uint(request->body, "run"));
         /* A node that has just enrolled must not look silent, or its former self would supersede it. */
         (void)note_heartbeat(placement, request->body);
     } else {
@@ -320,7 +321,13 @@ int placement__heartbeat(struct placement *placement, struct request *request)
         return placement__refuse(request, ERR_DENIED,
                                  "the certificate does not name the host of %.127s", address);
     }
-    int error = placement__register(placement, request);
+    /* placement__register decides about a new node, and about another address. */
+    const struct topology_node *known =
+        topology_find_node(topology, json_uint(request->body, "id"));
+    int error = known != NULL && strcmp(known->address, address) == 0
+                    ? placement__check_claim(placement, request, known)
+                    : 0;
+    error = error != 0 ? error : placement__register(placement, request);
     const struct heartbeat *last = error == 0 ? note_heartbeat(placement, request->body) : NULL;
     error = error != 0 ? error : reclaim_replicas(placement, last);
     if (error != 0) {

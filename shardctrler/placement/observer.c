@@ -217,7 +217,7 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
     const struct watched_replica *leader = observer__find_replica(group, group->leader_id);
     if (group->poll_interval_ns != POLL_IDLE_NS || leader == NULL || leader == replica ||
         leader->status == NULL || replica->status == NULL ||
-        replica->status->term != leader->status->term ||
+        replica->status->attention[0] != '\0' || replica->status->term != leader->status->term ||
         replica->status->applied < leader->status->commit) {
         return false;
     }

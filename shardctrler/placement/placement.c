@@ -93,6 +93,7 @@ static void forget_term(struct placement *placement)
         ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
     }
     ARRAY_DEINIT(&placement->heartbeats);
+    placement__forget_claims(placement);
     ARRAY_DEINIT(&placement->node_views);
     observer_destroy(placement->observer);
     config_free(placement->config);

@@ -31,6 +31,17 @@ struct heartbeat {
     ARRAY(struct stored_replica) stored;
 };
 
+/* Which process counts as a node: node_claims.c. */
+struct node_claim {
+    uint64_t node_id;
+    uint64_t confirmed_run_id; /* 0: none yet */
+    uint64_t run_id;           /* of the last heartbeat that was not accepted; 0: none */
+    uint64_t first_ns;
+    uint64_t last_ns;
+    char source[64];          /* its IP address */
+    struct node_probe *probe; /* the last one; NULL: none */
+};
+
 struct request;
 /* Returns 0, with request->reply if there is one, or an error from placement__refuse. */
 typedef int (*placement_handler_fn)(struct placement *placement, struct request *request);
@@ -63,6 +74,7 @@ struct placement {
     bool is_stale;    /* `topology` may differ from the replicated one */
     struct plan plan;
     ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
+    ARRAY(struct node_claim) claims;
     struct observer *observer;
     struct config *config; /* of the last round, as the next two */
     ARRAY(struct node_view) node_views;
@@ -94,6 +106,17 @@ struct heartbeat *placement__find_heartbeat(const struct placement *placement, u
 int placement__register(struct placement *placement, struct request *request) MUST_USE;
 /* gives the addresses of the controllers. */
 json_t *placement__controllers_json(const struct placement *placement);
+
+/* node_claims.c */
+/* Accepts a heartbeat of a registered node only from the process that answers at the node's address.
+ * ERR_BUSY while that is being checked. Never blocks. */
+int placement__check_claim(struct placement *placement, struct request *request,
+                           const struct topology_node *node) MUST_USE;
+/* For the process that registers a new node, of which there can be no copy yet. */
+void placement__confirm_claim(struct placement *placement, uint64_t node_id, uint64_t run_id);
+/* The IP address of a process whose heartbeats for the node are being refused, or NULL. */
+const char *placement__refused_claim(const struct placement *placement, uint64_t node_id);
+void placement__forget_claims(struct placement *placement);
 
 /* credentials.c */
 /* Applies the `bootstrap` object of the first node's heartbeat to the topology and the roles. */

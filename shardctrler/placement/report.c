@@ -230,6 +230,21 @@ static void judge_node(struct report *report, const struct topology_node *node,
     }
 }
 
+/* These reasons come first, because each replica of the copy adds its own. */
+static void list_copies(struct report *report)
+{
+    for (size_t i = 0; i < report->topology->nodes.count; i++) {
+        const struct topology_node *node = &report->topology->nodes.items[i];
+        const char *claimant = placement__refused_claim(report->placement, node->id);
+        if (claimant != NULL) {
+            add_reason(report, DEGRADED,
+                       "a second process, at %s, claims to be node %s, and is refused. Stop it if it "
+                       "runs on a copied disk; otherwise make the node's address lead to it",
+                       claimant, node->address);
+        }
+    }
+}
+
 static int compare_nodes(const void *a, const void *b)
 {
     return strverscmp(json_text(*(json_t *const *)a, "name"),
@@ -481,6 +496,7 @@ int placement__report(struct placement *placement, struct request *request)
         .totals = mem_calloc(topology->nodes.count + 1, sizeof(struct node_totals)),
         .reasons = {json_array(), json_array(), json_array()},
     };
+    list_copies(&report);
     json_t *groups = groups_json(&report);
     judge_cluster(&report);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);

@@ -1,0 +1,159 @@
+/* Tells a node from a copy of its disk. Both report the same ID and address, and have the same
+ * certificate. So the leader asks the address which run of `shardkv node` answers there, and accepts
+ * only the heartbeats of that run. raft/node/claims.h does the same for replicas. */
+#include "shardctrler/placement/placement_internal.h"
+
+#include "control/probe.h"
+
+#include <stdatomic.h>
+
+#define PROBE_TIMEOUT_NS  (3 * NS_PER_S)
+#define PROBE_INTERVAL_NS (500 * NS_PER_MS)
+#define REFUSED_AFTER_NS  (2 * NS_PER_S)
+#define EXPIRES_AFTER_NS  (5 * NS_PER_S) /* a refused node tries again every two seconds */
+
+struct node_probe {
+    _Atomic uint32_t references; /* the claim's, and the call's until it has set `result` */
+    struct probe result;
+    struct rpc_channel *channel;
+    uint64_t run_id; /* whose heartbeat caused it */
+    uint64_t sent_ns;
+};
+
+static void probe_unref(struct node_probe *probe)
+{
+    if (atomic_fetch_sub(&probe->references, 1) == 1) {
+        free(probe);
+    }
+}
+
+static void probe_done(void *context, const struct rpc_result *result)
+{
+    struct node_probe *probe = context;
+    probe_take_result(&probe->result, result);
+    probe_unref(probe);
+}
+
+static void drop_probe(struct node_claim *claim)
+{
+    if (claim->probe != NULL) {
+        rpc_channel_destroy(claim->probe->channel);
+        probe_unref(claim->probe);
+        claim->probe = NULL;
+    }
+}
+
+/* A new channel resolves the name again, and has no back-off. */
+static void start_probe(struct placement *placement, struct node_claim *claim, const char *address)
+{
+    struct buf request = {0};
+    struct node_probe *probe = mem_calloc(1, sizeof(*probe));
+    drop_probe(claim);
+    claim->probe = probe;
+    atomic_init(&probe->references, 2);
+    probe->run_id = claim->run_id;
+    probe->sent_ns = claim->last_ns;
+    int error = rpc_channel_create(placement->options.rpc, address, &probe->channel);
+    error = error != 0 ? error
+                       : rpc_call_start(probe->channel, METHOD_NODE_PROBE, &request,
+                                        probe->sent_ns + PROBE_TIMEOUT_NS, probe_done, probe, NULL);
+    if (error != 0) {
+        probe_done(probe, &(struct rpc_result){.error = error, .text = ""});
+    }
+}
+
+static struct node_claim *find_claim(const struct placement *placement, uint64_t node_id)
+{
+    for (size_t i = 0; i < placement->claims.count; i++) {
+        if (placement->claims.items[i].node_id == node_id) {
+            return &placement->claims.items[i];
+        }
+    }
+    return NULL;
+}
+
+static struct node_claim *claim_of(struct placement *placement, uint64_t node_id)
+{
+    if (find_claim(placement, node_id) == NULL) {
+        ARRAY_PUSH(&placement->claims, (struct node_claim){.node_id = node_id});
+    }
+    return find_claim(placement, node_id);
+}
+
+void placement__confirm_claim(struct placement *placement, uint64_t node_id, uint64_t run_id)
+{
+    claim_of(placement, node_id)->confirmed_run_id = run_id;
+}
+
+static void note_claim(struct node_claim *claim, uint64_t run_id, const char *peer)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    bool continues = claim->run_id != 0 && now_ns - claim->last_ns < EXPIRES_AFTER_NS;
+    claim->first_ns = continues ? claim->first_ns : now_ns;
+    claim->last_ns = now_ns;
+    claim->run_id = run_id;
+    const char *host = strchr(peer, ':'); /* "ipv4:192.0.2.4:51234" */
+    const char *end = strrchr(peer, ':');
+    if (host != end) {
+        (void)snprintf(claim->source, sizeof(claim->source), "%.*s", (int)(end - host - 1),
+                       host + 1);
+    }
+}
+
+static int refuse(struct request *request, const struct probe *result, const char *address)
+{
+    if (result->error != 0) {
+        return placement__refuse(request, ERR_INVALID,
+                                 "the controllers cannot reach this node at %s: %s", address,
+                                 result->text);
+    }
+    return placement__refuse(request, ERR_DENIED, "another process runs node %s", address);
+}
+
+int placement__check_claim(struct placement *placement, struct request *request,
+                           const struct topology_node *node)
+{
+    uint64_t run_id = json_uint(request->body, "run");
+    struct node_claim *claim = claim_of(placement, node->id);
+    const struct node_probe *probe = claim->probe;
+    bool is_done = probe != NULL && atomic_load(&probe->references) == 1;
+    if (is_done && probe->result.error == 0) {
+        /* Earlier versions do not say which run answers. */
+        claim->confirmed_run_id = probe->result.run_id != 0 ? probe->result.run_id : probe->run_id;
+    }
+    if (run_id == claim->confirmed_run_id) {
+        if (claim->run_id == run_id) {
+            claim->run_id = 0;
+            drop_probe(claim);
+        }
+        return 0;
+    }
+    note_claim(claim, run_id, rpc_call_peer(request->call));
+    bool is_answered = is_done && probe->run_id == run_id;
+    int error = is_answered ? refuse(request, &probe->result, node->address)
+                            : placement__refuse(request, ERR_BUSY,
+                                                "the controllers are checking who answers at %s",
+                                                node->address);
+    if (probe == NULL ||
+        (is_done && (!is_answered || claim->last_ns - probe->sent_ns >= PROBE_INTERVAL_NS))) {
+        start_probe(placement, claim, node->address);
+    }
+    return error;
+}
+
+const char *placement__refused_claim(const struct placement *placement, uint64_t node_id)
+{
+    const struct node_claim *claim = find_claim(placement, node_id);
+    bool is_refused = claim != NULL && claim->run_id != 0 &&
+                      claim->last_ns - claim->first_ns >= REFUSED_AFTER_NS &&
+                      clock_now_ns(clock_system()) - claim->last_ns < EXPIRES_AFTER_NS;
+    return is_refused ? claim->source : NULL;
+}
+
+void placement__forget_claims(struct placement *placement)
+{
+    for (size_t i = 0; i < placement->claims.count; i++) {
+        drop_probe(&placement->claims.items[i]);
+    }
+    ARRAY_DEINIT(&placement->claims);
+}
