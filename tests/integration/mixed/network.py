@@ -105,6 +105,16 @@ class Network:
         finally:
             _ip([f"rule del {rule} iif lo"], self.command_prefix(host))
 
+    @contextlib.contextmanager
+    def aliased(self, host: int, of: int) -> Iterator[None]:
+        """Lets a host listen on another's address, at which only it reaches itself."""
+        assert self.can_partition
+        _ip([f"address add {self.ip(of)}/32 dev lo"], self.command_prefix(host))
+        try:
+            yield
+        finally:
+            _ip([f"address del {self.ip(of)}/32 dev lo"], self.command_prefix(host))
+
     def isolated(self, hosts: list[int]) -> contextlib.AbstractContextManager[None]:
         """Cuts the hosts off from all others."""
         return self.cut([link for a in hosts for b in range(HOST_COUNT) if b not in hosts for link in ((a, b), (b, a))])

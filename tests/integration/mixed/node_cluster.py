@@ -142,6 +142,24 @@ class NodeCluster(Cluster):
         self.history_dropped_at = time.monotonic()
         expect(code == 0, f"{machine} exited with {code} on SIGTERM")
 
+    def take_image(self, machine: Machine) -> Machine:
+        """Restarts the machine to copy its disk. The result has its settings, and a host that no machine uses."""
+        self._machine_count += 1
+        image = Machine(self, machine.namespace, self._machine_count)
+        image.flags, image.namespace = machine.flags, ADDRESS_COUNT
+        self.stop(machine)
+        shutil.copytree(machine.data, image.data, symlinks=True)
+        self.start(machine)
+        return image
+
+    def revert(self, machine: Machine, image: Machine) -> None:
+        with self._lock:
+            machine.kill()
+            self.history_dropped_at = time.monotonic()
+        shutil.rmtree(machine.data)
+        image.data.rename(machine.data)
+        self.start(machine)
+
     def destroy(self, machine: Machine) -> None:
         """Kills whatever runs on the machine, and deletes its disk."""
         with self._lock:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import math
 import random
+import shutil
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -14,7 +15,8 @@ from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
-NAMES = ["add-machine", "gateway-kill", "replication-factor", "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+NAMES = ["clone", "revert", "add-machine", "gateway-kill", "replication-factor", "repair-failover", "isolate", "drain", "destroy",
+         "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -227,6 +229,51 @@ class NodeFaults:
             self.cluster.start(machine)
             self.settle()
             expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
+
+    def clone(self, rng: random.Random) -> None:
+        """A copy of a machine runs beside it, and then while it is off."""
+        machine = rng.choice([self.cluster.controller_leader(), rng.choice(self.cluster.machines)])
+        network = self.cluster.network
+
+        def is_named() -> bool:
+            reasons = "\n".join(self.ctl.json("status")["reasons"])
+            source = network.ip(copy.namespace)
+            return f"at {source}, claims to be node {machine.address}" in reasons and f"second process, at {source}:" in reasons
+
+        def is_missing() -> bool:
+            replicas = [replica for group in self.cluster.report()["groups"] for replica in group["replicas"]]
+            return self.node(machine)["state"] != "up" and not any(item["up"] for item in replicas if item["node"] == machine.address)
+
+        with self.round.injecting("clone", str(machine)):
+            copy = self.cluster.take_image(machine)
+            with network.aliased(copy.namespace, of=machine.namespace):
+                try:
+                    self.cluster.start(copy)
+                    self.wait(is_named, f"the copy of {machine} is named")
+                    self.cluster.stop(machine)
+                    self.wait(lambda: is_missing() and is_named(), f"the copy does not count as {machine}")
+                finally:
+                    copy.kill()
+            shutil.rmtree(copy.data)
+            self.cluster.start(machine)
+            self.settle()
+
+    def revert(self, rng: random.Random) -> None:
+        """A machine loses power, and starts from an image of its disk that is a few seconds old."""
+        machine = rng.choice([self.cluster.controller_leader(), rng.choice(self.cluster.machines)])
+
+        def count(event: str) -> int:
+            self.cluster.read_logs()
+            return sum(number for (_, name), number in self.cluster.group_events.items() if name == event)
+
+        with self.round.injecting("revert", str(machine)):
+            image = self.cluster.take_image(machine)
+            self.settle()
+            lost, restored = count("replica.lost_entries"), count("replica.entries_restored")
+            self.cluster.revert(machine, image)
+            self.wait(lambda: count("replica.entries_restored") - restored >= count("replica.lost_entries") - lost > 0,
+                      f"{machine} notices and repairs its loss")
+            self.settle()
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)
