@@ -53,6 +53,7 @@ from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
 from schedule import Schedule  # noqa: E402
+from snapshot_order import LargeSnapshots, OrderedWrites  # noqa: E402
 from space import Compactions, Queue  # noqa: E402
 from tenant_jobs import TenantJobs  # noqa: E402
 from tenants import (  # noqa: E402
@@ -68,6 +69,7 @@ from workload import Round, Workload, now  # noqa: E402
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
+    OrderedWrites, LargeSnapshots,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
     RedisLargeCommits)}
