@@ -45,7 +45,8 @@ static int assign_keys(struct key_view *view)
     for (uint32_t i = 0; i < snapshot->groups.count; i++) {
         const struct snapshot_group *group = &snapshot->groups.items[i];
         struct snapshot_part *part = &view->parts[i];
-        int error = client__group_use_by_id(view->client, group->id, group->addresses, &part->group);
+        int error =
+            client__group_use_by_id(view->client, group->id, group->addresses, &part->group);
         if (error != 0) {
             return error;
         }

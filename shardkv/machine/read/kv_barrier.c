@@ -137,7 +137,8 @@ static int check_shards(const struct kv_table *table, const struct msg_numbers *
 bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request)
 {
     return request->linearizable && request->keys.count == 0 && request->key_count == 0 &&
-           request->prefix.size == 0 && request->after_key.size == 0 && request->before_key.size == 0;
+           request->prefix.size == 0 && request->after_key.size == 0 &&
+           request->before_key.size == 0;
 }
 
 /* gives. The request's lists have passed check_shards. */

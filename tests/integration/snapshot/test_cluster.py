@@ -13,8 +13,9 @@ import time
 import unittest
 
 import cluster as harness
+from snapshot_case import SnapshotCase, in_background
+
 import shardkv
-from two_groups import TwoGroups, in_background
 
 BIN_DIR, CUT_PROBE = map(os.path.abspath, sys.argv[1:3])
 
@@ -23,7 +24,7 @@ def now_ms():
     return time.time_ns() // 1_000_000
 
 
-class Case(TwoGroups):
+class Case(SnapshotCase):
     bin_dir = BIN_DIR
 
     def spawn(self, *command):

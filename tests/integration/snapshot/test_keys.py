@@ -12,16 +12,17 @@ import sys
 import unittest
 
 import grpc
-import shardkv
 from key_value_api import KeyValue
-from two_groups import TwoGroups, in_background
+from snapshot_case import SnapshotCase, in_background
+
+import shardkv
 
 BIN_DIR = os.path.abspath(sys.argv[1])
 KEYS_MAX = 1 << 20
 MIB = 1 << 20
 
 
-class Case(TwoGroups):
+class Case(SnapshotCase):
     bin_dir = BIN_DIR
 
     def run_ctl(self, text, *arguments):

@@ -10,8 +10,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import cluster as harness
-import shardkv
 from mixed.keys import tag_of
+
+import shardkv
 
 SHARDS = 16
 
@@ -35,7 +36,7 @@ def in_background(*steps):
             thread.result()
 
 
-class TwoGroups(unittest.TestCase):
+class SnapshotCase(unittest.TestCase):
     bin_dir = ""
 
     def setUp(self):
