@@ -94,6 +94,13 @@ uint64_t server_room_tend(const struct server *server, struct node *node, enum n
     uint64_t reserve_bytes = server_room_reserve(server->settings.disk_reserve_bytes,
                                                  (uint64_t)disk.f_blocks * disk.f_frsize);
     enum node_room now = server_room_judge(free_bytes, reserve_bytes, *room);
+    /* Promised space is not available to new writes. It must not stop the commands that will use it. */
+    uint64_t promised_bytes = node_promised_bytes(node);
+    uint64_t spare_bytes = free_bytes > promised_bytes ? free_bytes - promised_bytes : 0;
+    if (now == NODE_ROOM_ENOUGH &&
+        server_room_judge(spare_bytes, reserve_bytes, *room) != NODE_ROOM_ENOUGH) {
+        now = NODE_ROOM_LITTLE;
+    }
     if (now != *room) {
         *room = now;
         log_event(now == NODE_ROOM_ENOUGH ? LOG_INFO : LOG_WARN, "disk.room",
@@ -107,6 +114,6 @@ uint64_t server_room_tend(const struct server *server, struct node *node, enum n
         return now == NODE_ROOM_LITTLE && reserve_bytes < LOOK_FULL_NS ? LOOK_MIN_NS : LOOK_FULL_NS;
     }
     /* At a gigabyte a second it takes at least as many nanoseconds as there are bytes left. */
-    uint64_t left_ns = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;
+    uint64_t left_ns = spare_bytes > reserve_bytes ? spare_bytes - reserve_bytes : 0;
     return left_ns < LOOK_MIN_NS ? LOOK_MIN_NS : left_ns > LOOK_MAX_NS ? LOOK_MAX_NS : left_ns;
 }

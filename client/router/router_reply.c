@@ -331,6 +331,12 @@ static void settle_one(struct router *router, struct settlement *settlement,
                         command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_DENIED);
             break;
         }
+        if ((command->options & OP_OPTION_LARGE_TXN) != 0) {
+            /* Its own chunks may be what fills the disk, and others wait for that space. */
+            router__end(router, command,
+                        command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_NO_SPACE);
+            break;
+        }
         __attribute__((fallthrough));
     case ERR_WRONG_GROUP:
     case ERR_SHARD_MOVING:

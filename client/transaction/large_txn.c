@@ -58,6 +58,7 @@ struct large_txn {
     struct txn_step *steps;
     uint32_t step_count;
     struct txn_plan plan;
+    const struct txn_step *last_write; /* of the first plan */
     struct skv_result result;
     bool told;
 
@@ -80,7 +81,12 @@ struct large_txn {
     bool renewing;
 };
 
-enum step_end { GO_ON, START_AGAIN, STOP /* with txn->result */ };
+enum step_end {
+    GO_ON,
+    START_AGAIN,
+    STOP,        /* with txn->result */
+    STEP_FAILED, /* the same, and its version is the step's index */
+};
 
 static uint64_t now_ns(const struct large_txn *txn)
 {
@@ -344,12 +350,8 @@ static enum step_end prepare_failed(struct large_txn *txn, struct call call)
     if (!txn_is_step_failure(-answer->code) || answer->version >= chunk->count) {
         return refuse(txn, answer->code, answer->code == SKV_DENIED ? answer->version : 0);
     }
-    uint32_t failed_step = txn->plan.order[chunk->first + answer->version];
-    if (!request_id_is_set(txn->request)) {
-        return refuse(txn, answer->code, failed_step);
-    }
-    resolve(txn, -answer->code, failed_step);
-    return STOP;
+    (void)refuse(txn, answer->code, txn->plan.order[chunk->first + answer->version]);
+    return STEP_FAILED;
 }
 
 /* Runs the added PREPAREs. *busy: the first shard that answered BUSY, or UINT32_MAX. */
@@ -498,7 +500,7 @@ static bool finish_all(struct large_txn *txn)
 /* All attempts of a request report the same version, whichever of them sent FINISH. */
 static void resolve_version(struct large_txn *txn)
 {
-    const struct txn_step *step = txn->plan.last_write;
+    const struct txn_step *step = txn->last_write;
     if (!request_id_is_set(txn->request) || step == NULL || txn->told ||
         txn->result.outcome != SKV_DONE || txn->result.version != 0) {
         return;
@@ -512,6 +514,31 @@ static void resolve_version(struct large_txn *txn)
     }
 }
 
+static bool any_can_fail(const struct txn_step *steps, uint64_t count)
+{
+    for (uint64_t i = 0; i < count; i++) {
+        if (!txn_step_writes(&steps[i]) || steps[i].kind == TXN_APPEND ||
+            txn_step_increments(&steps[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A transaction in one shard reports its first step that fails, but chunks are judged in the order of
+ * their keys. So this prepares and cancels the steps before the failed one, until they all pass. */
+static void find_first_failure(struct large_txn *txn)
+{
+    bool failed = txn->plan.shards.count == 1;
+    while (failed && any_can_fail(txn->steps, txn->result.version) && cancel_from(txn, 0)) {
+        const struct skv_result known = txn->result;
+        txn_plan_deinit(&txn->plan);
+        txn_plan_init(&txn->plan, txn->steps, (uint32_t)known.version, txn->shard_count);
+        failed = prepare_all(txn) == STEP_FAILED;
+        txn->result = failed ? txn->result : known;
+    }
+}
+
 static enum step_end attempt(struct large_txn *txn)
 {
     if (begin(txn) == STOP) {
@@ -519,6 +546,12 @@ static enum step_end attempt(struct large_txn *txn)
     }
     enum step_end end = prepare_all(txn);
     end = end == GO_ON ? decide(txn) : end;
+    if (end == STEP_FAILED) {
+        find_first_failure(txn);
+        if (request_id_is_set(txn->request)) {
+            resolve(txn, -txn->result.code, txn->result.version);
+        }
+    }
     if (end == GO_ON) {
         if (txn->result.outcome == SKV_DONE && finish_all(txn)) {
             forget(txn);
@@ -556,6 +589,7 @@ static void *drive(void *context)
 {
     struct large_txn *txn = context;
     txn_plan_init(&txn->plan, txn->steps, txn->step_count, txn->shard_count);
+    txn->last_write = txn->plan.last_write;
     txn->progress = mem_calloc(txn->plan.shards.count, sizeof(*txn->progress));
     if (request_id_is_set(txn->request)) {
         struct request_id id = txn->request;

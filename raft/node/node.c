@@ -312,6 +312,7 @@ int node_create(const struct node_options *options, const struct state_machine *
         .fatal = env_fatal,
     };
     struct replica_options replica = replica_options_of(options);
+    node->sm = *sm;
     error = replica_create(&replica, sm, observer, &env, &node->replica, why, why_size);
     if (error != 0) {
         node_destroy(node);
@@ -404,6 +405,12 @@ bool node_is_leader(struct node *node)
 struct node_waits node_waits(const struct node *node)
 {
     return replica_waits(node->replica);
+}
+
+uint64_t node_promised_bytes(struct node *node)
+{
+    const struct state_machine *sm = &node->sm;
+    return sm->ops->promised_bytes != NULL ? sm->ops->promised_bytes(sm->sm) : 0;
 }
 
 bool node_stores_more(struct node *node)

@@ -92,6 +92,8 @@ void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s);
 /* False: commands that store more than there is are to be refused with ERR_NO_SPACE, since this leader's disk, or those
  * of a majority, are nearly full. Any thread, no waiting. */
 bool node_stores_more(struct node *node);
+/* state_machine_ops.promised_bytes. Any thread, no waiting. */
+uint64_t node_promised_bytes(struct node *node);
 /* How long programs wait for their commands here: those that this replica proposed since it began, from their coming
  * until they were applied. Entries count as one each, and not at all from NODE_LARGE_ENTRY_BYTES on: what a group copies
  * comes in such ones, and nobody waits for it. Any thread, no waiting. */

@@ -106,6 +106,7 @@ struct node {
     char peers[TEXT_BYTES_MAX]; /* StatusResponse.peers */
     char *dir;                  /* ours */
     struct rpc *rpc;
+    struct state_machine sm;
     struct replica *replica;
     struct transport *transport;
     struct rpc_server *server; /* that peers connect to; NULL: none */

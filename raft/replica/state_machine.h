@@ -61,6 +61,9 @@ struct state_machine_ops {
     /* About how many bytes of the disk are not given back before the next flush, which comes for them as it does for so
      * much log. Any thread; must not wait. May be NULL: none. */
     uint64_t (*freed_bytes)(void *sm);
+    /* About how many bytes it will write for commands that it can no longer refuse. Any thread; must not wait. May be
+     * NULL: none. */
+    uint64_t (*promised_bytes)(void *sm);
 
     /* A snapshot as one stream of bytes, consistent at the *position it gives (at least what was
      * applied when it was called). `dir` is empty and the state machine's to use until

@@ -149,6 +149,7 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         what = "the scrub state (ms)";
         error = kv__load_scrub(machine);
     }
+    atomic_store(&machine->promised_bytes, machine->txns.chunk_step_bytes);
     atomic_store(&machine->txns_told,
                  machine->txns.prepared_count + machine->txns.decided_count > 0);
     if (error != 0) {

@@ -610,6 +610,7 @@ static int apply(void *sm, const struct sm_batch *batch)
     if (error == 0) {
         session_cache_trim(&machine->sessions);
         atomic_store(&machine->applied_time_ms, machine->time_ms);
+        atomic_store(&machine->promised_bytes, machine->txns.chunk_step_bytes);
         kv__set_applied(machine, batch->last);
         kv__publish_changes(machine);
     }
@@ -630,6 +631,13 @@ static bool apply_waits(void *sm)
     }
     pthread_mutex_unlock(&machine->apply_mutex);
     return store->ops->write_waits != NULL && store->ops->write_waits(store->store);
+}
+
+/* FINISH writes a chunk's steps again, as rows, before a compaction frees the chunk's space. */
+static uint64_t promised_bytes(void *sm)
+{
+    struct kv_machine *machine = sm;
+    return atomic_load(&machine->promised_bytes);
 }
 
 /* ---- making and ending one ---- */
@@ -709,6 +717,7 @@ static const struct state_machine_ops machine_ops = {
     .durable = get_durable,
     .flush = kv__flush,
     .freed_bytes = kv__freed_bytes,
+    .promised_bytes = promised_bytes,
     .snapshot_open = kv__snapshot_open,
     .snapshot_read = kv__snapshot_read,
     .snapshot_close = kv__snapshot_close,

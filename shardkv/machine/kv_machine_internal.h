@@ -113,6 +113,7 @@ struct kv_machine {
     /* Written with apply_mutex held. */
     struct txn_table txns;
     struct kv_renewals renewals;
+    _Atomic uint64_t promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
     atomic_bool txns_told; /* `changed` was called for them since kv_machine_txns_due found none */
     /* not 0: rows have ended by this time of their shard, and not by the present one */
     uint64_t judged_ms;

@@ -109,6 +109,28 @@ static void end_busy(struct move_call *call, int error)
     move__finish(call, error != 0 ? error : ERR_BUSY, NULL);
 }
 
+/* Prepared chunks are copied while the shard is frozen, so all its clients would wait for that. The delay is limited,
+ * because large transactions may keep overlapping, or wait for a coordinator that is down. */
+static bool waits_for_chunks(const struct move_call *call, const struct kv_live_state *state)
+{
+    enum { FROZEN_CHUNK_BYTES_MAX = 2 * 1024 * 1024, DELAY_MS_MAX = 15 * 1000 };
+    if (state->chunk_bytes <= FROZEN_CHUNK_BYTES_MAX) {
+        return false;
+    }
+    struct move_service *service = call->service;
+    const struct put_off now = {call->request.shard, call->request.config_number,
+                                node_log_time(service->options.node)};
+    pthread_mutex_lock(&service->mutex);
+    struct put_off *slot = &service->put_off[now.shard % MOVE_PUT_OFF_SLOTS];
+    bool is_own = slot->shard == now.shard && slot->number == now.number;
+    bool expired = slot->number == 0 || slot->since_ms + DELAY_MS_MAX <= now.since_ms;
+    if (!is_own && expired) {
+        *slot = now;
+    }
+    pthread_mutex_unlock(&service->mutex);
+    return !is_own || !expired;
+}
+
 void move__hand_over(void *context, struct rpc_call *rpc_call, struct bytes request,
                      struct blob *owner)
 {
@@ -136,6 +158,10 @@ void move__hand_over(void *context, struct rpc_call *rpc_call, struct bytes requ
     if (marked == MOVE_MARK_COUNTING || (marked == MOVE_MARK_CONFIRMED && state.ahead)) {
         /* Ahead of a config we only say whether it could be done at once. */
         move__finish(call, marked == MOVE_MARK_COUNTING ? ERR_BUSY : 0, NULL);
+        return;
+    }
+    if (marked == MOVE_MARK_CONFIRMED && waits_for_chunks(call, &state)) {
+        move__finish(call, ERR_BUSY, NULL);
         return;
     }
     error = marked == MOVE_MARK_CONFIRMED ? move__propose_hand_over(call, &state, end_with)

@@ -26,11 +26,20 @@ struct totals {
     struct key_sample sample; /* once confirmed: what the destination takes over */
 };
 
+/* A HandOver that waits for large transactions. */
+struct put_off {
+    uint32_t shard;
+    uint64_t number; /* of the move; 0: free */
+    uint64_t since_ms; /* log time */
+};
+enum { MOVE_PUT_OFF_SLOTS = 64 };
+
 struct move_service {
     struct move_service_options options;
     pthread_mutex_t mutex; /* guards all below */
     struct totals totals[MOVE_TOTALS_KEPT];
     uint32_t next_totals; /* the place that is given up next */
+    struct put_off put_off[MOVE_PUT_OFF_SLOTS]; /* by shard */
 };
 
 struct move_call {

@@ -731,7 +731,7 @@ bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct k
                           .verb = part.verb,
                           .is_group_txn = op->options == OP_OPTION_GROUP_TXN,
                           .steps = steps};
-    bool paused = txn_read(part.steps, steps, &write.step_count) == 0 &&
+    bool paused = (part.steps.size == 0 || txn_read(part.steps, steps, &write.step_count) == 0) &&
                   any_pauses(&machine->barriers, &write, time);
     free(steps);
     return paused;

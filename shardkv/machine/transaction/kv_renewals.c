@@ -10,6 +10,10 @@ enum {
     PAUSE_MS = 250, /* longer than a client's backoff on a locked key */
     /* An older PREPARE is admitted. It may be a retry whose first attempt holds the read lock. */
     OVERTAKE_MS = 1000,
+    CHUNK_PAUSE_MS = 500, /* longer than a client's backoff on a busy server */
+    WANTED_TIME_SHIFT = 16,
+    WANTED_TAG_MASK = 0xfffe,
+    WANTED_WRITES = 1,
 };
 
 /* NULL if `key` is not a lock's. */
@@ -63,9 +67,51 @@ void kv_renewals_note(struct kv_machine *machine, const struct op *op,
     machine->renewals.latest_ms = latest_ms > machine->time_ms ? latest_ms : 0;
 }
 
+static _Atomic uint64_t *wanted_slot(struct kv_machine *machine, struct bytes key, uint64_t *tag)
+{
+    uint64_t hash = overlay_key_hash(0, key);
+    *tag = hash / KV_WANTED_SLOTS & WANTED_TAG_MASK;
+    return &machine->renewals.wanted[hash % KV_WANTED_SLOTS];
+}
+
+void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps, uint32_t count,
+                            bool refused)
+{
+    if (!refused && machine->renewals.wanted_until_ms <= machine->time_ms) {
+        return;
+    }
+    uint64_t until_ms = machine->time_ms + CHUNK_PAUSE_MS;
+    /* Of two keys with one slot, the later wins. The start varies, so that each has its turn. */
+    for (uint32_t i = 0; i < count; i++) {
+        const struct txn_step *step = &steps[(machine->time_ms + i) % count];
+        uint64_t tag = 0;
+        _Atomic uint64_t *slot = wanted_slot(machine, step->key, &tag);
+        uint64_t wanted = until_ms << WANTED_TIME_SHIFT | tag;
+        if (refused && *slot != (wanted | WANTED_WRITES)) {
+            *slot = wanted | (txn_step_writes(step) ? WANTED_WRITES : 0);
+        } else if (!refused && (*slot & WANTED_TAG_MASK) == tag) {
+            *slot = 0;
+        }
+    }
+    if (refused) {
+        machine->renewals.wanted_until_ms = until_ms;
+    }
+}
+
+static bool is_wanted(struct kv_machine *machine, const struct txn_step *step, uint64_t now_ms)
+{
+    uint64_t tag = 0;
+    uint64_t wanted = *wanted_slot(machine, step->key, &tag);
+    return now_ms < wanted >> WANTED_TIME_SHIFT && (wanted & WANTED_TAG_MASK) == tag &&
+           ((wanted & WANTED_WRITES) != 0 || txn_step_writes(step));
+}
+
 uint64_t kv_renewals_pause_until(struct kv_machine *machine)
 {
-    return atomic_load_explicit(&machine->renewals.latest_ms, memory_order_relaxed);
+    uint64_t renewal_ms = atomic_load_explicit(&machine->renewals.latest_ms, memory_order_relaxed);
+    uint64_t chunk_ms =
+        atomic_load_explicit(&machine->renewals.wanted_until_ms, memory_order_relaxed);
+    return renewal_ms > chunk_ms ? renewal_ms : chunk_ms;
 }
 
 bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time)
@@ -81,7 +127,8 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
     bool paused = false;
     for (uint32_t i = 0; i < count && !paused; i++) {
         _Atomic uint64_t *slot = slot_of(machine, steps[i].key);
-        paused = slot != NULL && time.now_ms < *slot;
+        paused = (slot != NULL && time.now_ms < *slot) ||
+                 (!part.large && is_wanted(machine, &steps[i], time.now_ms));
     }
     free(steps);
     return paused;

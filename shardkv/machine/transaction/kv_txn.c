@@ -376,7 +376,7 @@ static int follow_chunks(struct txn_run *run, struct txn_chunk_row *row)
         }
         same += order == 0;
     }
-    if (same == run->count) {
+    if (same == run->count && !MUTANT(chunk_forgets_last_key)) {
         row->judged_ms = own->number;
         row->last = own->chunks->last;
         run->carried = row->last.written ? &row->last.state : NULL;
@@ -409,7 +409,10 @@ int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct 
     if (result->error == 0 && run->own != NULL) {
         result->error = follow_chunks(run, row);
     }
-    result->error = result->error != 0 ? result->error : check_keys(run, op);
+    if (result->error == 0) {
+        result->error = check_keys(run, op);
+        kv_renewals_note_chunk(machine, run->steps, run->count, result->error == ERR_BUSY);
+    }
     if (result->error == 0) {
         machine->judged_ms = row->judged_ms;
         error = judge(run, result);

@@ -242,12 +242,15 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
 {
     struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
     if (entry != NULL) {
-        if (entry->part.large && entry->since_ms + entry->part.owner_ms > machine->time_ms) {
+        if (entry->part.large && entry->since_ms + entry->part.owner_ms > machine->time_ms &&
+            !MUTANT(lease_ignored)) {
             result->version = TXN_LEASED;
         } else if (entry->role == TXN_ROLE_DECIDED) {
             result->version = TXN_COMMITTED;
         } else {
-            remove_entry(machine, entry);
+            if (!MUTANT(expired_lease_commits)) {
+                remove_entry(machine, entry);
+            }
             metric_add(&txn_part_given_up_count, 1);
         }
         return;

@@ -231,6 +231,20 @@ static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn
     table->decided_count += is_of_home(entry);
 }
 
+/* Before a change to the entry's chunks; count_chunks follows it. */
+static void uncount_chunks(struct txn_table *table, const struct txn_entry *entry)
+{
+    table->chunk_lock_bytes -= entry->chunks->lock_bytes;
+    table->chunk_step_bytes -= entry->chunks->step_bytes;
+}
+
+static void count_chunks(struct txn_table *table, struct txn_entry *entry)
+{
+    table->chunk_lock_bytes += entry->chunks->lock_bytes;
+    table->chunk_step_bytes += entry->chunks->step_bytes;
+    entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+}
+
 struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_count, uint32_t shard,
                                       const struct txn_chunk_row *row)
 {
@@ -250,10 +264,9 @@ struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_co
         ASSERT(error == 0);
         link_entry(table, shard_count, entry);
     }
-    table->chunk_lock_bytes -= entry->chunks->lock_bytes;
+    uncount_chunks(table, entry);
     txn_chunks_add(entry->chunks, row);
-    table->chunk_lock_bytes += entry->chunks->lock_bytes;
-    entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+    count_chunks(table, entry);
     entry->since_ms = row->since_ms;
     entry->number = row->judged_ms;
     return entry;
@@ -261,10 +274,9 @@ struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_co
 
 void txn_table_remove_chunk(struct txn_table *table, struct txn_entry *entry)
 {
-    table->chunk_lock_bytes -= entry->chunks->lock_bytes;
+    uncount_chunks(table, entry);
     txn_chunks_remove_first(entry->chunks);
-    table->chunk_lock_bytes += entry->chunks->lock_bytes;
-    entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+    count_chunks(table, entry);
 }
 
 bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id)
@@ -402,7 +414,9 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     table->shards[entry->shard].decided_count -= is_of_home(entry);
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
     table->decided_count -= is_of_home(entry);
-    table->chunk_lock_bytes -= entry->chunks != NULL ? entry->chunks->lock_bytes : 0;
+    if (entry->chunks != NULL) {
+        uncount_chunks(table, entry);
+    }
     entry->next = table->removed;
     table->removed = entry;
 }

@@ -62,6 +62,7 @@ struct txn_table { /* zeroed: empty */
     ARRAY(struct blob *) held; /* the same for rows of chunks */
     uint64_t sweep_count;
     uint64_t chunk_lock_bytes; /* of all large transactions; not part of `bytes` */
+    uint64_t chunk_step_bytes; /* the same of their steps, which are in the store */
 };
 
 void txn_table_deinit(struct txn_table *table);

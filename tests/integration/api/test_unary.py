@@ -220,6 +220,19 @@ class Calls(Case):
             self.assertEqual(result.counter, 14)
         self.assertEqual(self.kv("Get", key=key).value, b"14")
 
+    def test_large_transaction_with_a_request_id_runs_once(self) -> None:
+        key = self.key
+        increments = [{"increment": {"key": key + b"%d" % i, "delta": 1}} for i in range(3000)]
+        request = {"conditions": [{"key": key + b"7", "exists": False}], "mutations": increments}
+        version = self.kv("Transaction", **request, request_id="large").version
+        self.assertEqual(self.kv("Transaction", **request, request_id="large").version, version)
+        self.fails(self.kv.start("Transaction", **request, request_id="another"), "ABORTED", "step 0")
+        last = self.kv("Get", key=key + b"2999")
+        self.assertEqual((last.value, last.version), (b"1", version))
+        for _ in range(2):
+            self.kv("Transaction", mutations=increments, request_id="unconditional")
+        self.assertEqual(self.kv("Get", key=key + b"0").value, b"2")
+
     def test_compressed_requests(self) -> None:
         key = self.key * 20
         for compression in (grpc.Compression.Gzip, grpc.Compression.Deflate):

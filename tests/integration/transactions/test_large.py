@@ -1,0 +1,331 @@
+"""Large transactions on real processes.
+
+test_large.py BIN_DIR [unittest's arguments]
+"""
+
+import contextlib
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+import threading
+import time
+import unittest
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Cluster, free_ports
+from two_groups import TwoGroups
+
+import shardkv
+from shardkv import if_absent, if_present, if_value, then_append, then_delete, then_incr, then_put
+
+BIN_DIR = os.path.abspath(sys.argv[1])
+MIB = 1 << 20
+TIMEOUT_S = 240
+
+
+def wait_until(condition, what):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.005)
+
+
+@contextlib.contextmanager
+def repeating(*actions):
+    """Repeats each action on a thread of its own. Yields a list of durations for each."""
+    stop = threading.Event()
+    durations = [[] for _ in actions]
+
+    def repeat(action, times):
+        while not stop.is_set():
+            began = time.monotonic()
+            action()
+            times.append(time.monotonic() - began)
+
+    with ThreadPoolExecutor(len(actions)) as pool:
+        threads = [pool.submit(repeat, action, times) for action, times in zip(actions, durations)]
+        try:
+            yield durations
+        finally:
+            stop.set()
+        for thread in threads:
+            thread.result()
+
+
+class Measured(TwoGroups):
+    """Its data servers export metrics."""
+
+    def __init__(self, shards):
+        super().__init__(BIN_DIR, shards)
+        self.metrics = {}
+
+    def start(self, name, program, *arguments):
+        if program == "shardkv":
+            port = self.metrics.setdefault(name, free_ports(1)[0])
+            arguments += (f"--metrics=127.0.0.1:{port}", "--memory=256MiB")
+        super().start(name, program, *arguments)
+
+    def counter(self, name):
+        """The sum over the groups, of the replica that has counted most."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        most = {}
+        for server, port in self.metrics.items():
+            with contextlib.suppress(OSError), opener.open(f"http://127.0.0.1:{port}/metrics", timeout=60) as page:
+                value = next(float(line.split()[1]) for line in page if line.startswith(f"shardkv_{name}_total ".encode()))
+                most[server[:2]] = max(value, most.get(server[:2], 0))
+        return sum(most.values())
+
+    def peak_rss_mib(self):
+        pages = [Path(f"/proc/{self.processes[name].pid}/status").read_text() for name in self.metrics]
+        return max(int(page.split("VmHWM:")[1].split()[0]) for page in pages) // 1024
+
+
+class Base(unittest.TestCase):
+    shards = 8
+
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Measured(cls.shards))
+        cls.db = cls.enterClassContext(shardkv.connect(cls.cluster.controllers, timeout=TIMEOUT_S))
+
+    def values(self, prefix):
+        return [row.value for row in self.db.scan(prefix=prefix)]
+
+    def failed_step(self, steps):
+        with self.assertRaises(shardkv.ConditionFailed) as caught:
+            self.db.txn(*steps)
+        return caught.exception.step, caught.exception.code
+
+
+class Semantics(Base):
+    shards = 512
+
+    def test_commits_in_all_shards_or_not_at_all(self):
+        steps = [then_put(f"all/{i}", "1") for i in range(5000)]
+        self.assertEqual(self.failed_step([*steps[:4321], if_present("all/7"), *steps[4321:]]), (4321, shardkv.Code.VERSION_MISMATCH))
+        self.assertEqual(self.values("all/"), [])
+        version = self.db.txn(*steps, then_delete("all/0"), if_absent("all/1"))
+        self.assertEqual(self.values("all/"), [b"1"] * 4999)
+        self.assertEqual(version, self.db.get("all/4999").version)
+
+    def test_few_steps_in_more_than_256_shards(self):
+        self.db.txn(*[then_put(f"wide/{i}", "1") for i in range(1000)])
+        self.assertEqual(len(self.values("wide/")), 1000)
+
+    def test_one_shard_reports_its_first_failed_step(self):
+        steps = [if_absent(f"{{one}}{9999 - i}") for i in range(5000)]
+        self.db.txn(then_put("{one}5000", "x"), then_put("{one}7000", "x"), then_put("{one}text", "x"))
+        self.assertEqual(self.failed_step(steps), (2999, shardkv.Code.VERSION_MISMATCH))
+        self.assertEqual(self.failed_step([then_incr("{one}text"), *steps]), (0, shardkv.Code.NOT_INTEGER))
+
+    def test_steps_on_one_key_keep_their_order(self):
+        self.db.put("count", "5", ttl=1000)
+        steps = [step for i in range(2500) for step in (then_incr("count"), then_append("list", f"{i},"))]
+        self.db.txn(*steps, if_value("count", "5"), if_absent("list"))
+        self.assertEqual(self.db.get("count").value, b"2505")
+        self.assertTrue(0 < self.db.ttl("count") <= 1000)
+        self.assertEqual(self.db.get("list").value.decode(), "".join(f"{i}," for i in range(2500)))
+
+    def test_largest_key_and_value(self):
+        key, value = "k" * 4096, bytes(8 * MIB)
+        self.db.txn(then_put(key, value))
+        self.assertEqual(self.db.get(key).value, value)
+        self.assertEqual(self.failed_step([then_put("big", value), then_append("big", "x")]), (1, shardkv.Code.TOO_LARGE))
+
+    def test_shardctl(self):
+        def txn(lines):
+            return subprocess.run([f"{BIN_DIR}/shardctl", "txn", f"--timeout={TIMEOUT_S}s"], input="\n".join(lines), text=True,
+                                  env=self.cluster.environment, capture_output=True, check=False)
+
+        lines = [f"put ctl/{i} 1" for i in range(2000)]
+        refused = txn([*lines, "if ctl/3 exists"])
+        self.assertEqual(refused.returncode, 5, refused)
+        self.assertIn("if ctl/3 exists", refused.stderr)
+        self.assertEqual(txn(lines).returncode, 0)
+        self.assertEqual(len(self.values("ctl/")), 2000)
+
+
+class Contention(Base):
+    def test_large_and_small_transactions_all_commit(self):
+        keys = [f"{{{i % 3}}}{i}" for i in range(3300)]
+        rng = random.Random(1)
+
+        def large():
+            self.db.txn(*[then_incr(key) for key in rng.sample(keys, len(keys))])
+
+        def small():
+            source, destination = rng.sample(keys[:30], 2)
+            self.db.txn(then_incr(source, -1), then_incr(destination))
+
+        def audit():
+            total = sum(int(row.value) for row in self.db.scan(prefix="{", consistent=True))
+            self.assertEqual(total % len(keys), 0)
+
+        with repeating(large, large, small, small, small, small, audit) as durations:
+            wait_until(lambda: min(map(len, durations)) >= 3, "every client has made progress")
+        total = sum(int(value) for value in self.values("{"))
+        self.assertEqual(total, (len(durations[0]) + len(durations[1])) * len(keys))
+
+
+WRITER = """
+import sys, shardkv
+with shardkv.connect(timeout=240) as db:
+    db.txn(*[shardkv.then_append(f"{sys.argv[1]}{i:06}", b"x" * 100) for i in range(int(sys.argv[2]))])
+"""
+
+
+class Faults(Base):
+    """A writer process appends to each key, so a step that runs twice shows."""
+
+    COUNT = 100_000
+    TAG, SHARD = "{d}", 4
+
+    def start_writer(self, prefix):
+        """Returns when it is preparing."""
+        before = self.cluster.counter("txn_chunk_prepared")
+        writer = subprocess.Popen([sys.executable, "-c", WRITER, prefix, str(self.COUNT)], env=self.cluster.environment)
+        self.addCleanup(writer.wait)
+        self.addCleanup(writer.kill)
+        wait_until(lambda: self.cluster.counter("txn_chunk_prepared") > before + 8, "some chunks are prepared")
+        return writer
+
+    def await_commit(self, prefix):
+        wait_until(lambda: self.db.get(f"{prefix}000000"), "the first key is written")
+
+    def assert_whole(self, prefix):
+        values = self.values(prefix)
+        self.assertEqual((len(values), set(values)), (self.COUNT, {b"x" * 100}))
+
+    def owner(self, shard):
+        return int(json.loads(self.cluster.must("query", "--json"))["owners"][shard])
+
+    def test_client_dies_while_preparing(self):
+        self.start_writer("dead/").kill()
+        self.assertEqual(self.values("dead/"), [])
+
+    def test_client_dies_while_finishing(self):
+        for prefix in ("{finishing}", "finishing/"):
+            writer = self.start_writer(prefix)
+            self.await_commit(prefix)
+            writer.kill()
+            self.assert_whole(prefix)
+
+    def test_stalled_client_starts_again(self):
+        writer = self.start_writer("stalled/")
+        writer.send_signal(signal.SIGSTOP)
+        self.assertEqual(list(self.db.scan(prefix="stalled/", consistent=True)), [])
+        self.assertEqual(self.values("stalled/"), [])  # waits until the servers have canceled it
+        writer.send_signal(signal.SIGCONT)
+        self.assertEqual(writer.wait(), 0)
+        self.assert_whole("stalled/")
+
+    def test_client_that_waits_longer_than_its_lease_is_not_aborted(self):
+        prefix = "waiting/"
+        before = self.cluster.counter("txn_part_given_up")
+        other = 3 - self.owner(0)  # the coordinator's group stays up
+        writer = self.start_writer(prefix)
+        group = [self.cluster.processes[f"g{other}r{number}"] for number in (1, 2, 3)]
+        for process in group:
+            process.send_signal(signal.SIGSTOP)
+        time.sleep(8)
+        for process in group:
+            process.send_signal(signal.SIGCONT)
+        self.assertEqual(writer.wait(), 0)
+        self.assert_whole(prefix)
+        self.assertEqual(self.cluster.counter("txn_part_given_up"), before)
+
+    def test_failover_in_each_phase(self):
+        prefix, group = f"{self.TAG}failover/", self.owner(self.SHARD)
+        writer = self.start_writer(prefix)
+        self.cluster.kill_leader(group)
+        self.await_commit(prefix)
+        self.cluster.kill_leader(group)
+        self.assertEqual(writer.wait(), 0)
+        self.assert_whole(prefix)
+
+    def test_restart_and_migration_in_each_phase(self):
+        prefix, shard, group = f"{self.TAG}moving/", self.SHARD, self.owner(self.SHARD)
+        writer = self.start_writer(prefix)
+        self.cluster.migrate(shard)
+        self.await_commit(prefix)
+        writer.kill()
+        for number in (1, 2, 3):
+            process = self.cluster.processes[f"g{3 - group}r{number}"]
+            process.kill()
+            process.wait()
+        for number in (1, 2, 3):
+            self.cluster.start_member(3 - group, number)
+        self.cluster.migrate(shard)
+        self.assert_whole(prefix)
+        self.cluster.must("scrub")
+
+
+class Scale(Base):
+    shards = 1024
+
+    def measure(self, name, steps):
+        """Another client uses the same shards meanwhile."""
+        with shardkv.connect(self.cluster.controllers, timeout=TIMEOUT_S) as other:
+            def small():
+                other.txn(then_incr("{big}other"), then_incr("elsewhere"))
+
+            with repeating(lambda: other.put("{big}put", "x"), small) as durations:
+                began = time.monotonic()
+                self.db.txn(*steps)
+                took_s = time.monotonic() - began
+        print(f"\n{name}: {took_s:.1f} s, peak RSS {self.cluster.peak_rss_mib()} MiB")
+        for what, times in zip(("put", "transaction"), map(sorted, durations)):
+            print(f"  {len(times)} x {what}: median {times[len(times) // 2] * 1000:.0f} ms, "
+                  f"99% {times[len(times) * 99 // 100] * 1000:.0f} ms, longest {times[-1] * 1000:.0f} ms")
+            self.assertGreater(len(times), 5)
+
+    def test_100000_keys(self):
+        for prefix in ("{big}keys/", "keys/"):
+            self.measure(f"100,000 keys as {prefix}N", [then_put(f"{prefix}{i}", "x" * 100) for i in range(100_000)])
+            self.assertEqual(len(self.values(prefix)), 100_000)
+
+    def test_256_mib(self):
+        value = os.urandom(64 * 1024)
+        for prefix in ("{big}bytes/", "bytes/"):
+            self.measure(f"256 MiB as {prefix}N", [then_put(f"{prefix}{i}", value) for i in range(4096)])
+            self.assertEqual(sum(row.value == value for row in self.db.scan(prefix=prefix)), 4096)
+        self.assertLess(self.cluster.peak_rss_mib(), 320)
+
+
+class SmallDisks(Cluster):
+    def start_replica(self, number):
+        disk = Path(self.work, f"r{number}")
+        disk.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", disk], check=True)
+        super().start_replica(number)
+
+    def __exit__(self, *error):
+        for disk in Path(self.work).glob("r?"):
+            subprocess.run(["umount", "--lazy", disk], check=True)
+        super().__exit__()
+
+
+class FullDisk(unittest.TestCase):
+    def test_transaction_that_could_not_finish_is_refused(self):
+        """Its chunks fit on the disks, but not together with its rows."""
+        with SmallDisks(BIN_DIR) as cluster, shardkv.connect(cluster.controllers, timeout=TIMEOUT_S) as db:
+            with self.assertRaises(shardkv.NotDone) as caught:
+                db.txn(*[then_put(f"{{full}}{i}", os.urandom(64 * 1024)) for i in range(80 * 16)])
+            self.assertEqual(caught.exception.code, shardkv.Code.NO_SPACE)
+            self.assertEqual(list(db.scan()), [])
+            db.put("after", "1")
+            self.assertTrue(all(process.poll() is None for process in cluster.processes.values()))
+
+
+if __name__ == "__main__":
+    if "FullDisk" in sys.argv and "LARGE_TEST_INSIDE" not in os.environ:
+        if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
+            print("SKIP: cannot create a mount namespace")
+            sys.exit(77)
+        os.execvpe("unshare", ["unshare", "-rm", sys.executable, *sys.argv], os.environ | {"LARGE_TEST_INSIDE": "1"})
+    unittest.main(argv=[sys.argv[0], "-v", *sys.argv[2:]])
