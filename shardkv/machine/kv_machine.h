@@ -342,6 +342,8 @@ struct kv_forgettable {
 struct kv_forgettable kv_live_forgettable(struct kv_machine *machine, bool leads);
 /* Grows while the destination of a shard that is served, or was handed over to it, comes forward with its copy. */
 uint64_t kv_live_steps(struct kv_machine *machine, uint32_t shard);
+/* Counts one more, for a destination that the source keeps waiting. */
+void kv_live_add_step(struct kv_machine *machine, uint32_t shard);
 
 /* What is written next may have to wait until the disk has more of what was written before. Any thread. */
 bool kv_machine_is_crowded(struct kv_machine *machine);

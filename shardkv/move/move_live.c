@@ -155,13 +155,14 @@ void move__hand_over(void *context, struct rpc_call *rpc_call, struct bytes requ
                                   ? MOVE_MARK_MISSING
                                   : move__count_marked(call->service, wanted, state.noted_from);
     move__set_delay(call, MSG_DELAY_UNCONFIRMED, marked != MOVE_MARK_CONFIRMED);
+    if (marked == MOVE_MARK_CONFIRMED && waits_for_chunks(call, &state)) {
+        kv_live_add_step(machine, wanted->shard); /* so that the shard is not taken back meanwhile */
+        move__finish(call, ERR_BUSY, NULL);
+        return;
+    }
     if (marked == MOVE_MARK_COUNTING || (marked == MOVE_MARK_CONFIRMED && state.ahead)) {
         /* Ahead of a config we only say whether it could be done at once. */
         move__finish(call, marked == MOVE_MARK_COUNTING ? ERR_BUSY : 0, NULL);
-        return;
-    }
-    if (marked == MOVE_MARK_CONFIRMED && waits_for_chunks(call, &state)) {
-        move__finish(call, ERR_BUSY, NULL);
         return;
     }
     error = marked == MOVE_MARK_CONFIRMED ? move__propose_hand_over(call, &state, end_with)

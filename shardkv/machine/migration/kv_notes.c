@@ -65,6 +65,14 @@ void kv__heard_step(struct kv_machine *machine, uint32_t shard)
     pthread_mutex_unlock(&machine->state_mutex);
 }
 
+void kv_live_add_step(struct kv_machine *machine, uint32_t shard)
+{
+    if (kv__gate_enter(machine) == 0) {
+        kv__heard_step(machine, shard);
+        kv__gate_leave(machine);
+    }
+}
+
 uint64_t kv_live_steps(struct kv_machine *machine, uint32_t shard)
 {
     pthread_mutex_lock(&machine->state_mutex);

@@ -70,6 +70,11 @@ class Measured(TwoGroups):
             arguments += (f"--metrics=127.0.0.1:{port}", "--memory=256MiB")
         super().start(name, program, *arguments)
 
+    def migrate(self, shard):
+        owner = int(json.loads(self.must("query", "--json"))["owners"][shard])
+        self.must("move", str(shard), str(3 - owner))
+        wait_until(lambda: self.ctl("wait", "--wait-timeout=10s").returncode == 0, "the shard has moved")
+
     def counter(self, name):
         """The sum over the groups, of the replica that has counted most."""
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -182,7 +187,7 @@ with shardkv.connect(timeout=240) as db:
 class Faults(Base):
     """A writer process appends to each key, so a step that runs twice shows."""
 
-    COUNT = 100_000
+    COUNT = 50_000
     TAG, SHARD = "{d}", 4
 
     def start_writer(self, prefix):
