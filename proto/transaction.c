@@ -179,7 +179,7 @@ static bool read_keys(struct reader *reader, struct txn_part *out)
 /* What follows the ID. */
 static bool read_large_part(struct reader *reader, struct txn_part *out)
 {
-    if (out->verb == TXN_RENEW) {
+    if (out->verb == TXN_RENEW || out->verb == TXN_FINISH) {
         return true;
     }
     out->owner_ms = get_varint(reader);

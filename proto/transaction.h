@@ -42,6 +42,7 @@
  *               chunk is gone, or (version RESULT_NO_LOCK_MEMORY) the locks do not fit; cancel and start again
  *     DECIDE    varint lease, and the keys as above, with the home's again at the end; no steps. NOT_FOUND: the
  *               lease is lost
+ *     FINISH    as above, but the leader may delay it with BUSY. Servers send the plain one
  *
  * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous
  * one only if it has no other key. FINISH applies one chunk, and CANCEL drops all. FORGET also gives up the lease. */

@@ -480,7 +480,7 @@ static bool finish_all(struct large_txn *txn)
                               txn->plan.shards.items[place].first_chunk + progress->finished)) {
                 break;
             }
-            add_call(txn, place, (struct txn_part){.verb = TXN_FINISH}, NULL, END_TIMEOUT_MS);
+            add_call(txn, place, (struct txn_part){.verb = TXN_FINISH, .large = true}, NULL, END_TIMEOUT_MS);
         }
         if (txn->call_count == 0) {
             return all_done;

@@ -636,8 +636,7 @@ static bool apply_waits(void *sm)
 /* FINISH writes a chunk's steps again, as rows, before a compaction frees the chunk's space. */
 static uint64_t promised_bytes(void *sm)
 {
-    struct kv_machine *machine = sm;
-    return atomic_load(&machine->promised_bytes);
+    return kv_machine_promised_bytes(sm);
 }
 
 /* ---- making and ending one ---- */

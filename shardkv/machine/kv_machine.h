@@ -177,6 +177,10 @@ struct kv_due_txns {
  * has. */
 bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv_due_txns *out);
 void kv_due_txns_clear(struct kv_due_txns *due);
+/* The size of the chunks of large transactions that are prepared now, and of those that this process has finished. No
+ * waiting. */
+uint64_t kv_machine_promised_bytes(struct kv_machine *machine);
+uint64_t kv_machine_finished_bytes(struct kv_machine *machine);
 /* Whether a transaction is prepared in the shard. Any thread. */
 bool kv_machine_has_prepared(struct kv_machine *machine, uint32_t shard);
 

@@ -114,6 +114,7 @@ struct kv_machine {
     struct txn_table txns;
     struct kv_renewals renewals;
     _Atomic uint64_t promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
+    _Atomic uint64_t finished_bytes; /* see kv_machine_finished_bytes */
     atomic_bool txns_told; /* `changed` was called for them since kv_machine_txns_due found none */
     /* not 0: rows have ended by this time of their shard, and not by the present one */
     uint64_t judged_ms;

@@ -5,6 +5,7 @@
 #include "auth/auth.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/service/service_internal.h"
+#include "shardkv/service/watch/key_watch.h"
 
 #include "base/assert.h"
 
@@ -96,15 +97,24 @@ static uint32_t judge_each(struct kv_service *service, struct bytes block,
     return refused;
 }
 
+static bool paces_finish(struct kv_service *service)
+{
+    struct kv_machine *machine = service->options.machine;
+    return kv_machine_promised_bytes(machine) > 0 && service->watch != NULL &&
+           finish_pace_update(&service->finish_pace, kv_machine_finished_bytes(machine),
+                              key_watch_lags(service->watch), node_log_time(service->options.node));
+}
+
 bool service__pauses_writes(struct kv_service *service)
 {
     uint64_t until_ms = kv_barriers_pause_until(service->options.machine);
     uint64_t renewal_ms = kv_renewals_pause_until(service->options.machine);
     until_ms = renewal_ms > until_ms ? renewal_ms : until_ms;
-    return until_ms != 0 && node_log_time(service->options.node) < until_ms;
+    return paces_finish(service) ||
+           (until_ms != 0 && node_log_time(service->options.node) < until_ms);
 }
 
-/* Refuses the writes that a snapshot's barrier or a lock's renewal pauses; returns how many. */
+/* Refuses the writes that a snapshot's barrier, a waiting writer or a lagging watcher pauses; returns how many. */
 static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
                               struct refusals *refusals)
 {
@@ -118,7 +128,8 @@ static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
         if (refusals->refused[i].error == 0 &&
             (kv_barriers_pause(service->options.machine, &op, time) ||
-             kv_renewals_pause(service->options.machine, &op, time))) {
+             kv_renewals_pause(service->options.machine, &op, time) ||
+             finish_pace_pauses(&service->finish_pace, &op, time.now_ms, time.age_ms))) {
             refusals->refused[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
             refused++;
         }

@@ -8,6 +8,7 @@
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/deferral.h"
+#include "shardkv/service/finish_pace.h"
 #include "shardkv/service/migration/brakes.h"
 #include "shardkv/service/metrics/op_metrics.h"
 #include "shardkv/service/quota/quota.h"
@@ -29,6 +30,7 @@ struct kv_service {
     struct kv_service_options options;
     struct key_watch *watch;
     struct brakes *brakes;
+    struct finish_pace finish_pace;
     struct deferral *deferral; /* every client write is proposed through it */
     const struct rpc_guard *guard; /* of options.auth, or NULL */
     struct quota_gate *quotas;     /* NULL: without options.auth or options.clock */

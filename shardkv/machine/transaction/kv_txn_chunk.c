@@ -140,6 +140,7 @@ int kv__chunk_finish(struct kv_machine *machine, struct txn_entry *entry, struct
     }
     machine->store.ops->batch_delete(machine->batch, store_key_view(&key));
     machine->batch_meta = true;
+    atomic_fetch_add(&machine->finished_bytes, chunk->step_bytes);
     if (chunks->first + 1 == chunks->list.count) {
         txn_table_remove(&machine->txns, entry);
     } else {
@@ -159,4 +160,14 @@ void kv__chunks_cancel(struct kv_machine *machine, struct txn_entry *entry)
     }
     machine->batch_meta = true;
     txn_table_remove(&machine->txns, entry);
+}
+
+uint64_t kv_machine_promised_bytes(struct kv_machine *machine)
+{
+    return atomic_load_explicit(&machine->promised_bytes, memory_order_relaxed);
+}
+
+uint64_t kv_machine_finished_bytes(struct kv_machine *machine)
+{
+    return atomic_load_explicit(&machine->finished_bytes, memory_order_relaxed);
 }

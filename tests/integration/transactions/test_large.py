@@ -301,6 +301,16 @@ class Scale(Base):
             self.assertEqual(sum(row.value == value for row in self.db.scan(prefix=prefix)), 4096)
         self.assertLess(self.cluster.peak_rss_mib(), 320)
 
+    def test_slow_watcher_loses_no_change(self):
+        """It reads at most 16 MiB/s, and the transaction is several times as large as the change log."""
+        value, count = bytes(256 * 1024), 384
+        with ThreadPoolExecutor(1) as pool, self.db.watch(prefix="{watched}") as watch:
+            writing = pool.submit(self.db.txn, *[then_put(f"{{watched}}{i:03}", value) for i in range(count)])
+            for i, change in zip(range(count), watch):
+                self.assertEqual(change.key, b"{watched}%03d" % i, change.kind)
+                time.sleep(1 / 64)
+            writing.result()
+
 
 class SmallDisks(Cluster):
     def start_replica(self, number):
