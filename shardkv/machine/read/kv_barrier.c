@@ -370,6 +370,20 @@ static void add_id(struct msg_numbers *list, struct txn_id id)
     msg_numbers_add(list, id.part[1]);
 }
 
+/* A large transaction may have far more locks than the barrier has keys. */
+static bool entry_writes_key(const struct barrier *barrier, const struct txn_entry *entry)
+{
+    if (entry->chunks == NULL || barrier->filter != NULL) {
+        return writes_key(barrier, entry->steps, entry->step_count);
+    }
+    for (uint32_t i = 0; i < barrier->key_count; i++) {
+        if (txn_entry_lock(entry, barrier->keys[i]) == TXN_LOCKED) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void list_txns(const struct kv_machine *machine, const struct barrier *barrier,
                       const struct barrier_shard *shard, struct msg_snapshot_response *out)
 {
@@ -379,7 +393,7 @@ static void list_txns(const struct kv_machine *machine, const struct barrier *ba
     const struct txn_shard *txns = &machine->txns.shards[shard->shard];
     const struct txn_entry *entry = shard->read ? txns->prepared : NULL;
     for (; entry != NULL; entry = entry->next) {
-        if (!is_on_keys(barrier) || writes_key(barrier, entry->steps, entry->step_count)) {
+        if (!is_on_keys(barrier) || entry_writes_key(barrier, entry)) {
             add_id(&out->prepared, entry->id);
             msg_numbers_add(&out->prepared, shard_of_key(entry->part.home, machine->shard_count));
         }

@@ -286,7 +286,8 @@ bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id)
         const struct txn_entry *own = txn_table_find(table, i, TXN_ROLE_PREPARED, id);
         others -= own != NULL && own->chunks != NULL ? own->chunks->lock_bytes : 0;
     }
-    return others < TXN_CHUNK_LOCK_BYTES_MAX;
+    /* The second limit is for a client that ignores the limits of one transaction. */
+    return others < TXN_CHUNK_LOCK_BYTES_MAX && table->chunk_lock_bytes < 2ull * TXN_LARGE_BYTES_MAX;
 }
 
 uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard)
@@ -445,6 +446,21 @@ enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, stru
     return txn_table_lock_of_others(table, shard, key, NULL);
 }
 
+enum txn_lock txn_entry_lock(const struct txn_entry *entry, struct bytes key)
+{
+    enum txn_lock lock = TXN_FREE;
+    bool sorted = entry->chunks != NULL;
+    uint32_t i = sorted ? txn_chunks_seek(entry->chunks, key) : 0;
+    for (; i < entry->step_count && lock != TXN_LOCKED; i++) {
+        if (bytes_equal(entry->steps[i].key, key)) {
+            lock = txn_step_writes(&entry->steps[i]) ? TXN_LOCKED : TXN_READ_ONLY;
+        } else if (sorted) {
+            break;
+        }
+    }
+    return lock;
+}
+
 enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
                                        struct bytes key, const struct txn_entry *own)
 {
@@ -452,15 +468,8 @@ enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t s
     const struct txn_entry *entry =
         shard < table->shard_count ? table->shards[shard].prepared : NULL;
     for (; entry != NULL && lock != TXN_LOCKED; entry = entry->next) {
-        bool sorted = entry->chunks != NULL;
-        uint32_t i = sorted ? txn_chunks_seek(entry->chunks, key) : 0;
-        for (; entry != own && i < entry->step_count && lock != TXN_LOCKED; i++) {
-            if (bytes_equal(entry->steps[i].key, key)) {
-                lock = txn_step_writes(&entry->steps[i]) ? TXN_LOCKED : TXN_READ_ONLY;
-            } else if (sorted) {
-                break;
-            }
-        }
+        enum txn_lock of_entry = entry != own ? txn_entry_lock(entry, key) : TXN_FREE;
+        lock = of_entry != TXN_FREE ? of_entry : lock;
     }
     return lock;
 }

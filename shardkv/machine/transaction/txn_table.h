@@ -111,6 +111,7 @@ uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard);
 bool txn_table_has_large(const struct txn_table *table, uint32_t shard);
 
 enum txn_lock { TXN_FREE, TXN_READ_ONLY, TXN_LOCKED };
+enum txn_lock txn_entry_lock(const struct txn_entry *entry, struct bytes key);
 enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, struct bytes key);
 /* The same without the locks of `own`, which may be NULL. */
 enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,

@@ -308,6 +308,40 @@ static void test_scan_stops_before_the_nearest_lock(void **state)
     assert_int_equal(scan((struct kv_range){.after_key = KEY(K("e"))}), 1);
 }
 
+/* The number of prepared transactions that a key snapshot finds, times 10, plus the decided ones. */
+static uint32_t observe(const char *key)
+{
+    struct msg_snapshot_request request = {.id = 1};
+    struct msg_snapshot_response response = {0};
+    uint32_t shard = 0;
+    msg_numbers_add(&request.shards, 0);
+    msg_numbers_add(&request.coordinators, 0);
+    msg_views_add(&request.keys, KEY(key));
+    struct kv_machine *machine = single.replica.machine;
+    assert_int_equal(kv_barrier_raise(machine, &request, single.log.time_ms, &shard), 0);
+    assert_int_equal(kv_barrier_observe(machine, 1, single.log.last_index, &response), 0);
+    kv_barrier_remove(machine, 1);
+    uint32_t seen = response.prepared.count / SNAPSHOT_PREPARED_WIDTH * 10 +
+                    response.decided.count / SNAPSHOT_DECIDED_WIDTH;
+    msg_snapshot_request_deinit(&request);
+    msg_snapshot_response_deinit(&response);
+    return seen;
+}
+
+static void test_snapshot_sees_the_unfinished_chunks_and_the_decision(void **state)
+{
+    (void)state;
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, 0);
+    assert_int_equal(prepare(LARGE, 0, STEPS(PUT("a", "1"))).error, 0);
+    assert_int_equal(prepare(LARGE, 1, STEPS(PUT("c", "1"))).error, 0);
+    assert_int_equal(observe(K("a")), 10);
+    assert_int_equal(observe(K("b")), 0);
+    assert_int_equal(verb(TXN_DECIDE, LARGE).error, 0);
+    assert_int_equal(verb(TXN_FINISH, LARGE).error, 0);
+    assert_int_equal(observe(K("a")), 1);
+    assert_int_equal(observe(K("c")), 11);
+}
+
 /* Prepares 1,024 conditions on keys of `key_size` bytes. */
 static struct op_result prepare_full_chunk(uint64_t id, uint32_t index, size_t key_size)
 {
@@ -451,6 +485,7 @@ int main(void)
         TEST(test_large_part_without_its_option_is_invalid),
         TEST(test_changes_share_an_id_and_know_when_they_were_locked),
         TEST(test_scan_stops_before_the_nearest_lock),
+        TEST(test_snapshot_sees_the_unfinished_chunks_and_the_decision),
         TEST(test_lock_memory_limits_only_other_large_transactions),
         TEST(test_refused_chunk_pauses_the_small_transactions_in_its_way),
         TEST(test_replicas_agree_however_they_batch),
