@@ -226,9 +226,9 @@ static uint32_t run_round(struct large_txn *txn, uint32_t manner)
     txn->answered = 0;
     for (uint32_t at = 0; at < count;) {
         atomic_uint started = 0;
-        int error = client__start_together(txn->client, &txn->commands[at], &txn->tags[at],
-                                           count - at, manner | CLIENT_WAITS, answered,
-                                           &contexts[at], &started);
+        int error =
+            client__start_together(txn->client, &txn->commands[at], &txn->tags[at], count - at,
+                                   manner | CLIENT_WAITS, answered, &contexts[at], &started);
         at += started;
         for (; error != 0 && at < count; at++) {
             answered(&txn->calls[at],
@@ -480,7 +480,8 @@ static bool finish_all(struct large_txn *txn)
                               txn->plan.shards.items[place].first_chunk + progress->finished)) {
                 break;
             }
-            add_call(txn, place, (struct txn_part){.verb = TXN_FINISH, .large = true}, NULL, END_TIMEOUT_MS);
+            add_call(txn, place, (struct txn_part){.verb = TXN_FINISH, .large = true}, NULL,
+                     END_TIMEOUT_MS);
         }
         if (txn->call_count == 0) {
             return all_done;

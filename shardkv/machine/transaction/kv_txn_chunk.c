@@ -22,7 +22,8 @@ static_assert(RESOLVED_BYTES_MAX + 2 * KEY_BYTES_MAX < MOVE_ROWS_BYTES_MAX, "a r
 static void admit(const struct kv_machine *machine, uint32_t shard, const struct txn_part *part,
                   struct op_result *result)
 {
-    const struct txn_entry *own = txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id);
+    const struct txn_entry *own =
+        txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id);
     if (own == NULL) {
         result->error = part->chunk == 0 ? 0 : ERR_NOT_FOUND;
     } else if (own->chunks == NULL ||

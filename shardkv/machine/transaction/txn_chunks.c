@@ -111,8 +111,7 @@ void txn_chunks_add(struct txn_chunks *chunks, const struct txn_chunk_row *row)
     int error = txn_read(row->part.steps, steps, &count);
     ASSERT(error == 0);
     qsort(steps, count, sizeof(*steps), compare_steps);
-    struct txn_chunk chunk = {
-        .index = row->part.chunk, .step_bytes = row->part.steps.size};
+    struct txn_chunk chunk = {.index = row->part.chunk, .step_bytes = row->part.steps.size};
     for (uint32_t i = 0; i < count; i++) {
         if (i == 0 || !bytes_equal(steps[i].key, steps[chunk.lock_count - 1].key)) {
             buf_append_bytes(&chunk.keys, steps[i].key);

@@ -50,7 +50,7 @@ struct txn_chunk {
 struct txn_chunks {
     ARRAY(struct txn_chunk) list;
     ARRAY(struct txn_step) locks;
-    size_t first; /* the chunks before it have been removed, */
+    size_t first;      /* the chunks before it have been removed, */
     size_t first_lock; /* and these locks */
     struct txn_last_key last;
     uint64_t lock_bytes; /* the memory of the remaining locks; equal on all replicas */

@@ -142,7 +142,8 @@ static void test_chunks_stay_locked_until_each_is_finished(void **state)
 {
     (void)state;
     assert_int_equal(prepare(LARGE, 0, STEPS(PUT("c", "1"), PUT("a", "1"))).error, 0);
-    assert_int_equal(prepare(LARGE, 1, STEPS(PUT("e", "2"), STEP(TXN_IF_VERSION, "f", ""))).error, 0);
+    assert_int_equal(prepare(LARGE, 1, STEPS(PUT("e", "2"), STEP(TXN_IF_VERSION, "f", ""))).error,
+                     0);
     restart();
     expect(K("a"), ERR_BUSY, NULL);
     expect(K("b"), ERR_NOT_FOUND, NULL);
@@ -205,12 +206,14 @@ static void test_steps_on_one_key_build_on_each_other_across_chunks(void **state
 static void test_key_does_not_expire_between_its_chunks(void **state)
 {
     (void)state;
-    const struct op put = {.kind = OP_PUT_TTL, .key = KEY(K("t")), .value = KEY("a"), .ttl_ms = 100};
+    const struct op put = {
+        .kind = OP_PUT_TTL, .key = KEY(K("t")), .value = KEY("a"), .ttl_ms = 100};
     assert_int_equal(kv_single_op(&single, 0, &put).error, 0);
     assert_int_equal(prepare(LARGE, 0, STEPS(STEP(TXN_APPEND, "t", "b"))).error, 0);
     pass_time(200);
     assert_int_equal(
-        prepare(LARGE, 1, STEPS(STEP(TXN_APPEND, "t", "c"), STEP(TXN_IF_PRESENT, "t", ""))).error, 0);
+        prepare(LARGE, 1, STEPS(STEP(TXN_APPEND, "t", "c"), STEP(TXN_IF_PRESENT, "t", ""))).error,
+        0);
     finish(LARGE, 2);
     expect(K("t"), ERR_NOT_FOUND, NULL); /* not "c" without a TTL */
 }
