@@ -21,7 +21,15 @@ from cluster import Cluster, free_ports
 from two_groups import TwoGroups
 
 import shardkv
-from shardkv import if_absent, if_present, if_value, then_append, then_delete, then_incr, then_put
+from shardkv import (
+    if_absent,
+    if_present,
+    if_value,
+    then_append,
+    then_delete,
+    then_incr,
+    then_put,
+)
 
 BIN_DIR = os.path.abspath(sys.argv[1])
 MIB = 1 << 20
