@@ -26,7 +26,7 @@
 #include <string.h>
 
 enum {
-    OBSERVE_ROUNDS_MAX = 6, /* of one attempt */
+    OBSERVE_ROUNDS_MAX = 6, /* of one attempt, unless its pause lasts longer */
     /* A pause lasts as long as the attempt, a few log commits. It is limited to this, in case the
      * client or another group stalls. */
     PAUSE_MS_MIN = 10,
@@ -55,10 +55,12 @@ struct run {
     const struct snapshot_wanted *wanted;
     uint32_t *key_shards; /* [key_count] */
     bool *read;           /* [shard_count] */
-    uint32_t conflicts;   /* attempts that ended with one */
+    uint32_t conflicts;   /* attempts that ended with one, or outlasted their pause */
     uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
     uint64_t last_round_ns;
     uint32_t late_retries;
+    /* A committed transaction that outlasted an attempt; {0}: none. */
+    uint64_t awaited[SNAPSHOT_DECIDED_WIDTH];
     struct snapshot_taken taken;
     int error;
     char why[RPC_ERROR_TEXT_BYTES_MAX];
@@ -355,7 +357,9 @@ static bool prepare_observe(struct run *run)
 struct observed {
     bool txns;              /* transactions are in progress */
     bool more_coordinators; /* were added to the attempt */
-    bool unfinished;        /* a committed transaction is still prepared */
+    bool awaited;           /* run->awaited is still unfinished */
+    /* The id of a committed transaction that is still prepared, in a response; NULL: none. */
+    const uint64_t *unfinished;
 };
 
 static int compare_ids(const void *a, const void *b)
@@ -383,9 +387,12 @@ static struct observed examine(struct run *run)
             observed.txns = true;
             observed.more_coordinators |= !run->coordinators[coordinator];
             run->coordinators[coordinator] = true;
-            observed.unfinished |=
-                decided_count > 0 && bsearch(&list->items[at], decided.data, decided_count,
-                                             id_bytes, compare_ids) != NULL;
+            const uint64_t *id = &list->items[at];
+            if (decided_count > 0 &&
+                bsearch(id, decided.data, decided_count, id_bytes, compare_ids) != NULL) {
+                observed.unfinished = id;
+                observed.awaited |= compare_ids(id, run->awaited) == 0;
+            }
         }
     }
     buf_deinit(&decided);
@@ -403,10 +410,9 @@ static bool all_linearizable(const struct run *run)
 }
 
 /* Sets up the next OBSERVE round. False: none is needed. */
-static bool plan_round(struct run *run)
+static bool plan_round(struct run *run, struct observed observed)
 {
-    struct observed observed = examine(run);
-    bool settled = !observed.more_coordinators && !observed.unfinished;
+    bool settled = !observed.more_coordinators && observed.unfinished == NULL;
     if (run->taken.linearizable && !all_linearizable(run)) {
         run->taken.linearizable = false;
         run->defer = false;
@@ -426,8 +432,12 @@ static bool plan_round(struct run *run)
 
 static enum outcome observe(struct run *run)
 {
-    for (uint32_t round = 0; round < OBSERVE_ROUNDS_MAX; round++) {
+    uint64_t pause_until_ns = 0;
+    for (uint32_t round = 1;; round++) {
         uint64_t began_ns = clock_now_ns(run->client->clock);
+        if (run->pause && pause_until_ns == 0) {
+            pause_until_ns = began_ns + pause_ms(run) * NS_PER_MS;
+        }
         if (!prepare_observe(run) || !call_round(run)) {
             return OUTCOME_ERROR;
         }
@@ -437,11 +447,22 @@ static enum outcome observe(struct run *run)
         if (any_conflict(run)) {
             return OUTCOME_CONFLICT;
         }
-        if (!plan_round(run)) {
+        struct observed observed = examine(run);
+        if (observed.awaited && !run->pause) {
+            return OUTCOME_UNFINISHED_TXN; /* pausing others would not make it finish */
+        }
+        if (!plan_round(run, observed)) {
             return OUTCOME_VALID;
         }
+        /* A planned deferral gets its round, since nothing is left to wait for. */
+        if (!run->defer && round >= OBSERVE_ROUNDS_MAX && began_ns + took_ns >= pause_until_ns) {
+            if (observed.unfinished != NULL) {
+                memcpy(run->awaited, observed.unfinished, sizeof(run->awaited));
+            }
+            run->conflicts++; /* overlapping transactions need a longer pause to drain */
+            return OUTCOME_UNFINISHED_TXN;
+        }
     }
-    return OUTCOME_UNFINISHED_TXN;
 }
 
 /* ---- validation ---- */

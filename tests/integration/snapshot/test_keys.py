@@ -4,6 +4,7 @@ test_keys.py BIN_DIR [unittest's arguments]
 """
 
 import itertools
+import json
 import os
 import random
 import signal
@@ -85,6 +86,37 @@ class Many(Case):
                 rows = self.db.snapshot([hot[0], pair[0], *leases, pair[1], *hot[1:]])
                 self.check_prefix(row.value for row in [rows[0], *rows[-3:]])
                 self.assertEqual((rows[1] is None) + (rows[-4] is None), 1)
+
+
+class LargeTransactions(Case):
+    def test_overlapping_ones_are_whole_and_starve_no_snapshot(self):
+        tables = [[f"table{table}/{i}" for i in range(3000)] for table in range(3)]
+        commits = [0] * len(tables)
+
+        def writer(table):
+            def commit():
+                self.db.txn(*(shardkv.then_put(key, str(commits[table] + 1)) for key in tables[table]))
+                commits[table] += 1
+
+            commit()
+            return commit
+
+        def check(read):
+            acknowledged = list(commits)
+            rows = read()
+            for keys, least in zip(tables, acknowledged):
+                numbers = {int(rows[key]) for key in keys}
+                self.assertEqual(len(numbers), 1)
+                self.assertGreaterEqual(numbers.pop(), least)
+
+        def snapshot(keys):
+            return {row.key.decode(): row.value for row in self.db.snapshot(keys)}
+
+        with in_background(*map(writer, range(len(tables)))):
+            for _ in range(3):
+                check(lambda: snapshot(itertools.chain(*tables)))
+                check(lambda: {row["key"]: row["value"] for row in map(json.loads, self.ctl("export").splitlines())})
+                self.assertEqual(len(set(snapshot(tables[0][::100]).values())), 1)
 
 
 class Large(Case):
