@@ -9,7 +9,8 @@
 
 enum { RETRY_MS = 200, PATIENCE_MS = 5 * 60 * 1000 };
 
-METRIC(redis_returned_pop_count, COUNTER, "blocking pops that were undone because their client had left")
+METRIC(redis_returned_pop_count, COUNTER,
+       "blocking pops that were undone because their client had left")
 
 struct popped {
     struct popped *next; /* an earlier pop */

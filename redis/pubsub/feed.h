@@ -17,7 +17,7 @@ struct channel_feed {
     bool open;
     char *error; /* a Redis error, once it has failed */
     int code;
-    uint64_t version; /* of the last change that was delivered */
+    uint64_t version;   /* of the last change that was delivered */
     size_t prefix_size; /* of its rows' keys; SIZE_MAX: it has one row */
     struct reorder reorder;
     struct wait_queue waiters;

@@ -118,7 +118,8 @@ struct bytes tx_last_row_value(const struct tx *tx); /* empty: there is none */
 /* Watchers see those rows in the order of the calls, but a large commit may reorder different keys
  * toward ascending order. Such a commit calls `enclose` with the distinct keys, ascending, so that it
  * can put further rows before all others, and again for rows after them. */
-typedef void (*tx_enclose_fn)(struct tx *tx, const struct bytes *keys, size_t count, bool is_before);
+typedef void (*tx_enclose_fn)(struct tx *tx, const struct bytes *keys, size_t count,
+                              bool is_before);
 void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* ---- for the dispatcher ---- */

@@ -27,7 +27,8 @@ struct key_listing {
     uint32_t db;
     struct bytes pattern;
     bool with_types;
-    bool with_overdue; /* may list keys after their deadline, which saves reading those with a TTL */
+    bool
+        with_overdue; /* may list keys after their deadline, which saves reading those with a TTL */
     struct key_position position;
     bool finished;
 

@@ -53,10 +53,10 @@ struct tx_retries {
     uint64_t deadline_ms;
     uint32_t runs;
     uint32_t conflicts;
-    bool wants_snapshot; /* a read-only run has failed its validation */
+    bool wants_snapshot;  /* a read-only run has failed its validation */
     bool lacks_snapshots; /* the cluster has refused one of this size */
-    struct buf reads;    /* of the previous run: { varint db, sized key } */
-    uint64_t ticket;     /* its position among claims; 0: none yet */
+    struct buf reads;     /* of the previous run: { varint db, sized key } */
+    uint64_t ticket;      /* its position among claims; 0: none yet */
     uint64_t awaited_ticket;
     uint64_t awaited_since_ms;
 };

@@ -33,8 +33,14 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
     struct tx_list overdue = {0};
     struct tx_list unsettled = {0};
     for (size_t i = 0; i < entries->count; i++) {
-        if (tx__is_overdue(entries->items[i])) {
-            tx__push(tx, &overdue, entries->items[i]);
+        struct tx_entry *entry = entries->items[i];
+        if (!tx__is_overdue(entry)) {
+            continue;
+        }
+        if (cluster_time_is_synchronized()) {
+            tx__push(tx, &overdue, entry);
+        } else {
+            entry->stored = BYTES_EMPTY; /* the gateway's own clock must not destroy a key */
         }
     }
     if (overdue.count == 0) {

@@ -72,8 +72,7 @@ static void pager_release(void *context, struct page_id id, bool with_descendant
     struct tx *tx = entry->tx;
     tx__mark_changed(&entry->object); /* the old head must not outlive its page */
     entry->needs_sweep |= with_descendants;
-    tx__push(tx, &tx->garbage,
-             tx__step(tx, TXN_DELETE, page_key(entry, id), BYTES_EMPTY, 0));
+    tx__push(tx, &tx->garbage, tx__step(tx, TXN_DELETE, page_key(entry, id), BYTES_EMPTY, 0));
 }
 
 static void pager_fail(void *context, enum tree_failure failure)

@@ -9,6 +9,7 @@ import unittest
 from pathlib import Path
 from types import SimpleNamespace
 
+from page_rows import await_value
 from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
 from secured_cluster import Cluster, eventually
 from server_checks import client_list, exchange, info, metric
@@ -256,6 +257,16 @@ class Tls(SecurityTest):
         socket.socket.shutdown(client.socket, socket.SHUT_WR)
         self.assertTrue([client.read() for _ in values] == values)
         self.assertRaises(ConnectionError, client.read)
+
+    def test_only_the_pop_of_a_departed_client_is_undone(self):
+        self.start()
+        client, other = self.connect_tls(), self.connect_tls()
+        self.assertEqual(client.pipeline([("RPUSH", "shop:jobs", "a", "b"), ("BLPOP", "shop:jobs", 0)]), [2, [b"shop:jobs", b"a"]])
+        client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)  # the request and the close arrive together
+        client.send("BLPOP", "shop:jobs", 0)
+        client.close()
+        await_value(lambda: len(client_list(other)), 1)
+        await_value(lambda: other("LRANGE", "shop:jobs", 0, -1), [b"b"])
 
     def test_a_ca_makes_client_certificates_mandatory(self):
         self.start(f"--listen-tls-ca={cluster.dir}/ca.pem")

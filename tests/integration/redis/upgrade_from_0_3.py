@@ -29,6 +29,10 @@ class Upgrade(unittest.TestCase):
             for at in range(0, len(KEYS), 500):
                 self.assertEqual(client(*mset(KEYS[at:at + 500], "old")), "OK")
             self.check_unfinished(client)
+            overdue = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
+            cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue.hex()).check_returncode()
+            self.assertIsNone(client("GET", "overdue"))
+            self.assertEqual(cluster.ctl("ttl", "redis:0:overdue").returncode, 0, "the gateway's own clock has deleted a key")
             cluster.bin_dir = BIN_DIR
             cluster.processes["c"].kill()
             cluster.processes["c"].wait()
