@@ -30,6 +30,7 @@ enum {
 #define POLL_NS (500 * NS_PER_MS)
 #define REST_NS (2 * NS_PER_S) /* of a group that has not answered: others get their turn */
 #define CALL_NS (3 * NS_PER_S)
+#define CHUNK_NS (40 * NS_PER_MS) /* between further chunks, so that watchers can keep up */
 #define LEASED_NS NS_PER_S /* without this pause, each shard of a running transaction would ask */
 
 struct settling {
@@ -66,6 +67,8 @@ struct txn_settler {
     struct leased leased[LEASED_MAX]; /* by ID */
     uint64_t used;
     uint64_t next_poll_ns;
+    uint64_t next_chunk_ns;
+    bool chunk_waits; /* for that time */
     uint32_t passed; /* of those that are due: they had their turn */
     bool more;       /* some have to wait for a place */
     pthread_mutex_t mutex;
@@ -210,6 +213,12 @@ static void begin(struct settling *settling, struct kv_due_txn *txn)
     }
 }
 
+static bool has_more_chunks(const struct settling *settling)
+{
+    return settling->error == 0 && settling->verb == TXN_FINISH &&
+           (settling->version & RESULT_MORE_CHUNKS) != 0;
+}
+
 /* After an answer. False: that was all. */
 static bool advance(struct settling *settling)
 {
@@ -218,8 +227,7 @@ static bool advance(struct settling *settling)
         settling->at_source = true;
         return true;
     }
-    if (settling->error == 0 && settling->verb == TXN_FINISH &&
-        (settling->version & RESULT_MORE_CHUNKS) != 0) {
+    if (has_more_chunks(settling)) {
         return true;
     }
     settling->at_source = false;
@@ -267,6 +275,7 @@ static bool has_place(const struct txn_settler *settler)
 
 static void go_on(struct txn_settler *settler, const struct config *config, uint64_t now_ns)
 {
+    settler->chunk_waits = false;
     for (uint32_t i = 0; i < SETTLING_MAX; i++) {
         struct settling *settling = &settler->settlings[i];
         pthread_mutex_lock(&settler->mutex);
@@ -274,6 +283,13 @@ static void go_on(struct txn_settler *settler, const struct config *config, uint
         pthread_mutex_unlock(&settler->mutex);
         if (!settling->busy || waits) {
             continue;
+        }
+        if (has_more_chunks(settling)) {
+            if (now_ns < settler->next_chunk_ns) {
+                settler->chunk_waits = true;
+                continue;
+            }
+            settler->next_chunk_ns = now_ns + CHUNK_NS;
         }
         if (settling->error == ERR_UNAVAILABLE || settling->error == ERR_TIMEOUT ||
             settling->error == ERR_NOT_LEADER || settling->error == ERR_NO_QUORUM) {
@@ -318,10 +334,9 @@ static bool begin_due(struct txn_settler *settler, struct kv_due_txns *due,
     return full && turns == due->count;
 }
 
-uint64_t txn_settler_tick(struct txn_settler *settler, struct kv_machine *machine,
-                          const struct config *config, uint64_t log_time_ms, uint64_t now_ns)
+static uint64_t poll_due(struct txn_settler *settler, struct kv_machine *machine,
+                         const struct config *config, uint64_t log_time_ms, uint64_t now_ns)
 {
-    go_on(settler, config, now_ns);
     if (now_ns < settler->next_poll_ns) {
         return settler->next_poll_ns;
     }
@@ -338,4 +353,13 @@ uint64_t txn_settler_tick(struct txn_settler *settler, struct kv_machine *machin
     free(due);
     settler->next_poll_ns = any ? now_ns + POLL_NS : 0;
     return any ? settler->next_poll_ns : UINT64_MAX;
+}
+
+uint64_t txn_settler_tick(struct txn_settler *settler, struct kv_machine *machine,
+                          const struct config *config, uint64_t log_time_ms, uint64_t now_ns)
+{
+    go_on(settler, config, now_ns);
+    uint64_t poll_ns = poll_due(settler, machine, config, log_time_ms, now_ns);
+    return settler->chunk_waits && settler->next_chunk_ns < poll_ns ? settler->next_chunk_ns
+                                                                    : poll_ns;
 }

@@ -4,8 +4,8 @@
  * so a retry finds what was executed. */
 #include "auth/auth.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/service/service_internal.h"
-#include "shardkv/service/watch/key_watch.h"
 
 #include "base/assert.h"
 
@@ -100,9 +100,16 @@ static uint32_t judge_each(struct kv_service *service, struct bytes block,
 static bool paces_finish(struct kv_service *service)
 {
     struct kv_machine *machine = service->options.machine;
-    return kv_machine_promised_bytes(machine) > 0 && service->watch != NULL &&
-           finish_pace_update(&service->finish_pace, kv_machine_finished_bytes(machine),
-                              key_watch_lags(service->watch), node_log_time(service->options.node));
+    if (kv_machine_promised_bytes(machine) == 0) {
+        return false;
+    }
+    struct kv_table *table = kv_machine_table(machine);
+    const struct finish_progress progress = {
+        .finished_bytes = kv_machine_finished_bytes(machine),
+        .history_bytes = table->keeps_changes ? change_log_capacity(kv_machine_changes(machine)) : 0,
+        .now_ms = node_log_time(service->options.node)};
+    kv_table_unref(table);
+    return finish_pace_update(&service->finish_pace, progress);
 }
 
 bool service__pauses_writes(struct kv_service *service)
@@ -114,7 +121,7 @@ bool service__pauses_writes(struct kv_service *service)
            (until_ms != 0 && node_log_time(service->options.node) < until_ms);
 }
 
-/* Refuses the writes that a snapshot's barrier, a waiting writer or a lagging watcher pauses; returns how many. */
+/* Refuses the writes that a snapshot's barrier, a waiting writer or the pace of FINISH pauses; returns how many. */
 static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
                               struct refusals *refusals)
 {

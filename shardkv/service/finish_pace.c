@@ -3,23 +3,30 @@
 
 #include "proto/transaction.h"
 
-bool finish_pace_update(struct finish_pace *pace, uint64_t finished_bytes, bool watcher_lags,
-                        uint64_t now_ms)
+enum { HISTORY_LASTS_MS = 2000 };
+
+bool finish_pace_update(struct finish_pace *pace, struct finish_progress progress)
 {
-    uint64_t before = atomic_exchange(&pace->finished_bytes, finished_bytes);
-    uint64_t until_ms = atomic_load(&pace->until_ms);
-    uint64_t wait_ms = until_ms > now_ms ? until_ms - now_ms : 0;
-    wait_ms += finished_bytes > before ? (finished_bytes - before) / FINISH_PACE_BYTES_PER_MS : 0;
+    uint64_t before = atomic_exchange(&pace->finished_bytes, progress.finished_bytes);
+    uint64_t bytes = progress.finished_bytes > before ? progress.finished_bytes - before : 0;
+    uint64_t bytes_per_ms = progress.history_bytes / HISTORY_LASTS_MS;
+    if (bytes_per_ms < FINISH_PACE_BYTES_PER_MS_MIN) {
+        bytes_per_ms = FINISH_PACE_BYTES_PER_MS_MIN;
+    }
+    uint64_t due_ms = atomic_load(&pace->due_ms);
+    uint64_t wait_ms = due_ms > progress.now_ms ? due_ms - progress.now_ms : 0;
+    wait_ms = progress.history_bytes == 0 ? 0 : wait_ms + bytes / bytes_per_ms;
     wait_ms = wait_ms < FINISH_PACE_WAIT_MS_MAX ? wait_ms : FINISH_PACE_WAIT_MS_MAX;
-    atomic_store(&pace->until_ms, watcher_lags ? now_ms + wait_ms : 0);
-    return watcher_lags && wait_ms > 0;
+    atomic_store(&pace->due_ms, progress.now_ms + wait_ms);
+    return wait_ms > FINISH_PACE_BURST_MS;
 }
 
 bool finish_pace_pauses(const struct finish_pace *pace, const struct op *op, uint64_t now_ms,
                         uint64_t age_ms)
 {
     struct txn_part part;
-    return op->options == OP_OPTION_LARGE_TXN && now_ms < atomic_load(&pace->until_ms) &&
+    return op->options == OP_OPTION_LARGE_TXN &&
+           now_ms + FINISH_PACE_BURST_MS < atomic_load(&pace->due_ms) &&
            age_ms <= FINISH_PACE_WAIT_MS_MAX && txn_part_read(op->value, &part) == 0 &&
            part.verb == TXN_FINISH;
 }

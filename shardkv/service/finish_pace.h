@@ -1,8 +1,9 @@
-/* Slows the FINISH commands of large transactions while a watcher lags.
+/* Limits the rate of the FINISH commands of large transactions while the group keeps changes.
  *
  * At full speed, a large transaction can push its own changes out of the change log before a watcher
- * such as `backup --follow` has read them. The limit is a fixed rate, so a stuck watcher cannot stop
- * a commit. It only affects when commands enter the log. Any thread; times are log times. */
+ * such as `backup --follow` has read them. The leader cannot see how far a watcher lags, because a
+ * client suspends its watch while its buffer is full. So the rate is fixed: half of the change log
+ * per second. It only affects when commands enter the log. Any thread; times are log times. */
 #ifndef SHARDKV_SERVICE_FINISH_PACE_H
 #define SHARDKV_SERVICE_FINISH_PACE_H
 
@@ -10,16 +11,25 @@
 
 #include <stdatomic.h>
 
-enum { FINISH_PACE_BYTES_PER_MS = 8 * 1024, FINISH_PACE_WAIT_MS_MAX = 1000 };
+enum {
+    FINISH_PACE_BYTES_PER_MS_MIN = 4 * 1024,
+    FINISH_PACE_BURST_MS = 250, /* what takes this long at the rate is not delayed */
+    FINISH_PACE_WAIT_MS_MAX = 2000,
+};
 
 struct finish_pace { /* zeroed at first */
     _Atomic uint64_t finished_bytes;
-    _Atomic uint64_t until_ms;
+    _Atomic uint64_t due_ms; /* when those are due at the rate */
 };
 
-/* `finished_bytes`: kv_machine_finished_bytes. Returns whether FINISH has to wait now. */
-bool finish_pace_update(struct finish_pace *pace, uint64_t finished_bytes, bool watcher_lags,
-                        uint64_t now_ms);
+struct finish_progress {
+    uint64_t finished_bytes; /* kv_machine_finished_bytes */
+    uint64_t history_bytes;  /* the change log's capacity; 0: no changes are kept */
+    uint64_t now_ms;
+};
+
+/* Returns whether FINISH has to wait now. */
+bool finish_pace_update(struct finish_pace *pace, struct finish_progress progress);
 /* Whether `op` is to be refused with BUSY. One that has waited for long is not. */
 bool finish_pace_pauses(const struct finish_pace *pace, const struct op *op, uint64_t now_ms,
                         uint64_t age_ms);

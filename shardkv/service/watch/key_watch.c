@@ -243,11 +243,7 @@ static bool job(void *context, bool stopping)
     if (!stopping && node_is_leader(hub->options.node)) {
         watch__judge_again(hub);
         watch__begin_asked(hub);
-        uint64_t bytes = change_log_bytes(hub->changes);
         more = watch__tell(hub);
-        if (!more && hub->behind == NULL) {
-            atomic_store(&hub->caught_up_bytes, bytes);
-        }
         watch__answer_asking(hub);
         watch__end_keeping(hub);
     } else if (!stopping) {
@@ -260,13 +256,6 @@ static bool job(void *context, bool stopping)
     hub->scheduled = more;
     pthread_mutex_unlock(&hub->mutex);
     return !more;
-}
-
-bool key_watch_lags(struct key_watch *hub)
-{
-    uint64_t caught_up = atomic_load(&hub->caught_up_bytes);
-    return atomic_load(&hub->watched) &&
-           change_log_bytes(hub->changes) - caught_up > change_log_capacity(hub->changes) / 4;
 }
 
 void key_watch_wake(struct key_watch *hub)

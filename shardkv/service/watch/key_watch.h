@@ -44,8 +44,6 @@ struct key_watch *key_watch_create(const struct key_watch_options *options); /* 
 /* Nobody wakes it any more, and every stream has closed. */
 void key_watch_destroy(struct key_watch *hub);
 struct rpc_stream_events key_watch_events(void); /* the context is the hub */
-/* Whether a watch has been behind for a quarter of the change log. Any thread. */
-bool key_watch_lags(struct key_watch *hub);
 /* This replica leads, or does not lead any more. Any thread. */
 void key_watch_wake(struct key_watch *hub);
 /* Changes were kept, or a shard has come or gone. Costs next to nothing when nobody watches. Any thread. */

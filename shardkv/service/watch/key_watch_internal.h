@@ -61,7 +61,6 @@ struct key_watch {
     struct change_log *changes;
     atomic_bool woken;
     atomic_bool watched; /* there are watches */
-    _Atomic uint64_t caught_up_bytes; /* change_log_bytes when no watch was behind any more */
     atomic_bool proposing;
     /* With nobody watching it is woken to end the keeping, no earlier than this log time. */
     _Atomic uint64_t quiet_until_ms;

@@ -75,7 +75,7 @@ class Measured(TwoGroups):
     def start(self, name, program, *arguments):
         if program == "shardkv":
             port = self.metrics.setdefault(name, free_ports(1)[0])
-            arguments += (f"--metrics=127.0.0.1:{port}", "--memory=256MiB")
+            arguments += (f"--metrics=127.0.0.1:{port}", "--memory=256MiB", "--watch-history-size=16MiB")
         super().start(name, program, *arguments)
 
     def migrate(self, shard):
@@ -310,7 +310,7 @@ class Scale(Base):
         self.assertLess(self.cluster.peak_rss_mib(), 320)
 
     def test_slow_watcher_loses_no_change(self):
-        """It reads at most 16 MiB/s, and the transaction is several times as large as the change log."""
+        """It reads at most 16 MiB/s, and the transaction is six times as large as the change log."""
         value, count = bytes(256 * 1024), 384
         with ThreadPoolExecutor(1) as pool, self.db.watch(prefix="{watched}") as watch:
             writing = pool.submit(self.db.txn, *[then_put(f"{{watched}}{i:03}", value) for i in range(count)])

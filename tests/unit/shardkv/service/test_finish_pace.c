@@ -1,4 +1,4 @@
-/* The pace of large commits while a watcher lags. */
+/* The pace of large commits while a group keeps changes. */
 #include "shardkv/service/finish_pace.h"
 
 #include <setjmp.h>
@@ -23,32 +23,33 @@ static bool pauses(const struct finish_pace *pace, struct txn_part part, uint64_
     return paused;
 }
 
-static void test_finish_waits_in_proportion_while_a_watcher_lags(void **state)
+static void test_finish_keeps_its_rate_while_changes_are_kept(void **state)
 {
     (void)state;
     const struct txn_part finish = {.verb = TXN_FINISH, .large = true};
-    const uint64_t bytes = (uint64_t)100 * FINISH_PACE_BYTES_PER_MS;
+    const uint64_t history = 64000000;
     struct finish_pace pace = {0};
-    assert_false(finish_pace_update(&pace, bytes, false, 1000));
+    assert_false(finish_pace_update(&pace, (struct finish_progress){history, 0, 1000}));
+    assert_false(
+        finish_pace_update(&pace, (struct finish_progress){history * 9 / 8, history, 1000}));
     assert_false(pauses(&pace, finish, 1000, 0));
 
-    assert_true(finish_pace_update(&pace, 2 * bytes, true, 1000));
-    assert_true(pauses(&pace, finish, 1099, 0));
-    assert_false(pauses(&pace, finish, 1100, 0));
+    assert_true(
+        finish_pace_update(&pace, (struct finish_progress){history * 3 / 2, history, 1000}));
+    assert_true(pauses(&pace, finish, 1999 - FINISH_PACE_BURST_MS, 0));
+    assert_false(pauses(&pace, finish, 2000 - FINISH_PACE_BURST_MS, 0));
     assert_false(pauses(&pace, finish, 1000, FINISH_PACE_WAIT_MS_MAX + 1));
     assert_false(pauses(&pace, (struct txn_part){.verb = TXN_FINISH}, 1000, 0));
     assert_false(pauses(&pace, (struct txn_part){.verb = TXN_RENEW, .large = true}, 1000, 0));
 
-    assert_true(finish_pace_update(&pace, 1000 * bytes, true, 2000));
-    assert_false(pauses(&pace, finish, 2000 + FINISH_PACE_WAIT_MS_MAX, 0));
-    assert_false(finish_pace_update(&pace, 1000 * bytes, false, 2000));
-    assert_false(pauses(&pace, finish, 2000, 0));
+    assert_true(finish_pace_update(&pace, (struct finish_progress){history * 100, history, 3000}));
+    assert_false(pauses(&pace, finish, 3000 + FINISH_PACE_WAIT_MS_MAX, 0));
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_finish_waits_in_proportion_while_a_watcher_lags),
+        cmocka_unit_test(test_finish_keeps_its_rate_while_changes_are_kept),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
