@@ -42,6 +42,7 @@
 #ifndef CLIENT_CTL_BACKUP_JOURNAL_FILE_H
 #define CLIENT_CTL_BACKUP_JOURNAL_FILE_H
 
+#include "backup/files/clock_sample.h"
 #include "backup/storage/place.h"
 #include "client/watch/watch_internal.h"
 
@@ -57,17 +58,6 @@ enum journal_kind {
     /* As JOURNAL_WHOLE, and those writes are in a consistent point, all of whose changes precede this item. */
     JOURNAL_POINT = 10,
     JOURNAL_CLOCK = 11, /* a clock sample */
-};
-
-/* A reading of a leader's log time (Kv.Clock), in Unix microseconds by the follower's clock. */
-struct clock_sample {
-    uint64_t group;
-    struct entry_stamp stamp;
-    uint64_t earliest_us, latest_us; /* the log time was stamp.time_us at an instant in between */
-    uint64_t leader_us;              /* the leader's wall clock at that instant */
-    /* The follower's wall clock minus its monotonic clock. Samples that differ in this were taken before and after a
-     * step of its clock, or on different machines, and cannot be compared. */
-    uint64_t boot_us;
 };
 
 struct journal_item {

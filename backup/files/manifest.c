@@ -107,6 +107,14 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     if (manifest->linearizable) {
         (void)json_object_set_new(header, "linearizable", json_true());
     }
+    const struct clock_sample *clock = &manifest->clock;
+    if (clock->stamp.term != 0) {
+        (void)json_object_set_new(
+            header, "clock",
+            json_pack("{s:o, s:o, s:o, s:o, s:o}", "group", hex(clock->group), "term",
+                      hex(clock->stamp.term), "log_time_us", hex(clock->stamp.time_us),
+                      "earliest_us", hex(clock->earliest_us), "latest_us", hex(clock->latest_us)));
+    }
     if (manifest->policy.recorded) {
         char *policy = saved_policy_to_text(&manifest->policy);
         (void)json_object_set_new(header, "policy", json_string(policy));
@@ -209,6 +217,15 @@ static bool take_shard(const json_t *object, uint32_t index, struct manifest_sha
             take_number(object, "unix_ms", &out->time_ms));
 }
 
+static bool take_clock(const json_t *object, struct clock_sample *out)
+{
+    return object == NULL ||
+           (take_hex(object, "group", &out->group) && take_hex(object, "term", &out->stamp.term) &&
+            take_hex(object, "log_time_us", &out->stamp.time_us) &&
+            take_hex(object, "earliest_us", &out->earliest_us) &&
+            take_hex(object, "latest_us", &out->latest_us));
+}
+
 static bool take_header(const json_t *object, uint64_t format, struct manifest *out)
 {
     uint64_t shards = 0;
@@ -226,6 +243,7 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                 (json_is_null(cluster) || json_is_string(cluster)) &&
                 (json_object_get(object, "foundation") == NULL ||
                  take_hex(object, "foundation", &out->foundation)) &&
+                take_clock(json_object_get(object, "clock"), &out->clock) &&
                 (policy == NULL || saved_policy_from_text(json_string_value(policy), &out->policy));
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;

@@ -16,6 +16,7 @@
  *
  * Since 0.4 the first line has "linearizable": true if the backup is the cluster's state at one instant. With a cluster
  * snapshot, "unix_ms" is that snapshot's instant, and so is "begun_unix_ms" unless the clock was set back.
+ * "clock" is a clock sample, which relates these times to the journal's.
  *
  * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
@@ -25,6 +26,7 @@
 #ifndef CLIENT_CTL_BACKUP_MANIFEST_H
 #define CLIENT_CTL_BACKUP_MANIFEST_H
 
+#include "backup/files/clock_sample.h"
 #include "backup/files/saved_policy.h"
 #include "backup/storage/place.h"
 #include "base/bytes.h"
@@ -60,6 +62,7 @@ struct manifest {
     uint32_t shard_count;
     struct manifest_shard *shards;
     struct saved_policy policy;
+    struct clock_sample clock; /* without leader_us and boot_us; zero: none */
 };
 
 void manifest_deinit(struct manifest *manifest); /* also of a zeroed one */

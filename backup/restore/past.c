@@ -2,6 +2,7 @@
  * merged with the backup's rows, both in the order of keys. */
 #include "backup/restore/past.h"
 
+#include "backup/restore/clock_skew.h"
 #include "backup/restore/time_cut.h"
 #include "base/assert.h"
 #include "base/codec.h"
@@ -140,10 +141,11 @@ static void add_completing(void *context, struct past_change *change)
 }
 
 /* gives; NULL: the value could not be stored, see errno. */
-static struct past_change *change_create(struct past *past, const struct journal_item *item)
+static struct past_change *change_create(struct past *past, const struct journal_item *item,
+                                         uint64_t time_ms)
 {
     uint64_t value_at = past->value_bytes;
-    uint64_t time_ms = item->time_ms < past->at_ms ? item->time_ms : past->at_ms;
+    time_ms = time_ms < past->at_ms ? time_ms : past->at_ms;
     if (!keep_value(past, item->value)) {
         return NULL;
     }
@@ -168,6 +170,7 @@ static void forget(struct past *past)
     past->sorted = 0;
     past->value_bytes = 0;
     past->completed = 0;
+    past->backup_behind_ms = 0;
     saved_policy_deinit(&past->policy);
 }
 
@@ -204,6 +207,8 @@ struct reading {
     struct past *past;
     const struct manifest *manifest;
     const struct time_cut *exact; /* NULL: changes are chosen by their times */
+    bool has_goal;                /* as time_cut.goal: no time decides anything */
+    struct clock_skew skew;
     struct txn_cut cut;
     struct buf policy_record;
     uint32_t behind; /* shards whose changes are still those that the backup has */
@@ -236,7 +241,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
         if (!reading->manifest->consistent) {
             txn_cut_include(&reading->cut, item);
         }
-        return item->time_ms <= past->at_ms ? FOUND : FOUND_NEWER;
+        return item->time_ms <= past->at_ms || reading->has_goal ? FOUND : FOUND_NEWER;
     }
     bool included = reading->exact != NULL ? time_cut_includes(reading->exact, item)
                                            : item->time_ms <= past->at_ms &&
@@ -244,7 +249,7 @@ static enum found take_change(struct reading *reading, struct journal_item *item
     if (!included && item->txn == CHANGE_TXN_NONE) {
         return FOUND;
     }
-    struct past_change *change = change_create(past, item);
+    struct past_change *change = change_create(past, item, clock_skew_time_ms(&reading->skew, item));
     if (change == NULL) {
         (void)snprintf(why, why_size,
                        "cannot write journal changes to a temporary file in TMPDIR: %s",
@@ -272,7 +277,8 @@ static enum found take_point(struct reading *reading, const struct journal_head 
         covers_backup = covers_backup && reading->manifest->shards[i].change <= reading->point[i];
         covers_added = covers_added && reading->added[i] <= reading->point[i];
     }
-    if (item->time_ms < reading->past->at_ms) {
+    if (reading->has_goal ? !time_cut_closes_at(reading->exact, item->time_ms, reading->point)
+                          : item->time_ms < reading->past->at_ms) {
         txn_cut_pass_point(&reading->cut, reading->point);
         return FOUND;
     }
@@ -292,10 +298,14 @@ static enum found take_item(struct reading *reading, const struct journal_head *
 {
     struct saved_policy policy = {0};
     if (saved_policy_read(item, &reading->policy_record, &policy) &&
-        policy.time_ms <= reading->past->at_ms) {
+        (policy.time_ms <= reading->past->at_ms || reading->has_goal)) {
         saved_policy_update(&reading->past->policy, &policy);
     }
     saved_policy_deinit(&policy);
+    if (item->kind == JOURNAL_CLOCK) {
+        clock_skew_take(&reading->skew, reading->manifest, &item->clock);
+        reading->past->backup_behind_ms = reading->skew.backup_behind_ms;
+    }
     if (item->kind == JOURNAL_POINT) {
         return take_point(reading, now, item);
     }
@@ -315,6 +325,11 @@ static uint32_t count_behind(const struct journal_head *now, const struct manife
     return count;
 }
 
+static bool has_reached_time(const struct reading *reading, const struct journal_walk *walk)
+{
+    return reading->has_goal ? reading->closed : walk->now.whole_ms >= reading->past->at_ms;
+}
+
 static enum found walk_changes(struct reading *reading, struct journal_walk *walk, char *why,
                                size_t why_size)
 {
@@ -325,8 +340,8 @@ static enum found walk_changes(struct reading *reading, struct journal_walk *wal
     if (!reading->manifest->consistent) {
         txn_cut_include_unknown(&reading->cut, walk->now.places);
     }
-    bool backup_suffices = walk->now.whole_ms >= past->at_ms && reading->behind == 0;
-    while (found == FOUND && (walk->now.whole_ms < past->at_ms || reading->behind > 0) &&
+    bool backup_suffices = has_reached_time(reading, walk) && reading->behind == 0;
+    while (found == FOUND && (!has_reached_time(reading, walk) || reading->behind > 0) &&
            journal_walk_next(walk, &item)) {
         found = take_item(reading, &walk->now, &item, why, why_size);
     }
@@ -368,7 +383,7 @@ static enum found read_once(struct reading *reading, const struct journal *journ
                        walk.why[0] != '\0' ? walk.why : "it changed while it was read");
         found = FOUND_GAP;
     }
-    if (found == FOUND && walk.now.whole_ms < reading->past->at_ms) {
+    if (found == FOUND && !has_reached_time(reading, &walk)) {
         char until[PAST_TIME_BYTES];
         (void)snprintf(why, why_size, "the journal is complete only up to %s%s%s",
                        past_time_text(walk.now.whole_ms, until), walk.why[0] != '\0' ? ": " : "",
@@ -377,6 +392,7 @@ static enum found read_once(struct reading *reading, const struct journal *journ
     }
     journal_walk_close(&walk);
     buf_deinit(&reading->policy_record);
+    clock_skew_deinit(&reading->skew);
     free(reading->point);
     free(reading->added);
     free(reading->times);
@@ -387,7 +403,7 @@ static enum found read_once(struct reading *reading, const struct journal *journ
 /* Reads the window around the requested time. It is usually within the last minute before that time; if not, the walk
  * begins again at the backup. Returns false if the journal ends earlier, which the caller's own walk then reports. */
 static bool read_window(struct time_cut *cut, const struct past *past, const struct journal *journal,
-                        const struct journal_span *span)
+                        const struct journal_span *span, const uint64_t *goal)
 {
     enum { RECENT_MS = 60 * 1000 };
     const struct manifest *manifest = &past->backup->manifest;
@@ -399,6 +415,7 @@ static bool read_window(struct time_cut *cut, const struct past *past, const str
         struct journal_item item;
         bool closed = false;
         time_cut_init(cut, manifest, past->at_ms);
+        cut->goal = goal;
         bool open = journal_walk_open(&walk, journal, start, span->end) &&
                     journal_same_cluster(&walk.now, manifest);
         if (open) {
@@ -432,15 +449,16 @@ static void set_interval(struct past *past, const struct time_cut *cut)
 /* A leader with a slow clock can give a time before the requested one to a change after the closing point. The rest of
  * that change's transaction may be missing, so a second pass leaves such changes out. */
 static enum found read_changes(struct past *past, const struct journal *journal,
-                               const struct journal_span *span, char *why, size_t why_size)
+                               const struct journal_span *span, const uint64_t *goal, char *why, size_t why_size)
 {
     const struct manifest *manifest = &past->backup->manifest;
     uint64_t *limit = mem_calloc(manifest->shard_count, sizeof(*limit));
     struct time_cut window;
-    bool closed = read_window(&window, past, journal, span);
+    bool closed = read_window(&window, past, journal, span, goal);
     struct reading reading = {.past = past,
                               .manifest = manifest,
                               .exact = closed && window.exact ? &window : NULL,
+                              .has_goal = goal != NULL && closed,
                               .limit = limit};
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
         limit[i] = UINT64_MAX;
@@ -449,7 +467,7 @@ static enum found read_changes(struct past *past, const struct journal *journal,
     if (found == FOUND_LATE) {
         found = read_once(&reading, journal, span, why, why_size);
     }
-    if (found == FOUND_LATE || (found == FOUND && reading.closed && !closed)) {
+    if (found == FOUND_LATE || (found == FOUND && (reading.closed || goal != NULL) && !closed)) {
         (void)snprintf(why, why_size, "the journal changed while it was read; try again");
         found = FOUND_GAP;
     }
@@ -514,7 +532,7 @@ static bool find(struct past *past, const struct journal *journal, const struct 
         past->backup =
             span->to_ms >= past->at_ms ? find_backup(catalog, span, past->at_ms, NULL) : NULL;
         while (past->backup != NULL && found == FOUND_NEWER) {
-            found = read_changes(past, journal, span, why, why_size);
+            found = read_changes(past, journal, span, NULL, why, why_size);
             newer = found == FOUND_NEWER ? past->backup : newer;
             past->backup = found != FOUND_NEWER
                                ? past->backup
@@ -546,6 +564,19 @@ bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms,
     good = good && find(past, &journal, catalog, why, why_size);
     settle(past);
     journal_deinit(&journal);
+    return good;
+}
+
+bool past_read_point(struct past *past, const struct past_goal *goal, char *why, size_t why_size)
+{
+    const struct journal_span span = {.begin = goal->begin, .end = goal->end};
+    *past = (struct past){.at_ms = goal->time_ms, .backup = goal->backup, .values = -1};
+    (void)snprintf(why, why_size, "the journal changed while it was read; try again");
+    bool good = read_changes(past, goal->journal, &span, goal->versions, why, why_size) == FOUND;
+    if (good) {
+        why[0] = '\0';
+    }
+    settle(past);
     return good;
 }
 
@@ -635,6 +666,7 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
         rows->end = find_shard(past, shard + 1);
         rows->held_ms = manifest->shards[shard].time_ms != 0 ? manifest->shards[shard].time_ms
                                                              : manifest->begun_ms;
+        rows->held_ms += (uint64_t)past->backup_behind_ms;
     }
     if (!shard_rows_open(&rows->before, catalog, entry, shard)) {
         (void)fail_before(rows);

@@ -22,6 +22,7 @@ struct past {
     uint64_t completed; /* changes after `at_ms` that were added to complete transactions */
     /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
     uint64_t undated;
+    int64_t backup_behind_ms; /* as in struct clock_skew */
     struct saved_policy policy; /* at `at_ms` */
     size_t count;
     size_t capacity;
@@ -36,6 +37,16 @@ struct past {
  * past_deinit. */
 bool past_read(struct past *past, const struct catalog *catalog, uint64_t at_ms, char *why,
                size_t why_size);
+/* One exact point, named by its position, because times may not ascend. */
+struct past_goal {
+    const struct catalog_entry *backup;
+    const struct journal *journal;
+    size_t begin, end; /* the files of the chain */
+    uint64_t time_ms;
+    const uint64_t *versions; /* [shard_count] */
+};
+/* As past_read. */
+bool past_read_point(struct past *past, const struct past_goal *goal, char *why, size_t why_size);
 /* Says on standard error how transactions were handled, and how exact the point is. */
 void past_report(const struct past *past);
 void past_deinit(struct past *past); /* also of a zeroed one */

@@ -2,6 +2,7 @@
 #include "backup/restore/point.h"
 
 #include "backup/when.h"
+#include "proto/limits.h"
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -34,14 +35,20 @@ static bool use_backup(struct restore_point *point, const struct catalog_entry *
     return true;
 }
 
-static bool use_journal(struct restore_point *point, const struct catalog *catalog, uint64_t at_ms)
+/* After point->past was read. */
+static bool use_past(struct restore_point *point, bool was_read)
 {
-    point->uses_journal = past_read(&point->past, catalog, at_ms, point->why, sizeof(point->why));
+    point->uses_journal = was_read;
     point->backup = point->past.backup;
-    point->time_ms = at_ms;
+    point->time_ms = point->past.at_ms;
     point->earliest_ms = point->past.earliest_ms;
     point->latest_ms = point->past.latest_ms;
-    return point->uses_journal;
+    return was_read;
+}
+
+static bool use_journal(struct restore_point *point, const struct catalog *catalog, uint64_t at_ms)
+{
+    return use_past(point, past_read(&point->past, catalog, at_ms, point->why, sizeof(point->why)));
 }
 
 static void suggest_backup(struct restore_point *point, const struct catalog_entry *backup)
@@ -80,23 +87,40 @@ void point_deinit(struct restore_point *point)
 /* What one chain of the journal adds to a backup. */
 struct chain_tail {
     bool continues;    /* it starts no later than the backup */
+    size_t begin, end; /* its files */
+    bool goes_further; /* it has changes that the backup lacks */
     uint64_t end_ms;   /* of what is readable */
     uint64_t point_ms; /* its last point that is newer than the backup; 0: none */
+    bool exact;        /* that point is, and has these versions: */
+    uint64_t versions[SHARD_COUNT_MAX];
     uint64_t left_out; /* changes after both the backup and that point */
     bool torn;         /* the fault is an incomplete block at the end of the last file */
     char fault[BACKUP_WHY_BYTES + BACKUP_PATH_BYTES_MAX];
 };
 
+/* The backup may have been dated by another clock, so a point with more changes is newer whatever its time. */
 static bool is_point_after(const struct journal_item *item, const struct journal_head *now,
                            const struct manifest *manifest)
 {
-    bool after = (item->kind == JOURNAL_POINT || item->kind == JOURNAL_WHOLE) &&
-                 item->time_ms > manifest_time_ms(manifest);
-    for (uint32_t i = 0; after && i < now->shard_count; i++) {
+    bool covers = item->kind == JOURNAL_POINT || item->kind == JOURNAL_WHOLE;
+    bool has_more = false;
+    for (uint32_t i = 0; covers && i < now->shard_count; i++) {
         uint64_t ahead = item->ahead != NULL ? item->ahead[i] : 0;
-        after = now->places[i].after >= manifest->shards[i].change + ahead;
+        covers = now->places[i].after >= manifest->shards[i].change + ahead;
+        has_more = has_more || now->places[i].after > manifest->shards[i].change + ahead;
     }
-    return after;
+    return covers && (item->time_ms > manifest_time_ms(manifest) || (has_more && item->exact));
+}
+
+static void note_point(struct chain_tail *tail, const struct journal_head *now,
+                       const struct journal_item *item)
+{
+    tail->exact = item->exact;
+    tail->point_ms = item->exact ? item->time_ms : now->whole_ms;
+    tail->left_out = 0;
+    for (uint32_t i = 0; item->exact && i < now->shard_count; i++) {
+        tail->versions[i] = now->places[i].after - item->ahead[i];
+    }
 }
 
 /* Keeps the first fault. */
@@ -111,7 +135,7 @@ static void note_fault(struct chain_tail *tail, const struct journal_walk *walk)
 static struct chain_tail read_tail(const struct journal *journal, size_t begin, size_t end,
                                    const struct manifest *manifest)
 {
-    struct chain_tail tail = {0};
+    struct chain_tail tail = {.begin = begin, .end = end};
     struct journal_walk walk;
     struct journal_item item;
     bool open = past_walk_open(&walk, journal, begin, end, manifest);
@@ -125,27 +149,31 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
         if (tail.continues && journal_is_change(item.kind)) {
             tail.left_out += item.number > manifest->shards[item.shard].change;
         } else if (tail.continues && is_point_after(&item, &walk.now, manifest)) {
-            tail.point_ms = walk.now.whole_ms;
-            tail.left_out = 0;
+            note_point(&tail, &walk.now, &item);
         }
     }
     tail.end_ms = walk.now.whole_ms;
+    tail.goes_further =
+        open && walk.now.foundation != 0 && walk.now.foundation == manifest->foundation &&
+        journal_same_cluster(&walk.now, manifest) && !journal_continues(&walk.now, manifest);
     note_fault(&tail, &walk);
     journal_walk_close(&walk);
     return tail;
 }
 
-/* Returns the time of the journal's newest point after the backup, or 0. Sets point->why if the
- * journal has, or may have, later changes that cannot be reached. */
-static uint64_t find_journal_end(struct restore_point *point, const struct journal *journal,
-                                 const struct manifest *manifest)
+/* Returns the chain with the journal's last point after the backup. Sets point->why if the journal
+ * has, or may have, later changes that cannot be reached. */
+static struct chain_tail find_journal_end(struct restore_point *point,
+                                          const struct journal *journal,
+                                          const struct manifest *manifest)
 {
     struct chain_tail best = {0};
     uint64_t end_ms = 0;
+    bool has_later_chain = false;
     for (size_t i = 0; i < journal->count; i = journal_chain_end(journal, i)) {
         const struct chain_tail tail =
             read_tail(journal, i, journal_chain_end(journal, i), manifest);
-        if (tail.continues && tail.point_ms >= best.point_ms) {
+        if (tail.continues && (tail.exact || tail.point_ms >= best.point_ms)) {
             if (point->why[0] != '\0') { /* this chain supersedes the faulty one */
                 add_sentence(point->warning, "an older part of %s", point->why);
                 point->why[0] = '\0';
@@ -160,9 +188,11 @@ static uint64_t find_journal_end(struct restore_point *point, const struct journ
                          "the follower is running or has crashed (%s)",
                          tail.fault);
         }
+        has_later_chain = !tail.continues && (has_later_chain || tail.goes_further);
         end_ms = !tail.continues && tail.end_ms > end_ms ? tail.end_ms : end_ms;
     }
-    if (point->why[0] == '\0' && end_ms > best.point_ms && end_ms > manifest_time_ms(manifest)) {
+    if (point->why[0] == '\0' &&
+        (has_later_chain || (end_ms > best.point_ms && end_ms > manifest_time_ms(manifest)))) {
         add_sentence(point->why, "the journal has a gap, and no backup was completed after it");
     }
     if (best.left_out > 0) {
@@ -171,7 +201,7 @@ static uint64_t find_journal_end(struct restore_point *point, const struct journ
                      "point follows them",
                      best.left_out);
     }
-    return best.point_ms;
+    return best;
 }
 
 bool point_find_latest(struct restore_point *point, const struct catalog *catalog)
@@ -182,24 +212,33 @@ bool point_find_latest(struct restore_point *point, const struct catalog *catalo
         return false;
     }
     struct journal journal;
-    uint64_t at_ms = 0;
+    struct chain_tail tail = {0};
     if (journal_list(catalog->place, &journal)) {
-        at_ms = find_journal_end(point, &journal, &newest->manifest);
+        tail = find_journal_end(point, &journal, &newest->manifest);
     } else {
         add_sentence(point->why, "cannot list the journal: %s", catalog->place->why);
     }
-    journal_deinit(&journal);
-    if (point->why[0] != '\0' && at_ms != 0) {
+    bool found = point->why[0] == '\0';
+    if (found && tail.exact) {
+        const struct past_goal goal = {newest,   &journal,      tail.begin,
+                                       tail.end, tail.point_ms, tail.versions};
+        found =
+            use_past(point, past_read_point(&point->past, &goal, point->why, sizeof(point->why)));
+    } else if (found) {
+        found = tail.point_ms != 0 ? use_journal(point, catalog, tail.point_ms)
+                                   : use_backup(point, newest);
+    } else if (tail.point_ms != 0) {
         char time[PAST_TIME_BYTES];
         add_sentence(point->why, "To restore without the later changes, use --until='%s'",
-                     past_time_text(at_ms, time));
+                     past_time_text(tail.point_ms, time));
+        journal_deinit(&journal);
         return false;
     }
-    if (point->why[0] != '\0' || (at_ms != 0 && !use_journal(point, catalog, at_ms))) {
+    journal_deinit(&journal);
+    if (!found) {
         suggest_backup(point, newest);
-        return false;
     }
-    return at_ms != 0 || use_backup(point, newest);
+    return found;
 }
 
 /* ---- a given time or backup ---- */

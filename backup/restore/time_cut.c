@@ -1,10 +1,12 @@
 /* See time_cut.h. Times are Unix microseconds by the follower's clock, unless they are log times. */
 #include "backup/restore/time_cut.h"
 
+#include "backup/restore/clock_skew.h"
 #include "base/assert.h"
 #include "base/mutant.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 enum {
     US_PER_MS = 1000,
@@ -22,7 +24,7 @@ struct cut_entry {
     uint64_t group;
     struct entry_stamp stamp;
     uint64_t txn;
-    uint64_t number; /* of one of the changes; a point has all of them or none */
+    uint64_t number; /* of one of the changes; a point has all or none (kv__ends_entry) */
     uint32_t shard;
     uint32_t locked_ms;
     uint64_t earliest_us, latest_us; /* of the proposal */
@@ -295,18 +297,9 @@ static void find_cut(struct time_cut *cut)
 static void measure_skew(struct time_cut *cut)
 {
     for (size_t i = 0; i < cut->samples.count; i++) {
-        const struct clock_sample *sample = &cut->samples.items[i];
-        uint64_t ahead_us = sample->leader_us - min_of(sample->leader_us, sample->latest_us);
-        uint64_t behind_us = sample->earliest_us - min_of(sample->leader_us, sample->earliest_us);
-        uint64_t error_us = sample->latest_us - sample->earliest_us;
-        if (ahead_us / US_PER_MS > TIME_CUT_SKEW_MS) {
-            cut->leader_ahead_ms =
-                max_of(cut->leader_ahead_ms, (ahead_us + error_us) / US_PER_MS + 1);
-        }
-        if (behind_us / US_PER_MS > TIME_CUT_SKEW_MS) {
-            cut->leader_behind_ms =
-                max_of(cut->leader_behind_ms, (behind_us + error_us) / US_PER_MS + 1);
-        }
+        int64_t ahead_ms = clock_skew_of_leader_ms(&cut->samples.items[i]);
+        uint64_t *greatest_ms = ahead_ms > 0 ? &cut->leader_ahead_ms : &cut->leader_behind_ms;
+        *greatest_ms = max_of(*greatest_ms, (uint64_t)llabs(ahead_ms));
     }
 }
 
@@ -398,6 +391,15 @@ static void take_change(struct time_cut *cut, const struct journal_item *change)
     }
 }
 
+bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions)
+{
+    if (cut->goal == NULL) {
+        return time_ms >= cut->at_ms;
+    }
+    return time_ms == cut->at_ms &&
+           memcmp(versions, cut->goal, cut->shard_count * sizeof(*versions)) == 0;
+}
+
 bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
                    const struct journal_item *item)
 {
@@ -416,7 +418,7 @@ bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
         uint64_t ahead = item->ahead != NULL ? item->ahead[i] : 0;
         cut->closing.versions[i] = now->places[i].after - min_of(ahead, now->places[i].after);
     }
-    if (item->time_ms < cut->at_ms) {
+    if (!time_cut_closes_at(cut, item->time_ms, cut->closing.versions)) {
         open_window(cut);
         return false;
     }

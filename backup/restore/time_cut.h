@@ -27,6 +27,7 @@ struct cut_point {
 
 struct time_cut {
     uint64_t at_ms;
+    const uint64_t *goal; /* NULL, or the versions of the closing point, whose time is `at_ms` */
     uint32_t shard_count;
     struct cut_point opening;
 
@@ -37,7 +38,7 @@ struct time_cut {
         exact; /* false: the window is from before version 0.4, and time_cut_includes does not apply */
     /* If `exact`: the cut has no write that was sent after this millisecond. Never before `at_ms`. */
     uint64_t latest_ms;
-    /* How far a leader's wall clock was from the follower's, at least; 0: by no more than TIME_CUT_SKEW_MS. */
+    /* How far a leader's wall clock was from the follower's, as clock_skew_of_leader_ms has it. */
     uint64_t leader_ahead_ms, leader_behind_ms;
 
     /* Private: */
@@ -47,8 +48,7 @@ struct time_cut {
     ARRAY(struct cut_group) groups;
 };
 
-enum { TIME_CUT_SKEW_MS = 10 };
-
+/* The caller may then set cut->goal. It selects one point even if the clock was set back. */
 void time_cut_init(struct time_cut *cut, const struct manifest *backup, uint64_t at_ms);
 void time_cut_deinit(struct time_cut *cut);
 
@@ -56,6 +56,8 @@ void time_cut_deinit(struct time_cut *cut);
  * after the item. Returns true at the closing point; call it no more then. */
 bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
                    const struct journal_item *item);
+/* Whether a point with this time and these versions is the closing point, unless an earlier one was. */
+bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions);
 /* Whether a walk that begins at `head` has the whole window. Final once time_cut_take has returned true. */
 bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head *head);
 /* Needs cut->exact. */

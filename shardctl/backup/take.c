@@ -11,6 +11,7 @@
  * count, is read again whole. Thread: main. */
 #include "shardctl/ctl.h"
 
+#include "backup/write/clock_sampler.h"
 #include "backup/write/moment.h"
 #include "backup/write/pin.h"
 #include "backup/write/rate.h"
@@ -457,6 +458,16 @@ static int take_shards(struct taker *taker)
 
 /* ---- all of it ---- */
 
+static void sample_clock(struct taker *taker)
+{
+    struct clock_samples samples = {0};
+    clock_samples_take(taker->client, taker->ctl->clock, taker->config->shard_count, &samples);
+    if (samples.list.count > 0) {
+        taker->manifest.clock = samples.list.items[0];
+    }
+    ARRAY_DEINIT(&samples.list);
+}
+
 /* Pins a snapshot, or falls back to a view for each shard. */
 static int pin_snapshot(struct taker *taker)
 {
@@ -465,6 +476,9 @@ static int pin_snapshot(struct taker *taker)
     const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
     taker->manifest.consistent = error == 0;
     taker->manifest.linearizable = error == 0 && taker->pin.snapshot.linearizable;
+    if (taker->manifest.linearizable) {
+        sample_clock(taker);
+    }
     if (error == ERR_UNSUPPORTED) {
         fprintf(stderr,
                 "warning: no cluster snapshot is available (%s); each shard is saved separately, "

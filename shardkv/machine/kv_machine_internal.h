@@ -431,7 +431,7 @@ void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct k
 struct key_sample kv__sample_expected(const struct kv_machine *machine, uint32_t shard);
 
 /* kv_marks.c */
-bool kv__opens_view(struct bytes payload); /* state_machine_ops.ends_entry */
+bool kv__ends_entry(struct bytes payload); /* state_machine_ops.ends_entry */
 /* Prepares the view for readers of whole shards, and returns it. */
 struct store_view *kv__read_ahead(struct kv_machine *machine, struct store_view *view);
 /* Opens a view of what is written, in place of the former one: of the scrub, or of this live shard. */

@@ -22,12 +22,13 @@ enum { PIECE_ROWS = 2048 }; /* of those in memory, that one iterator counts */
 /* ---- holding a view ---- */
 
 /* Marks and holds are found by shard and log index, here and in the calls between replicas. Two in
- * one entry could have writes between them, and one would then be counted in place of the other. */
-bool kv__opens_view(struct bytes payload)
+ * one entry could have writes between them, and one would then be counted in place of the other.
+ * RENEW validates a snapshot without a view, whose position must not be inside an entry either. */
+bool kv__ends_entry(struct bytes payload)
 {
     uint8_t kind = payload.size > 0 ? payload.data[0] : 0;
     return kind == KV_COMMAND_MARK || kind == KV_COMMAND_NOTE || kind == KV_COMMAND_HOLD ||
-           kind == KV_COMMAND_PIN;
+           kind == KV_COMMAND_PIN || kind == KV_COMMAND_RENEW;
 }
 
 struct store_view *kv__read_ahead(struct kv_machine *machine, struct store_view *view)

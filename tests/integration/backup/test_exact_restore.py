@@ -38,20 +38,28 @@ class Servers(TwoGroups):
         super().__init__(str(BUILD / "bin"), shards=16)
         self.addresses = {group: [f"127.0.0.1:{port}"] for group, port in enumerate(free_ports(2), 1)}
         self.place = os.path.join(self.work, "backup")
-        self.slow_clock = pathlib.Path(self.work, "g2.stall-clock")
+        self.slow_ms = 400
 
     def start_member(self, group, number=1):
         if number == 1:
             plain = self.environment
-            self.environment = plain | {"LD_PRELOAD": str(BUILD / "tests/libstall-server.so"),
-                                        "STALL_PREFIX": os.path.join(self.work, f"g{group}")}
+            self.environment = self.with_clock(f"g{group}")
             super().start_member(group, number)
             self.environment = plain
+
+    def with_clock(self, name):
+        """The environment of a process whose clock is slow while the file NAME.stall-clock exists."""
+        return self.environment | {"LD_PRELOAD": str(BUILD / "tests/libstall-server.so"),
+                                   "STALL_PREFIX": os.path.join(self.work, name), "STALL_CLOCK_MS": str(self.slow_ms)}
+
+    def set_back(self, name):
+        pathlib.Path(self.work, f"{name}.stall-clock").touch()
+        time.sleep(0.2)  # until it notices
 
     def follow(self):
         command = ["setpriv", "--pdeathsig=KILL", os.path.join(self.bin_dir, "shardctl"), "backup", self.place, "--follow"]
         with open(os.path.join(self.work, "follower.log"), "ab") as log:
-            self.processes["follower"] = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
+            self.processes["follower"] = subprocess.Popen(command, env=self.with_clock("follower"), stdout=log, stderr=log)
         self.catch_up()
 
     def catch_up(self):
@@ -110,7 +118,7 @@ class ExactRestore(unittest.TestCase):
         servers.follow()
         times = self.write(1)
         quiet = {self.quiet_time(): len(self.writes)}
-        servers.slow_clock.touch()
+        servers.set_back("g2")
         skewed = self.write(1.5)
         servers.catch_up()
         servers.end("follower", terminate=True)
@@ -157,6 +165,52 @@ class ExactRestore(unittest.TestCase):
         self.assertTrue(sent_ms - 2 <= change_ms() <= acknowledged_ms + 2)
         self.servers.migrate(2)  # which adds the time in transit
         self.assertTrue(sent_ms - 2 <= change_ms() < sent_ms + outage_ms)
+
+    def check_newest_point_after_a_step_back(self, step_ms):
+        self.servers.slow_ms = step_ms
+        self.servers.follow()
+        self.servers.set_back("follower")
+        time.sleep(1.5)  # a point of the idle cluster has the new time
+        self.write(0)
+        self.servers.end("follower", terminate=True)
+        self.write(0)
+        result = self.servers.ctl("restore", self.servers.place, "--rollback", "--yes")
+        self.assertEqual((result.returncode, self.db.get(KEYS[1]).value), (0, b"3"), result)
+
+    def test_newest_point_follows_a_small_step_back(self):
+        self.check_newest_point_after_a_step_back(4500)
+
+    def test_newest_point_follows_a_large_step_back(self):
+        self.check_newest_point_after_a_step_back(60000)
+
+    def test_ttl_counts_by_the_followers_clock(self):
+        """The backup's machine and a leader are 20 minutes slow. The leader's change arrives in a migrated history."""
+        servers = self.servers
+        servers.slow_ms = 1200 * 1000
+        servers.end("g2r1", terminate=True)
+        servers.start_member(2)
+        servers.set_back("g2")
+        self.db.put(KEYS[0], "in the backup", ttl=600)
+        servers.follow()
+        servers.end("follower", terminate=True)
+        for path in pathlib.Path(servers.place).iterdir():  # only the journal stays
+            if path.is_file():
+                path.unlink()
+        servers.set_back("backup")
+        subprocess.run([os.path.join(servers.bin_dir, "shardctl"), "backup", servers.place],
+                       env=servers.with_clock("backup"), check=True, capture_output=True, timeout=100)
+        time.sleep(3)
+        self.db.put(KEYS[1], "in the journal", ttl=600)
+        put_ms = now_ms()
+        servers.migrate(2)
+        servers.follow()
+        servers.end("follower", terminate=True)
+        self.db.delete(KEYS[0])
+        self.db.delete(KEYS[1])
+        result = servers.ctl("restore", servers.place, f"--until={int(put_ms) + 1}")
+        self.assertEqual(result.returncode, 0, result)
+        self.assertTrue(500 < self.db.ttl(KEYS[0]) <= 597)
+        self.assertGreater(self.db.ttl(KEYS[1]), 599.9 - (now_ms() - put_ms) / 1000)
 
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()

@@ -4,7 +4,7 @@
  *   $STALL_PREFIX.stall-worker   the apply worker, which reads the clock before each job
  *   $STALL_PREFIX.stall-store    lookups in RocksDB, on whichever thread applies
  *
- * While $STALL_PREFIX.stall-clock exists, the wall clock is 0.4 seconds slow. */
+ * While $STALL_PREFIX.stall-clock exists, the wall clock is $STALL_CLOCK_MS (400) milliseconds slow. */
 #include <dlfcn.h>
 #include <errno.h>
 #include <limits.h>
@@ -19,7 +19,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { POLL_US = 10 * 1000, POLLS_MAX = 30 * 1000, SLOW_NS = 400 * 1000 * 1000 };
+enum { POLL_US = 10 * 1000, POLLS_MAX = 30 * 1000 };
 
 void *rocksdb_get_pinned(void *db, const void *options, const char *key, size_t size, char **error);
 
@@ -62,8 +62,11 @@ static void set_back(struct timespec *time)
         slow = is_wanted("clock");
     }
     if (slow) {
-        time->tv_sec -= time->tv_nsec < SLOW_NS;
-        time->tv_nsec = (time->tv_nsec - SLOW_NS + 1000L * 1000 * 1000) % (1000L * 1000 * 1000);
+        const long billion = 1000L * 1000 * 1000;
+        const char *text = getenv("STALL_CLOCK_MS");
+        long ns = time->tv_sec * billion + time->tv_nsec -
+                  (text != NULL ? strtol(text, NULL, 10) : 400) * 1000 * 1000;
+        *time = (struct timespec){.tv_sec = ns / billion, .tv_nsec = ns % billion};
     }
 }
 
