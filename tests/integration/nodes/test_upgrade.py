@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 from fixture import NodesTest, main
+from nodes import wait_for
 
 OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
 OLD_LEVEL = 10
@@ -24,7 +25,11 @@ class Upgrade(NodesTest):
             cluster.ctl("node", "wait")
 
     def levels(self, cluster):
-        return [(group["state"], group["level"]) for group in json.loads(cluster.ctl("upgrade", "status", "--json"))["groups"]]
+        """A group is silent while its leadership moves, which may happen after `node wait` has returned."""
+        def ask():
+            groups = json.loads(cluster.ctl("upgrade", "status", "--json"))["groups"]
+            return all(group["state"] != "silent" for group in groups) and [(group["state"], group["level"]) for group in groups]
+        return wait_for(ask, "every group has a leader")
 
     def test_UpgradeAndRollBack(self):
         with self.cluster() as cluster:
