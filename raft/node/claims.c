@@ -2,6 +2,7 @@
 #include "raft/node/claims.h"
 
 #include "base/clock.h"
+#include "base/mutant.h"
 #include "proto/messages/messages.h"
 
 #include <stdio.h>
@@ -91,7 +92,7 @@ bool claims_admit(struct claims *claims, const struct msg_frame *frame, enum cla
     if (route == CLAIM_AT_ADDRESS || (route == CLAIM_AT_FLAG && (!disagrees || knows_better))) {
         claim->confirmed_run = frame->run;
     }
-    if (frame->run == claim->confirmed_run) {
+    if (frame->run == claim->confirmed_run || MUTANT(copied_disk_counts)) {
         claim->run = claim->run == frame->run ? 0 : claim->run;
         return true;
     }

@@ -20,6 +20,7 @@
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"
+#include "base/mutant.h"
 #include "proto/messages/messages.h"
 #include "raft/replica/storage/loss_marker.h"
 
@@ -48,7 +49,7 @@ int replica__loss_recover(struct replica *replica)
 {
     int error =
         loss_marker_load(replica->env.vfs, replica->dir, &replica->identity, &replica->loss.lost);
-    if (error == 0) {
+    if (error == 0 && !MUTANT(loss_forgotten_at_restart)) {
         replica->loss.id = rng_next(&replica->rng) | 1;
         replica->persist.has_loss_marker = true;
     }
@@ -139,7 +140,9 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
     seen->last = (struct raft_position){frame->last_index, frame->last_term};
     advance(&seen->stored, committed);
     advance(&loss->committed, committed);
-    if (frame->loss_id != 0 && frame->loss_id != seen->loss_id) {
+    bool is_new_loss =
+        frame->loss_id != 0 && frame->loss_id != seen->loss_id && !MUTANT(match_survives_disk_loss);
+    if (is_new_loss && !MUTANT(match_survives_revert)) {
         raft_core_peer_lost_entries(replica->core, frame->from);
     }
     seen->loss_id = frame->loss_id;
@@ -200,8 +203,8 @@ static bool is_best_log(const struct replica *replica, struct raft_position last
 /* Whether this replica may help to elect a log that ends at `last`. */
 static bool may_support(const struct replica *replica, struct raft_position last)
 {
-    return !raft_position_before(last, replica->loss.committed) &&
-           (replica->loss.id == 0 || is_best_log(replica, last));
+    return (!raft_position_before(last, replica->loss.committed) || MUTANT(vote_behind_a_commit)) &&
+           (replica->loss.id == 0 || is_best_log(replica, last) || MUTANT(reverted_replica_votes));
 }
 
 /* After a start, the other voters get one election timeout to report a loss. */
@@ -272,6 +275,9 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
                           struct raft_message *message)
 {
     const struct entry_loss *loss = &replica->loss;
+    if (MUTANT(wiped_replica_campaigns)) {
+        return true; /* these checks would hide that mutant */
+    }
     if (message->term == loss->diverged_term && message->from == loss->diverged_leader) {
         return false;
     }
@@ -285,7 +291,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     case RAFT_MSG_TIMEOUT_NOW:
         return loss->id == 0;
     case RAFT_MSG_APPEND:
-        if (contradicts_commit(replica, message)) {
+        if (contradicts_commit(replica, message) && !MUTANT(diverged_replica_follows)) {
             note_divergence(replica, message);
             return false;
         }
@@ -295,7 +301,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
         if (loss->id != 0 ||
             (message->commit == frame->to_stored_index &&
              raft_core_term_at(replica->core, message->commit) != frame->to_stored_term)) {
-            message->commit = 0;
+            message->commit = MUTANT(reverted_log_committed) ? message->commit : 0;
         }
         return true;
     case RAFT_MSG_APPEND_REPLY:

@@ -238,8 +238,8 @@ static void list_copies(struct report *report)
         const char *claimant = placement__refused_claim(report->placement, node->id);
         if (claimant != NULL) {
             add_reason(report, DEGRADED,
-                       "a second process, at %s, claims to be node %s, and is refused. Stop it if it "
-                       "runs on a copied disk; otherwise make the node's address lead to it",
+                       "a second process, at %s, claims to be node %s, and is refused. Stop it "
+                       "if it runs on a copied disk; otherwise make the node's address lead to it",
                        claimant, node->address);
         }
     }
