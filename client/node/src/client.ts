@@ -114,8 +114,8 @@ export class Client {
   }
 
   /**
-   * Deletes keys in small steps, not atomically. Returns their number, which omits keys that a failed server deleted but did
-   * not report.
+   * Deletes the keys that a scan finds, in batches and not atomically, and returns their number. Once it has resolved, none of
+   * its requests can delete a newer value.
    */
   deleteRange(options: DeleteRangeOptions): Promise<number> {
     return deleteRange(this.#connection, options);

@@ -16,8 +16,6 @@ export interface StreamPlan<Request, Response> {
   mayBeIdle?: boolean;
   /** The stream cannot be reopened after its first response. */
   pinned?: boolean;
-  /** Default: a read. */
-  outcome?: Outcome;
 }
 
 /** Makes one attempt. Returns true if the stream is complete. Otherwise it has called retry.fail(). */
@@ -67,7 +65,7 @@ async function* attempt<Request, Response>(
 
 /** Throws after a permanent failure, or when no server has responded for the whole timeout. */
 export async function* stream<Request, Response>(retry: Retry, plan: StreamPlan<Request, Response>): AsyncGenerator<Response, void> {
-  const outcome = plan.outcome ?? new Outcome('read');
+  const outcome = new Outcome('read');
   retry.restart();
   for (let server = await retry.next(); server && !retry.aborted(); server = await retry.next()) {
     if (yield* attempt(retry, server, plan)) return;

@@ -187,15 +187,18 @@ test('more watches than a connection allows do not block other calls', async (t)
   assert.equal(await db.put('k', 'v'), 1n);
 });
 
-test('a range deletion adds up its attempts, and a partial one is not "not executed"', async (t) => {
-  const DeleteRange = streams([{ deleted: 2 }], [{ deleted: 3, done: true }], [{ deleted: 2 }]);
-  const db = connect(t, await mock(t, { DeleteRange }));
-  const interrupted = (error) => db.deleteRange({
-    prefix: 'p',
-    onProgress: (deleted) => deleted === 2 && DeleteRange.calls.at(-1).emit('error', error),
-  });
-  assert.equal(await interrupted(broken), 5);
-  await assert.rejects(interrupted(refused('PERMISSION_DENIED')), { name: 'UnknownOutcomeError' });
+test('a range deletion retries its deletes under their IDs, and a partial one is not "not executed"', async (t) => {
+  const keys = Array.from({ length: 1026 }, (_, index) => `p${index}`);
+  const Scan = (call) => call.write({ entries: rows(...keys) }, () => call.end());
+  const done = (count) => ({ results: Array.from({ length: count }, () => ({})) });
+  const Batch = replies(broken, done(1024), done(2), done(1024), refused('PERMISSION_DENIED'));
+  const db = connect(t, await mock(t, { Scan, Batch }));
+  assert.equal(await db.deleteRange({ prefix: 'p' }), keys.length);
+  const [first, retried] = Batch.requests.map(({ operations }) => operations.map((operation) => operation.delete.requestId));
+  assert.deepEqual(retried, first);
+  assert.equal(new Set(first).size, 1024);
+  await assert.rejects(db.deleteRange({ prefix: 'p' }), { name: 'UnknownOutcomeError' });
+  await assert.rejects(db.deleteRange({ prefix: 'p' }), { name: 'NotExecutedError' });
 });
 
 test('invalid arguments are named', async (t) => {
