@@ -239,8 +239,9 @@ int watch_start(struct skv_client *client, const struct skv_watch_options *given
     if (error == 0) {
         make_parts(watch);
         watch->unplaced = options.token != NULL ? 0 : watch->part_count;
-        watch->part_bytes_max =
-            (options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT) / watch->part_count;
+        uint64_t bytes_max = options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT;
+        watch->shared_bytes_max = watch->part_count > 1 ? bytes_max / 2 : 0;
+        watch->part_bytes_max = (bytes_max - watch->shared_bytes_max) / watch->part_count;
         watch->ready = options.ready;
         watch->ready_context = options.ready_context;
     }
@@ -345,6 +346,7 @@ static void take_first(struct skv_watch *watch)
     watch->first = first->next;
     watch->end = watch->first == NULL ? &watch->first : watch->end;
     part->bytes -= sizeof(*first) + first->key_size + first->value_size;
+    watch->bytes -= sizeof(*first) + first->key_size + first->value_size;
     part->queued--;
     part->given = part->queued == 0 ? part->after : first->number;
     watch->given = first;

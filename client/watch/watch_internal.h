@@ -80,6 +80,9 @@ struct skv_watch {
     struct taken_change *first;
     struct taken_change **end;
     uint64_t part_bytes_max; /* so that no shard keeps the others out */
+    /* Up to this total, a shard may exceed its share. Holding it back discards all that is in flight. */
+    uint64_t shared_bytes_max;
+    uint64_t bytes; /* of all parts */
     void (*ready)(void *context);
     void *ready_context;
     bool found_nothing;

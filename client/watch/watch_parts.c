@@ -148,6 +148,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
     *watch->end = change;
     watch->end = &change->next;
     part->bytes += sizeof(*change) + key.size + value.size;
+    watch->bytes += sizeof(*change) + key.size + value.size;
     part->queued++;
     part->after = number;
     part->failures = 0;
@@ -171,7 +172,8 @@ static void take_change(struct watched_group *group, const struct msg_key_change
             continue; /* cancelled meanwhile */
         }
         add_change(part, change, (enum skv_change_kind)change->kind, ready);
-        if (part->bytes > part->watch->part_bytes_max) {
+        if (part->bytes > part->watch->part_bytes_max &&
+            part->watch->bytes > part->watch->shared_bytes_max) {
             hold_back(group->room, part);
         }
     }

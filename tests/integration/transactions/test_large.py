@@ -319,6 +319,21 @@ class Scale(Base):
                 time.sleep(1 / 64)
             writing.result()
 
+    def test_backup_follows_a_transaction_in_one_of_many_shards(self):
+        output = Path(self.cluster.work, "follow.out")
+        with Cluster(BIN_DIR, shards=256) as cluster, shardkv.connect(cluster.controllers, timeout=TIMEOUT_S) as db, output.open("w") as out:
+            backup = Path(cluster.work, "backup")
+            follower = subprocess.Popen([f"{BIN_DIR}/shardctl", "backup", backup, "--follow"], env=cluster.environment, stdout=out, stderr=out)
+            try:
+                wait_until((backup / "manifest").exists, "the first backup is complete")
+                db.txn(*[then_put(f"{{followed}}{i}", os.urandom(64 * 1024)) for i in range(4096)])
+                wait_until(lambda: "missing" in output.read_text() or
+                           sum(path.stat().st_size for path in (backup / "journal").iterdir()) > 256 * MIB, "the journal is written")
+                self.assertNotIn("missing", output.read_text())
+            finally:
+                follower.kill()
+                follower.wait()
+
 
 class SmallDisks(Cluster):
     def start_replica(self, number):
