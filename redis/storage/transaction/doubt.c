@@ -2,6 +2,7 @@
  * (docs/internals/request-ids.md). */
 #include "redis/storage/transaction/internal.h"
 
+#include "base/assert.h"
 #include "base/rng.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
@@ -23,6 +24,7 @@ void tx_track_outcome(struct tx *tx)
 
 static struct tx_doubt *copy_command(struct skv_command command)
 {
+    ASSERT(command.value != NULL);
     const struct skv_update *update = command.op != SKV_TXN ? command.value : NULL;
     struct bytes value = update != NULL ? bytes_of(update->value, update->value_size)
                                         : bytes_of(command.value, command.value_size);
