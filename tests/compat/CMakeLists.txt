@@ -26,7 +26,7 @@ skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 ${with_0_3} RUN_SERIAL
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${SHARDKV_RELEASE_DIR})
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1
     SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis PROPERTIES FIXTURES_REQUIRED v0_3
-    COMMAND ${PYTHON3} ${here}/../integration/redis/upgrade_from_0_3.py)
+    COMMAND ${PYTHON3} ${here}/../integration/redis/recovery/upgrade_from_0_3.py)
 skv_test(api.Upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${PYTHON3} ${here}/../integration/api/test_unary.py ${bin} Upgrade)
 skv_test(forwarding.OldLeader integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2

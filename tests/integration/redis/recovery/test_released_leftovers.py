@@ -7,7 +7,7 @@ from cluster import Cluster
 from page_rows import ELEMENTS, MeteredGateway, await_value, count_auxiliary, list_rows
 from redis_gateway import BIN_DIR
 
-EXPORT = Path(__file__).resolve().parents[2] / "compat/released/0.3.0/redis_leftovers.jsonl.gz"
+EXPORT = Path(__file__).resolve().parents[3] / "compat/released/0.3.0/redis_leftovers.jsonl.gz"
 ABORTED, COMMITTED = ([f"{name}:{i:04}" for i in range(1500)] for name in ("aborted", "committed"))
 AGGRESSIVE = "--sweep-interval=100ms"
 
