@@ -31,7 +31,7 @@ void replica__lag_tick(struct replica *replica)
         lag->is_behind = lag->is_behind || is_overdue;
         return;
     }
-    lag->is_behind = lag->is_behind && is_overdue;
+    lag->is_behind = is_overdue && lag->goal != 0; /* also if the loop itself has stalled */
     lag->due_ns = now_ns + (lag->goal == 0 ? FIRST_LAG_NS : LAG_NS);
     lag->goal = replica__group_commit(replica);
 }
