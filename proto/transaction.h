@@ -56,7 +56,7 @@
 
 enum {
     TXN_STEPS_MAX = 1024, /* of one command */
-    TXN_LARGE_STEPS_MAX = 1024 * 1024,
+    TXN_LARGE_STEPS_MAX = 4 * 1024 * 1024,
     TXN_LARGE_BYTES_MAX = 1024 * 1024 * 1024, /* keys and values */
     /* What the values that are appended to may have together before the transaction: each replica has all of them
      * in memory at once, however short the appends are. */

@@ -53,7 +53,7 @@ static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
     if (!self->counted && msg_api_snapshot_decode(task->request, count_key, self) != 0) {
         return task_fail(
             task, SKV_INVALID,
-            "expected a SnapshotReadRequest with at most 1,048,576 keys of 1 to 4,096 bytes");
+            "expected a SnapshotReadRequest with at most 4,194,304 keys of 1 to 4,096 bytes");
     }
     self->counted = true;
     if (task->stream != NULL || self->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {

@@ -7,7 +7,7 @@
 #include "proto/messages/messages.h"
 
 enum {
-    SNAPSHOT_KEYS_MAX = 1024 * 1024,
+    SNAPSHOT_KEYS_MAX = 4 * 1024 * 1024,
     SNAPSHOT_REQUEST_KEYS_MAX = 1024,
     SNAPSHOT_TXNS_MAX = 65536, /* prepared, and as many decided, in one response */
     SNAPSHOT_PAUSE_MS_MAX = 500,

@@ -38,7 +38,7 @@ struct kv_words { /* how the value was given */
 #define GET_DETAILS                                                                                \
     "With several keys, get reads them atomically and prints each key, then its value on the\n"    \
     "next line. The exit code is 4 if a key does not exist.\n"                                     \
-    "With --stdin, it reads up to 1,048,576 keys in the same way.\n"                               \
+    "With --stdin, it reads up to 4,194,304 keys in the same way.\n"                               \
     "For a single key that expires, --json includes the remaining TTL as ttl_ms.\n" KV_DETAILS
 #define VALUE_DETAILS                                                                              \
     "Without --ttl or --keep-ttl, put and cas remove the key's TTL. An append keeps it.\n"         \

@@ -129,7 +129,7 @@ class AsyncClient:
         return await self._read_many(keys, False, timeout)
 
     async def snapshot(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
-        """Reads up to 1,048,576 keys from one snapshot: rows = await db.snapshot(["account:1", "account:2"])"""
+        """Reads up to 4,194,304 keys from one snapshot: rows = await db.snapshot(["account:1", "account:2"])"""
         return await self._read_many(keys, True, timeout)
 
     async def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: Duration | None) -> list[Row | None]:

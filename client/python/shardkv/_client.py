@@ -142,7 +142,7 @@ class Client:
         return self._read_many(keys, False, timeout)
 
     def snapshot(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
-        """Reads up to 1,048,576 keys, in any shards, from one consistent snapshot. Returns a row or None for each.
+        """Reads up to 4,194,304 keys, in any shards, from one consistent snapshot. Returns a row or None for each.
 
         total = sum(int(row.value) for row in db.snapshot(["account:1", "account:2"]))
         """

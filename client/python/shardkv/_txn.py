@@ -7,7 +7,7 @@ from . import _library
 from ._errors import Code, ConditionFailed, Unknown
 from ._words import Answer, Duration, Text, not_done, to_count, to_delta, to_key, to_ttl_ms, to_value
 
-STEPS_MAX = 1024 * 1024
+STEPS_MAX = 4 * 1024 * 1024
 BYTES_MAX = 1024 * 1024 * 1024
 IF_VERSION, IF_VALUE, IF_PRESENT, PUT, APPEND, DELETE, PUT_TTL = 1, 2, 3, 16, 17, 18, 19
 PUT_KEEP_TTL, INCR, INCR_KEEP_TTL = 20, 21, 22

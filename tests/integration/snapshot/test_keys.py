@@ -19,7 +19,7 @@ from snapshot_case import SnapshotCase, in_background
 import shardkv
 
 BIN_DIR = os.path.abspath(sys.argv[1])
-KEYS_MAX = 1 << 20
+KEYS_MAX = 1 << 22
 MIB = 1 << 20
 
 
