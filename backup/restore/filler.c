@@ -7,6 +7,7 @@
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "client/client_internal.h"
+#include "backup/restore/fill_bound.h"
 #include "backup/restore/spread.h"
 #include "proto/fill_rows.h"
 #include "proto/messages/messages.h"
@@ -32,6 +33,7 @@ struct target { /* a shard of the cluster */
     struct piece gathered;
     uint32_t refusals;
     uint64_t version;     /* that it has behind its last table; 0: it has none */
+    uint64_t version_below; /* for its next piece; 0: unknown */
     bool had_single_rows; /* since its last piece left */
 };
 
@@ -108,6 +110,7 @@ static bool count_answer(struct filler *filler, const struct call *call)
 {
     struct target *target = &filler->targets[call->shard];
     bool there = call->error == ERR_EXISTS && call->response.same && !filler->options.overwrite;
+    target->version_below = call->response.version_below;
     if (call->error == 0 || there) {
         bool before = there && !filler->options.was_empty;
         *(before ? &filler->counts.there : &filler->counts.put) += call->piece.count;
@@ -172,17 +175,22 @@ static bool start_call(struct filler *filler, struct call *call)
         return false;
     }
     struct bytes rows = buf_view(&call->piece.rows);
+    uint64_t deadline_ns = clock_now_ns(client->clock) + options->timeout_ns;
+    struct msg_fill_request message = {.header = {.cluster_id = client->cluster_id},
+                                       .shard = call->shard,
+                                       .prefix = options->prefix,
+                                       .rows = rows,
+                                       .rows_crc32c = crc32c_extend(0, rows.data, rows.size),
+                                       .version_below = filler->targets[call->shard].version_below};
+    call->error = fill_bound_set(call->group, &message, deadline_ns, &call->response);
+    if (call->error != 0) { /* it counts as the answer */
+        ASSERT(sem_post(&call->answered) == 0);
+        return true;
+    }
     struct buf request = {0};
-    msg_fill_request_encode(
-        &(struct msg_fill_request){.header = {.cluster_id = client->cluster_id},
-                                   .shard = call->shard,
-                                   .prefix = options->prefix,
-                                   .rows = rows,
-                                   .rows_crc32c = crc32c_extend(0, rows.data, rows.size)},
-        &request);
-    int error =
-        controller_client_call(call->group->calls, METHOD_KV_FILL, &request,
-                               clock_now_ns(client->clock) + options->timeout_ns, answered, call);
+    msg_fill_request_encode(&message, &request);
+    int error = controller_client_call(call->group->calls, METHOD_KV_FILL, &request, deadline_ns,
+                                       answered, call);
     buf_deinit(&request);
     if (error != 0) {
         client__group_release(client, call->group, call->shard, error, NULL);
@@ -210,6 +218,7 @@ static void send_piece(struct filler *filler, uint32_t shard)
     if (target->had_single_rows) {
         filler->options.wait(filler->options.context);
         target->had_single_rows = false;
+        target->version_below = 0;
     }
     struct call *call = mem_calloc(1, sizeof(*call));
     *call = (struct call){.shard = shard, .piece = target->gathered};

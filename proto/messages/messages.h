@@ -235,11 +235,13 @@ struct msg_fill_request {
     struct bytes rows; /* fill_rows.h */
     uint32_t rows_crc32c;
     uint64_t version_floor; /* not 0: raise the shard's version instead of putting rows */
+    uint64_t version_below;
 };
 struct msg_fill_response {
     struct msg_response_header header;
     bool same;
     uint64_t shard_version;
+    uint64_t version_below;
 };
 
 void msg_fill_request_encode(const struct msg_fill_request *message, struct buf *out);

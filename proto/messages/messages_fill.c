@@ -7,6 +7,7 @@ void msg_fill_request_encode(const struct msg_fill_request *message, struct buf 
     msg__put_request_header(&pb.has_header, &pb.header, &message->header);
     pb.shard = message->shard;
     pb.version_floor = message->version_floor;
+    pb.version_below = message->version_below;
     pb.rows_crc32c = message->rows_crc32c;
     wire_put_bytes(&pb.prefix, &message->prefix);
     wire_put_bytes(&pb.rows, &message->rows);
@@ -26,6 +27,7 @@ int msg_fill_request_decode(struct bytes bytes, struct msg_fill_request *out)
         msg__load_request_header(&pb.header, &out->header);
         out->shard = pb.shard;
         out->version_floor = pb.version_floor;
+        out->version_below = pb.version_below;
         out->prefix = prefix.view;
         out->rows = rows.view;
         out->rows_crc32c = pb.rows_crc32c;
@@ -40,6 +42,7 @@ void msg_fill_response_encode(const struct msg_fill_response *message, struct bu
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     pb.same = message->same;
     pb.shard_version = message->shard_version;
+    pb.version_below = message->version_below;
     wire_encode(shardkv_v1_FillResponse_fields, &pb, out);
 }
 
@@ -54,6 +57,7 @@ int msg_fill_response_decode(struct bytes bytes, struct msg_fill_response *out)
         msg__load_response_header(&pb.header, &out->header);
         out->same = pb.same;
         out->shard_version = pb.shard_version;
+        out->version_below = pb.version_below;
     }
     return error;
 }

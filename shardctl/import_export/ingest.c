@@ -5,9 +5,11 @@
  * A batch that is not worth a Fill goes straight to PUTTING. The lanes take short turns at putting,
  * so that puts keep several groups busy.
  *
- * A delayed Fill cannot overwrite the puts that replace it: it needs an empty key range. */
+ * A delayed Fill cannot overwrite the puts that replace it: it needs an empty key range, and
+ * an unchanged shard (fill_bound.h). */
 #include "shardctl/import_export/ingest.h"
 
+#include "backup/restore/fill_bound.h"
 #include "backup/restore/spread.h"
 #include "base/assert.h"
 #include "base/containers/array.h"
@@ -40,8 +42,9 @@ struct lane {
     uint32_t shard;
     struct row_merge *merge;
     uint32_t refusals;
-    bool has_ingested; /* in this shard */
-    bool has_puts;     /* that may be in flight */
+    bool has_ingested;      /* in this shard */
+    bool has_puts;          /* that may be in flight */
+    uint64_t version_below; /* for the next Fill; 0: unknown */
 
     struct buf records;
     ARRAY(struct batch_row) rows;
@@ -132,6 +135,7 @@ static void put_some(struct lane *lane)
         if (row.line <= last_line(ingest)) {
             ingest->options->put(ingest->options->context, &row, maybe_written);
             lane->has_puts = true;
+            lane->version_below = 0;
         } else {
             note_skipped(ingest, row.line);
             ingest->result.unknown_count += maybe_written;
@@ -185,20 +189,30 @@ static bool start_fill(struct lane *lane)
         client__group_use(client, lane->shard, options->shard_count, &lane->group) != 0) {
         return false;
     }
-    const struct msg_fill_request message = {
+    uint64_t deadline_ns = clock_now_ns(client->clock) + options->timeout_ns;
+    struct msg_fill_request message = {
         .header = {.cluster_id = client->cluster_id},
         .shard = lane->shard,
         .prefix =
             ingest__common_prefix(row_at(lane, 0).key, row_at(lane, lane->rows.count - 1).key),
         .rows = buf_view(&ingest->packed),
         .rows_crc32c = crc32c_extend(0, ingest->packed.data, ingest->packed.size),
+        .version_below = lane->version_below,
     };
+    lane->error = fill_bound_set(lane->group, &message, deadline_ns, &lane->response);
+    if (lane->error != 0) { /* it counts as the answer */
+        atomic_store(&lane->answered, true);
+        (void)sem_post(&ingest->answers);
+        ingest->answers_due++;
+        lane->state = LANE_FILLING;
+        return true;
+    }
     struct buf request = {0};
     msg_fill_request_encode(&message, &request);
     atomic_store(&lane->answered, false);
-    int error = controller_client_call_tracked(lane->group->calls, METHOD_KV_FILL, &request,
-                                               clock_now_ns(client->clock) + options->timeout_ns,
-                                               fill_answered, lane, &lane->maybe_executed);
+    int error =
+        controller_client_call_tracked(lane->group->calls, METHOD_KV_FILL, &request, deadline_ns,
+                                       fill_answered, lane, &lane->maybe_executed);
     buf_deinit(&request);
     if (error != 0) {
         client__group_release(client, lane->group, lane->shard, error, NULL);
@@ -228,6 +242,7 @@ static void finish_fill(struct lane *lane)
     int error = lane->error;
     client__group_release(lane->ingest->options->client, lane->group, lane->shard, error,
                           header->has_route ? &header->route : NULL);
+    lane->version_below = lane->response.version_below;
     lane->maybe_executed |= err_outcome(header->error) == OUTCOME_UNKNOWN;
     if (error == 0) {
         lane->refusals = 0;
@@ -285,6 +300,7 @@ static void close_shard(struct lane *lane)
     }
     row_merge_close(lane->merge);
     spread_done(&ingest->spread, lane->shard);
+    lane->version_below = 0;
     lane->state = LANE_IDLE;
 }
 

@@ -25,6 +25,7 @@ struct fill {
     int outcome; /* until they are read back: 0, or ERR_EXISTS */
     bool same;
     uint64_t shard_version;
+    uint64_t version_below; /* for the response */
 };
 
 /* takes `fill` */
@@ -35,6 +36,7 @@ static void finish(struct fill *fill, int error, const char *text)
     service__fill_header(fill->service, fill->request.shard, error, text, &response->header);
     response->same = fill->same;
     response->shard_version = fill->same ? fill->shard_version : 0;
+    response->version_below = fill->version_below;
     msg_fill_response_encode(response, &bytes);
     (void)atomic_fetch_sub(&fill->service->fill_count, 1);
     rpc_call_outcome(fill->call, error);
@@ -61,6 +63,7 @@ static bool compare_job(void *context, bool stopping)
     struct fill *fill = context;
     struct kv_machine *machine = fill->service->options.machine;
     int error = stopping ? ERR_SHUTDOWN : kv_fill_compare(machine, &fill->rows, &fill->same);
+    fill->version_below = kv_machine_shard_version(machine, fill->request.shard) + 1;
     fill->same = store_failure_stop(error, "fill") == 0 && fill->same;
     finish(fill, fill->outcome,
            fill->outcome != 0 ? "the shard already has rows in this key range"
@@ -109,6 +112,9 @@ static bool make_job(void *context, bool stopping)
     const struct kv_service_options *options = &fill->service->options;
     const char *why = NULL;
     int error = stopping ? ERR_SHUTDOWN : check_rows(fill, &why);
+    if (error == ERR_INVALID && fill->request.rows.size == 0) {
+        fill->version_below = kv_machine_shard_version(options->machine, fill->request.shard) + 1;
+    }
     if (error != 0) {
         finish(fill, error, why);
         return true;
@@ -117,6 +123,10 @@ static bool make_job(void *context, bool stopping)
     error = store_failure_stop(
         kv_fill_make(options->machine, &fill->rows, &command, &fill->shard_version), "fill");
     struct blob *blob = blob_take_buf(&command);
+    if (error == 0 && fill->request.version_below != 0 &&
+        fill->shard_version >= fill->request.version_below) {
+        error = ERR_VERSION_MISMATCH;
+    }
     if (error == 0) {
         error = deferral_propose(fill->service->deferral, blob_view(blob), blob, applied, fill);
     }

@@ -100,6 +100,31 @@ static void test_rows_are_put_and_a_second_call_finds_them(void **state)
     assert_string_equal(value, "one");
 }
 
+static void test_a_delayed_copy_brings_back_no_deleted_row(void **state)
+{
+    char tag[8];
+    char key[16];
+    char value[64];
+    struct buf rows = {0};
+    struct msg_fill_request request = {.shard = shard_of_tag(tag, true)};
+    request.version_below = fill(*state, request, &rows).version_below;
+    put_rows(&rows, tag, "a", bytes_of_string("one"));
+    struct msg_fill_response response = fill(*state, request, &rows);
+    assert_int_equal(response.header.error, 0);
+    assert_int_equal(response.version_below, 2);
+
+    struct buf bytes = {0};
+    struct buf reply = {0};
+    snprintf(key, sizeof(key), "%sa", tag);
+    msg_delete_request_encode(&(struct msg_delete_request){.key = bytes_of_string(key)}, &bytes);
+    service_call(*state, METHOD_KV_DELETE, &bytes, &reply);
+    buf_deinit(&bytes);
+    buf_deinit(&reply);
+    put_rows(&rows, tag, "a", bytes_of_string("one"));
+    assert_refused(fill(*state, request, &rows), ERR_VERSION_MISMATCH, "modified");
+    assert_int_equal(service_get(*state, key, value).version, 0);
+}
+
 static void test_wrong_rows_are_refused_with_what_would_be_right(void **state)
 {
     char tag[8];
@@ -244,6 +269,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVICE_TEST(test_rows_are_put_and_a_second_call_finds_them),
+        SERVICE_TEST(test_a_delayed_copy_brings_back_no_deleted_row),
         SERVICE_TEST(test_wrong_rows_are_refused_with_what_would_be_right),
         SERVICE_TEST(test_the_most_that_may_come_fits_the_log),
         SERVICE_TEST(test_no_table_is_logged_that_a_member_could_not_read),
