@@ -291,7 +291,8 @@ int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
         return SKV_SHUTDOWN;
     }
     uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
-    int code = deletion->final_failure; /* its entry remains, so the deletion never finishes */
+    /* Its entry remains, so the deletion never finishes. A transient code would invite endless retries. */
+    int code = deletion->final_failure != SKV_OK ? SKV_INVALID : SKV_OK;
     if (deletion->count == 0 && !deletion->scan_finished) {
         code = fill_batch(deletion, wait_ms);
     }

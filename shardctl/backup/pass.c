@@ -171,6 +171,7 @@ static bool count_match(struct runner *runner, struct pass_row *row, enum match 
     }
     counts->there += writes;
     counts->done += !writes && match == MATCH_EQUAL;
+    counts->added_ttl += match == MATCH_OTHER_TTL && row->saved.ttl_ms == 0;
     if (match == MATCH_OTHER_TTL && counts->other_ttl++ == 0) {
         pass_show_key(row->saved.key, counts->other_ttl_key);
     }

@@ -27,6 +27,7 @@ struct pass_counts {
     uint64_t absent, other; /* COMPARE */
     uint64_t rewritten;     /* READ_BACK: pages that were written again */
     uint64_t other_ttl;     /* COMPARE: the value is equal, but the TTL is not */
+    uint64_t added_ttl;     /* of those, the rows that have no TTL in the backup */
     uint64_t there;         /* ADD, OVERWRITE: nothing had to be written */
     /* ADD, OVERWRITE: all went as tables, were read back, and are known to be there still */
     bool confirmed;

@@ -199,7 +199,7 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        compared->other > 0 ? compared->other_key : compared->absent_key);
         return fail_with_counts(restorer, added, compared, why);
     }
-    if (compared->other_ttl > restorer->kept_ttls) {
+    if (compared->other_ttl > compared->added_ttl || compared->added_ttl > restorer->kept_ttls) {
         char why[512];
         (void)snprintf(why, sizeof(why),
                        "%" PRIu64 " keys now have a different TTL, such as %s; stop the clients "
@@ -317,7 +317,7 @@ static int restore_rows(struct restorer *restorer)
         return refuse(restorer, &compared);
     }
     if (!flags->overwrite && compared.other_ttl > 0) {
-        restorer->kept_ttls = compared.other_ttl;
+        restorer->kept_ttls = compared.added_ttl;
         fprintf(stderr,
                 "warning: %" PRIu64 " keys have a different TTL in the cluster. Keys without a "
                 "TTL in the backup keep their current TTL unless you add --overwrite\n",

@@ -297,6 +297,7 @@ int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
                                              ? decide(ctl, request, present, &plan->wanted)
                                              : decide_without_users(request, present);
         plan->action = decision.action;
+        plan->compared = present != NULL && request->saved->data.size > 0;
         if (plan->action == POLICY_KEEP && present != NULL) {
             find_missing_users(plan, present);
         }
@@ -412,6 +413,9 @@ const char *policy_action_name(enum policy_action action, bool dry_run)
 
 json_t *policy_plan_missing_json(const struct policy_plan *plan)
 {
+    if (!plan->compared) {
+        return json_null();
+    }
     json_t *names = json_array();
     for (size_t i = 0; i < plan->missing.count; i++) {
         (void)json_array_append_new(names, ctl_json_text(bytes_of_string(plan->missing.items[i])));

@@ -27,6 +27,7 @@ enum policy_action { POLICY_NOT_SAVED, POLICY_KEEP, POLICY_EQUAL, POLICY_RESTORE
 struct policy_plan {
     enum policy_action action;
     struct roles wanted;
+    bool compared;               /* with the cluster's users */
     ARRAY(const char *) missing; /* POLICY_KEEP: the names in `wanted` that the cluster lacks */
 };
 
