@@ -1,5 +1,5 @@
-/* See past.h. What the journal has is gathered in memory, key by key, with the values in a file beside; then it is
- * merged with the backup's rows, both in the order of keys. */
+/* See past.h. What the journal has is gathered in memory, key by key, with the values in a temporary file.
+ * past_rows.c then merges it with the backup's rows. */
 #include "backup/restore/past.h"
 
 #include "backup/restore/clock_skew.h"
@@ -119,6 +119,23 @@ static bool keep_value(struct past *past, struct bytes value)
     }
     buf_deinit(&encrypted);
     return value.size == 0;
+}
+
+bool past__read_value(const struct past *past, const struct past_change *change, struct buf *out)
+{
+    buf_clear(out);
+    uint8_t *value = buf_reserve(out, change->value_size);
+    while (out->size < change->value_size) {
+        errno = 0;
+        ssize_t got = pread(past->values, value + out->size, change->value_size - out->size,
+                            (off_t)(change->value_at + out->size));
+        if (got <= 0 && errno != EINTR) {
+            return false;
+        }
+        out->size += got > 0 ? (size_t)got : 0;
+    }
+    crypt_value(past, change->value_at, out);
+    return true;
 }
 
 static void add(struct past *past, struct past_change *change)
@@ -578,178 +595,4 @@ bool past_read_point(struct past *past, const struct past_goal *goal, char *why,
     }
     settle(past);
     return good;
-}
-
-static void report_interval(const struct past *past)
-{
-    enum { RESOLUTION_MS = 2 };
-    char from[PAST_TIME_BYTES];
-    char to[PAST_TIME_BYTES];
-    char opening[PAST_TIME_BYTES];
-    (void)past_time_text(past->earliest_ms, from);
-    (void)past_time_text(past->latest_ms, to);
-    if (past->by_times) {
-        fprintf(stderr,
-                "warning: the real point is between %s and %s. This part of the journal was "
-                "recorded before the upgrade to 0.4 was finished, and is cut by the servers' "
-                "clocks. After an outage or with a wrong clock, a write may be restored without an "
-                "earlier one\n",
-                from, to);
-    } else if (past->skew_ms > 0) {
-        fprintf(stderr,
-                "note: the real point is between %s and %s, because the clocks of the follower "
-                "and a leader differed by %" PRIu64 " ms. The restore point is by the follower's "
-                "clock\n",
-                from, to, past->skew_ms);
-    } else if (past->latest_ms - past->earliest_ms > RESOLUTION_MS) {
-        fprintf(stderr,
-                "note: the real point is between %s and %s, because the order of the writes in "
-                "that interval is uncertain. To restore none of them, use --until='%s'\n",
-                from, to, past_time_text(past->opening_ms, opening));
-    }
-}
-
-void past_report(const struct past *past)
-{
-    report_interval(past);
-    if (past->may_split) {
-        fprintf(stderr,
-                "warning: a transaction that was committing at that time may be restored in part. "
-                "This part of the journal, or its backup, was written without cluster snapshots, "
-                "which need shardctl and servers of version 0.3\n");
-    } else if (past->completed > 0) {
-        fprintf(stderr,
-                "%" PRIu64 " later changes are included to complete transactions that were "
-                "committing at that time\n",
-                past->completed);
-    }
-    if (past->undated > 0) {
-        fprintf(stderr,
-                "note: %" PRIu64 " of the included transactions may have committed after that "
-                "time. A restart or migration lost the time at which they were prepared, and "
-                "they are included in case they were already acknowledged\n",
-                past->undated);
-    }
-}
-
-/* ---- rows ------------------------------------------------------------------------------------ */
-
-/* The first change that is not of an earlier shard. */
-static size_t find_shard(const struct past *past, uint32_t shard)
-{
-    size_t low = 0;
-    size_t high = past->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (past->changes[middle]->shard < shard) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    return low;
-}
-
-static enum shard_step fail_before(struct past_rows *rows)
-{
-    memcpy(rows->why, rows->before.why, sizeof(rows->why));
-    return SHARD_FILE_BROKEN;
-}
-
-bool past_rows_open(struct past_rows *rows, const struct past *past, const struct catalog *catalog,
-                    const struct catalog_entry *entry, uint32_t shard)
-{
-    const struct manifest *manifest = &entry->manifest;
-    *rows = (struct past_rows){.past = past, .used = true, .step = SHARD_FILE_ROW};
-    if (past != NULL) {
-        rows->next = find_shard(past, shard);
-        rows->end = find_shard(past, shard + 1);
-        rows->held_ms = manifest->shards[shard].time_ms != 0 ? manifest->shards[shard].time_ms
-                                                             : manifest->begun_ms;
-        rows->held_ms += (uint64_t)past->backup_behind_ms;
-    }
-    if (!shard_rows_open(&rows->before, catalog, entry, shard)) {
-        (void)fail_before(rows);
-        return false;
-    }
-    return true;
-}
-
-/* The change's row. False: there is none at that moment. */
-static bool take_changed(struct past_rows *rows, const struct past_change *change,
-                         struct shard_row *row)
-{
-    uint64_t at_ms = rows->past->at_ms;
-    if (change->gone || (change->end_ms != 0 && change->end_ms <= at_ms)) {
-        return false;
-    }
-    buf_clear(&rows->value);
-    uint8_t *value = buf_reserve(&rows->value, change->value_size);
-    while (rows->value.size < change->value_size) {
-        ssize_t got = pread(rows->past->values, value + rows->value.size,
-                            change->value_size - rows->value.size,
-                            (off_t)(change->value_at + rows->value.size));
-        if (got <= 0 && errno != EINTR) {
-            (void)snprintf(rows->why, sizeof(rows->why),
-                           "cannot read a temporary file in TMPDIR: %s",
-                           got == 0 ? "the file is truncated" : strerror(errno));
-            return false;
-        }
-        rows->value.size += got > 0 ? (size_t)got : 0;
-    }
-    crypt_value(rows->past, change->value_at, &rows->value);
-    *row = (struct shard_row){.key = key_of(change),
-                              .version = change->number,
-                              .ttl_ms = change->end_ms != 0 ? change->end_ms - at_ms : 0,
-                              .value = buf_view(&rows->value)};
-    return true;
-}
-
-/* The backup's row, with what it had to live at the moment. False: nothing any more. */
-static bool take_before(struct past_rows *rows, struct shard_row *row)
-{
-    *row = rows->row;
-    if (rows->past != NULL && row->ttl_ms != 0) {
-        uint64_t end_ms = rows->held_ms + row->ttl_ms;
-        uint64_t at_ms = rows->past->at_ms;
-        row->ttl_ms = end_ms > at_ms ? end_ms - at_ms : 0;
-        return end_ms > at_ms;
-    }
-    return true;
-}
-
-enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
-{
-    for (;;) {
-        if (rows->used && rows->step == SHARD_FILE_ROW) {
-            rows->step = shard_rows_next(&rows->before, &rows->row);
-            rows->used = false;
-        }
-        if (rows->step == SHARD_FILE_BROKEN) {
-            return fail_before(rows);
-        }
-        const struct past_change *change =
-            rows->next < rows->end ? rows->past->changes[rows->next] : NULL;
-        bool before = rows->step == SHARD_FILE_ROW;
-        if (change == NULL && !before) {
-            return SHARD_FILE_END;
-        }
-        int order = change == NULL ? -1
-                    : !before      ? 1
-                                   : bytes_compare(rows->row.key, key_of(change));
-        rows->used = order <= 0;
-        rows->next += order >= 0;
-        if (order >= 0 ? take_changed(rows, change, row) : take_before(rows, row)) {
-            return SHARD_FILE_ROW;
-        }
-        if (rows->why[0] != '\0') {
-            return SHARD_FILE_BROKEN;
-        }
-    }
-}
-
-void past_rows_close(struct past_rows *rows)
-{
-    shard_rows_close(&rows->before);
-    buf_deinit(&rows->value);
 }

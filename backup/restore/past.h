@@ -47,14 +47,15 @@ struct past_goal {
 };
 /* As past_read. */
 bool past_read_point(struct past *past, const struct past_goal *goal, char *why, size_t why_size);
-/* Says on standard error how transactions were handled, and how exact the point is. */
-void past_report(const struct past *past);
 void past_deinit(struct past *past); /* also of a zeroed one */
 
 /* Opens a walk through the chain of files [begin, end) that yields every change since the backup. False: walk->why names
  * the unreadable file, or is "" if the chain does not continue the backup. In any case journal_walk_close. */
 bool past_walk_open(struct journal_walk *walk, const struct journal *journal, size_t begin,
                     size_t end, const struct manifest *manifest);
+
+/* Replaces *out. False: errno, which is 0 if the temporary file is truncated. */
+bool past__read_value(const struct past *past, const struct past_change *change, struct buf *out);
 
 /* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */
 struct past_rows {

@@ -58,6 +58,58 @@ static void suggest_backup(struct restore_point *point, const struct catalog_ent
                  past_time_text(manifest_time_ms(&backup->manifest), time), backup->name);
 }
 
+static void report_interval(const struct past *past)
+{
+    enum { RESOLUTION_MS = 2 };
+    char from[PAST_TIME_BYTES];
+    char to[PAST_TIME_BYTES];
+    char opening[PAST_TIME_BYTES];
+    (void)past_time_text(past->earliest_ms, from);
+    (void)past_time_text(past->latest_ms, to);
+    if (past->by_times) {
+        fprintf(stderr,
+                "warning: the real point is between %s and %s. This part of the journal was "
+                "recorded before the upgrade to 0.4 was finished, and is cut by the servers' "
+                "clocks. After an outage or with a wrong clock, a write may be restored without an "
+                "earlier one\n",
+                from, to);
+    } else if (past->skew_ms > 0) {
+        fprintf(stderr,
+                "note: the real point is between %s and %s, because the clocks of the follower "
+                "and a leader differed by %" PRIu64 " ms. The restore point is by the follower's "
+                "clock\n",
+                from, to, past->skew_ms);
+    } else if (past->latest_ms - past->earliest_ms > RESOLUTION_MS) {
+        fprintf(stderr,
+                "note: the real point is between %s and %s, because the order of the writes in "
+                "that interval is uncertain. To restore none of them, use --until='%s'\n",
+                from, to, past_time_text(past->opening_ms, opening));
+    }
+}
+
+static void report_past(const struct past *past)
+{
+    report_interval(past);
+    if (past->may_split) {
+        fprintf(stderr,
+                "warning: a transaction that was committing at that time may be restored in part. "
+                "This part of the journal, or its backup, was written without cluster snapshots, "
+                "which need shardctl and servers of version 0.3\n");
+    } else if (past->completed > 0) {
+        fprintf(stderr,
+                "%" PRIu64 " later changes are included to complete transactions that were "
+                "committing at that time\n",
+                past->completed);
+    }
+    if (past->undated > 0) {
+        fprintf(stderr,
+                "note: %" PRIu64 " of the included transactions may have committed after that "
+                "time. A restart or migration lost the time at which they were prepared, and "
+                "they are included in case they were already acknowledged\n",
+                past->undated);
+    }
+}
+
 void point_report(const struct restore_point *point)
 {
     char from[PAST_TIME_BYTES];
@@ -68,7 +120,7 @@ void point_report(const struct restore_point *point)
         fprintf(stderr, "warning: %s\n", point->warning);
     }
     if (point->uses_journal) {
-        past_report(&point->past);
+        report_past(&point->past);
     } else if (!point->backup->manifest.linearizable) {
         fprintf(stderr,
                 "note: the real point is between %s and %s, because the backup was taken with a "

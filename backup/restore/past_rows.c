@@ -1,0 +1,117 @@
+/* Merges a backup's rows with the journal's changes, in key order. See past.h. */
+#include "backup/restore/past.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+/* The first change that is not of an earlier shard. */
+static size_t find_shard(const struct past *past, uint32_t shard)
+{
+    size_t low = 0;
+    size_t high = past->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (past->changes[middle]->shard < shard) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+static enum shard_step fail_before(struct past_rows *rows)
+{
+    memcpy(rows->why, rows->before.why, sizeof(rows->why));
+    return SHARD_FILE_BROKEN;
+}
+
+bool past_rows_open(struct past_rows *rows, const struct past *past, const struct catalog *catalog,
+                    const struct catalog_entry *entry, uint32_t shard)
+{
+    const struct manifest *manifest = &entry->manifest;
+    *rows = (struct past_rows){.past = past, .used = true, .step = SHARD_FILE_ROW};
+    if (past != NULL) {
+        rows->next = find_shard(past, shard);
+        rows->end = find_shard(past, shard + 1);
+        rows->held_ms = manifest->shards[shard].time_ms != 0 ? manifest->shards[shard].time_ms
+                                                             : manifest->begun_ms;
+        rows->held_ms += (uint64_t)past->backup_behind_ms;
+    }
+    if (!shard_rows_open(&rows->before, catalog, entry, shard)) {
+        (void)fail_before(rows);
+        return false;
+    }
+    return true;
+}
+
+/* The change's row. False: there is none at the point. */
+static bool take_changed(struct past_rows *rows, const struct past_change *change,
+                         struct shard_row *row)
+{
+    uint64_t at_ms = rows->past->at_ms;
+    if (change->gone || (change->end_ms != 0 && change->end_ms <= at_ms)) {
+        return false;
+    }
+    if (!past__read_value(rows->past, change, &rows->value)) {
+        (void)snprintf(rows->why, sizeof(rows->why), "cannot read a temporary file in TMPDIR: %s",
+                       errno == 0 ? "the file is truncated" : strerror(errno));
+        return false;
+    }
+    *row = (struct shard_row){.key = bytes_of(change->key, change->key_size),
+                              .version = change->number,
+                              .ttl_ms = change->end_ms != 0 ? change->end_ms - at_ms : 0,
+                              .value = buf_view(&rows->value)};
+    return true;
+}
+
+/* The backup's row, with its remaining TTL at the point. False: it has expired. */
+static bool take_before(struct past_rows *rows, struct shard_row *row)
+{
+    *row = rows->row;
+    if (rows->past != NULL && row->ttl_ms != 0) {
+        uint64_t end_ms = rows->held_ms + row->ttl_ms;
+        uint64_t at_ms = rows->past->at_ms;
+        row->ttl_ms = end_ms > at_ms ? end_ms - at_ms : 0;
+        return end_ms > at_ms;
+    }
+    return true;
+}
+
+enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
+{
+    for (;;) {
+        if (rows->used && rows->step == SHARD_FILE_ROW) {
+            rows->step = shard_rows_next(&rows->before, &rows->row);
+            rows->used = false;
+        }
+        if (rows->step == SHARD_FILE_BROKEN) {
+            return fail_before(rows);
+        }
+        const struct past_change *change =
+            rows->next < rows->end ? rows->past->changes[rows->next] : NULL;
+        bool before = rows->step == SHARD_FILE_ROW;
+        if (change == NULL && !before) {
+            return SHARD_FILE_END;
+        }
+        int order = change == NULL ? -1
+                    : !before
+                        ? 1
+                        : bytes_compare(rows->row.key, bytes_of(change->key, change->key_size));
+        rows->used = order <= 0;
+        rows->next += order >= 0;
+        if (order >= 0 ? take_changed(rows, change, row) : take_before(rows, row)) {
+            return SHARD_FILE_ROW;
+        }
+        if (rows->why[0] != '\0') {
+            return SHARD_FILE_BROKEN;
+        }
+    }
+}
+
+void past_rows_close(struct past_rows *rows)
+{
+    shard_rows_close(&rows->before);
+    buf_deinit(&rows->value);
+}
