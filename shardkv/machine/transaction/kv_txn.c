@@ -378,6 +378,7 @@ static int follow_chunks(struct txn_run *run, struct txn_chunk_row *row)
     }
     if (same == run->count && !MUTANT(chunk_forgets_last_key)) {
         row->judged_ms = own->number;
+        row->since_ms = own->since_ms; /* locked_ms_of compares the two */
         row->last = own->chunks->last;
         run->carried = row->last.written ? &row->last.state : NULL;
     }
