@@ -37,11 +37,11 @@
  * of an epoch. These commands add TXN_VERB_LARGE to the verb, and need OP_OPTION_LARGE_TXN:
  *
  *     BEGIN     varint lease in milliseconds, sized key of the home. Takes the lease; needs a session
- *     RENEW     nothing. Extends the lease, also after DECIDE. NOT_FOUND: it is lost
+ *     RENEW     nothing. Extends the lease, also after DECIDE. NOT_FOUND: it is lost, or too old
  *     PREPARE   as above, with varint chunk index and u8 `reports_version` before the steps. NOT_FOUND: the previous
  *               chunk is gone, or (version RESULT_NO_LOCK_MEMORY) the locks do not fit; cancel and start again
- *     DECIDE    varint lease, and the keys as above, with the home's again at the end; no steps. NOT_FOUND: the
- *               lease is lost
+ *     DECIDE    varint lease, and the keys as above, of at most 4 bytes, with the home's again at the end; no steps.
+ *               NOT_FOUND: the lease is lost
  *     FINISH    as above, but the leader may delay it with BUSY. Servers send the plain one
  *
  * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous

@@ -199,10 +199,13 @@ static void run_renew(struct kv_machine *machine, const struct op *op, const str
                       struct op_result *result)
 {
     struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
-    if (entry == NULL || !entry->part.large) {
+    if (entry == NULL || !entry->part.large || entry->number >= TXN_LEASE_AGE_MS_MAX) {
         result->error = ERR_NOT_FOUND;
         return;
     }
+    /* The age is a sum, so that neither a migration nor a jump of the clock distorts it. */
+    uint64_t passed_ms = machine->time_ms > entry->since_ms ? machine->time_ms - entry->since_ms : 0;
+    entry->number += passed_ms < TXN_LEASE_MS_MAX ? passed_ms : TXN_LEASE_MS_MAX;
     entry->since_ms = machine->time_ms;
     put_entry(machine, entry);
 }

@@ -206,12 +206,17 @@ static bool is_of_home(const struct txn_entry *entry)
     return entry->role == TXN_ROLE_DECIDED || entry->role == TXN_ROLE_OPEN;
 }
 
+static bool is_lease(const struct txn_entry *entry)
+{
+    return is_of_home(entry) && entry->part.large;
+}
+
 static size_t entry_bytes(const struct txn_entry *entry)
 {
     /* Not sizeof(): replicas of all versions must refuse the same commands. */
     enum { ENTRY_BYTES = 184, STEP_BYTES = 48 };
     size_t packed = entry->packed == NULL ? 0 : blob_view(entry->packed).size;
-    return entry->chunks != NULL ? 0 : ENTRY_BYTES + packed + (size_t)entry->step_count * STEP_BYTES;
+    return entry->part.large ? 0 : ENTRY_BYTES + packed + (size_t)entry->step_count * STEP_BYTES;
 }
 
 static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry)
@@ -226,7 +231,9 @@ static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn
     *list = entry;
     table->bytes += entry_bytes(entry);
     table->shards[entry->shard].step_count += counted_steps(entry);
-    table->shards[entry->shard].decided_count += is_of_home(entry);
+    table->shards[entry->shard].decided_count += is_of_home(entry) && !is_lease(entry);
+    table->shards[entry->shard].lease_count += is_lease(entry);
+    table->lease_count += is_lease(entry);
     table->prepared_count += entry->role == TXN_ROLE_PREPARED;
     table->decided_count += is_of_home(entry);
 }
@@ -366,6 +373,10 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
         return true;
     }
     const struct txn_shard *shard = &table->shards[entry->shard];
+    if (is_lease(entry)) { /* a decision replaces its open entry */
+        return entry->role == TXN_ROLE_DECIDED || (shard->lease_count < TXN_SHARD_LEASES_MAX &&
+                                                   table->lease_count < TXN_GROUP_LEASES_MAX);
+    }
     size_t bytes = entry_bytes(entry);
     return shard->step_count + entry->step_count <= TXN_LOCKED_STEPS_MAX &&
            (!is_of_home(entry) || shard->decided_count < TXN_DECIDED_MAX) &&
@@ -412,7 +423,9 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     *at = entry->next;
     table->bytes -= entry_bytes(entry);
     table->shards[entry->shard].step_count -= counted_steps(entry);
-    table->shards[entry->shard].decided_count -= is_of_home(entry);
+    table->shards[entry->shard].decided_count -= is_of_home(entry) && !is_lease(entry);
+    table->shards[entry->shard].lease_count -= is_lease(entry);
+    table->lease_count -= is_lease(entry);
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
     table->decided_count -= is_of_home(entry);
     if (entry->chunks != NULL) {

@@ -20,6 +20,10 @@ enum {
     /* of one shard's prepared transactions: each command may compare them all */
     TXN_LOCKED_STEPS_MAX = 4096,
     TXN_DECIDED_MAX = 4096, /* of one shard */
+    /* The homes of large transactions count only toward these. Only BEGIN is refused. */
+    TXN_SHARD_LEASES_MAX = 256,
+    TXN_GROUP_LEASES_MAX = 1024,
+    TXN_LEASE_AGE_MS_MAX = 2 * 3600 * 1000, /* an older lease is not renewed */
 };
 #define TXN_TABLE_BYTES_MAX (64ull * 1024 * 1024) /* of all shards; one transaction always fits */
 /* A large transaction gets more locks while those of the other large ones take less memory than this. */
@@ -33,7 +37,8 @@ struct txn_entry {
     enum txn_role role;
     struct txn_id id;       /* EPOCH: 0, 0 */
     uint64_t since_ms;      /* log time */
-    uint64_t number;        /* PREPARED: the shard's time when it was judged. EPOCH: the epoch */
+    /* PREPARED: the shard's time when it was judged. EPOCH: the epoch. A lease: its age in ms at `since_ms`. */
+    uint64_t number;
     struct blob *packed;    /* PREPARED, DECIDED: the value of the operation */
     struct txn_part part;   /* views into it */
     struct txn_step *steps; /* PREPARED */
@@ -49,15 +54,17 @@ struct txn_shard {
     struct txn_entry *epoch; /* NULL: 0 */
     struct txn_entry *open;
     uint32_t step_count;    /* without those of large transactions */
-    uint32_t decided_count; /* with the open ones, also in txn_table */
+    uint32_t decided_count; /* the same */
+    uint32_t lease_count;   /* large transactions, open or decided */
 };
 
 struct txn_table { /* zeroed: empty */
     struct txn_shard *shards;
     uint32_t shard_count;
     uint32_t prepared_count; /* in all shards: while it is 0, no key is locked */
-    uint32_t decided_count;
-    uint64_t bytes;
+    uint32_t decided_count;  /* with the leases */
+    uint32_t lease_count;
+    uint64_t bytes; /* without large transactions */
     struct txn_entry *removed; /* what the overlay may still borrow from, until txn_table_sweep */
     ARRAY(struct blob *) held; /* the same for rows of chunks */
     uint64_t sweep_count;
