@@ -114,6 +114,7 @@ typedef bool (*kv_row_fn)(void *context, struct bytes key, uint64_t version, str
 struct kv_range { /* of a shard's keys; what is empty says nothing */
     struct bytes after_key, before_key, prefix;
     bool backward;   /* from the last one down */
+    bool ignores_locks; /* gives the stored row of a locked key: not for clients */
     uint64_t moment; /* the rows as they were at this hold (below); 0: as they are now */
     /* `take` wants hardly more: fewer may be given, with *end false; 0: it may want all */
     size_t rows;
@@ -181,6 +182,8 @@ void kv_due_txns_clear(struct kv_due_txns *due);
  * waiting. */
 uint64_t kv_machine_promised_bytes(struct kv_machine *machine);
 uint64_t kv_machine_finished_bytes(struct kv_machine *machine);
+/* The key and value bytes that the shard's prepared chunks will store under `prefix`. Waits for an apply. */
+uint64_t kv_machine_prepared_bytes(struct kv_machine *machine, uint32_t shard, struct bytes prefix);
 /* Whether a transaction is prepared in the shard. Any thread. */
 bool kv_machine_has_prepared(struct kv_machine *machine, uint32_t shard);
 

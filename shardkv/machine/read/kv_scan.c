@@ -121,7 +121,8 @@ static struct store_iterator *open_current(struct scan *scan, struct key_span *p
         time->shard_ms = record->state != SHARD_PULLING ? kv__shard_time(machine, scan->shard) : 0;
     }
     struct bytes locked; /* it may be in a gap: the transaction can be about to create it */
-    time->locked = txn_table_first_lock(&machine->txns, scan->shard, store_key_view(&piece->from),
+    time->locked = !scan->range->ignores_locks &&
+                   txn_table_first_lock(&machine->txns, scan->shard, store_key_view(&piece->from),
                                         store_key_view(&piece->to), backward, &locked);
     if (time->locked) {
         buf_append_bytes(&time->locked_key, locked);

@@ -168,6 +168,19 @@ uint64_t kv_machine_promised_bytes(struct kv_machine *machine)
     return atomic_load_explicit(&machine->promised_bytes, memory_order_relaxed);
 }
 
+uint64_t kv_machine_prepared_bytes(struct kv_machine *machine, uint32_t shard, struct bytes prefix)
+{
+    uint64_t bytes = 0;
+    kv__apply_lock(machine);
+    const struct txn_entry *entry =
+        txn_table_has(&machine->txns, shard) ? machine->txns.shards[shard].prepared : NULL;
+    for (; entry != NULL; entry = entry->next) {
+        bytes += entry->chunks != NULL ? txn_chunks_put_bytes(entry->chunks, prefix) : 0;
+    }
+    kv__apply_unlock(machine);
+    return bytes;
+}
+
 uint64_t kv_machine_finished_bytes(struct kv_machine *machine)
 {
     return atomic_load_explicit(&machine->finished_bytes, memory_order_relaxed);

@@ -87,6 +87,7 @@ void txn_chunks_destroy(struct txn_chunks *chunks)
     }
     ARRAY_DEINIT(&chunks->list);
     ARRAY_DEINIT(&chunks->locks);
+    ARRAY_DEINIT(&chunks->put_totals);
     free(chunks);
 }
 
@@ -104,6 +105,12 @@ static int compare_steps(const void *a, const void *b)
     return order != 0 ? order : (int)txn_step_writes(right) - (int)txn_step_writes(left);
 }
 
+/* `index` also counts the removed locks. */
+static uint64_t put_bytes_before(const struct txn_chunks *chunks, size_t index)
+{
+    return index > 0 ? chunks->put_totals.items[index - 1] : 0;
+}
+
 void txn_chunks_add(struct txn_chunks *chunks, const struct txn_chunk_row *row)
 {
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
@@ -112,10 +119,16 @@ void txn_chunks_add(struct txn_chunks *chunks, const struct txn_chunk_row *row)
     ASSERT(error == 0);
     qsort(steps, count, sizeof(*steps), compare_steps);
     struct txn_chunk chunk = {.index = row->part.chunk, .step_bytes = row->part.steps.size};
+    uint64_t total = put_bytes_before(chunks, chunks->put_totals.count);
     for (uint32_t i = 0; i < count; i++) {
         if (i == 0 || !bytes_equal(steps[i].key, steps[chunk.lock_count - 1].key)) {
             buf_append_bytes(&chunk.keys, steps[i].key);
             steps[chunk.lock_count++] = steps[i];
+            ARRAY_PUSH(&chunks->put_totals, total);
+        }
+        if (txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE) {
+            total += steps[i].key.size + steps[i].value.size;
+            chunks->put_totals.items[chunks->put_totals.count - 1] = total;
         }
     }
     buf_trim(&chunk.keys);
@@ -163,4 +176,20 @@ uint32_t txn_chunks_seek(const struct txn_chunks *chunks, struct bytes key)
         }
     }
     return low;
+}
+
+uint64_t txn_chunks_put_bytes(const struct txn_chunks *chunks, struct bytes prefix)
+{
+    size_t first = chunks->first_lock + txn_chunks_seek(chunks, prefix);
+    size_t low = first;
+    size_t high = chunks->locks.count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (bytes_has_prefix(chunks->locks.items[middle].key, prefix)) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return put_bytes_before(chunks, low) - put_bytes_before(chunks, first);
 }

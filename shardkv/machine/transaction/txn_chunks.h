@@ -50,8 +50,9 @@ struct txn_chunk {
 struct txn_chunks {
     ARRAY(struct txn_chunk) list;
     ARRAY(struct txn_step) locks;
-    size_t first;      /* the chunks before it have been removed, */
-    size_t first_lock; /* and these locks */
+    ARRAY(uint64_t) put_totals; /* for each lock: the bytes that steps store, up to its key */
+    size_t first;               /* the chunks before it have been removed, */
+    size_t first_lock;          /* and these locks */
     struct txn_last_key last;
     uint64_t lock_bytes; /* the memory of the remaining locks; equal on all replicas */
     uint64_t step_bytes; /* the packed size of the remaining steps */
@@ -75,5 +76,7 @@ void txn_chunks_remove_first(struct txn_chunks *chunks);
 struct txn_step *txn_chunks_locks(const struct txn_chunks *chunks, uint32_t *count);
 /* The index among those of the first lock that is not below `key`. */
 uint32_t txn_chunks_seek(const struct txn_chunks *chunks, struct bytes key);
+/* The key and value bytes that the remaining chunks store under `prefix`. */
+uint64_t txn_chunks_put_bytes(const struct txn_chunks *chunks, struct bytes prefix);
 
 #endif

@@ -20,6 +20,15 @@
  * rest by the shards, so that a group finds something when clients turn to it. */
 static const double SHARED_BY_USE = 0.9;
 
+enum { COUNT_WAIT_MS = 100 }; /* the retry delay of a chunk that waits for a count */
+#define TURN_NS (500 * NS_PER_MS) /* after its count, for the waiting transaction to come back */
+
+/* The large transaction whose turn it is to be judged by a new count. */
+struct waiting_txn {
+    struct txn_id id;
+    enum { WAITING_NONE, WAITING_FOR_COUNT, WAITING_COUNTING, WAITING_COUNTED } state;
+};
+
 struct entry {
     struct quota quota;
     uint32_t key_count; /* which keys' bytes count */
@@ -39,6 +48,10 @@ struct entry {
     double growth;           /* so much of what is written is new */
     uint64_t written;        /* since the last count began, as if all of it were */
     uint64_t written_before; /* .. of that, before the count that is under way began */
+    uint64_t prepared;       /* in chunks of large transactions, as last counted */
+    uint64_t chunked;        /* as `written`, for chunks */
+    uint64_t chunked_before;
+    struct waiting_txn waiting;
     uint64_t counted_ns;
     uint64_t next_count_ns;
 };
@@ -222,6 +235,8 @@ struct touched {
     } * keys;
     struct touched_key one;
     bool is_group_txn;
+    bool is_chunk;
+    struct txn_id id; /* of the chunk */
 };
 
 static void touch_steps(struct touched *touched, struct bytes packed)
@@ -250,9 +265,17 @@ static void touch(struct touched *touched, const struct op *op)
         touched->is_group_txn = op->options == OP_OPTION_GROUP_TXN;
     } else if (op->kind == OP_TXN_PART) {
         struct txn_part part;
-        if (txn_part_read(op->value, &part) == 0 &&
-            (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE)) {
+        if (txn_part_read(op->value, &part) != 0) {
+            return;
+        }
+        if (part.verb == TXN_BEGIN) {
+            touched->one.key = op->key;
+            touched->count = 1;
+            touched->keys = &touched->one;
+        } else if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
             touch_steps(touched, part.steps);
+            touched->is_chunk = part.large;
+            touched->id = part.id;
         }
     } else {
         bool grows = op_is(op->kind, OP_TAKES_VALUE) || op->kind == OP_INCR;
@@ -332,6 +355,39 @@ static bool is_full(const struct entry *entry)
     return entry->quota.bytes > 0 && entry->is_counted && used_bytes(entry) >= entry->quota.bytes;
 }
 
+enum room { ROOM_ENOUGH, ROOM_UNKNOWN, ROOM_NONE };
+
+static enum room room_for_chunk(struct entry *entry, struct txn_id id, uint64_t grows,
+                                uint64_t now_ns)
+{
+    struct waiting_txn *waiting = &entry->waiting;
+    bool has_turn = waiting->state != WAITING_NONE && txn_id_equal(waiting->id, id);
+    if (entry->quota.bytes == 0 || !entry->is_counted ||
+        used_bytes(entry) + entry->prepared + entry->chunked + grows <= entry->quota.bytes) {
+        return ROOM_ENOUGH;
+    }
+    if (has_turn) {
+        return waiting->state == WAITING_COUNTED ? ROOM_NONE : ROOM_UNKNOWN;
+    }
+    if (waiting->state == WAITING_NONE ||
+        (waiting->state == WAITING_COUNTED && now_ns >= entry->counted_ns + TURN_NS)) {
+        *waiting = (struct waiting_txn){.id = id, .state = WAITING_FOR_COUNT};
+    }
+    return ROOM_UNKNOWN;
+}
+
+static enum room room_for(struct entry *entry, const struct touched *touched, uint64_t grows,
+                          uint64_t now_ns)
+{
+    if (grows == 0) {
+        return ROOM_ENOUGH;
+    }
+    if (is_full(entry)) {
+        return ROOM_NONE;
+    }
+    return touched->is_chunk ? room_for_chunk(entry, touched->id, grows, now_ns) : ROOM_ENOUGH;
+}
+
 static void say_full(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     char name[QUOTA_NAME_TEXT_BYTES];
@@ -341,9 +397,20 @@ static void say_full(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_M
     size_text(entry->quota.bytes, bound);
     size_text(used_bytes(entry), used);
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
-                   "the quota of %s is full: %s of %s are used; delete keys, or raise it with "
+                   "the quota of %s %s: %s of %s are used; delete keys, or raise it with "
                    "'shardctl quota set'",
-                   name, used, bound);
+                   name, is_full(entry) ? "is full" : "is too full for this transaction", used,
+                   bound);
+}
+
+static void say_counting(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_MAX])
+{
+    char name[QUOTA_NAME_TEXT_BYTES];
+    quota_name(&entry->quota, name);
+    (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
+                   "the quota of %s may be too full for this transaction, and is being counted: "
+                   "try again with a longer timeout",
+                   name);
 }
 
 static void say_slow(const struct entry *entry, uint32_t wait_ms,
@@ -386,12 +453,15 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
 {
     struct entry *full = NULL;
     struct entry *slow = NULL;
+    struct entry *unknown = NULL;
     uint64_t grows;
     for (uint32_t i = 0; i < gate->count; i++) {
         struct entry *entry = &gate->entries[i];
         if (concerns(entry, judged->user, touched, &grows)) {
             entry->asked++;
-            full = full == NULL && grows > 0 && is_full(entry) ? entry : full;
+            enum room room = room_for(entry, touched, grows, judged->now_ns);
+            full = full == NULL && room == ROOM_NONE ? entry : full;
+            unknown = room == ROOM_UNKNOWN ? entry : unknown;
             slow = slow == NULL && !bucket_has_token(&entry->bucket, judged->now_ns) ? entry : slow;
         }
     }
@@ -407,6 +477,12 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
         if (judged->count == 0) {
             say_slow(slow, wait_ms, judged->text);
         }
+    } else if (unknown != NULL) {
+        *refusal =
+            (struct quota_refusal){.error = ERR_BUSY, .version = result_slow_down(COUNT_WAIT_MS)};
+        if (judged->count == 0) {
+            say_counting(unknown, judged->text);
+        }
     }
     if (refusal->error != 0) {
         judged->count++;
@@ -416,7 +492,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
         struct entry *entry = &gate->entries[i];
         if (concerns(entry, judged->user, touched, &grows)) {
             entry->done++;
-            entry->written += grows;
+            *(touched->is_chunk ? &entry->chunked : &entry->written) += grows;
             bucket_take(&entry->bucket, judged->now_ns);
             if (touched->is_group_txn) {
                 charge_further_writes(entry, touched, judged->now_ns);
@@ -517,7 +593,7 @@ void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, ui
         entry->done_per_s = is_first ? 0 : (uint64_t)((double)entry->done / seconds + 0.5);
         entry->asked = 0;
         entry->done = 0;
-        entry->told_bytes = own_bytes(entry);
+        entry->told_bytes = own_bytes(entry) + entry->prepared;
         if (!gate->has_learned) {
             set_rate(entry, part_by_shards(table, &entry->quota));
         }
@@ -573,7 +649,8 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
 static bool is_due(const struct entry *entry, uint64_t now_ns)
 {
     return entry->quota.bytes > 0 && now_ns >= entry->next_count_ns &&
-           (!entry->is_counted ||
+           (!entry->is_counted || entry->prepared + entry->chunked > 0 ||
+            entry->waiting.state == WAITING_FOR_COUNT || entry->waiting.state == WAITING_COUNTING ||
             entry->bytes + entry->written + entry->others_bytes >= entry->quota.bytes ||
             now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
 }
@@ -592,6 +669,10 @@ bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quot
     if (next != NULL) {
         gate->counting = true;
         next->written_before = next->written;
+        next->chunked_before = next->chunked;
+        if (next->waiting.state == WAITING_FOR_COUNT) {
+            next->waiting.state = WAITING_COUNTING;
+        }
         *out = (struct quota_count){.of = next->quota, .key_count = next->key_count};
         out->begun_ns = now_ns;
         if (next->key_count > 0) {
@@ -626,6 +707,14 @@ void quota_gate_counted(struct quota_gate *gate, const struct quota_count *count
         entry->counted_ns = now_ns;
         entry->written -= entry->written_before;
         entry->written_before = 0;
+        entry->prepared = count->prepared_bytes;
+        entry->chunked -= entry->chunked_before;
+        entry->chunked_before = 0;
+        if (entry->waiting.state == WAITING_COUNTING) {
+            entry->waiting.state = WAITING_COUNTED;
+        } else if (entry->waiting.state == WAITING_COUNTED) {
+            entry->waiting.state = WAITING_NONE;
+        }
     }
     pthread_mutex_unlock(&gate->mutex);
 }

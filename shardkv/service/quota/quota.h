@@ -8,6 +8,9 @@
  *               was written since could have filled the quota. Between two counts, of what is
  *               written such a part counts as was new between the last two: the rest took the
  *               place of former values. So a put costs neither a scan nor a look at the old value.
+ *   chunks      of large transactions must fit beside the rows and the other prepared chunks. One
+ *               that seems not to fit waits for a new count, which omits what has since been
+ *               canceled or overwritten. Only then is it refused.
  *
  * A user's bytes are those of all keys that he has the right to write, whoever wrote them.
  *
@@ -34,7 +37,8 @@ bool quota_op_grows(const struct op *op);
 bool quota_gate_is_on(const struct quota_gate *gate);
 
 /* What an operation is refused with, as it is answered; error 0: it may go on, and has been
- * counted. ERR_BUSY with result_slow_down: over a rate; ERR_NO_SPACE with RESULT_QUOTA_FULL. */
+ * counted. ERR_BUSY with result_slow_down: over a rate, or a chunk waits for a count;
+ * ERR_NO_SPACE with RESULT_QUOTA_FULL. */
 struct quota_refusal {
     int error;
     uint64_t version;
@@ -76,6 +80,7 @@ struct quota_count {
     uint32_t key_count;
     struct quota_keys *keys; /* no prefix of them begins with another */
     uint64_t begun_ns;
+    uint64_t prepared_bytes; /* in chunks of large transactions; the counter adds them */
 };
 /* The quota whose bytes are to be counted next; false: none is. No other is given until
  * quota_gate_counted. gives what quota_count_deinit frees. */

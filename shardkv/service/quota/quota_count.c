@@ -1,8 +1,8 @@
 /* Counts the bytes of a quota's keys from the rows, a slice at a time on the service's worker; and
  * what the leader tells the others of quotas, and hears. See quota.h.
  *
- * It reads keys and values as a scan does. A shard that moves meanwhile may be missing, or be
- * counted here and at its new group, until both have counted again. */
+ * It reads keys and values as a scan does, but does not wait for locks. A shard that moves meanwhile may be missing,
+ * or be counted here and at its new group, until both have counted again. */
 #include "shardkv/service/service_internal.h"
 
 #include "base/assert.h"
@@ -17,6 +17,7 @@ struct counting {
     struct quota_count count;
     uint32_t shard;
     uint32_t keys; /* of count.keys, which are counted in `shard` */
+    bool has_prepared; /* the chunks under the current prefix are counted */
     struct buf after_key;
     uint64_t rows;
     uint64_t bytes;
@@ -71,18 +72,26 @@ static bool count_slice(void *context, bool stopping)
             counting->keys == counting->count.key_count) {
             counting->shard++;
             counting->keys = 0;
+            counting->has_prepared = false;
             continue;
         }
         const struct quota_keys *keys = &counting->count.keys[counting->keys];
         const struct kv_range range = {.prefix = bytes_of(keys->prefix, keys->size),
+                                       .ignores_locks = true,
                                        .after_key = buf_view(&counting->after_key),
                                        .rows = SLICE_ROWS};
+        if (!counting->has_prepared) { /* before the rows, or a FINISH could hide its bytes */
+            counting->count.prepared_bytes +=
+                kv_machine_prepared_bytes(machine, counting->shard, range.prefix);
+            counting->has_prepared = true;
+        }
         bool end = false;
         uint64_t until_ms;
         error =
             kv_machine_scan(machine, counting->shard, &range, add_row, counting, &end, &until_ms);
         if (end) {
             counting->keys++;
+            counting->has_prepared = false;
             buf_clear(&counting->after_key);
         }
     }

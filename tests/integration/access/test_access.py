@@ -334,6 +334,21 @@ class Access(unittest.TestCase):
         self.ctl("cert revoke reader.pem")
         self.assert_denied("revoked", watch.next, HANG_S)
 
+    def test_large_transaction(self) -> None:
+        """Permission for its keys is enough, and it is needed for each of them."""
+        self.add_users()
+        for command in ("role grant-permission k readwrite rw/", "auth enable"):
+            self.ctl(command)
+        self.cluster.await_rules()
+        self.cluster.issue("app", user="reader")
+        db = self.connect("app")
+        steps = [shardkv.then_append(f"rw/{i}", "x") for i in range(1500)]
+        for key in ("k/row", "zz/outside"):
+            self.assert_denied(f"'{key}'", db.txn, *steps, shardkv.then_put(key, "x"))
+        db.txn(*steps, shardkv.if_present("k/row"))
+        self.assertEqual([row.value for row in db.scan(prefix="rw/")], [b"x"] * len(steps))
+        self.assertEqual(db.get("k/row").value, b"secret")
+
     def test_increment(self) -> None:
         """An increment needs both permissions. TTL options need only those of their operation."""
         self.add_users()

@@ -163,6 +163,27 @@ class Semantics(Base):
         self.assertEqual(len(self.values("ctl/")), 2000)
 
 
+class Quota(Base):
+    def test_storage_quota(self):
+        def steps(mib):
+            return [then_put(f"{{quota}}{i}", bytes(MIB // 4)) for i in range(4 * mib)]
+
+        def is_counted():
+            usage = json.loads(self.cluster.must("quota", "list", "--json"))
+            return usage["silent_groups"] == 0 and usage["quotas"][0]["counted_ms_ago"] is not None
+
+        self.cluster.must("quota", "set", "--prefix={quota}", "--bytes=20MiB")
+        wait_until(is_counted, "the quota is counted")
+        with self.assertRaises(shardkv.NotDone) as caught:
+            self.db.txn(*steps(24))
+        self.assertEqual(caught.exception.code, shardkv.Code.DENIED)
+        self.assertEqual(self.values("{quota}"), [])
+        for _ in range(3):
+            self.db.txn(*steps(9))
+        self.db.txn(*[then_delete(f"{{quota}}{i}") for i in range(2000)])
+        self.db.txn(*steps(19))
+
+
 class Contention(Base):
     def test_large_and_small_transactions_all_commit(self):
         keys = [f"{{{i % 3}}}{i}" for i in range(3300)]

@@ -4,6 +4,7 @@
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
+#include "shardkv/machine/transaction/txn_table.h"
 #include "shardkv/machine/watch/change_log.h"
 
 #include <stdio.h>
@@ -239,6 +240,87 @@ static void test_lease_protects_a_transaction_until_it_expires(void **state)
     assert_int_equal(verb(TXN_ASK, LARGE).version, TXN_COMMITTED);
 }
 
+static void test_lease_is_not_renewed_forever(void **state)
+{
+    (void)state;
+    enum { STEP_MS = 60 * 1000, STEPS_MAX = TXN_LEASE_AGE_MS_MAX / STEP_MS };
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, 0);
+    pass_time(2ull * TXN_LEASE_AGE_MS_MAX); /* a jump of the clock */
+    int renewals = 0;
+    for (; renewals < 2 * STEPS_MAX && verb(TXN_RENEW, LARGE).error == 0; renewals++) {
+        if (renewals == STEPS_MAX / 2) {
+            restart();
+        }
+        pass_time(STEP_MS);
+    }
+    assert_in_range(renewals, STEPS_MAX - 1, STEPS_MAX + 1);
+    assert_int_equal(verb(TXN_ASK, LARGE).version, TXN_ABORTED);
+}
+
+/* With the epoch 0, and one condition unless it is large. */
+static int decide(uint64_t id, bool large, const char *key)
+{
+    struct buf keys = {0};
+    struct buf steps = {0};
+    txn_part_add_key(&keys, KEY(key));
+    txn_put(&steps, STEPS(STEP(TXN_IF_VERSION, "a", "")));
+    const struct txn_part part = {.verb = TXN_DECIDE,
+                                  .large = large,
+                                  .id = {{id, id}},
+                                  .keys = buf_view(&keys),
+                                  .key_count = 1,
+                                  .steps = large ? BYTES_EMPTY : buf_view(&steps)};
+    int error = run_part(&part).error;
+    buf_deinit(&keys);
+    buf_deinit(&steps);
+    return error;
+}
+
+static void test_leases_have_a_limit_of_their_own(void **state)
+{
+    (void)state;
+    uint64_t id = 0;
+    while (id < TXN_DECIDED_MAX && verb(TXN_BEGIN, id).error == 0) {
+        id++;
+    }
+    assert_int_equal(decide(TXN_DECIDED_MAX, false, K("")), 0);
+    assert_int_equal(id, TXN_SHARD_LEASES_MAX);
+    assert_int_equal(decide(0, true, K("ab")), ERR_INVALID);
+    assert_int_equal(decide(0, true, K("a")), 0);
+    restart();
+    assert_int_equal(verb(TXN_BEGIN, id).error, ERR_BUSY);
+    assert_int_equal(verb(TXN_FORGET, 0).error, 0);
+    assert_int_equal(verb(TXN_BEGIN, id).error, 0);
+}
+
+static uint64_t prepared_bytes(const char *prefix)
+{
+    return kv_machine_prepared_bytes(single.replica.machine, 0, KEY(prefix));
+}
+
+static void test_prepared_bytes_are_the_unfinished_writes_under_a_prefix(void **state)
+{
+    (void)state;
+    assert_int_equal(
+        prepare(LARGE, 0, STEPS(PUT("b1", "12345"), PUT("a", "1"), STEP(TXN_APPEND, "a", "2")))
+            .error,
+        0);
+    assert_int_equal(prepare(LARGE, 1,
+                             STEPS(PUT("b2", "1"), STEP(TXN_DELETE, "b3", ""),
+                                   STEP(TXN_IF_VERSION, "b4", ""), PUT("c", "123")))
+                         .error,
+                     0);
+    restart();
+    assert_int_equal(prepared_bytes(K("a")), 10);
+    assert_int_equal(prepared_bytes(K("b")), 16);
+    assert_int_equal(prepared_bytes(K("d")), 0);
+    assert_int_equal(prepared_bytes(""), 33);
+    assert_int_equal(verb(TXN_FINISH, LARGE).error, 0);
+    assert_int_equal(prepared_bytes(""), 13);
+    assert_int_equal(verb(TXN_CANCEL, LARGE).error, 0);
+    assert_int_equal(prepared_bytes(""), 0);
+}
+
 static void test_large_part_without_its_option_is_invalid(void **state)
 {
     (void)state;
@@ -259,16 +341,19 @@ static void test_changes_share_an_id_and_know_when_they_were_locked(void **state
     assert_int_equal(prepare(LARGE, 0, STEPS(PUT("a", "1"))).error, 0);
     pass_time(3000);
     assert_int_equal(prepare(LARGE, 1, STEPS(PUT("b", "1"))).error, 0);
-    pass_time(1000);
-    finish(LARGE, 2);
+    pass_time(500);
+    assert_int_equal(prepare(LARGE, 2, STEPS(PUT("b", "2"))).error, 0);
+    pass_time(500);
+    finish(LARGE, 3);
     struct change_piece *piece = mem_calloc(1, sizeof(*piece));
     assert_true(
         change_log_read_shard(kv_machine_changes(single.replica.machine), 0, 0, UINT64_MAX, piece));
-    assert_int_equal(piece->count, 2);
+    assert_int_equal(piece->count, 3);
     assert_true(piece->changes[0].txn > CHANGE_TXN_NONE);
     assert_int_equal(piece->changes[0].txn, piece->changes[1].txn);
     assert_in_range(piece->changes[0].locked_ms, 4000, 4010);
     assert_in_range(piece->changes[1].locked_ms, 1000, 1010);
+    assert_in_range(piece->changes[2].locked_ms, 1000, 1010);
     change_piece_release(piece);
     free(piece);
 }
@@ -305,6 +390,7 @@ static void test_scan_stops_before_the_nearest_lock(void **state)
     assert_int_equal(prepare(LARGE, 0, STEPS(PUT("c", "1"))).error, 0);
     assert_int_equal(prepare(LARGE, 1, STEPS(PUT("e", "1"))).error, 0);
     assert_int_equal(scan((struct kv_range){0}), 2);
+    assert_int_equal(scan((struct kv_range){.ignores_locks = true}), 4);
     assert_int_equal(scan((struct kv_range){.backward = true}), 1);
     assert_int_equal(scan((struct kv_range){.after_key = KEY(K("b"))}), ERR_BUSY);
     assert_int_equal(scan((struct kv_range){.after_key = KEY(K("c"))}), 1);
@@ -485,6 +571,9 @@ int main(void)
         TEST(test_steps_on_one_key_build_on_each_other_across_chunks),
         TEST(test_key_does_not_expire_between_its_chunks),
         TEST(test_lease_protects_a_transaction_until_it_expires),
+        TEST(test_lease_is_not_renewed_forever),
+        TEST(test_leases_have_a_limit_of_their_own),
+        TEST(test_prepared_bytes_are_the_unfinished_writes_under_a_prefix),
         TEST(test_large_part_without_its_option_is_invalid),
         TEST(test_changes_share_an_id_and_know_when_they_were_locked),
         TEST(test_scan_stops_before_the_nearest_lock),

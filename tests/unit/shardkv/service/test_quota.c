@@ -289,6 +289,73 @@ static void test_between_two_counts_only_what_is_new_fills_a_quota(void **state)
     assert_int_equal(put(fixture, "a/1", 1000), 0);
 }
 
+/* A PREPARE stores 1000 bytes. Returns the refusal. */
+static int run_large(struct fixture *fixture, enum txn_verb verb, uint64_t id)
+{
+    static const uint8_t value[997];
+    const struct txn_step step = {
+        .kind = TXN_PUT, .key = bytes_of_string("a/1"), .value = bytes_of(value, sizeof(value))};
+    struct buf steps = {0};
+    struct buf part = {0};
+    if (verb == TXN_PREPARE) {
+        txn_put(&steps, &step, 1);
+    }
+    txn_part_put(&part, &(struct txn_part){.verb = verb,
+                                           .large = true,
+                                           .id = {{id, id}},
+                                           .home = step.key,
+                                           .steps = buf_view(&steps)});
+    (void)ask(fixture, 0, NULL,
+              (struct op){.kind = OP_TXN_PART, .key = step.key, .value = buf_view(&part)}, 1);
+    buf_deinit(&steps);
+    buf_deinit(&part);
+    return fixture->refusals[0].error;
+}
+
+static void count_later(struct fixture *fixture, uint64_t bytes, uint64_t prepared_bytes)
+{
+    struct quota_count due;
+    fixture->now_ns += QUOTA_COUNT_MIN_NS;
+    assert_true(quota_gate_next_count(fixture->gates[0], fixture->now_ns, &due));
+    due.prepared_bytes = prepared_bytes;
+    quota_gate_counted(fixture->gates[0], &due, 0, bytes, fixture->now_ns);
+    quota_count_deinit(&due);
+}
+
+static void test_chunk_is_refused_only_if_a_new_count_leaves_no_room(void **state)
+{
+    struct fixture *fixture = *state;
+    set_quota(fixture, "", "a/", 0, 3500);
+    count(fixture, 0, 1000);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0);
+    count_later(fixture, 1000, 1000);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), ERR_BUSY);
+    count_later(fixture, 1000, 2000);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), ERR_NO_SPACE);
+    assert_keywords(fixture->text, "prefix 'a/' & too full for this transaction");
+    assert_int_equal(put(fixture, "a/1", 1), 0);
+
+    /* The first is canceled, and the others overwrite the same row. */
+    fixture->now_ns += NS_PER_S;
+    for (uint64_t id = 2; id < 8; id += 2) {
+        assert_int_equal(run_large(fixture, TXN_PREPARE, id), ERR_BUSY);
+        count_later(fixture, 1000, 0);
+        assert_int_equal(run_large(fixture, TXN_PREPARE, id), 0);
+        assert_int_equal(run_large(fixture, TXN_PREPARE, id + 1), 0);
+        fixture->now_ns += NS_PER_S;
+    }
+}
+
+static void test_begin_counts_toward_a_rate_and_renew_does_not(void **state)
+{
+    struct fixture *fixture = *state;
+    set_quota(fixture, "", "a/", 1, 0);
+    assert_int_equal(run_large(fixture, TXN_BEGIN, 1), 0);
+    assert_int_equal(run_large(fixture, TXN_BEGIN, 2), ERR_BUSY);
+    assert_int_equal(run_large(fixture, TXN_RENEW, 1), 0);
+}
+
 static void test_a_user_is_bounded_wherever_he_writes(void **state)
 {
     struct fixture *fixture = *state;
@@ -453,6 +520,8 @@ int main(void)
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
         TEST(test_between_two_counts_only_what_is_new_fills_a_quota),
+        TEST(test_chunk_is_refused_only_if_a_new_count_leaves_no_room),
+        TEST(test_begin_counts_toward_a_rate_and_renew_does_not),
         TEST(test_a_user_is_bounded_wherever_he_writes),
         TEST(test_groups_share_a_rate_by_what_is_asked_of_them),
         TEST(test_shares_stay_while_a_group_is_silent_for_a_moment),
