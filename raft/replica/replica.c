@@ -306,6 +306,7 @@ void replica_peer_closed(struct replica *replica, uint64_t peer)
 void replica_unreachable(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
+        replica__loss_unreachable(replica, peer);
         raft_core_unreachable(replica->core, peer);
     }
 }
@@ -354,6 +355,7 @@ static void take_ready(struct replica *replica)
         raft_core_accept(replica->core);
     }
     raft_core_status(replica->core, &replica->status);
+    replica->loss.has_known_leader = replica->loss.has_known_leader || replica->status.leader != 0;
 }
 
 static void send_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)

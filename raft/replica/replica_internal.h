@@ -137,6 +137,9 @@ struct entry_loss {
     struct raft_position goal;      /* a commit of the current leader; zero: none was heard yet */
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
+    uint64_t unreachable[RAFT_MEMBERS_MAX]; /* peers to which a connection has failed */
+    uint32_t unreachable_count;
+    bool has_known_leader; /* since the start of this process */
 };
 
 /* See replica_lag.c. Loop. */
@@ -186,6 +189,7 @@ struct peer_seen {
     uint64_t incarnation;
     uint64_t foundation;
     uint64_t tick;                /* when it came */
+    uint64_t first_tick;          /* when the first one came from this disk */
     struct raft_position members; /* where its newest membership stands */
     struct raft_position last;    /* of its log; these three only from frames that count */
     struct raft_position stored;  /* the newest committed entry that this disk ever had */
@@ -396,6 +400,8 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
 /* Puts the current evidence into `sender`. */
 void replica__loss_stamp(struct replica *replica);
 void replica__loss_tick(struct replica *replica);
+/* A connection to `peer` has failed, so elections do not wait long for its report. */
+void replica__loss_unreachable(struct replica *replica, uint64_t peer);
 
 /* replica_lag.c */
 uint64_t replica__group_commit(const struct replica *replica);

@@ -14,6 +14,9 @@
  *
  * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
  * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
+ * A restarted peer may not know that its last entries are committed. So until a replica has known a
+ * leader, it waits for every voter's report, and lets the most up-to-date log win. Both waits are
+ * bounded, because a voter may be down or unable to win.
  *
  * If such a candidate has won nevertheless, a replica that has the missing entries ignores it, and
  * keeps them for the operator. */
@@ -25,6 +28,8 @@
 #include "raft/replica/storage/loss_marker.h"
 
 #include <inttypes.h>
+
+enum { WAIT_ELECTIONS = 10 }; /* election timeouts that a started replica waits for a voter */
 
 static void advance(struct raft_position *position, struct raft_position to)
 {
@@ -207,14 +212,49 @@ static bool may_support(const struct replica *replica, struct raft_position last
            (replica->loss.id == 0 || is_best_log(replica, last) || MUTANT(reverted_replica_votes));
 }
 
-/* After a start, the other voters get one election timeout to report a loss. */
-static bool awaits_evidence(const struct replica *replica)
+static bool is_unreachable(const struct entry_loss *loss, uint64_t peer)
+{
+    for (uint32_t i = 0; i < loss->unreachable_count; i++) {
+        if (loss->unreachable[i] == peer) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void replica__loss_unreachable(struct replica *replica, uint64_t peer)
+{
+    struct entry_loss *loss = &replica->loss;
+    if (loss->unreachable_count < RAFT_MEMBERS_MAX && !is_unreachable(loss, peer)) {
+        loss->unreachable[loss->unreachable_count++] = peer;
+    }
+}
+
+/* Whether `voter` has, or may still report, a log that is more up to date than `last`. */
+static bool awaits_voter(const struct replica *replica, uint64_t voter, struct raft_position last)
+{
+    const struct peer_seen *seen = replica__seen(replica, voter);
+    uint64_t timeout = replica->options.election_ticks;
+    if (seen == NULL) {
+        uint64_t elections = is_unreachable(&replica->loss, voter) ? 1 : WAIT_ELECTIONS;
+        return replica->tick_count < elections * timeout;
+    }
+    return replica__is_there(replica, seen) && raft_position_before(last, seen->last) &&
+           replica->tick_count - seen->first_tick < WAIT_ELECTIONS * timeout;
+}
+
+/* Whether it is too early after the start to elect a log that ends at `last` together with the
+ * sender of `frame`. A sender that reports no log is of a new group or of an earlier version. */
+static bool awaits_better_log(const struct replica *replica, const struct msg_frame *frame,
+                              struct raft_position last)
 {
     const struct raft_membership *membership = &replica->status.membership;
-    bool is_new = replica->tick_count < replica->options.election_ticks;
-    for (uint32_t i = 0; is_new && i < membership->count; i++) {
+    if (replica->loss.has_known_leader || frame->last_index == 0) {
+        return false;
+    }
+    for (uint32_t i = 0; i < membership->count; i++) {
         if (is_other_voter(replica, &membership->members[i]) &&
-            replica__seen(replica, membership->members[i].id) == NULL) {
+            awaits_voter(replica, membership->members[i].id, last)) {
             return true;
         }
     }
@@ -227,8 +267,8 @@ static bool may_answer_candidate(const struct replica *replica, const struct msg
     if (raft_position_before(request->position, replica->status.last)) {
         return true; /* the core refuses it */
     }
-    bool may_wait = frame->last_index != 0 && !request->leader_transfer;
-    return may_support(replica, request->position) && !(may_wait && awaits_evidence(replica));
+    return may_support(replica, request->position) &&
+           (request->leader_transfer || !awaits_better_log(replica, frame, request->position));
 }
 
 /* ---- replication ---- */
@@ -287,7 +327,8 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
         return may_answer_candidate(replica, frame, message);
     case RAFT_MSG_PREVOTE_REPLY:
     case RAFT_MSG_VOTE_REPLY:
-        return message->reject || may_support(replica, replica->status.last);
+        return message->reject || (may_support(replica, replica->status.last) &&
+                                   !awaits_better_log(replica, frame, replica->status.last));
     case RAFT_MSG_TIMEOUT_NOW:
         return loss->id == 0;
     case RAFT_MSG_APPEND:

@@ -125,11 +125,13 @@ static struct peer_seen *see(struct replica *replica, const struct msg_frame *fr
         before == NULL || !raft_position_equal(before->members, members_of(frame));
     struct peer_seen *seen =
         before != NULL ? &replica->seen[before - replica->seen] : place_for_another(replica);
-    const struct peer_seen kept = news ? (struct peer_seen){0} : *seen;
+    const struct peer_seen kept =
+        news ? (struct peer_seen){.first_tick = replica->tick_count} : *seen;
     *seen = (struct peer_seen){.id = frame->from,
                                .incarnation = frame->from_incarnation,
                                .foundation = frame->foundation,
                                .tick = replica->tick_count,
+                               .first_tick = kept.first_tick,
                                .members = members_of(frame),
                                .last = kept.last,
                                .stored = kept.stored,

@@ -197,6 +197,117 @@ static void test_reverted_majority_follows_the_intact_replica(void **state)
     }
 }
 
+/* Only the leader and the follower store the write, and the follower is reverted. The leader is down
+ * too, and its disk does not say that the write is committed. */
+static struct group start_group_with_one_copy(uint64_t seed)
+{
+    struct group group = start_group(seed);
+    crash(&group, group.other);
+    put_new(&group);
+    crash(&group, group.leader);
+    revert(&group, group.follower);
+    return group;
+}
+
+/* The network reports no failed sends, as when a connection is still being made. */
+static void silence_losses(struct group *group)
+{
+    struct harness_net net = harness_net_reliable();
+    net.report_losses = false;
+    harness_set_net(group->harness, &net);
+}
+
+static void test_restarted_group_elects_the_longest_log(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= 2 * SEEDS; seed++) {
+        struct group group = start_group_with_one_copy(seed);
+        harness_start_all(group.harness);
+        assert_int_equal(harness_wait_leader(group.harness, 3 * SIM_S / 2), group.leader);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* With an odd seed, the stale replica has known a leader, so only the reverted one waits. */
+static void test_restarted_replica_waits_for_a_slow_connection(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        silence_losses(&group);
+        harness_connect(group.harness, group.other, false);
+        put_new(&group);
+        crash(&group, group.leader);
+        revert(&group, group.follower);
+        if (seed % 2 == 0) {
+            crash(&group, group.other);
+        }
+        harness_connect(group.harness, group.other, true);
+        harness_connect(group.harness, group.leader, false);
+        harness_start_all(group.harness);
+        assert_int_equal(harness_wait_leader(group.harness, 2 * SIM_S), -1);
+        harness_heal(group.harness);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+static void test_longest_log_that_cannot_win_delays_the_election_briefly(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group_with_one_copy(seed);
+        harness_forget_entries(group.harness);
+        harness_cut(group.harness, group.follower, group.leader, true);
+        harness_cut(group.harness, group.other, group.leader, true);
+        harness_start_all(group.harness);
+        assert_int_equal(harness_wait_leader(group.harness, 2 * SIM_S), -1);
+        assert_int_not_equal(harness_wait_leader(group.harness, 3 * SIM_S), -1);
+        end_group(&group);
+    }
+}
+
+static void test_wait_for_an_absent_voter_is_bounded(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        bool is_refused = seed % 2 == 0;
+        if (!is_refused) {
+            silence_losses(&group);
+        }
+        for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+            crash(&group, slot);
+        }
+        start(&group, group.follower);
+        start(&group, group.other);
+        uint64_t limit_ns = is_refused ? 3 * SIM_S / 2 : 5 * SIM_S;
+        assert_int_not_equal(harness_wait_leader(group.harness, limit_ns), -1);
+        end_group(&group);
+    }
+}
+
+/* The restarted follower never hears the third voter. The leader is cut off until it steps down. */
+static void test_replica_that_has_known_a_leader_does_not_wait(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        silence_losses(&group);
+        crash(&group, group.other);
+        crash(&group, group.follower);
+        start(&group, group.follower);
+        put_new(&group);
+        harness_connect(group.harness, group.leader, false);
+        harness_run_for(group.harness, 4 * SIM_S / 5);
+        assert_int_equal(harness_leader(group.harness), -1);
+        harness_heal(group.harness);
+        assert_int_not_equal(harness_wait_leader(group.harness, SIM_S), -1);
+        end_group(&group);
+    }
+}
+
 /* The image has uncommitted entries at indexes that the replica later acknowledged for others. */
 static void test_reverted_replica_applies_no_overwritten_entry(void **state)
 {
@@ -280,6 +391,11 @@ int main(void)
         cmocka_unit_test(test_reverted_follower_elects_no_leader_that_lacks_its_writes),
         cmocka_unit_test(test_reverted_leader_is_detected_by_a_follower),
         cmocka_unit_test(test_reverted_majority_follows_the_intact_replica),
+        cmocka_unit_test(test_restarted_group_elects_the_longest_log),
+        cmocka_unit_test(test_restarted_replica_waits_for_a_slow_connection),
+        cmocka_unit_test(test_longest_log_that_cannot_win_delays_the_election_briefly),
+        cmocka_unit_test(test_wait_for_an_absent_voter_is_bounded),
+        cmocka_unit_test(test_replica_that_has_known_a_leader_does_not_wait),
         cmocka_unit_test(test_reverted_replica_applies_no_overwritten_entry),
         cmocka_unit_test(test_replica_keeps_writes_that_a_reverted_majority_has_lost),
         cmocka_unit_test(test_lagging_follower_is_reported_steadily),
