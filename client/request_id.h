@@ -23,4 +23,12 @@ enum { REQUEST_ATTEMPT_MS_MAX = REQUEST_WINDOW_MS / 2 };
 int client__start_once(struct skv_client *client, const struct skv_command *command,
                        struct request_id id, uint32_t manner, skv_done_fn done, void *context);
 
+/* Asks for the result of an earlier client__start_once, and never executes the command. If it has no
+ * result yet, this records SKV_VERSION_MISMATCH as its result, so no attempt can execute later.
+ *
+ * SKV_INVALID with the version RESULT_ID_REUSED means that the command has a result in a single shard,
+ * which only a repetition of the command can read. Any other refusal means that nothing was learned. */
+int client__start_fence(struct skv_client *client, const struct skv_command *command,
+                        struct request_id id, skv_done_fn done, void *context);
+
 #endif

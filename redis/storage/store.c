@@ -211,14 +211,15 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
     return store_read(store, commands, count, results, NULL);
 }
 
-struct skv_result store_run_once(struct store *store, struct skv_command command,
-                                 struct request_id id)
+static struct skv_result run_request(struct store *store, const struct skv_command *command,
+                                     struct request_id id, bool fences)
 {
     struct skv_result result;
     struct window window = {.fiber = fiber_current(), .left = 1};
     struct operation operation = {&window, &result, NULL};
     metric_add(&redis_cluster_write_count, 1);
-    int error = client__start_once(store->client, &command, id, 0, on_done, &operation);
+    int error = fences ? client__start_fence(store->client, command, id, on_done, &operation)
+                       : client__start_once(store->client, command, id, 0, on_done, &operation);
     if (error != 0) {
         return (struct skv_result){.outcome = SKV_NOT_DONE, .code = -error};
     }
@@ -228,6 +229,20 @@ struct skv_result store_run_once(struct store *store, struct skv_command command
     fiber_suspend();
     store->admitted_count++;
     return result;
+}
+
+struct skv_result store_run_once(struct store *store, struct skv_command command,
+                                 struct request_id id)
+{
+    return run_request(store, &command, id, false);
+}
+
+struct skv_result store_settle(struct store *store, struct skv_command command,
+                               struct request_id id)
+{
+    struct skv_result result = run_request(store, &command, id, true);
+    bool has_record = result.code == SKV_INVALID && result.version == RESULT_ID_REUSED;
+    return has_record ? store_run_once(store, command, id) : result;
 }
 
 bool store_is_outage(int code)

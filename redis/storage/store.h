@@ -32,6 +32,10 @@ int store_read(struct store *store, const struct skv_command *commands, size_t c
  * the first result. */
 struct skv_result store_run_once(struct store *store, struct skv_command command,
                                  struct request_id id);
+/* Suspends. Returns the result of an earlier store_run_once, and never executes the write. If it had
+ * none, it now fails with SKV_VERSION_MISMATCH. After any other failure, its outcome is still unknown. */
+struct skv_result store_settle(struct store *store, struct skv_command command,
+                               struct request_id id);
 
 /* How many commands may share a transaction. A rate limit counts cluster operations, and never admits
  * a transaction with too many shards. So the number starts low, grows with each operation, and is 1

@@ -3,6 +3,7 @@
 #include "redis/storage/transaction/internal.h"
 
 #include "base/assert.h"
+#include "base/log.h"
 #include "base/rng.h"
 #include "redis/runtime/fiber.h"
 #include "redis/runtime/loop.h"
@@ -69,9 +70,10 @@ enum skv_outcome tx_settle(struct store *store, struct tx_doubt *doubt)
 {
     enum skv_outcome outcome = SKV_UNKNOWN;
     while (outcome == SKV_UNKNOWN && loop_monotonic_ms() - doubt->sent_ms < SETTLE_MS_MAX) {
-        struct skv_result result = store_run_once(store, doubt->command, doubt->id);
+        struct skv_result result = store_settle(store, doubt->command, doubt->id);
         if (is_final(result)) {
             outcome = result.outcome;
+            log_event(LOG_INFO, "redis.commit_settled", "executed=%d", outcome == SKV_DONE);
         } else {
             fiber_sleep_ms(RETRY_MS);
         }

@@ -1,14 +1,16 @@
 """A blocking pop whose client does not receive the reply loses no element, and one whose client does repeats none."""
 import contextlib
 import os
+import signal
 import socket
 import struct
 import unittest
 from pathlib import Path
+from unittest import mock
 
-from cluster import Cluster, wait_until
+from cluster import Cluster, is_stopped, wait_until
 from page_rows import MeteredGateway, await_value
-from redis_gateway import BIN_DIR, encode
+from redis_gateway import BIN_DIR, Gateway, encode
 
 LIST = [b"a", b"b", b"c"]
 SCORES = [b"a", b"-inf", b"b", b"0.10000000000000001", b"c", b"3"]
@@ -27,6 +29,7 @@ class AbandonedPops(unittest.TestCase):
         plain = cluster.environment
         cluster.environment = plain | {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"),
                                        "STALL_SYNC_FILE": str(cls.stall_file), "ASAN_OPTIONS": "verify_asan_link_order=0"}
+        cls.stalling_environment = cluster.environment
         cls.cluster = cls.enterClassContext(cluster)
         cluster.environment = plain
 
@@ -62,6 +65,13 @@ class AbandonedPops(unittest.TestCase):
     def await_returns(self, count):
         wait_until(lambda: self.gateway.metric("returned_pop_total") == count, "the elements are back")
 
+    def await_settled(self, count):
+        await_value(lambda: self.gateway.log().count("redis.commit_settled") >= count, True)
+
+    def pause_gateway(self):
+        self.gateway.process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: is_stopped(self.gateway.process.pid), "the gateway is paused")
+
     def test_a_client_that_leaves_during_the_commit_loses_nothing(self):
         self.start()
         commands = ["BLPOP list 0", "BRPOP none list 0", "BLMPOP 0 1 list LEFT COUNT 2", "BLMPOP 0 1 list RIGHT COUNT 9",
@@ -94,11 +104,43 @@ class AbandonedPops(unittest.TestCase):
 
     def test_a_commit_that_outlasts_the_timeout_loses_nothing(self):
         self.start("--timeout=2s")
-        for number, command in enumerate(("BLPOP list 0", "BLMPOP 0 1 list LEFT COUNT 9"), 1):
+        for command in ("BLPOP list 0", "BLMPOP 0 1 list LEFT COUNT 9"):
+            number = self.gateway.log().count("redis.commit_settled") + 1
             with self.commit_in_flight(command) as client, self.cluster.stopped_group(), self.assertRaises(ConnectionError):
                 self.fail(client.read())
-            self.await_returns(number)
+            self.await_settled(number)
             self.assert_unchanged()
+
+    def test_a_commit_that_was_lost_does_not_overwrite_a_later_write(self):
+        self.start("--timeout=2s")
+        self.assertEqual(self.client("RPUSH", "{tag}list", "a"), 1)
+        popper, writer = (self.enterContext(self.gateway.client()) for _ in range(2))
+        self.assertEqual([popper("PING"), writer("PING")], ["PONG"] * 2)
+        self.addCleanup(self.stall_file.unlink, missing_ok=True)
+        self.stall_file.touch()
+        # The replicas hang in the sync of this write, so the next commit stays in their memory.
+        self.cluster.ctl("put", "--timeout=500ms", "blocker", "x")
+        before = self.gateway.metric("cluster_write_total")
+        self.pause_gateway()  # both clients share a batch
+        popper.send("BLPOP", "{tag}list", 0)
+        writer.socket.sendall(encode("RPUSH", "{tag}list", "b") + encode("SET", "{tag}x", "old"))
+        self.gateway.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: self.gateway.metric("cluster_write_total") > before, "the gateway commits the batch")
+        with self.cluster.stopped_group():
+            self.assertRaises(ConnectionError, writer.read)
+            self.pause_gateway()
+        for number in (1, 2, 3):
+            self.cluster.kill(number)
+        self.stall_file.unlink()
+        with mock.patch.object(self.cluster, "environment", self.stalling_environment):
+            for number in (1, 2, 3):
+                self.cluster.start_replica(number)
+        with Gateway(self.cluster) as other, other.client() as client:
+            await_value(lambda: client("SET", "{tag}x", "new"), "OK")
+            self.gateway.process.send_signal(signal.SIGCONT)
+            self.await_settled(1)
+            self.assertEqual(client("GET", "{tag}x"), b"new")
+            await_value(lambda: client("LINDEX", "{tag}list", 0), b"a")
 
     def test_a_graceful_shutdown_waits_for_the_elements(self):
         self.start("--stop-grace=60s")

@@ -1,0 +1,56 @@
+/* Ends a write with a request ID without executing it (client/request_id.h). */
+#include "client/request_id.h"
+
+#include "client/batching.h"
+#include "client/client_internal.h"
+#include "proto/shard_hash.h"
+#include "proto/transaction.h"
+
+#include <stdlib.h>
+
+/* Gives the first key of the lowest shard, which keeps the record. It is a view into `packed`. */
+static int find_home(struct bytes packed, uint32_t shard_count, struct bytes *home)
+{
+    struct txn_step *steps = NULL;
+    uint32_t count = 0;
+    int error = shard_count > 0 ? txn_read_large(packed, &steps, &count) : ERR_UNAVAILABLE;
+    uint32_t lowest = UINT32_MAX;
+    for (uint32_t i = 0; error == 0 && i < count; i++) {
+        uint32_t shard = shard_of_key(steps[i].key, shard_count);
+        if (shard < lowest) {
+            lowest = shard;
+            *home = steps[i].key;
+        }
+    }
+    free(steps);
+    return error;
+}
+
+int client__start_fence(struct skv_client *client, const struct skv_command *command,
+                        struct request_id id, skv_done_fn done, void *context)
+{
+    struct bytes home = bytes_of(command->key, command->key_size);
+    uint64_t fingerprint = 0;
+    if (command->op == SKV_TXN) {
+        struct bytes packed = bytes_of(command->value, command->value_size);
+        int error = find_home(packed, client_shard_count(client), &home);
+        if (error != 0) {
+            return error;
+        }
+        fingerprint = request_fingerprint(0, packed);
+    }
+    struct buf value = {0};
+    txn_part_put(&value, &(struct txn_part){.verb = TXN_RESOLVE, .failure = ERR_VERSION_MISMATCH});
+    const struct skv_command resolve = {.op = (enum skv_op)OP_TXN_PART,
+                                        .key = home.data,
+                                        .key_size = home.size,
+                                        .value = value.data,
+                                        .value_size = value.size,
+                                        .timeout_ms = command->timeout_ms};
+    const struct request_tag tag = request_tag_of(id, fingerprint);
+    const struct request_tag *tags[] = {&tag};
+    atomic_uint started;
+    int error = client__start_together(client, &resolve, tags, 1, 0, done, &context, &started);
+    buf_deinit(&value);
+    return error;
+}
