@@ -58,8 +58,8 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
 
 /* If this run's commit has an unknown outcome, the result gets a `doubt`. It costs a request ID. */
 void tx_track_outcome(struct tx *tx);
-/* Suspends, for up to five minutes. Takes `doubt`. Repeats the commit, which executes at most once,
- * until the cluster reports its outcome. */
+/* Suspends, for up to five minutes. Takes `doubt`. Asks the cluster for the commit's outcome. A commit
+ * that has not been executed by then never will be. */
 enum skv_outcome tx_settle(struct store *store, struct tx_doubt *doubt);
 
 /* Discards all changes, and fails the transaction with this Redis error. */
@@ -69,6 +69,9 @@ _Noreturn void tx_abort(struct tx *tx, const char *format, ...)
 _Noreturn void tx_fail(struct tx *tx, enum skv_outcome outcome, int code);
 /* Discards all changes, and runs the body again. */
 _Noreturn void tx_retry(struct tx *tx);
+/* The same, after a write of the body's own has found that this object's version is outdated. Repeated
+ * conflicts make the key's other writers wait. */
+_Noreturn void tx_conflict(struct object *object);
 /* Whether the run has fetched the key from the cluster, and it existed. Does not suspend. */
 bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key);
 /* Catches an abort. After false, the caller may only clean up, and must call tx_rethrow. */

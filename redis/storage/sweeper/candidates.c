@@ -3,11 +3,7 @@
 #include "proto/transaction.h"
 #include "redis/storage/tx.h"
 
-enum {
-    DELETE_WINDOW = TXN_SHARDS_MAX - 1, /* without a tag, each page can be in another shard */
-    CONDITIONAL_TRIES = 2,
-    TRIES_MAX = 8,
-};
+enum { DELETE_WINDOW = TXN_SHARDS_MAX - 1 }; /* without a tag, each page can be in another shard */
 
 void candidates_reset(struct candidates *key, const struct row_name *name)
 {
@@ -75,6 +71,7 @@ static void keep_reachable(struct tx *tx, void *context)
         tree_visit_pages(object_tree(object), keep_page, key);
         tree_visit_pages(object_index(object), keep_page, key);
     }
+    candidates_drop_kept(key);
     key->version = object_version(object);
     key->expire_at_ms = object->expire_at_ms;
 }
@@ -83,11 +80,10 @@ int candidates_drop_reachable(struct candidates *key, struct store *store)
 {
     struct tx_result result;
     tx_run(store, keep_reachable, key, &result);
-    candidates_drop_kept(key);
     return result.code;
 }
 
-static int delete_last(struct candidates *key, struct store *store, size_t count, bool conditional)
+static int delete_last(struct candidates *key, struct store *store, size_t count)
 {
     struct txn_step steps[DELETE_WINDOW + 1];
     struct buf rows = {0};
@@ -102,10 +98,6 @@ static int delete_last(struct candidates *key, struct store *store, size_t count
     }
     steps[count] = (struct txn_step){
         .kind = TXN_IF_VERSION, .key = buf_view(&key->head), .version = key->version};
-    if (!conditional && key->version != 0) {
-        /* Any condition on the head keeps a backup from having the deletion with an older head. */
-        steps[count].kind = TXN_IF_PRESENT;
-    }
     txn_put(&packed, steps, (uint32_t)count + 1);
     const struct skv_command command = {.op = SKV_TXN,
                                         .key = steps->key.data,
@@ -120,22 +112,41 @@ static int delete_last(struct candidates *key, struct store *store, size_t count
     return code;
 }
 
-/* A restore can bring back a head that refers to these pages, so the deletion depends on the head's
- * version. That never succeeds for a hot key. But a restore writes a head only once: after two
- * changes, clients are writing the key, and a restore would fail its read-back anyway. */
+struct deletion {
+    struct candidates *key;
+    uint64_t count;
+};
+
+/* A restore can bring back a head that refers to these pages, so each deletion depends on the head's
+ * version. The pages' own versions would not do, because a restore does not write rows that are equal.
+ * On a hot key, the conflicts lead to a claim, which holds off the writers. */
+static void delete_unreachable(struct tx *tx, void *context)
+{
+    struct deletion *deletion = context;
+    struct candidates *key = deletion->key;
+    keep_reachable(tx, key);
+    while (key->pages.count > 0) {
+        size_t count = key->pages.count < DELETE_WINDOW ? key->pages.count : DELETE_WINDOW;
+        int code = delete_last(key, tx_store(tx), count);
+        if (code == SKV_VERSION_MISMATCH) {
+            tx_conflict(tx_get(tx, key->db, buf_view(&key->key)));
+        }
+        if (code != SKV_OK) {
+            tx_fail(tx, SKV_NOT_DONE, code);
+        }
+        key->pages.count -= count;
+        deletion->count += count;
+    }
+}
+
 int candidates_delete(struct candidates *key, struct store *store, uint64_t *deleted_count)
 {
-    int code = SKV_VERSION_MISMATCH;
-    for (unsigned tries = 0; code == SKV_VERSION_MISMATCH && tries < TRIES_MAX; tries++) {
-        code = candidates_drop_reachable(key, store);
-        while (code == SKV_OK && key->pages.count > 0) {
-            size_t count = key->pages.count < DELETE_WINDOW ? key->pages.count : DELETE_WINDOW;
-            code = delete_last(key, store, count, tries < CONDITIONAL_TRIES);
-            if (code == SKV_OK) {
-                key->pages.count -= count;
-                *deleted_count += count;
-            }
-        }
-    }
-    return code;
+    struct tx_result result;
+    struct deletion deletion;
+    do { /* much garbage can take longer than one transaction may retry */
+        deletion = (struct deletion){.key = key};
+        tx_run(store, delete_unreachable, &deletion, &result);
+        *deleted_count += deletion.count;
+    } while (result.code == SKV_BUSY && deletion.count > 0);
+    return result.code;
 }

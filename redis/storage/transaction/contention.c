@@ -92,6 +92,12 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
     tx_retry(tx);
 }
 
+void tx_conflict(struct object *object)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    tx__conflict(entry->tx, entry);
+}
+
 static bool is_due_for_check(uint64_t hash)
 {
     static struct streak {

@@ -1,6 +1,8 @@
 """Unused pages disappear, and all others stay. Each test has its own key prefix."""
 import random
+import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Cluster
 from page_rows import (
@@ -63,6 +65,29 @@ class Sweeper(unittest.TestCase):
         _, uncached = self.start("own:a:")
         self.assertEqual([uncached("LRANGE", key, 0, -1) for key in ("trimmed", "changed", "recreated", "moved")],
                          [ELEMENTS[:60], [b"x", *ELEMENTS[1:]], ELEMENTS, ELEMENTS])
+
+    def test_the_garbage_of_a_hot_key_is_deleted_while_it_is_written(self):
+        gateway, client = self.start("hot:")
+        self.fill(client, "list")
+        done = threading.Event()
+
+        def write(rank):
+            with gateway.client() as writer:
+                while not done.is_set():
+                    for element in (ELEMENTS[rank + 1], ELEMENTS[rank]):
+                        self.assertEqual(writer("LSET", "list", rank, element), "OK")
+
+        with ThreadPoolExecutor() as pool:
+            writers = [pool.submit(write, rank) for rank in (0, 100, 200)]
+            try:
+                await_value(lambda: gateway.metric("sweep_deleted_rows_total") >= 100, True)
+            finally:
+                done.set()
+        for writer in writers:
+            writer.result()
+        await_value(lambda: count_auxiliary(list_rows(cluster, "hot:")), {"hot:0:list": 10})
+        _, uncached = self.start("hot:")
+        self.assertEqual(uncached("LRANGE", "list", 0, -1), ELEMENTS)
 
     def test_a_graceful_shutdown_leaves_no_garbage(self):
         gateway, client = self.start("stop:", "--stop-grace=60s")
