@@ -112,26 +112,28 @@ class AbandonedPops(unittest.TestCase):
             self.assert_unchanged()
 
     def test_a_commit_that_was_lost_does_not_overwrite_a_later_write(self):
-        self.start("--timeout=2s")
+        self.start("--timeout=5s")
         self.assertEqual(self.client("RPUSH", "{tag}list", "a"), 1)
         popper, writer = (self.enterContext(self.gateway.client()) for _ in range(2))
         self.assertEqual([popper("PING"), writer("PING")], ["PONG"] * 2)
-        self.addCleanup(self.stall_file.unlink, missing_ok=True)
-        self.stall_file.touch()
-        # The replicas hang in the sync of this write, so the next commit stays in their memory.
-        self.cluster.ctl("put", "--timeout=500ms", "blocker", "x")
-        before = self.gateway.metric("cluster_write_total")
+        reads, writes = (self.gateway.metric(name) for name in ("row_read_total", "cluster_write_total"))
         self.pause_gateway()  # both clients share a batch
         popper.send("BLPOP", "{tag}list", 0)
         writer.socket.sendall(encode("RPUSH", "{tag}list", "b") + encode("SET", "{tag}x", "old"))
-        self.gateway.process.send_signal(signal.SIGCONT)
-        wait_until(lambda: self.gateway.metric("cluster_write_total") > before, "the gateway commits the batch")
         with self.cluster.stopped_group():
+            self.gateway.process.send_signal(signal.SIGCONT)
+            wait_until(lambda: self.gateway.metric("row_read_total") > reads, "the gateway reads the list")
+            self.assertEqual(self.client("PING"), "PONG")
+            self.pause_gateway()
+        # The replicas answer that read before this write, but die before they see the commit.
+        self.cluster.ctl("put", "marker", "x").check_returncode()
+        with self.cluster.stopped_group():
+            self.gateway.process.send_signal(signal.SIGCONT)
+            wait_until(lambda: self.gateway.metric("cluster_write_total") > writes, "the gateway commits the batch")
             self.assertRaises(ConnectionError, writer.read)
             self.pause_gateway()
-        for number in (1, 2, 3):
-            self.cluster.kill(number)
-        self.stall_file.unlink()
+            for number in (1, 2, 3):
+                self.cluster.kill(number)
         with mock.patch.object(self.cluster, "environment", self.stalling_environment):
             for number in (1, 2, 3):
                 self.cluster.start_replica(number)
@@ -140,7 +142,7 @@ class AbandonedPops(unittest.TestCase):
             self.gateway.process.send_signal(signal.SIGCONT)
             self.await_settled(1)
             self.assertEqual(client("GET", "{tag}x"), b"new")
-            await_value(lambda: client("LINDEX", "{tag}list", 0), b"a")
+            self.assertEqual(client("LRANGE", "{tag}list", 0, -1), [b"a"])
 
     def test_a_graceful_shutdown_waits_for_the_elements(self):
         self.start("--stop-grace=60s")
