@@ -21,7 +21,7 @@ def now_ms() -> int:
 class Recording:
     def __init__(self, faults: Faults) -> None:
         self.ctl = faults.ctl
-        self.place = faults.round.directory / NAME
+        self.place = faults.round.directory / f"{NAME}-{faults.round.counts[NAME]}"
         self.follower: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -74,8 +74,12 @@ def run(faults: Faults, rng: random.Random) -> None:
     finally:
         recording.stop()
     expect(recording.covers(without_follower), f"the journal in {recording.place} has a gap although no server failed")
-    check_point(faults.round, recording.place, without_follower)
-    if recording.covers(before_crash):  # the group may have flushed changes that it had not delivered
-        check_point(faults.round, recording.place, before_crash)
-        faults.round.count("points before a group crash")
-    shutil.rmtree(recording.place)
+
+    def check() -> None:
+        check_point(faults.round, recording.place, without_follower)
+        if recording.covers(before_crash):  # the group may have flushed changes that it had not delivered
+            check_point(faults.round, recording.place, before_crash)
+            faults.round.count("points before a group crash")
+        shutil.rmtree(recording.place)
+
+    faults.round.check_later(NAME, check)

@@ -35,6 +35,7 @@ from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
 from gateways import KILL, Gateways  # noqa: E402
+from large_snapshots import LargeSnapshots  # noqa: E402
 from large_txns import LargeTransactions  # noqa: E402
 from loads import Loads  # noqa: E402
 from locks import Locks  # noqa: E402
@@ -54,7 +55,6 @@ from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
 from schedule import Schedule  # noqa: E402
-from snapshot_order import LargeSnapshots, OrderedWrites  # noqa: E402
 from space import Compactions, Queue  # noqa: E402
 from tenant_jobs import TenantJobs  # noqa: E402
 from tenants import (  # noqa: E402
@@ -70,7 +70,7 @@ from workload import Round, Workload, now  # noqa: E402
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
-    OrderedWrites, LargeSnapshots,
+    LargeSnapshots,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
@@ -201,6 +201,7 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         if frame := sys._current_frames().get(thread.ident or 0) if thread.is_alive() else None:
             raise Violation(f"{thread.name} makes no progress, although the faults are over. Its last error was "
                             f"{round_.workloads[thread.name].last_error!r}, and it is at\n{''.join(traceback.format_stack(frame))}")
+    round_.await_checks()
     round_.note("final checks of the workloads", show=True)
     for workload in running:
         if not round_.aborted.is_set() and not any(failure.startswith(workload.name) for failure in round_.failures):

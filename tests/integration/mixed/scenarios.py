@@ -161,16 +161,20 @@ class Scenarios:
                     self.cluster.stop(server, signal.SIGKILL)
             for server in participant.servers + coordinator.servers:
                 self.cluster.start(server)
-            place, began = self.round.directory / "backup-after-crash", now()
+            place, began = self.round.directory / f"backup-after-crash-{self.round.counts['group-crash']}", now()
             result = self.ctl("backup", place)
             ended = now()
             for server in participant.servers + coordinator.servers:
                 self.cluster.await_healthy(server)
-        if result.code == 0:
-            check_restore(self.round, "the backup after a group crash", place, began, ended)
-        else:
+        if result.code != 0:
             self.round.tolerate("the backup after a group crash", result, began)
-        shutil.rmtree(place, ignore_errors=True)
+
+        def check() -> None:
+            if result.code == 0:
+                check_restore(self.round, "the backup after a group crash", place, began, ended)
+            shutil.rmtree(place, ignore_errors=True)
+
+        self.round.check_later("group-crash", check)
 
     def no_owner(self, rng: random.Random) -> None:
         """All groups leave, which freezes every shard, and join again. A TTL must keep running meanwhile."""

@@ -118,6 +118,7 @@ class Round:
         self.restore_lock = threading.Lock()  # one scratch cluster at a time
         self._keep_going = keep_going
         self._lock = threading.Lock()
+        self._checks: list[threading.Thread] = []
         self._fault_starts: list[float] = []
         self._fault_ends: list[float] = []
 
@@ -146,6 +147,19 @@ class Round:
                 self.note(f"FAILED {self.failures[-1]}", show=True)
             if fatal or not self._keep_going:
                 self.aborted.set()
+
+    def check_later(self, name: str, check: Callable[[], None]) -> None:
+        """Runs a fault's slow check beside the following faults."""
+        def run() -> None:
+            with self.reporting(name):
+                check()
+
+        self._checks.append(threading.Thread(target=run, name=name, daemon=True))
+        self._checks[-1].start()
+
+    def await_checks(self) -> None:
+        for thread in self._checks:
+            thread.join()
 
     # ---- the timeline of faults
 

@@ -25,7 +25,7 @@ class LargeTransactions(Workload):
     name = "large-transactions"
     prefix = PREFIX
     threads = 2
-    pause_s = 0.5
+    pause_s = 1.5
 
     def set_up(self) -> None:
         self.commits = Tally()

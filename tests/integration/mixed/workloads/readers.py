@@ -74,7 +74,9 @@ class Exports(Workload):
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False
-        self.round.check_image(image_of_export("export", result.out, began, now(), consistent, prefix))
+        image = image_of_export("export", result.out, began, now(), consistent, prefix)
+        image.causal = consistent and not prefix
+        self.round.check_image(image)
         return True
 
 

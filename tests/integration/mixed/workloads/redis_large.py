@@ -26,7 +26,7 @@ class RedisLargeCommits(RedisWorkload):
     """One MSET has many keys. Another has a value of many pages, and a key in another shard that names that value."""
 
     name = "redis-large"
-    pause_s = 1.5
+    pause_s = 4
     audit_share = 0.5
     KEYS = tuple(key_in(number % SHARD_WITHOUT_TTLS, "wide:", number) for number in range(1100))
     BLOB, LABEL = key_in(1, "blob:", ""), key_in(5, "label:", "")
