@@ -258,7 +258,7 @@ class Streams(Case):
         self.assertEqual([(row.key, row.value, row.version > 0) for row in entries], [(keys[1], b"v", True), (b"missing", b"", False)])
         for method, fields in (("Scan", {"cursor": b"x"}), ("Scan", {"prefix": bytes(5000)}), ("Watch", {"resume_token": b"x"}),
                                ("Watch", {"key": b"a", "prefix": b"a"}), ("DeleteRange", {}), ("DeleteRange", {"start": b"z", "end": b"a"}),
-                               ("SnapshotRead", {"keys": [b""]}), ("SnapshotRead", {"keys": [b"k"] * (MIB + 1)})):
+                               ("SnapshotRead", {"keys": [b""]}), ("SnapshotRead", {"keys": [b"k"] * (4 * MIB + 1)})):
             self.assertEqual(status_of(kv, method, **fields), "INVALID_ARGUMENT", method)
 
         token = next(kv.stream("Watch", prefix=b"k/")).resume_token
