@@ -222,6 +222,9 @@ class Connection:
         start_new_thread(self._read_many, (keys, at_once, timeout_s, done))
 
     def _read_many(self, keys: list[bytes], at_once: bool, timeout_s: float, done: Callable[[list[Answer]], object]) -> None:
+        if at_once and len(keys) > _library.SNAPSHOT_KEYS_MAX:  # converting them first would outlast the timeout
+            done([Answer(_library.NOT_DONE, Code.TOO_LARGE, 0, b"a snapshot reads at most %d keys" % _library.SNAPSHOT_KEYS_MAX)])
+            return
         given = (Key * len(keys))(*[Key(key, len(key)) for key in keys])
         results = (Result * len(keys))()
         read = self.library.skv_snapshot if at_once else self.library.skv_get_many

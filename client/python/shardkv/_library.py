@@ -12,6 +12,7 @@ from ._errors import LibraryError
 NAME = "libshardkv.so.0"
 KEY_BYTES_MAX = 4096
 VALUE_BYTES_MAX = 8 * 1024 * 1024
+SNAPSHOT_KEYS_MAX = 4 * 1024 * 1024
 TTL_MS_MAX = 100 * 365 * 24 * 60 * 60 * 1000
 ERROR_TEXT_BYTES = 256
 

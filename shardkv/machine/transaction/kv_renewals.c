@@ -74,8 +74,8 @@ static _Atomic uint64_t *wanted_slot(struct kv_machine *machine, struct bytes ke
     return &machine->renewals.wanted[hash % KV_WANTED_SLOTS];
 }
 
-void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps, uint32_t count,
-                            bool refused)
+void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps,
+                            uint32_t count, bool refused)
 {
     if (!refused && machine->renewals.wanted_until_ms <= machine->time_ms) {
         return;

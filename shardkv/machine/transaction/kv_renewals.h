@@ -30,8 +30,8 @@ struct kv_renewals {
 void kv_renewals_note(struct kv_machine *machine, const struct op *op,
                       const struct op_result *result);
 /* Records whether a chunk with these steps has met a lock. Apply thread. */
-void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps, uint32_t count,
-                            bool refused);
+void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps,
+                            uint32_t count, bool refused);
 /* Nothing is paused from this time on; 0: nothing is now. Any thread. */
 uint64_t kv_renewals_pause_until(struct kv_machine *machine);
 /* Whether `op` is to be refused with BUSY. Any thread. */

@@ -222,7 +222,7 @@ class Commands(WithClient):
             self.assertRaisesRegex(TypeError, "give a list", read, "many1")
             self.assertRaisesRegex(ValueError, "key has 0 bytes", read, ["many1", ""])
         with self.assertRaises(NotDone) as caught:
-            db.snapshot(["many1"] * (2**20 + 1))
+            db.snapshot(["many1"] * (2**22 + 1))
         self.assertEqual(caught.exception.code, Code.TOO_LARGE)
 
     def test_snapshot_is_of_one_moment_while_money_is_carried(self) -> None:
