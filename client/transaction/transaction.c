@@ -1,5 +1,5 @@
 /* Transactions of the public header: checked and packed, then one command like any other. When their keys turn out to
- * lie in several shards, client__start has them done by txn_across.c, and large ones by large_txn.c. */
+ * be in several shards, client__start passes them to txn_across.c. Large ones go to large_txn.c. */
 #include "client/client_internal.h"
 
 #include "proto/operations.h"

@@ -53,7 +53,7 @@ void kv__txn_row_put(struct kv_machine *machine, struct bytes store_key, struct 
     machine->store.ops->batch_put(machine->batch, store_key, value);
     changed(machine);
     if (!atomic_exchange(&machine->txns_told, true) && machine->options.changed != NULL) {
-        machine->options.changed(machine->options.context); /* somebody has to look after it */
+        machine->options.changed(machine->options.context); /* wakes the settler */
     }
 }
 

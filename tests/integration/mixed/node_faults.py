@@ -266,9 +266,22 @@ class NodeFaults:
             self.cluster.read_logs()
             return sum(number for (_, name), number in self.cluster.group_events.items() if name == event)
 
+        def matches() -> dict[int, dict[str, int]]:
+            """For each data group, the last entry that each host has acknowledged."""
+            return {group: {member["address"].split(":")[0]: member.get("match") or 0
+                            for member in self.ctl.json("member", "list", group)} for group in set(self.cluster.owners())}
+
+        def has_new_entries() -> bool:
+            for number in range(16):
+                self.ctl.until_done("put", f"revert/{number}", "")
+            return any(hosts.get(machine.address.split(":")[0], 0) > max(before[group].values()) + 16
+                       for group, hosts in matches().items() if group in before)
+
         with self.round.injecting("revert", str(machine)):
             image = self.cluster.take_image(machine)
             self.settle()
+            before = matches()  # the cluster can look settled before the restarted machine has stored anything
+            self.wait(has_new_entries, f"{machine} acknowledges entries that its image lacks")
             lost, restored = count("replica.lost_entries"), count("replica.entries_restored")
             self.cluster.revert(machine, image)
             self.wait(lambda: count("replica.entries_restored") - restored >= count("replica.lost_entries") - lost > 0,
