@@ -87,7 +87,10 @@ void credentials_verify(void *context)
                                               sizeof(check->why));
     if (check->code == SKV_OK && check->require_authorization) {
         check->code = check_authorization(check);
-    } else if (!is_new && check->code != SKV_OK && check->code != SKV_DENIED) {
+    }
+    bool is_decided =
+        check->code == SKV_OK || check->code == SKV_DENIED || check->code == SKV_UNSUPPORTED;
+    if (!is_new && !is_decided) {
         check->code = check_with_group(check);
     }
     if (is_new && check->code != SKV_OK) {

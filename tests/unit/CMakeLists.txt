@@ -135,6 +135,8 @@ endif()
 # Programs that replace functions of the product at link time.
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
+target_link_options(test_redis_credentials PRIVATE
+    -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=skv_open_login,--wrap=skv_get,--wrap=skv_close)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
 add_dependencies(test-ctl-run shardctl-bin)
 

@@ -65,12 +65,17 @@ class Connection(redis_gateway.Client):
             self.socket.sendall(b"".join(redis_gateway.encode(*command) for command in commands))
         self.gateway.command_sent.set()
 
-    def read(self) -> Any:
+    def log_in(self, token: str) -> None:
+        """A gateway that has just started, or that reaches no group either, cannot verify a token without the controllers."""
+        self.send("AUTH", "redis", token)
+        self.read(refusals=("TRYAGAIN", "CLUSTERDOWN"))
+
+    def read(self, refusals: tuple[str, ...] = ("TRYAGAIN",)) -> Any:
         with self._translating():
             reply = super().read()
         if isinstance(reply, redis_gateway.Error):
             reason = reply.text.removeprefix("EXECABORT Transaction discarded because of: ")
-            expect(self.may_fail and reason.startswith("TRYAGAIN"), f"{self.gateway} replied {reply.text}")
+            expect(self.may_fail and reason.startswith(refusals), f"{self.gateway} replied {reply.text}")
             raise Refused(reply.text)
         return reply
 
@@ -150,7 +155,7 @@ class Gateways:
     def connect(self, gateway: Gateway) -> Connection:
         with contextlib.ExitStack() as on_error:
             connection = on_error.enter_context(Connection(gateway, self._tls))
-            connection("AUTH", "redis", self._token)
+            connection.log_in(self._token)
             on_error.pop_all()
         return connection
 
