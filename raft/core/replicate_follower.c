@@ -69,6 +69,14 @@ static void truncate(struct raft_core *core, uint64_t from)
     }
 }
 
+void raft_core_discard_uncommitted(struct raft_core *core)
+{
+    raft_core_step_down(core);
+    if (core->commit < core->log.last.index) {
+        truncate(core, core->commit + 1);
+    }
+}
+
 /* Refuses with where the logs may agree: before our whole run of the conflicting term. */
 static void refuse(struct raft_core *core, const struct raft_message *message)
 {

@@ -137,6 +137,7 @@ struct entry_loss {
     struct raft_position goal;      /* a commit of the current leader; zero: none was heard yet */
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
+    uint64_t led_term; /* the last in which this process was the leader; 0: none */
     uint64_t unreachable[RAFT_MEMBERS_MAX]; /* peers to which a connection has failed */
     uint32_t unreachable_count;
     bool has_known_leader; /* since the start of this process */

@@ -12,6 +12,9 @@
  * elections, with one exception: if it hears from all voters, it supports the most up-to-date log among
  * them, because no disk has a better one.
  *
+ * A leader that is reverted with its memory continues in its term. It may append other entries at the
+ * positions of the lost ones, so it compares the evidence with its commit index instead.
+ *
  * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
  * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
  * A restarted peer may not know that its last entries are committed. So until a replica has known a
@@ -50,12 +53,18 @@ static struct raft_position committed_up_to(const struct replica *replica, uint6
     return position_at(replica, index < replica->status.commit ? index : replica->status.commit);
 }
 
+/* The clock makes the IDs differ when a machine resumes twice from one snapshot of its memory. */
+static uint64_t new_loss_id(struct replica *replica)
+{
+    return (rng_next(&replica->rng) + 2 * clock_now_ns(replica->env.clock)) | 1;
+}
+
 int replica__loss_recover(struct replica *replica)
 {
     int error =
         loss_marker_load(replica->env.vfs, replica->dir, &replica->identity, &replica->loss.lost);
     if (error == 0 && !MUTANT(loss_forgotten_at_restart)) {
-        replica->loss.id = rng_next(&replica->rng) | 1;
+        replica->loss.id = new_loss_id(replica);
         replica->persist.has_loss_marker = true;
     }
     return error == ERR_NOT_FOUND ? 0 : error;
@@ -116,6 +125,26 @@ static bool lacks(const struct replica *replica, struct raft_position position)
     return raft_position_before(now.last, position);
 }
 
+/* Until its term ends, a leader is the first to know which entries of that term are committed. */
+static bool forgot_own_commit(const struct replica *replica, struct raft_position stored)
+{
+    uint64_t term = replica->loss.led_term;
+    if (term == 0 || stored.term < term || stored.index <= replica->status.commit) {
+        return false;
+    }
+    struct raft_status now;
+    raft_core_status(replica->core, &now);
+    return now.term == term && stored.index > now.commit;
+}
+
+static void discard_uncommitted(struct replica *replica)
+{
+    raft_core_discard_uncommitted(replica->core);
+    raft_core_status(replica->core, &replica->status);
+    /* By the next poll, the lost entries may be back at the positions that the proposals await. */
+    replica__waiters_fail_lost(replica);
+}
+
 static void note_loss(struct replica *replica, struct raft_position lost, uint64_t peer)
 {
     struct entry_loss *loss = &replica->loss;
@@ -128,7 +157,7 @@ static void note_loss(struct replica *replica, struct raft_position lost, uint64
         raft_core_step_down(replica->core);
     }
     if (loss->id == 0 || raft_position_before(loss->lost, lost)) {
-        loss->id = rng_next(&replica->rng) | 1;
+        loss->id = new_loss_id(replica);
         loss->lost = lost;
         replica__identity_changed(replica);
     }
@@ -151,8 +180,12 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
         raft_core_peer_lost_entries(replica->core, frame->from);
     }
     seen->loss_id = frame->loss_id;
-    if (lacks(replica, stored_here(replica, frame))) {
-        note_loss(replica, stored_here(replica, frame), frame->from);
+    const struct raft_position stored = stored_here(replica, frame);
+    if (forgot_own_commit(replica, stored)) {
+        discard_uncommitted(replica);
+    }
+    if (lacks(replica, stored)) {
+        note_loss(replica, stored, frame->from);
     }
     /* A leader's log has all committed entries. One of its own term marks where they end. */
     if (loss->id != 0 && frame->from == replica->status.leader &&
@@ -239,7 +272,7 @@ static bool awaits_voter(const struct replica *replica, uint64_t voter, struct r
         uint64_t elections = is_unreachable(&replica->loss, voter) ? 1 : WAIT_ELECTIONS;
         return replica->tick_count < elections * timeout;
     }
-    return replica__is_there(replica, seen) && raft_position_before(last, seen->last) &&
+    return raft_position_before(last, seen->last) &&
            replica->tick_count - seen->first_tick < WAIT_ELECTIONS * timeout;
 }
 

@@ -284,6 +284,17 @@ static void print_trace(void *context, const char *line)
             slot->number, line);
 }
 
+static void plan_first_tick(struct slot *slot)
+{
+    struct harness *harness = slot->harness;
+    uint64_t phase_ns = rng_below(&harness->rng, harness->options.tick_ns);
+    sim_clock_add(&harness->clock, &(struct sim_event){.at_ns = harness->clock.now_ns + phase_ns,
+                                                       .run = run_tick,
+                                                       .context = slot,
+                                                       .tag = slot->epoch});
+    harness__plan_poll(slot);
+}
+
 int harness_start(struct harness *harness, uint32_t number)
 {
     struct slot *slot = &harness->slots[number];
@@ -315,12 +326,7 @@ int harness_start(struct harness *harness, uint32_t number)
         replica_set_trace(slot->replica, print_trace, slot);
     }
     harness->counters.starts++;
-    uint64_t phase_ns = rng_below(&harness->rng, harness->options.tick_ns);
-    sim_clock_add(&harness->clock, &(struct sim_event){.at_ns = harness->clock.now_ns + phase_ns,
-                                                       .run = run_tick,
-                                                       .context = slot,
-                                                       .tag = slot->epoch});
-    harness__plan_poll(slot);
+    plan_first_tick(slot);
     return 0;
 }
 
@@ -393,11 +399,11 @@ void harness_wipe(struct harness *harness, uint32_t number)
     harness_swap_disk(harness, number, fake_vfs_create(rng_next(&harness->rng)));
 }
 
-struct harness *harness_create(const struct harness_options *options)
+static void harness_init(struct harness *harness, const struct harness_options *options)
 {
     ASSERT_CMP(options->slot_count, <=, HARNESS_SLOTS_MAX);
     ASSERT_CMP(options->member_count, <=, options->slot_count);
-    struct harness *harness = mem_calloc(1, sizeof(*harness));
+    memset(harness, 0, sizeof(*harness));
     harness->options = *options;
     harness->net = options->net;
     sim_clock_init(&harness->clock);
@@ -414,10 +420,16 @@ struct harness *harness_create(const struct harness_options *options)
         slot->clock = (struct clock){slot_now_ns, slot_now_ns, slot};
         snprintf(harness->addresses[i], sizeof(harness->addresses[i]), "slot-%u:1", i);
     }
+}
+
+struct harness *harness_create(const struct harness_options *options)
+{
+    struct harness *harness = mem_alloc(sizeof(*harness));
+    harness_init(harness, options);
     return harness;
 }
 
-void harness_destroy(struct harness *harness)
+static void harness_deinit(struct harness *harness)
 {
     for (uint32_t i = 0; i < harness->options.slot_count; i++) {
         harness_crash(harness, i, FAKE_CRASH_KEEP);
@@ -427,7 +439,48 @@ void harness_destroy(struct harness *harness)
         fake_vfs_destroy(harness->slots[i].disk);
     }
     harness__check_deinit(harness);
+}
+
+void harness_destroy(struct harness *harness)
+{
+    harness_deinit(harness);
     free(harness);
+}
+
+/* ---- snapshots with memory ------------------------------------------------------------------- */
+
+/* The replica points into its slot, so it can resume only in the same harness. */
+struct harness_image {
+    struct slot slot;
+};
+
+struct harness_image *harness_take_image_and_rewind(struct harness *harness, uint32_t number)
+{
+    struct slot *slot = &harness->slots[number];
+    bool is_idle = harness_run_until(harness, slot_is_idle, slot, 10 * SIM_S);
+    ASSERT(is_idle);
+    ASSERT(slot->replica != NULL);
+    struct harness_image *image = mem_alloc(sizeof(*image));
+    image->slot = *slot;
+    slot->replica = NULL;
+    slot->disk = NULL;
+    const struct harness_options options = harness->options;
+    harness_deinit(harness);
+    harness_init(harness, &options);
+    return image;
+}
+
+void harness_resume(struct harness *harness, struct harness_image *image)
+{
+    struct slot *slot = &harness->slots[image->slot.number];
+    ASSERT(slot->replica == NULL);
+    fake_vfs_destroy(slot->disk);
+    image->slot.epoch = slot->epoch;
+    image->slot.connected = slot->connected;
+    image->slot.poll_planned = false;
+    *slot = image->slot;
+    free(image);
+    plan_first_tick(slot);
 }
 
 /* ---- looking --------------------------------------------------------------------------------- */

@@ -104,6 +104,12 @@ void harness_set_latency(struct harness *harness, uint32_t slot, enum replica_wo
                          struct harness_latency latency);
 /* Another disk under a slot that is down; takes it. */
 void harness_swap_disk(struct harness *harness, uint32_t slot, struct fake_vfs *disk);
+/* A snapshot of a virtual machine with its memory. A running replica cannot be copied. So this call
+ * takes it out with its disk, and returns the harness to the state after harness_create. The test
+ * then repeats its steps, which rebuilds the same group. Gives. */
+struct harness_image *harness_take_image_and_rewind(struct harness *harness, uint32_t slot);
+/* Takes `image`, and lets its replica continue in its slot, which must be down. */
+void harness_resume(struct harness *harness, struct harness_image *image);
 /* For a test that makes the group lose committed entries: others may be applied in their place. */
 void harness_forget_entries(struct harness *harness);
 /* NULL while the slot is down. */

@@ -35,11 +35,9 @@ static void take_image(struct group *group, uint32_t slot)
 }
 
 /* Every disk gets an image that has the key "old". */
-static struct group start_group(uint64_t seed)
+static struct group start_group_in(struct harness *harness, uint64_t seed)
 {
-    struct harness_options options = harness_options_default(seed);
-    options.machine = kv_machine_for_harness();
-    struct group group = {.harness = harness_create(&options)};
+    struct group group = {.harness = harness};
     harness_start_all(group.harness);
     assert_true(kv_put(group.harness, "old", "1", LIMIT_NS));
     harness_run_for(group.harness, 2 * SIM_S);
@@ -52,12 +50,34 @@ static struct group start_group(uint64_t seed)
     return group;
 }
 
-static void end_group(struct group *group)
+static struct group start_group(uint64_t seed)
+{
+    struct harness_options options = harness_options_default(seed);
+    options.machine = kv_machine_for_harness();
+    return start_group_in(harness_create(&options), seed);
+}
+
+static void destroy_images(struct group *group)
 {
     for (uint32_t slot = 0; slot < MEMBERS; slot++) {
         fake_vfs_destroy(group->images[slot]);
     }
+}
+
+static void end_group(struct group *group)
+{
+    destroy_images(group);
     harness_destroy(group->harness);
+}
+
+/* Call it directly after start_group(seed). */
+static struct harness_image *take_image_with_memory(struct group *group, uint32_t slot,
+                                                    uint64_t seed)
+{
+    struct harness_image *image = harness_take_image_and_rewind(group->harness, slot);
+    destroy_images(group);
+    *group = start_group_in(group->harness, seed);
+    return image;
 }
 
 static void crash(struct group *group, uint32_t slot)
@@ -253,6 +273,22 @@ static void test_restarted_replica_waits_for_a_slow_connection(void **state)
     }
 }
 
+/* The intact replica reports its log, and then stalls for most of the wait. */
+static void test_restarted_replica_waits_for_a_better_log_that_falls_silent(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group_with_one_copy(seed);
+        harness_start_all(group.harness);
+        harness_run_for(group.harness, 100 * SIM_MS);
+        harness_connect(group.harness, group.leader, false);
+        assert_int_equal(harness_wait_leader(group.harness, 2 * SIM_S), -1);
+        harness_heal(group.harness);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
 static void test_longest_log_that_cannot_win_delays_the_election_briefly(void **state)
 {
     (void)state;
@@ -357,6 +393,97 @@ static void test_replica_keeps_writes_that_a_reverted_majority_has_lost(void **s
     end_group(&group);
 }
 
+static bool has_lost_entries(struct harness *harness, void *context)
+{
+    struct node_status status;
+    replica_status(harness_replica(harness, *(const uint32_t *)context), &status);
+    return status.attention == NODE_LOST_ENTRIES;
+}
+
+/* Only the leader and the follower had the write. The leader fails before the repair. */
+static void test_follower_reverted_with_its_memory_stops_voting_and_catches_up(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *image = take_image_with_memory(&group, group.follower, seed);
+        harness_connect(group.harness, group.other, false);
+        put_new(&group);
+        crash(&group, group.follower);
+        harness_cut(group.harness, group.follower, group.leader, true);
+        harness_resume(group.harness, image);
+        assert_true(harness_run_until(group.harness, has_lost_entries, &group.follower, SIM_S));
+        crash(&group, group.leader);
+        harness_heal(group.harness);
+        assert_no_leader(&group);
+        start(&group, group.leader);
+        assert_repaired(&group);
+        crash(&group, group.leader);
+        assert_true(kv_put(group.harness, "last", "3", LIMIT_NS));
+        end_group(&group);
+    }
+}
+
+static bool follower_has_acknowledged_all(struct harness *harness, void *context)
+{
+    const struct group *group = context;
+    const struct node_status leader = status_of(group, group->leader);
+    (void)harness;
+    for (size_t i = 0; i < leader.progress_count; i++) {
+        if (leader.progress[i].id == group->follower + 1) {
+            return leader.progress[i].match == leader.raft.last.index &&
+                   status_of(group, group->follower).raft.last.index == leader.raft.last.index;
+        }
+    }
+    return false;
+}
+
+/* Both runs continue from the same state of the random number generator. */
+static void test_follower_reverted_again_during_its_repair_catches_up(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *first = take_image_with_memory(&group, group.follower, seed);
+        struct harness_image *second = take_image_with_memory(&group, group.follower, seed);
+        put_new(&group);
+        crash(&group, group.follower);
+        harness_resume(group.harness, first);
+        assert_true(harness_run_until(group.harness, follower_has_acknowledged_all, &group, SIM_S));
+        crash(&group, group.follower);
+        harness_resume(group.harness, second);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* Before it hears a peer, the leader appends another write at the index and term of the lost one.
+ * In half of the seeds, the others have elected a new leader by then. */
+static void test_leader_reverted_with_its_memory_discards_what_it_appends(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *image = take_image_with_memory(&group, group.leader, seed);
+        put_new(&group);
+        crash(&group, group.leader);
+        harness_run_for(group.harness, seed > SEEDS / 2 ? 2 * SIM_S : 0);
+        harness_connect(group.harness, group.leader, false);
+        harness_resume(group.harness, image);
+        struct kv_ask put;
+        kv_ask_init(&put);
+        kv_ask_put(group.harness, group.leader, "never", "3", &put);
+        harness_run_for(group.harness, 20 * SIM_MS);
+        harness_heal(group.harness);
+        assert_true(kv_ask_wait(group.harness, &put, LIMIT_NS));
+        assert_int_equal(put.error, ERR_LEADER_LOST);
+        kv_ask_deinit(&put);
+        assert_repaired(&group);
+        assert_false(kv_holds(group.harness, group.leader, "never", "3"));
+        end_group(&group);
+    }
+}
+
 /* Writes for ten seconds, and returns how often in 100 looks the follower was behind. */
 static uint32_t count_behind(struct group *group, uint64_t sync_ns)
 {
@@ -393,11 +520,15 @@ int main(void)
         cmocka_unit_test(test_reverted_majority_follows_the_intact_replica),
         cmocka_unit_test(test_restarted_group_elects_the_longest_log),
         cmocka_unit_test(test_restarted_replica_waits_for_a_slow_connection),
+        cmocka_unit_test(test_restarted_replica_waits_for_a_better_log_that_falls_silent),
         cmocka_unit_test(test_longest_log_that_cannot_win_delays_the_election_briefly),
         cmocka_unit_test(test_wait_for_an_absent_voter_is_bounded),
         cmocka_unit_test(test_replica_that_has_known_a_leader_does_not_wait),
         cmocka_unit_test(test_reverted_replica_applies_no_overwritten_entry),
         cmocka_unit_test(test_replica_keeps_writes_that_a_reverted_majority_has_lost),
+        cmocka_unit_test(test_follower_reverted_with_its_memory_stops_voting_and_catches_up),
+        cmocka_unit_test(test_follower_reverted_again_during_its_repair_catches_up),
+        cmocka_unit_test(test_leader_reverted_with_its_memory_discards_what_it_appends),
         cmocka_unit_test(test_lagging_follower_is_reported_steadily),
     };
     log_set_level(LOG_ERROR);
