@@ -601,6 +601,28 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
     return judgement.refused ? ERR_DENIED : 0;
 }
 
+static bool judge_as_write(void *context, const struct claim *claim)
+{
+    struct judgement *judgement = context;
+    judgement->refused = !roles_may_range(&judgement->rules->roles, judgement->who->user,
+                                          RIGHT_WRITE, &claim->range);
+    return !judgement->refused;
+}
+
+bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, const struct op *op)
+{
+    struct rules *rules = rules_ref(auth);
+    bool may = true;
+    if (rules->roles.enabled) {
+        struct who who;
+        identify(rules, caller, &who);
+        struct judgement judgement = {.rules = rules, .who = &who};
+        may = request_op_claims(op, judge_as_write, &judgement) == 0 && !judgement.refused;
+    }
+    rules_unref(rules);
+    return may;
+}
+
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller)
 {
     if (auth == NULL) {

@@ -143,6 +143,10 @@ void txn_part_put(struct buf *out, const struct txn_part *part)
     put_u8(out, (uint8_t)(part->verb + (part->large ? TXN_VERB_LARGE : 0)));
     put_u64(out, part->id.part[0]);
     put_u64(out, part->id.part[1]);
+    if (part->large) {
+        put_u64(out, part->user);
+        put_u8(out, part->yields);
+    }
     if (part->verb == TXN_PREPARE || part->verb == TXN_BEGIN) {
         put_varint(out, part->owner_ms);
         put_sized(out, part->home);
@@ -180,7 +184,9 @@ static bool read_keys(struct reader *reader, struct txn_part *out)
 /* What follows the ID. */
 static bool read_large_part(struct reader *reader, struct txn_part *out)
 {
-    if (out->verb == TXN_RENEW || out->verb == TXN_FINISH) {
+    out->user = get_u64(reader);
+    out->yields = get_u8(reader) != 0;
+    if (out->verb == TXN_RENEW || out->verb == TXN_ASK || out->verb == TXN_FINISH) {
         return true;
     }
     out->owner_ms = get_varint(reader);
@@ -236,4 +242,11 @@ int txn_part_of(const struct op *op, struct txn_part *out)
 {
     int error = txn_part_read(op->value, out);
     return out->large == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
+}
+
+const uint8_t *txn_part_caller(const struct op *op)
+{
+    enum { OFFSET = 1 + 2 * sizeof(uint64_t) }; /* after the verb and the ID */
+    bool has_user = op->options == OP_OPTION_LARGE_TXN && op->value.size >= OFFSET + TXN_CALLER_BYTES;
+    return has_user ? op->value.data + OFFSET : NULL;
 }

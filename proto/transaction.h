@@ -34,7 +34,8 @@
  * and DECIDE must run once, and need a client's session; the others may come any number of times.
  *
  * A *large* transaction prepares each of its shards, the home too, in *chunks*. It holds a lease at the home instead
- * of an epoch. These commands add TXN_VERB_LARGE to the verb, and need OP_OPTION_LARGE_TXN:
+ * of an epoch. These commands add TXN_VERB_LARGE to the verb, and need OP_OPTION_LARGE_TXN. The ID is followed by a
+ * u64 user and a u8 `yields`. The client sends zeros, and the leader overwrites them for the caller:
  *
  *     BEGIN     varint lease in milliseconds, sized key of the home. Takes the lease; needs a session
  *     RENEW     nothing. Extends the lease, also after DECIDE. NOT_FOUND: it is lost, or too old
@@ -42,6 +43,7 @@
  *               chunk is gone, or (version RESULT_NO_LOCK_MEMORY) the locks do not fit; cancel and start again
  *     DECIDE    varint lease, and the keys as above, of at most 4 bytes, with the home's again at the end; no steps.
  *               NOT_FOUND: the lease is lost
+ *     ASK       as above, but it ignores the lease. Servers send it
  *     FINISH    as above, but the leader may delay it with BUSY. Servers send the plain one
  *
  * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous
@@ -172,6 +174,8 @@ struct txn_part {
     int failure;        /* RESOLVE: an enum err, or 0 to record nothing */
     uint64_t failed_step;
     bool large;           /* BEGIN and DECIDE then have their lease in owner_ms */
+    uint64_t user;        /* if large: whose leases and locks these are */
+    bool yields;          /* the same: it read-locks a key that its user may not write */
     uint32_t chunk;       /* of a large PREPARE, and: */
     bool reports_version; /* its FINISH returns the version of its last write, and not 0 */
 };
@@ -185,5 +189,8 @@ int txn_part_read(struct bytes packed, struct txn_part *out) MUST_USE;
 /* The same for an operation of the log. Like older replicas, it rejects a large part without its option. */
 struct op;
 int txn_part_of(const struct op *op, struct txn_part *out) MUST_USE;
+/* Where `user` and `yields` are in the value of a large operation; NULL for any other operation. */
+enum { TXN_CALLER_BYTES = sizeof(uint64_t) + 1 };
+const uint8_t *txn_part_caller(const struct op *op);
 
 #endif

@@ -240,6 +240,7 @@ static int run_delete(struct kv_machine *machine, const struct op *op, struct op
 static int run(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
     if (machine->txns.prepared_count > 0 && kv__waits_for_txn(machine, op)) {
+        kv_renewals_note_writer(machine, op->shard, op->key, NULL);
         *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
         return 0;
     }
@@ -386,6 +387,18 @@ struct coming_op {
     uint32_t fingerprint;
 };
 
+/* Omits the caller of a large transaction: a retry may get another, if the access rules have changed. */
+static uint32_t fingerprint_of(const struct op *op, const uint8_t *start, const uint8_t *end)
+{
+    const uint8_t *caller = op->kind == OP_TXN_PART ? txn_part_caller(op) : NULL;
+    uint32_t crc = 0;
+    if (caller != NULL) {
+        crc = crc32c_extend(0, start, (size_t)(caller - start));
+        start = caller + TXN_CALLER_BYTES;
+    }
+    return crc32c_extend(crc, start, (size_t)(end - start));
+}
+
 static void read_ops(const struct block_run *block, struct block_reader *reader,
                      struct coming_op *ops, uint32_t count)
 {
@@ -399,7 +412,7 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
         if (ops[i].error == 0) {
             ops[i].fingerprint = MUTANT(fingerprint_omits_value)
                                      ? crc32c_extend(0, ops[i].op.key.data, ops[i].op.key.size)
-                                     : crc32c_extend(0, start, (size_t)(reader->reader.at - start));
+                                     : fingerprint_of(&ops[i].op, start, reader->reader.at);
         }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             shards[shard_count++] = ops[i].op.shard;

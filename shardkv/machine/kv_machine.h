@@ -164,6 +164,7 @@ enum { KV_DUE_TXNS_MAX = 64 };
 struct kv_due_txn {
     uint32_t shard;
     bool decided; /* this is the home: the others are to finish. Else the home is to be asked */
+    bool ends_lease; /* a lease at the home is no reason to wait */
     struct txn_id id;
     /* for txn_part_key: a key of this shard; then of the home, or of each other shard */
     struct buf keys;

@@ -77,7 +77,6 @@ struct barrier_set {
     _Atomic uint64_t pause_until_ms; /* no barrier pauses writes from this log time on */
     pthread_mutex_t mutex;           /* guards the rest; no other lock is taken under it */
     struct barrier *first;
-    size_t bytes;
     uint16_t observations;
 };
 

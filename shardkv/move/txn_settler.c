@@ -4,7 +4,8 @@
  *   prepared         ASK at the home; FINISH or CANCEL here
  *   the home         FINISH at each other shard; FORGET here
  *
- * FINISH is repeated for each chunk of a large transaction. One whose client holds its lease is left alone.
+ * FINISH is repeated for each chunk of a large transaction. One whose client holds its lease is left alone,
+ * unless it has to yield to a writer: then a second ASK ends the lease. Only a home of version 0.4 gets that one.
  * What fails is left, and begun anew at a later tick, as the machine still has it. */
 #include "shardkv/move/txn_settler.h"
 
@@ -40,6 +41,7 @@ struct settling {
     struct bytes keys;     /* those behind the one that is asked */
     struct bytes key;      /* which that is */
     enum txn_verb verb;
+    bool ends_lease; /* of an ASK */
     bool at_source; /* the shard's owner does not have it yet: who had it before is asked */
     struct asked *group;
     /* under the settler's mutex: */
@@ -180,7 +182,9 @@ static void ask(struct settling *settling, const struct config *config, uint64_t
     }
     struct buf part = {0};
     struct buf request = {0};
-    txn_part_put(&part, &(struct txn_part){.verb = settling->verb, .id = settling->txn.id});
+    txn_part_put(&part, &(struct txn_part){.verb = settling->verb,
+                                           .large = settling->verb == TXN_ASK && settling->ends_lease,
+                                           .id = settling->txn.id});
     msg_put_request_encode(
         &(struct msg_put_request){.header.cluster_id = settler->options.cluster_id,
                                   .key = settling->key,
@@ -206,6 +210,7 @@ static void begin(struct settling *settling, struct kv_due_txn *txn)
     txn->keys = (struct buf){0};
     settling->keys = buf_view(&settling->txn.keys);
     settling->at_source = false;
+    settling->ends_lease = false;
     bool own = txn_part_key(&settling->keys, &settling->key);
     settling->verb = settling->txn.decided ? TXN_FINISH : TXN_ASK;
     if (!own || !txn_part_key(&settling->keys, &settling->key)) {
@@ -295,7 +300,12 @@ static void go_on(struct txn_settler *settler, const struct config *config, uint
             settling->error == ERR_NOT_LEADER || settling->error == ERR_NO_QUORUM) {
             settling->group->rests_until_ns = now_ns + REST_NS;
         }
-        if (settling->error == 0 && settling->verb == TXN_ASK && settling->version == TXN_LEASED) {
+        bool leased =
+            settling->error == 0 && settling->verb == TXN_ASK && settling->version == TXN_LEASED;
+        if (leased && settling->txn.ends_lease && !settling->ends_lease) {
+            settling->ends_lease = true;
+            ask(settling, config, now_ns);
+        } else if (leased) {
             *leased_slot(settler, settling->txn.id) =
                 (struct leased){settling->txn.id, now_ns + LEASED_NS};
             leave(settling);

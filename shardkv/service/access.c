@@ -8,9 +8,12 @@
 #include "shardkv/service/service_internal.h"
 
 #include "base/assert.h"
+#include "proto/row_sum.h"
+#include "proto/transaction.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 const char service_no_room_text[] = "the group's disks are nearly full: free disk space or move "
                                     "shards away; gets and deletes still work";
@@ -224,4 +227,43 @@ bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes
 void service__refusals_free(struct refusals *refusals)
 {
     free(refusals);
+}
+
+uint64_t service__user_of(const struct kv_service *service, const struct rpc_caller *caller)
+{
+    char name[ROLES_NAME_BYTES_MAX];
+    auth_user_of(service->options.auth, caller, name);
+    return name[0] != '\0' ? row_sum(bytes_of(name, strlen(name)), 0, BYTES_EMPTY) : 0;
+}
+
+void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
+                       struct bytes *block, struct blob **owner)
+{
+    if (!auth_is_on(service->guard)) {
+        return;
+    }
+    struct block_reader reader;
+    struct op op;
+    struct buf copy = {0};
+    uint64_t user = 0;
+    int error = block_open(*block, &reader);
+    ASSERT(error == 0);
+    while (block_next(&reader, &op) == 0) {
+        const uint8_t *field = txn_part_caller(&op);
+        if (field == NULL) {
+            continue;
+        }
+        if (copy.size == 0) {
+            buf_append_bytes(&copy, *block);
+            user = service__user_of(service, caller);
+        }
+        uint8_t *copied = copy.data + (field - block->data);
+        store_u64(copied, user);
+        copied[sizeof(user)] = !auth_may_write_all(service->options.auth, caller, &op);
+    }
+    if (copy.size > 0) {
+        blob_unref(*owner);
+        *owner = blob_take_buf(&copy);
+        *block = blob_view(*owner);
+    }
 }

@@ -1,5 +1,6 @@
 /* Kv's unary methods, one for each row of proto/operations.h. Each call is a block of one operation
  * and goes the way of all blocks. */
+#include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -207,6 +208,24 @@ static bool is_over_quota(const struct unary *unary)
     return true;
 }
 
+/* takes `unary` if it returns 0 */
+static int propose(struct unary *unary)
+{
+    struct kv_service *service = unary->service;
+    struct bytes block = blob_view(unary->block);
+    service__set_user(service, rpc_call_caller(unary->call), &block, &unary->block);
+    struct block_reader reader;
+    struct op op;
+    if (unary->kind == OP_TXN_PART && block_open(block, &reader) == 0 &&
+        block_next(&reader, &op) == 0 &&
+        kv_renewals_pause(service->options.machine, &op,
+                          (struct kv_write_time){.now_ms = node_log_time(service->options.node),
+                                                 .age_ms = reader.header.age_ms})) {
+        return ERR_BUSY;
+    }
+    return deferral_propose(service->deferral, block, unary->block, write_done, unary);
+}
+
 /* The key and the value's size were checked by the decoder. */
 static void start(struct unary *asked, const struct msg_request_header *header, struct op *op)
 {
@@ -267,8 +286,7 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (op_reads(op->kind)) {
         error = node_read(service->options.node, read_soon, unary);
     } else {
-        error = deferral_propose(service->deferral, blob_view(unary->block), unary->block,
-                                 write_done, unary);
+        error = propose(unary);
     }
     if (error != 0) {
         finish(unary, error, BYTES_EMPTY);

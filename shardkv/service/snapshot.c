@@ -8,10 +8,8 @@
 #include "shardkv/store/store_failure.h"
 
 #include "proto/methods.h"
-#include "proto/row_sum.h"
 
 #include <stdlib.h>
-#include <string.h>
 
 struct snapshot_call {
     struct kv_service *service;
@@ -65,9 +63,13 @@ static bool replicates_pins(const struct snapshot_call *call)
 
 static uint64_t user_of(const struct snapshot_call *call)
 {
-    char name[ROLES_NAME_BYTES_MAX];
-    auth_user_of(call->service->options.auth, rpc_call_caller(call->call), name);
-    return name[0] != '\0' ? row_sum(bytes_of(name, strlen(name)), 0, BYTES_EMPTY) : 0;
+    return service__user_of(call->service, rpc_call_caller(call->call));
+}
+
+static struct kv_barrier_call barrier_call(const struct snapshot_call *call)
+{
+    return (struct kv_barrier_call){.now_ms = node_log_time(call->service->options.node),
+                                    .user = user_of(call)};
 }
 
 /* ---- OBSERVE ---- */
@@ -86,8 +88,8 @@ static void observed(void *context, int error, struct raft_position position, st
 static int observe(struct snapshot_call *call)
 {
     struct kv_service *service = call->service;
-    int error = kv_barrier_raise(service->options.machine, &call->request,
-                                 node_log_time(service->options.node), &call->shard);
+    int error = kv_barrier_raise(service->options.machine, &call->request, barrier_call(call),
+                                 &call->shard);
     if (error != 0) {
         return error;
     }
@@ -207,7 +209,7 @@ static int add_keys(struct snapshot_call *call)
     if (!replicates_pins(call)) {
         return ERR_UNSUPPORTED;
     }
-    int error = kv_barrier_add_keys(options->machine, &call->request, node_log_time(options->node),
+    int error = kv_barrier_add_keys(options->machine, &call->request, barrier_call(call),
                                     &call->response.conflict);
     if (error == 0) {
         finish(call, 0, NULL);

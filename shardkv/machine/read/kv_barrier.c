@@ -6,6 +6,7 @@
 #include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/read/key_filter.h"
+#include "shardkv/machine/user_usage.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -23,6 +24,7 @@ struct barrier_shard {
 struct barrier {
     struct barrier *next;
     uint64_t id;
+    uint64_t user;
     uint64_t raised_ms;
     uint32_t pause_ms;
     uint64_t pause_until_ms; /* 0: it has not been asked to pause */
@@ -102,6 +104,17 @@ static size_t barrier_bytes(const struct barrier *barrier)
 {
     return barrier->shard_count * sizeof(*barrier->shards) +
            barrier->key_count * sizeof(*barrier->keys) + barrier->key_bytes.size;
+}
+
+static size_t filter_bytes(const struct barrier *barrier)
+{
+    return barrier->filter != NULL ? key_filter_bytes(barrier->filter_count) : 0;
+}
+
+static size_t barrier_count(const struct barrier *barrier)
+{
+    (void)barrier;
+    return 1;
 }
 
 static void barrier_destroy(struct barrier *barrier)
@@ -191,10 +204,8 @@ static void publish(struct barrier_set *set)
 {
     uint64_t until_ms = 0;
     uint32_t count = 0;
-    set->bytes = 0;
     for (const struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
         until_ms = barrier->pause_until_ms > until_ms ? barrier->pause_until_ms : until_ms;
-        set->bytes += barrier_bytes(barrier);
         count++;
     }
     atomic_store(&set->pause_until_ms, until_ms);
@@ -221,6 +232,17 @@ static void put_in(struct barrier_set *set, struct barrier *barrier)
     barrier->next = set->first;
     set->first = barrier;
     publish(set);
+}
+
+/* How much of what `measure` counts is in use, as far as it limits `user`. */
+static uint64_t used(const struct barrier_set *set, size_t (*measure)(const struct barrier *),
+                     uint64_t user)
+{
+    struct user_usage usage = {0};
+    for (const struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        user_usage_add(&usage, (struct user_amount){barrier->user, measure(barrier)});
+    }
+    return user_usage_finish(&usage, user);
 }
 
 /* ---- raising and removing ---- */
@@ -250,24 +272,22 @@ static int check_scope(struct kv_machine *machine, const struct msg_snapshot_req
 
 /* With the set's mutex held. NULL: there is no room. */
 static struct barrier *add_filter_barrier(struct barrier_set *set,
-                                          const struct msg_snapshot_request *request)
+                                          const struct msg_snapshot_request *request, uint64_t user)
 {
-    size_t bytes = key_filter_bytes(request->key_count);
-    for (const struct barrier *other = set->first; other != NULL; other = other->next) {
-        bytes += other->filter != NULL ? key_filter_bytes(other->filter_count) : 0;
-    }
-    if (atomic_load(&set->count) >= KV_BARRIERS_MAX || bytes > KV_BARRIER_FILTERS_BYTES_MAX) {
+    uint64_t bytes = used(set, filter_bytes, user) + key_filter_bytes(request->key_count);
+    if (used(set, barrier_count, user) >= KV_BARRIERS_MAX || bytes > KV_BARRIER_FILTERS_BYTES_MAX) {
         return NULL;
     }
     struct barrier *barrier = barrier_create(
         &(struct msg_snapshot_request){.id = request->id, .key_count = request->key_count});
+    barrier->user = user;
     barrier->filter = key_filter_create(request->key_count, rng_seed_from_system());
     put_in(set, barrier);
     return barrier;
 }
 
 int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_request *request,
-                        uint64_t now_ms, bool *conflict)
+                        struct kv_barrier_call call, bool *conflict)
 {
     struct barrier_set *set = &machine->barriers;
     uint64_t end = (uint64_t)request->key_offset + request->keys.count;
@@ -275,19 +295,19 @@ int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_re
         request->key_count > SNAPSHOT_KEYS_MAX) {
         return ERR_INVALID;
     }
-    kv__barriers_expire(machine, now_ms);
+    kv__barriers_expire(machine, call.now_ms);
     pthread_mutex_lock(&set->mutex);
     struct barrier *barrier = find(set, request->id);
     int error = 0;
     if (barrier == NULL && request->key_offset == 0) {
-        barrier = add_filter_barrier(set, request);
+        barrier = add_filter_barrier(set, request, call.user);
         error = barrier == NULL ? ERR_BUSY : 0;
     }
     *conflict = barrier == NULL || barrier->filter == NULL ||
                 barrier->filter_count != request->key_count ||
                 barrier->added_count < request->key_offset;
     if (!*conflict) {
-        barrier->raised_ms = now_ms;
+        barrier->raised_ms = call.now_ms;
         for (; barrier->added_count < end; barrier->added_count++) {
             key_filter_add(barrier->filter,
                            request->keys.items[barrier->added_count - request->key_offset]);
@@ -298,7 +318,7 @@ int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_re
 }
 
 int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_request *request,
-                     uint64_t now_ms, uint32_t *shard)
+                     struct kv_barrier_call call, uint32_t *shard)
 {
     struct barrier_set *set = &machine->barriers;
     struct barrier *barrier = NULL;
@@ -307,10 +327,11 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
         kv_barrier_remove(machine, request->id);
         return error;
     }
-    kv__barriers_expire(machine, now_ms);
+    kv__barriers_expire(machine, call.now_ms);
     pthread_mutex_lock(&set->mutex);
     struct barrier *former = take_out(set, request->id);
-    barrier->raised_ms = now_ms;
+    barrier->user = call.user;
+    barrier->raised_ms = call.now_ms;
     if (former != NULL && former->filter_count == barrier->filter_count) {
         barrier->filter = former->filter;
         barrier->added_count = former->added_count;
@@ -321,10 +342,11 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
         barrier->pause_until_ms = former->pause_until_ms;
     } else if (request->pause_ms > 0) {
         barrier->pause_ms = request->pause_ms;
-        barrier->pause_until_ms = now_ms + request->pause_ms;
+        barrier->pause_until_ms = call.now_ms + request->pause_ms;
     }
-    bool fits = atomic_load(&set->count) < KV_BARRIERS_MAX &&
-                set->bytes + barrier_bytes(barrier) <= KV_BARRIERS_BYTES_MAX;
+    bool fits =
+        used(set, barrier_count, call.user) < KV_BARRIERS_MAX &&
+        used(set, barrier_bytes, call.user) + barrier_bytes(barrier) <= KV_BARRIERS_BYTES_MAX;
     if (fits) {
         put_in(set, barrier);
     }

@@ -31,6 +31,7 @@
 #include "proto/messages/messages_snapshot.h"
 #include "shardkv/machine/kv_machine.h"
 
+/* The three limits omit the other user who holds the most (user_usage.h). */
 enum {
     KV_BARRIERS_MAX = 1024,
     KV_BARRIERS_BYTES_MAX = 64 * 1024 * 1024,
@@ -46,18 +47,23 @@ enum {
  * needs the permission to read all keys. */
 bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request);
 
+struct kv_barrier_call {
+    uint64_t now_ms;
+    uint64_t user;
+};
+
 /* Creates the barrier `request->id` without shards, or adds keys to it. A repeated request has no
  * effect. *conflict: earlier keys are missing, as after a failover. ERR_INVALID: more keys than
  * `key_count`, or too many. ERR_BUSY: too many barriers. */
 int kv_barrier_add_keys(struct kv_machine *machine, const struct msg_snapshot_request *request,
-                        uint64_t now_ms, bool *conflict) MUST_USE;
+                        struct kv_barrier_call call, bool *conflict) MUST_USE;
 
 /* Creates the barrier `request->id`, or replaces its scope. Its pause starts with the first request
  * that asks for one, and is never extended. ERR_INVALID: the lists are not ascending, or a key is
  * not in one of the shards. ERR_BUSY: too many barriers. ERR_SHARD_RANGE, ERR_WRONG_GROUP,
  * ERR_SHARD_MOVING: *shard says which. */
 int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_request *request,
-                     uint64_t now_ms, uint32_t *shard) MUST_USE;
+                     struct kv_barrier_call call, uint32_t *shard) MUST_USE;
 
 /* Call it when an entry, at `index`, that was proposed after kv_barrier_raise has been applied.
  * Fills `observation`, `prepared`, `decided` and `linearizable`, or sets `conflict` if the barrier

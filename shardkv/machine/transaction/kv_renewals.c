@@ -67,11 +67,11 @@ void kv_renewals_note(struct kv_machine *machine, const struct op *op,
     machine->renewals.latest_ms = latest_ms > machine->time_ms ? latest_ms : 0;
 }
 
-static _Atomic uint64_t *wanted_slot(struct kv_machine *machine, struct bytes key, uint64_t *tag)
+static _Atomic uint64_t *wanted_slot(_Atomic uint64_t *slots, struct bytes key, uint64_t *tag)
 {
     uint64_t hash = overlay_key_hash(0, key);
     *tag = hash / KV_WANTED_SLOTS & WANTED_TAG_MASK;
-    return &machine->renewals.wanted[hash % KV_WANTED_SLOTS];
+    return &slots[hash % KV_WANTED_SLOTS];
 }
 
 void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps,
@@ -85,7 +85,7 @@ void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *s
     for (uint32_t i = 0; i < count; i++) {
         const struct txn_step *step = &steps[(machine->time_ms + i) % count];
         uint64_t tag = 0;
-        _Atomic uint64_t *slot = wanted_slot(machine, step->key, &tag);
+        _Atomic uint64_t *slot = wanted_slot(machine->renewals.wanted, step->key, &tag);
         uint64_t wanted = until_ms << WANTED_TIME_SHIFT | tag;
         if (refused && *slot != (wanted | WANTED_WRITES)) {
             *slot = wanted | (txn_step_writes(step) ? WANTED_WRITES : 0);
@@ -98,10 +98,22 @@ void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *s
     }
 }
 
-static bool is_wanted(struct kv_machine *machine, const struct txn_step *step, uint64_t now_ms)
+void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                             const struct txn_entry *own)
+{
+    if (txn_table_note_writer(&machine->txns, shard, key, own, machine->time_ms)) {
+        uint64_t until_ms = machine->time_ms + CHUNK_PAUSE_MS;
+        uint64_t tag = 0;
+        _Atomic uint64_t *slot = wanted_slot(machine->renewals.awaited, key, &tag);
+        *slot = until_ms << WANTED_TIME_SHIFT | tag | WANTED_WRITES;
+        machine->renewals.wanted_until_ms = until_ms;
+    }
+}
+
+static bool is_wanted(_Atomic uint64_t *slots, const struct txn_step *step, uint64_t now_ms)
 {
     uint64_t tag = 0;
-    uint64_t wanted = *wanted_slot(machine, step->key, &tag);
+    uint64_t wanted = *wanted_slot(slots, step->key, &tag);
     return now_ms < wanted >> WANTED_TIME_SHIFT && (wanted & WANTED_TAG_MASK) == tag &&
            ((wanted & WANTED_WRITES) != 0 || txn_step_writes(step));
 }
@@ -118,17 +130,20 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
 {
     struct txn_part part;
     if (op->kind != OP_TXN_PART || time.now_ms >= kv_renewals_pause_until(machine) ||
-        time.age_ms >= OVERTAKE_MS || txn_part_read(op->value, &part) != 0 ||
-        part.verb != TXN_PREPARE) {
+        txn_part_read(op->value, &part) != 0 || part.verb != TXN_PREPARE) {
         return false;
     }
+    bool overtakes = time.age_ms >= OVERTAKE_MS;
     uint32_t count;
     struct txn_step *steps = read_steps(part.steps, &count);
     bool paused = false;
     for (uint32_t i = 0; i < count && !paused; i++) {
         _Atomic uint64_t *slot = slot_of(machine, steps[i].key);
-        paused = (slot != NULL && time.now_ms < *slot) ||
-                 (!part.large && is_wanted(machine, &steps[i], time.now_ms));
+        bool delayed = (slot != NULL && time.now_ms < *slot) ||
+                       (!part.large && is_wanted(machine->renewals.wanted, &steps[i], time.now_ms));
+        bool yields = part.yields && !txn_step_writes(&steps[i]) &&
+                      is_wanted(machine->renewals.awaited, &steps[i], time.now_ms);
+        paused = yields || (delayed && !overtakes);
     }
     free(steps);
     return paused;

@@ -8,6 +8,9 @@
  * once. So after a chunk is refused, the leader admits no conflicting small PREPARE until its retry
  * has run.
  *
+ * Overlapping large transactions of a user who may only read a key could starve its writer. So while
+ * a write waits for such a transaction, the leader admits no further one that read-locks the key.
+ *
  * This only affects which commands enter the log. It is not replicated, and needs no feature
  * level. Lock keys that share a slot are paused together. Times are log times. */
 #ifndef SHARDKV_MACHINE_TRANSACTION_KV_RENEWALS_H
@@ -23,7 +26,8 @@ struct kv_renewals {
     /* The keys of refused chunks, by hash: the end of the pause, more bits of the hash, and whether
      * the chunk writes the key. */
     _Atomic uint64_t wanted[KV_WANTED_SLOTS];
-    _Atomic uint64_t wanted_until_ms; /* no earlier than the latest of those */
+    _Atomic uint64_t awaited[KV_WANTED_SLOTS]; /* the same for keys that such a write waits for */
+    _Atomic uint64_t wanted_until_ms;          /* no earlier than the latest of those */
 };
 
 /* Records the result of a single-shard transaction. Apply thread. */
@@ -32,6 +36,10 @@ void kv_renewals_note(struct kv_machine *machine, const struct op *op,
 /* Records whether a chunk with these steps has met a lock. Apply thread. */
 void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps,
                             uint32_t count, bool refused);
+/* Records that a write has met a lock. It is a step of `own`, which may be NULL. Apply thread. */
+struct txn_entry;
+void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                             const struct txn_entry *own);
 /* Nothing is paused from this time on; 0: nothing is now. Any thread. */
 uint64_t kv_renewals_pause_until(struct kv_machine *machine);
 /* Whether `op` is to be refused with BUSY. Any thread. */

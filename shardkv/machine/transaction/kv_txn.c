@@ -262,6 +262,7 @@ static int check_keys(struct txn_run *run, const struct op *op)
             txn_table_lock_of_others(txns, run->shards[i], run->steps[i].key, run->own);
         if (lock == TXN_LOCKED || (lock == TXN_READ_ONLY && txn_step_writes(&run->steps[i]) &&
                                    !MUTANT(txn_ignores_read_lock))) {
+            kv_renewals_note_writer(run->machine, run->shards[i], run->steps[i].key, run->own);
             return ERR_BUSY;
         }
     }

@@ -19,18 +19,16 @@ enum { RESOLVED_BYTES_MAX = TXN_CHUNK_BYTES_MAX + KEY_BYTES_MAX };
 static_assert(RESOLVED_BYTES_MAX + 2 * KEY_BYTES_MAX < MOVE_ROWS_BYTES_MAX, "a row can migrate");
 
 /* Sets result->error unless the chunk is the next one, and its locks fit. */
-static void admit(const struct kv_machine *machine, uint32_t shard, const struct txn_part *part,
-                  struct op_result *result)
+static void admit(const struct kv_machine *machine, const struct txn_entry *own,
+                  const struct txn_part *part, struct op_result *result)
 {
-    const struct txn_entry *own =
-        txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id);
     if (own == NULL) {
         result->error = part->chunk == 0 ? 0 : ERR_NOT_FOUND;
     } else if (own->chunks == NULL ||
                part->chunk != own->chunks->list.items[own->chunks->list.count - 1].index + 1) {
         result->error = ERR_INVALID;
     }
-    if (result->error == 0 && !txn_table_admits_chunk(&machine->txns, part->id)) {
+    if (result->error == 0 && !txn_table_admits_chunk(&machine->txns, part)) {
         *result = (struct op_result){.error = ERR_NOT_FOUND, .version = RESULT_NO_LOCK_MEMORY};
     }
 }
@@ -62,13 +60,17 @@ static void add_chunk(struct kv_machine *machine, uint32_t shard, const struct t
 int kv__chunk_prepare(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                       struct op_result *result)
 {
-    admit(machine, op->shard, part, result);
+    const struct txn_entry *own =
+        txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id);
+    admit(machine, own, part, result);
     if (result->error != 0) {
         return 0;
     }
     struct txn_chunk_row row = {.since_ms = machine->time_ms,
                                 .judged_ms = kv__shard_time(machine, op->shard),
                                 .part = *part};
+    /* A restart takes the user from the first remaining chunk, so all chunks must have the same. */
+    row.part.user = own != NULL ? own->part.user : part->user;
     struct buf resolved = {0};
     int error = kv__txn_judge_chunk(machine, op, &row, &resolved, result);
     if (resolved.size > RESOLVED_BYTES_MAX) {

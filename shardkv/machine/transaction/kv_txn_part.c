@@ -27,6 +27,8 @@
 #include <string.h>
 
 METRIC(txn_part_prepared_count, COUNTER, "parts of cross-shard transactions prepared");
+METRIC(txn_lease_refused_count, COUNTER,
+       "attempts to begin a large transaction while too many were in progress");
 METRIC(txn_part_given_up_count, COUNTER,
        "undecided cross-shard transactions aborted because their client was gone");
 
@@ -185,6 +187,7 @@ static void run_large_at_home(struct kv_machine *machine, const struct op *op,
                                    .since_ms = machine->time_ms};
     struct txn_entry *entry = txn_table_add(&machine->txns, machine->shard_count, &made, op->value);
     if (entry == NULL) {
+        metric_add(&txn_lease_refused_count, 1);
         result->error = ERR_BUSY;
         return;
     }
@@ -246,7 +249,7 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
     struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
     if (entry != NULL) {
         if (entry->part.large && entry->since_ms + entry->part.owner_ms > machine->time_ms &&
-            !MUTANT(lease_ignored)) {
+            !part->large && !MUTANT(lease_ignored)) {
             result->version = TXN_LEASED;
         } else if (entry->role == TXN_ROLE_DECIDED) {
             result->version = TXN_COMMITTED;
@@ -325,7 +328,8 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
     for (; entry != NULL && out->count < KV_DUE_TXNS_MAX; entry = entry->next) {
         bool decided = entry->role == TXN_ROLE_DECIDED;
         uint64_t owner_ms = decided && !entry->part.large ? TXN_OWNER_MS : entry->part.owner_ms;
-        if (entry->since_ms + owner_ms > time_ms) {
+        bool blocks = entry->blocks_since_ms != 0 && entry->blocks_since_ms + TXN_YIELD_MS <= time_ms;
+        if (entry->since_ms + owner_ms > time_ms && !blocks) {
             continue;
         }
         if (*pass > 0) {
@@ -334,6 +338,8 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
         }
         struct kv_due_txn *due = &out->txns[out->count++];
         *due = (struct kv_due_txn){.shard = entry->shard, .decided = decided, .id = entry->id};
+        /* A small transaction has no lease, but its client may have given it the ID of one. */
+        due->ends_lease = blocks || !entry->part.large;
         if (!decided) {
             bool open = entry->role == TXN_ROLE_OPEN; /* the home asks itself */
             txn_part_add_key(&due->keys, open ? entry->part.home : entry->steps[0].key);

@@ -5,6 +5,7 @@
 #include "base/codec.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
+#include "shardkv/machine/user_usage.h"
 
 #include <stdlib.h>
 
@@ -232,7 +233,6 @@ static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn
     table->bytes += entry_bytes(entry);
     table->shards[entry->shard].step_count += counted_steps(entry);
     table->shards[entry->shard].decided_count += is_of_home(entry) && !is_lease(entry);
-    table->shards[entry->shard].lease_count += is_lease(entry);
     table->lease_count += is_lease(entry);
     table->prepared_count += entry->role == TXN_ROLE_PREPARED;
     table->decided_count += is_of_home(entry);
@@ -276,6 +276,7 @@ struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_co
     count_chunks(table, entry);
     entry->since_ms = row->since_ms;
     entry->number = row->judged_ms;
+    entry->part.yields |= row->part.yields;
     return entry;
 }
 
@@ -286,15 +287,27 @@ void txn_table_remove_chunk(struct txn_table *table, struct txn_entry *entry)
     count_chunks(table, entry);
 }
 
-bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id)
+bool txn_table_admits_chunk(const struct txn_table *table, const struct txn_part *part)
 {
-    uint64_t others = table->chunk_lock_bytes;
-    for (uint32_t i = 0; i < table->shard_count && others >= TXN_CHUNK_LOCK_BYTES_MAX; i++) {
-        const struct txn_entry *own = txn_table_find(table, i, TXN_ROLE_PREPARED, id);
-        others -= own != NULL && own->chunks != NULL ? own->chunks->lock_bytes : 0;
+    if (table->chunk_lock_bytes < TXN_CHUNK_LOCK_BYTES_MAX) {
+        return true;
     }
+    struct user_usage usage = {0};
+    uint64_t own = 0;
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        const struct txn_entry *entry = table->shards[i].prepared;
+        for (; entry != NULL; entry = entry->next) {
+            uint64_t bytes = entry->chunks != NULL ? entry->chunks->lock_bytes : 0;
+            if (txn_id_equal(entry->id, part->id)) {
+                own += bytes;
+            } else {
+                user_usage_add(&usage, (struct user_amount){entry->part.user, bytes});
+            }
+        }
+    }
+    uint64_t others = user_usage_finish(&usage, part->user);
     /* The second limit is for a client that ignores the limits of one transaction. */
-    return others < TXN_CHUNK_LOCK_BYTES_MAX && table->chunk_lock_bytes < 2ull * TXN_LARGE_BYTES_MAX;
+    return others < TXN_CHUNK_LOCK_BYTES_MAX && others + own < 2ull * TXN_LARGE_BYTES_MAX;
 }
 
 uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard)
@@ -367,6 +380,34 @@ int txn_table_load(struct txn_table *table, uint32_t shard_count, struct bytes s
     return 0;
 }
 
+static void add_leases(struct user_usage *usage, const struct txn_entry *entry)
+{
+    for (; entry != NULL; entry = entry->next) {
+        if (is_lease(entry)) {
+            user_usage_add(usage, (struct user_amount){entry->part.user, 1});
+        }
+    }
+}
+
+/* The leases in `count` shards that count toward a limit for `user`. */
+static uint64_t counted_leases(const struct txn_shard *shards, uint32_t count, uint64_t user)
+{
+    struct user_usage usage = {0};
+    for (uint32_t i = 0; i < count; i++) {
+        add_leases(&usage, shards[i].open);
+        add_leases(&usage, shards[i].decided);
+    }
+    return user_usage_finish(&usage, user);
+}
+
+static bool admits_lease(const struct txn_table *table, const struct txn_entry *entry)
+{
+    uint64_t user = entry->part.user;
+    return counted_leases(&table->shards[entry->shard], 1, user) < TXN_SHARD_LEASES_MAX &&
+           (table->lease_count < TXN_GROUP_LEASES_MAX ||
+            counted_leases(table->shards, table->shard_count, user) < TXN_GROUP_LEASES_MAX);
+}
+
 static bool has_room(const struct txn_table *table, const struct txn_entry *entry)
 {
     if (table->shards == NULL || entry->role == TXN_ROLE_EPOCH) {
@@ -374,8 +415,7 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
     }
     const struct txn_shard *shard = &table->shards[entry->shard];
     if (is_lease(entry)) { /* a decision replaces its open entry */
-        return entry->role == TXN_ROLE_DECIDED || (shard->lease_count < TXN_SHARD_LEASES_MAX &&
-                                                   table->lease_count < TXN_GROUP_LEASES_MAX);
+        return entry->role == TXN_ROLE_DECIDED || admits_lease(table, entry);
     }
     size_t bytes = entry_bytes(entry);
     return shard->step_count + entry->step_count <= TXN_LOCKED_STEPS_MAX &&
@@ -424,7 +464,6 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     table->bytes -= entry_bytes(entry);
     table->shards[entry->shard].step_count -= counted_steps(entry);
     table->shards[entry->shard].decided_count -= is_of_home(entry) && !is_lease(entry);
-    table->shards[entry->shard].lease_count -= is_lease(entry);
     table->lease_count -= is_lease(entry);
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
     table->decided_count -= is_of_home(entry);
@@ -485,6 +524,20 @@ enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t s
         lock = of_entry != TXN_FREE ? of_entry : lock;
     }
     return lock;
+}
+
+bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes key,
+                           const struct txn_entry *own, uint64_t time_ms)
+{
+    bool found = false;
+    struct txn_entry *entry = table->shards[shard].prepared;
+    for (; entry != NULL; entry = entry->next) {
+        if (entry->part.yields && entry != own && txn_entry_lock(entry, key) == TXN_READ_ONLY) {
+            entry->blocks_since_ms = entry->blocks_since_ms != 0 ? entry->blocks_since_ms : time_ms;
+            found = true;
+        }
+    }
+    return found;
 }
 
 /* The index of a large entry's first lock that is not below a key of the store. */

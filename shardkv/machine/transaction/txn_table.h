@@ -20,10 +20,12 @@ enum {
     /* of one shard's prepared transactions: each command may compare them all */
     TXN_LOCKED_STEPS_MAX = 4096,
     TXN_DECIDED_MAX = 4096, /* of one shard */
-    /* The homes of large transactions count only toward these. Only BEGIN is refused. */
+    /* The homes of large transactions count only toward these. Only BEGIN is refused. Like the limit on
+     * their locks, these omit the other user who holds the most (user_usage.h). */
     TXN_SHARD_LEASES_MAX = 256,
     TXN_GROUP_LEASES_MAX = 1024,
     TXN_LEASE_AGE_MS_MAX = 2 * 3600 * 1000, /* an older lease is not renewed */
+    TXN_YIELD_MS = 5000, /* how long the lease of a transaction that yields may delay a writer */
 };
 #define TXN_TABLE_BYTES_MAX (64ull * 1024 * 1024) /* of all shards; one transaction always fits */
 /* A large transaction gets more locks while those of the other large ones take less memory than this. */
@@ -46,6 +48,9 @@ struct txn_entry {
     /* PREPARED and large; else NULL. Then `steps` are its remaining locks: sorted by key, and without values.
      * The times are those of the newest chunk. */
     struct txn_chunks *chunks;
+    /* Only the leader's settler uses this, so replicas may differ. The log time when a write first met a read lock
+     * of a transaction that yields; else 0. */
+    uint64_t blocks_since_ms;
 };
 
 struct txn_shard {
@@ -55,7 +60,6 @@ struct txn_shard {
     struct txn_entry *open;
     uint32_t step_count;    /* without those of large transactions */
     uint32_t decided_count; /* the same */
-    uint32_t lease_count;   /* large transactions, open or decided */
 };
 
 struct txn_table { /* zeroed: empty */
@@ -97,8 +101,8 @@ struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_co
                                       const struct txn_chunk_row *row);
 /* Unlocks the entry's first chunk, which is not its last. */
 void txn_table_remove_chunk(struct txn_table *table, struct txn_entry *entry);
-/* Whether the large transaction `id` may lock more keys. */
-bool txn_table_admits_chunk(const struct txn_table *table, struct txn_id id);
+/* Whether the large transaction of `part` may lock more keys. */
+bool txn_table_admits_chunk(const struct txn_table *table, const struct txn_part *part);
 /* takes `blob`, and keeps it until the next sweep. */
 void txn_table_hold(struct txn_table *table, struct blob *blob);
 struct txn_entry *txn_table_find(const struct txn_table *table, uint32_t shard, enum txn_role role,
@@ -123,6 +127,10 @@ enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, stru
 /* The same without the locks of `own`, which may be NULL. */
 enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
                                        struct bytes key, const struct txn_entry *own);
+/* Records that a write to `key` has to wait. The write is a step of `own`, which may be NULL.
+ * True: a transaction that yields is in its way. */
+bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes key,
+                           const struct txn_entry *own, uint64_t time_ms);
 /* The locked key that a reader meets first behind all that are `before`: the least (backward: the greatest) key in
  * [from, to), as keys of the store. False: there is none. */
 bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct bytes from,

@@ -7,11 +7,13 @@ import json
 import os
 import shutil
 import signal
+import struct
 import sys
 import tempfile
 import time
 import unittest
 from collections.abc import Callable
+from concurrent import futures
 from pathlib import Path
 
 import grpc
@@ -26,6 +28,7 @@ from secured_cluster import HANG_S, Cluster, Server, eventually, finish  # noqa:
 import shardkv  # noqa: E402
 
 NONE, READ, NODE = 0, 1, 8  # enum right
+PREPARE, BEGIN = 1, 8  # enum txn_verb
 
 
 def start(*servers: Server) -> None:
@@ -348,6 +351,51 @@ class Access(unittest.TestCase):
         db.txn(*steps, shardkv.if_present("k/row"))
         self.assertEqual([row.value for row in db.scan(prefix="rw/")], [b"x"] * len(steps))
         self.assertEqual(db.get("k/row").value, b"secret")
+
+    def send_large_parts(self, leader: Server, user: str, verb: int, ids: range, rest: bytes) -> list[int]:
+        """Sends a command of each transaction to the shard of k/{t}, with a false user. Returns the codes."""
+        ca, key, certificate = ((self.cluster.dir / name).read_bytes() for name in ("ca.pem", f"{user}.key", f"{user}.pem"))
+        credentials = grpc.ssl_channel_credentials(ca, key, certificate)
+
+        def field(number: int, value: bytes) -> bytes:
+            return bytes([number << 3 | 2, len(value)]) + value
+
+        def request(number: int) -> bytes:
+            header = b"\x11" + struct.pack("<Q", number) + bytes([0x18, 1 if verb == BEGIN else 2])  # client ID, sequence
+            part = struct.pack("<B3QB", 0x80 | verb, number, 0, number, 0) + b"\x80\xf1\x04\x05k/{t}"  # 80 s; the home
+            return field(1, header) + field(2, b"k/{t}") + field(3, part + rest)
+
+        with grpc.secure_channel(leader.address, credentials, [("grpc.enable_http_proxy", 0)]) as channel:
+            call = channel.unary_unary("/shardkv.v1.Kv/TransactPart")
+            codes = []
+            for first in range(0, len(ids), 32):
+                calls = [call.future(request(number), timeout=HANG_S) for number in ids[first:first + 32]]
+                codes += [reply[3] if reply[2:3] == b"\x08" else 0 for reply in (call.result() for call in calls)]
+            return codes
+
+    def test_greedy_reader(self) -> None:
+        """A reader that takes every lease and locks a key does not keep a writer out, also after a failover."""
+        self.enable()
+        self.cluster.await_rules()
+
+        def is_done(verb: int, ids: range, rest: bytes = b"", code: int = 0) -> bool:
+            return any(set(self.send_large_parts(server, "reader", verb, ids, rest)) == {code} for server in self.group)
+
+        eventually(lambda: is_done(BEGIN, range(1, 257)))
+        eventually(lambda: is_done(BEGIN, range(257, 258), code=shardkv.Code.BUSY))
+        condition = b"\x00\x00\x01\x01\x06k/{t}0\x00"  # chunk 0: k/{t}0 is absent
+        eventually(lambda: is_done(PREPARE, range(1, 2), condition))
+        leader = next((replica["id"] for replica in self.replicas() if replica.get("role") == "leader"), 1)
+        kill(self.group.pop(leader - 1))
+        db = self.connect("root")
+        with futures.ThreadPoolExecutor() as pool:
+            writer = pool.submit(db.txn, *(shardkv.then_put(f"k/{{t}}{i}", "x") for i in range(1500)), timeout=HANG_S)
+            for number in range(2, 257):  # further read locks, which overlap
+                if futures.wait([writer], timeout=0.5).done:
+                    break
+                is_done(PREPARE, range(number, number + 1), condition)
+            writer.result()
+        self.assertEqual(db.get("k/{t}0").value, b"x")
 
     def test_increment(self) -> None:
         """An increment needs both permissions. TTL options need only those of their operation."""

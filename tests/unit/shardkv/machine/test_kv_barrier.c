@@ -17,6 +17,7 @@ struct fixture {
     struct kv_single single;
     struct kv_machine *machine;
     uint64_t sequence;
+    uint64_t user;
     char read[8];
     char other[8];
     char remote[8];
@@ -80,10 +81,15 @@ static void pass_time(struct fixture *f, uint64_t ms)
     assert_int_equal(kv_single_run(&f->single, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
 }
 
+static struct kv_barrier_call call_of(const struct fixture *f)
+{
+    return (struct kv_barrier_call){.now_ms = f->single.log.time_ms, .user = f->user};
+}
+
 static int raise_barrier(struct fixture *f)
 {
     uint32_t shard = 0;
-    return kv_barrier_raise(f->machine, &f->request, f->single.log.time_ms, &shard);
+    return kv_barrier_raise(f->machine, &f->request, call_of(f), &shard);
 }
 
 static void observe(struct fixture *f)
@@ -422,6 +428,60 @@ static void test_bad_scopes_are_refused(void **state)
     assert_int_equal(raise_barrier(f), ERR_BUSY);
 }
 
+/* Returns how many barriers of the request's scope `user` gets before BUSY. */
+static uint32_t raise_all_as(struct fixture *f, uint64_t user)
+{
+    uint32_t count = 0;
+    int error = 0;
+    f->user = user;
+    for (; error == 0 && count <= KV_BARRIERS_MAX; count += error == 0) {
+        f->request.id++;
+        error = f->request.key_count > 0
+                    ? kv_barrier_add_keys(f->machine, &f->request, call_of(f), &(bool){false})
+                    : raise_barrier(f);
+    }
+    assert_int_equal(error, ERR_BUSY);
+    return count;
+}
+
+static void expect_limit_for_two_users(struct fixture *f, uint32_t count)
+{
+    assert_int_equal(raise_all_as(f, 1), count);
+    assert_int_equal(raise_all_as(f, 2), count);
+    assert_int_equal(raise_all_as(f, 3), 0);
+    pass_time(f, KV_BARRIER_ABANDONED_MS + 1);
+}
+
+static void test_barriers_of_one_user_do_not_keep_out_another(void **state)
+{
+    struct fixture *f = *state;
+    expect_limit_for_two_users(f, KV_BARRIERS_MAX);
+
+    static char key[KEY_BYTES_MAX] = "{d}"; /* in shard 0 */
+    for (uint32_t i = 0; i < 1024; i++) {
+        msg_views_add(&f->request.keys, bytes_of(key, sizeof(key)));
+    }
+    expect_limit_for_two_users(f, KV_BARRIERS_BYTES_MAX / (1024 * KEY_BYTES_MAX) - 1);
+
+    f->request.keys.count = 1;
+    f->request.key_count = SNAPSHOT_KEYS_MAX;
+    expect_limit_for_two_users(f, 1);
+}
+
+/* A snapshot's position is a log index. If a write could follow in the same entry, the snapshot
+ * would omit a change at its own position, and a restore would lose that change. */
+static void test_command_that_closes_a_barrier_ends_its_log_entry(void **state)
+{
+    struct fixture *f = *state;
+    const enum kv_command_kind kinds[] = {KV_COMMAND_PIN, KV_COMMAND_RENEW, KV_COMMAND_TIME};
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        buf_clear(&f->packed);
+        kv_command_encode(&(struct kv_command){.kind = kinds[i], .generation = ID}, &f->packed);
+        assert_int_equal(f->single.replica.sm.ops->ends_entry(buf_view(&f->packed)),
+                         kinds[i] != KV_COMMAND_TIME);
+    }
+}
+
 /* ---- pausing ---- */
 
 static bool is_paused(struct fixture *f, struct op op, uint64_t age_ms)
@@ -552,8 +612,7 @@ static bool add_key(struct fixture *f, const char *key, uint32_t offset, uint32_
     const struct msg_snapshot_request request = {
         .id = ID, .keys = {&bytes, 1, 1}, .key_offset = offset, .key_count = count};
     bool conflict = false;
-    assert_int_equal(kv_barrier_add_keys(f->machine, &request, f->single.log.time_ms, &conflict),
-                     0);
+    assert_int_equal(kv_barrier_add_keys(f->machine, &request, call_of(f), &conflict), 0);
     f->request.key_count = count;
     return conflict;
 }
@@ -609,7 +668,7 @@ static void test_many_keys_beyond_their_memory_leave_room_for_others(void **stat
         .id = ID, .keys = {&key, 1, 1}, .key_count = SNAPSHOT_KEYS_MAX};
     int error = 0;
     while (error == 0 && ++request.id < ID + 100) {
-        error = kv_barrier_add_keys(f->machine, &request, f->single.log.time_ms, &(bool){false});
+        error = kv_barrier_add_keys(f->machine, &request, call_of(f), &(bool){false});
     }
     assert_int_equal(error, ERR_BUSY);
     observe(f);
@@ -664,6 +723,8 @@ int main(void)
         TEST(test_duplicate_observe_does_not_hide_a_conflict),
         TEST(test_abandoned_barrier_is_removed),
         TEST(test_bad_scopes_are_refused),
+        TEST(test_barriers_of_one_user_do_not_keep_out_another),
+        TEST(test_command_that_closes_a_barrier_ends_its_log_entry),
         TEST(test_pause_of_keys_is_narrow_and_bounded),
         TEST(test_pause_of_shards_holds_back_transactions_only),
         TEST(test_group_transaction_is_paused_and_conflicts),

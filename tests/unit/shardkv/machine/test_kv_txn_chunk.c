@@ -28,10 +28,14 @@ enum { CLIENT = 7, LARGE = 1, OTHER = 2, LEASE_MS = 5000 };
 
 static struct kv_single single;
 static uint64_t sequence;
+static uint64_t user; /* of the following operations, and: */
+static bool yields;
 
 static int set_up(void **state)
 {
     (void)state;
+    user = 0;
+    yields = false;
     single = (struct kv_single){0};
     kv_single_open(&single, 1);
     assert_int_equal(shard_of_key(KEY(K("")), 2), 0);
@@ -49,7 +53,10 @@ static int tear_down(void **state)
 /* The operation points into `packed`. */
 static struct op op_of(const struct txn_part *part, struct buf *packed)
 {
-    txn_part_put(packed, part);
+    struct txn_part of_user = *part;
+    of_user.user = user;
+    of_user.yields = yields;
+    txn_part_put(packed, &of_user);
     return (struct op){.kind = OP_TXN_PART,
                        .sequence = ++sequence,
                        .key = KEY(K("")),
@@ -293,6 +300,108 @@ static void test_leases_have_a_limit_of_their_own(void **state)
     assert_int_equal(verb(TXN_BEGIN, id).error, 0);
 }
 
+/* Returns how many leases `who` gets in shard 0 before BUSY. */
+static uint32_t begin_all_as(uint64_t who)
+{
+    uint32_t count = 0;
+    int error = 0;
+    user = who;
+    for (; error == 0 && count <= TXN_SHARD_LEASES_MAX; count += error == 0) {
+        error = verb(TXN_BEGIN, who * TXN_DECIDED_MAX + count).error;
+    }
+    assert_int_equal(error, ERR_BUSY);
+    return count;
+}
+
+/* Adds leases of `who` to a table, spread over all its shards. Returns how many it admits. */
+static uint32_t add_all_leases(struct txn_table *table, uint64_t who)
+{
+    enum { SHARDS = 16 };
+    struct buf packed = {0};
+    const struct txn_part part = {.verb = TXN_BEGIN, .large = true, .user = who, .home = KEY("k")};
+    txn_part_put(&packed, &part);
+    uint32_t count = 0;
+    for (; count <= TXN_GROUP_LEASES_MAX; count++) {
+        const struct txn_entry made = {
+            .shard = count % SHARDS, .role = TXN_ROLE_OPEN, .id = {{who, count}}};
+        if (txn_table_add(table, SHARDS, &made, buf_view(&packed)) == NULL) {
+            break;
+        }
+    }
+    buf_deinit(&packed);
+    return count;
+}
+
+static void test_leases_of_one_user_do_not_fill_the_group(void **state)
+{
+    (void)state;
+    struct txn_table table = {0};
+    assert_int_equal(add_all_leases(&table, 1), TXN_GROUP_LEASES_MAX);
+    assert_int_equal(add_all_leases(&table, 2), TXN_GROUP_LEASES_MAX);
+    assert_int_equal(add_all_leases(&table, 3), 0);
+    txn_table_deinit(&table);
+}
+
+static void test_retry_as_another_user_is_not_executed_again(void **state)
+{
+    (void)state;
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, 0);
+    sequence--;
+    user = 1;
+    yields = true;
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, 0);
+    sequence--;
+    assert_int_equal(verb(TXN_BEGIN, OTHER).error, ERR_SEQUENCE_REUSED);
+}
+
+static bool is_due_despite_a_lease(uint64_t id)
+{
+    struct kv_due_txns due = {0};
+    bool found = false;
+    assert_true(kv_machine_txns_due(single.replica.machine, single.log.time_ms, &due));
+    for (uint32_t i = 0; i < due.count; i++) {
+        found = found || (due.txns[i].id.part[0] == id && due.txns[i].ends_lease);
+    }
+    kv_due_txns_clear(&due);
+    return found;
+}
+
+static void test_read_lock_without_write_permission_yields_to_a_writer(void **state)
+{
+    (void)state;
+    enum { SMALL = 3 };
+    assert_int_equal(prepare(SMALL, UINT32_MAX, STEPS(STEP(TXN_IF_VERSION, "s", ""))).error, 0);
+    assert_int_equal(prepare(OTHER, 0, STEPS(STEP(TXN_IF_VERSION, "c", ""))).error, 0);
+    assert_int_equal(prepare(LARGE, 0, STEPS(PUT("a", "1"))).error, 0);
+    yields = true;
+    assert_int_equal(prepare(LARGE, 1, STEPS(STEP(TXN_IF_VERSION, "c", ""))).error, 0);
+    restart();
+    assert_int_equal(kv_single_put(&single, 0, K("a"), "2").error, ERR_BUSY);
+    pass_time(TXN_YIELD_MS);
+    assert_true(is_due_despite_a_lease(SMALL));
+    assert_int_equal(kv_single_put(&single, 0, K("c"), "2").error, ERR_BUSY);
+    pass_time(TXN_YIELD_MS - 100);
+    assert_false(is_due_despite_a_lease(LARGE));
+    assert_int_equal(prepare(LARGE, 2, STEPS(PUT("d", "1"))).error, 0);
+    assert_int_equal(kv_single_put(&single, 0, K("c"), "2").error, ERR_BUSY);
+    pass_time(100);
+    assert_true(is_due_despite_a_lease(LARGE));
+    assert_false(is_due_despite_a_lease(OTHER));
+}
+
+static void test_large_ask_ends_a_lease_but_not_a_decision(void **state)
+{
+    (void)state;
+    struct txn_part ask = {.verb = TXN_ASK, .large = true, .id = {{OTHER, OTHER}}};
+    assert_int_equal(verb(TXN_BEGIN, OTHER).error, 0);
+    assert_int_equal(run_part(&ask).version, TXN_ABORTED);
+    assert_int_equal(verb(TXN_DECIDE, OTHER).error, ERR_NOT_FOUND);
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, 0);
+    assert_int_equal(verb(TXN_DECIDE, LARGE).error, 0);
+    ask.id = (struct txn_id){{LARGE, LARGE}};
+    assert_int_equal(run_part(&ask).version, TXN_COMMITTED);
+}
+
 static uint64_t prepared_bytes(const char *prefix)
 {
     return kv_machine_prepared_bytes(single.replica.machine, 0, KEY(prefix));
@@ -407,7 +516,8 @@ static uint32_t observe(const char *key)
     msg_numbers_add(&request.coordinators, 0);
     msg_views_add(&request.keys, KEY(key));
     struct kv_machine *machine = single.replica.machine;
-    assert_int_equal(kv_barrier_raise(machine, &request, single.log.time_ms, &shard), 0);
+    const struct kv_barrier_call call = {.now_ms = single.log.time_ms};
+    assert_int_equal(kv_barrier_raise(machine, &request, call, &shard), 0);
     assert_int_equal(kv_barrier_observe(machine, 1, single.log.last_index, &response), 0);
     kv_barrier_remove(machine, 1);
     uint32_t seen = response.prepared.count / SNAPSHOT_PREPARED_WIDTH * 10 +
@@ -447,14 +557,20 @@ static struct op_result prepare_full_chunk(uint64_t id, uint32_t index, size_t k
     return result;
 }
 
-static void test_lock_memory_limits_only_other_large_transactions(void **state)
+static void test_lock_memory_limits_neither_small_transactions_nor_another_user(void **state)
 {
     (void)state;
     enum { CHUNKS = 33 }; /* of 4 MiB */
     assert_int_equal(prepare_full_chunk(OTHER, 0, 32).error, 0);
     for (uint32_t i = 0; i < CHUNKS; i++) {
+        user = i; /* the first chunk decides whose they are, also after it is gone */
         assert_int_equal(prepare_full_chunk(LARGE, i, KEY_BYTES_MAX).error, 0);
     }
+    assert_int_equal(verb(TXN_FINISH, LARGE).error, 0);
+    restart();
+    user = 1;
+    assert_int_equal(prepare_full_chunk(4, 0, 32).error, 0);
+    user = 0;
     struct op_result refused = prepare_full_chunk(OTHER, 1, 32);
     assert_int_equal(refused.error, ERR_NOT_FOUND);
     assert_int_equal(refused.version, RESULT_NO_LOCK_MEMORY);
@@ -463,17 +579,40 @@ static void test_lock_memory_limits_only_other_large_transactions(void **state)
     assert_int_equal(prepare_full_chunk(OTHER, 1, 32).error, 0);
 }
 
-static bool small_prepare_is_paused(const struct txn_step *steps, size_t count)
+static bool prepare_is_paused(uint32_t index, uint64_t age_ms, const struct txn_step *steps,
+                              size_t count)
 {
     struct buf packed_steps = {0};
     struct buf packed = {0};
-    const struct txn_part part = prepare_of(3, UINT32_MAX, steps, count, &packed_steps);
+    const struct txn_part part = prepare_of(3, index, steps, count, &packed_steps);
     const struct op op = op_of(&part, &packed);
     bool paused = kv_renewals_pause(single.replica.machine, &op,
-                                    (struct kv_write_time){.now_ms = single.log.time_ms});
+                                    (struct kv_write_time){single.log.time_ms, age_ms});
     buf_deinit(&packed);
     buf_deinit(&packed_steps);
     return paused;
+}
+
+static bool small_prepare_is_paused(const struct txn_step *steps, size_t count)
+{
+    return prepare_is_paused(UINT32_MAX, 0, steps, count);
+}
+
+static void test_waiting_writer_pauses_the_read_locks_that_yield(void **state)
+{
+    (void)state;
+    const struct txn_step read = STEP(TXN_IF_VERSION, "c", "");
+    yields = true;
+    assert_int_equal(prepare(LARGE, 0, &read, 1).error, 0);
+    assert_false(prepare_is_paused(0, 0, &read, 1));
+    assert_int_equal(prepare(OTHER, UINT32_MAX, STEPS(PUT("c", "1"))).error, ERR_BUSY);
+    assert_true(prepare_is_paused(0, LEASE_MS, &read, 1));
+    assert_false(prepare_is_paused(0, 0, STEPS(PUT("c", "1"), STEP(TXN_IF_VERSION, "d", ""))));
+    yields = false;
+    assert_false(prepare_is_paused(0, 0, &read, 1));
+    yields = true;
+    pass_time(1000);
+    assert_false(prepare_is_paused(0, 0, &read, 1));
 }
 
 static void test_refused_chunk_pauses_the_small_transactions_in_its_way(void **state)
@@ -524,15 +663,9 @@ static int take_config_on(struct kv_single *group, const struct config *config)
     return error;
 }
 
-static void test_half_finished_transaction_migrates_only_to_a_new_group(void **state)
+/* Moves shard 0, which has a large transaction, to a new group. That becomes `single`, and restarts. */
+static void migrate(void)
 {
-    (void)state;
-    assert_int_equal(verb(TXN_BEGIN, OTHER).error, 0);
-    assert_int_equal(prepare(OTHER, 0, STEPS(STEP(TXN_INCR, "n", "1"))).error, 0);
-    assert_int_equal(prepare(LARGE, 0, STEPS(PUT("a", "1"))).error, 0);
-    assert_int_equal(prepare(LARGE, 1, STEPS(PUT("b", "2"))).error, 0);
-    assert_int_equal(verb(TXN_FINISH, LARGE).error, 0);
-
     struct kv_single to = {0};
     kv_single_open(&to, 2);
     assert_int_equal(
@@ -550,6 +683,28 @@ static void test_half_finished_transaction_migrates_only_to_a_new_group(void **s
     kv_single_close(&single);
     single = to;
     restart();
+}
+
+static void test_leases_of_one_user_do_not_fill_a_shard_that_migrates(void **state)
+{
+    (void)state;
+    assert_int_equal(begin_all_as(1), TXN_SHARD_LEASES_MAX);
+    assert_int_equal(decide(TXN_DECIDED_MAX, true, K("a")), 0);
+    migrate();
+    assert_int_equal(verb(TXN_BEGIN, LARGE).error, ERR_BUSY);
+    assert_int_equal(begin_all_as(2), TXN_SHARD_LEASES_MAX);
+    assert_int_equal(begin_all_as(3), 0);
+}
+
+static void test_half_finished_transaction_migrates_only_to_a_new_group(void **state)
+{
+    (void)state;
+    assert_int_equal(verb(TXN_BEGIN, OTHER).error, 0);
+    assert_int_equal(prepare(OTHER, 0, STEPS(STEP(TXN_INCR, "n", "1"))).error, 0);
+    assert_int_equal(prepare(LARGE, 0, STEPS(PUT("a", "1"))).error, 0);
+    assert_int_equal(prepare(LARGE, 1, STEPS(PUT("b", "2"))).error, 0);
+    assert_int_equal(verb(TXN_FINISH, LARGE).error, 0);
+    migrate();
 
     expect(K("a"), 0, "1");
     expect(K("b"), ERR_BUSY, NULL);
@@ -573,12 +728,18 @@ int main(void)
         TEST(test_lease_protects_a_transaction_until_it_expires),
         TEST(test_lease_is_not_renewed_forever),
         TEST(test_leases_have_a_limit_of_their_own),
+        TEST(test_leases_of_one_user_do_not_fill_the_group),
+        TEST(test_leases_of_one_user_do_not_fill_a_shard_that_migrates),
+        TEST(test_read_lock_without_write_permission_yields_to_a_writer),
+        TEST(test_large_ask_ends_a_lease_but_not_a_decision),
+        TEST(test_waiting_writer_pauses_the_read_locks_that_yield),
+        TEST(test_retry_as_another_user_is_not_executed_again),
         TEST(test_prepared_bytes_are_the_unfinished_writes_under_a_prefix),
         TEST(test_large_part_without_its_option_is_invalid),
         TEST(test_changes_share_an_id_and_know_when_they_were_locked),
         TEST(test_scan_stops_before_the_nearest_lock),
         TEST(test_snapshot_sees_the_unfinished_chunks_and_the_decision),
-        TEST(test_lock_memory_limits_only_other_large_transactions),
+        TEST(test_lock_memory_limits_neither_small_transactions_nor_another_user),
         TEST(test_refused_chunk_pauses_the_small_transactions_in_its_way),
         TEST(test_replicas_agree_however_they_batch),
         TEST(test_half_finished_transaction_migrates_only_to_a_new_group),
