@@ -306,7 +306,6 @@ void replica_peer_closed(struct replica *replica, uint64_t peer)
 void replica_unreachable(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {
-        replica__loss_unreachable(replica, peer);
         raft_core_unreachable(replica->core, peer);
     }
 }

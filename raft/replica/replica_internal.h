@@ -138,8 +138,6 @@ struct entry_loss {
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
     uint64_t led_term; /* the last in which this process was the leader; 0: none */
-    uint64_t unreachable[RAFT_MEMBERS_MAX]; /* peers to which a connection has failed */
-    uint32_t unreachable_count;
     bool has_known_leader; /* since the start of this process */
 };
 
@@ -402,7 +400,6 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
 void replica__loss_stamp(struct replica *replica);
 void replica__loss_tick(struct replica *replica);
 /* A connection to `peer` has failed, so elections do not wait long for its report. */
-void replica__loss_unreachable(struct replica *replica, uint64_t peer);
 
 /* replica_lag.c */
 uint64_t replica__group_commit(const struct replica *replica);

@@ -245,35 +245,17 @@ static bool may_support(const struct replica *replica, struct raft_position last
            (replica->loss.id == 0 || is_best_log(replica, last) || MUTANT(reverted_replica_votes));
 }
 
-static bool is_unreachable(const struct entry_loss *loss, uint64_t peer)
-{
-    for (uint32_t i = 0; i < loss->unreachable_count; i++) {
-        if (loss->unreachable[i] == peer) {
-            return true;
-        }
-    }
-    return false;
-}
-
-void replica__loss_unreachable(struct replica *replica, uint64_t peer)
-{
-    struct entry_loss *loss = &replica->loss;
-    if (loss->unreachable_count < RAFT_MEMBERS_MAX && !is_unreachable(loss, peer)) {
-        loss->unreachable[loss->unreachable_count++] = peer;
-    }
-}
-
-/* Whether `voter` has, or may still report, a log that is more up to date than `last`. */
+/* Whether `voter` has, or may still report, a log that is more up to date than `last`. A failed
+ * connection does not shorten the wait: a voter that is still starting refuses connections too. */
 static bool awaits_voter(const struct replica *replica, uint64_t voter, struct raft_position last)
 {
     const struct peer_seen *seen = replica__seen(replica, voter);
-    uint64_t timeout = replica->options.election_ticks;
+    uint64_t wait_ticks = WAIT_ELECTIONS * (uint64_t)replica->options.election_ticks;
     if (seen == NULL) {
-        uint64_t elections = is_unreachable(&replica->loss, voter) ? 1 : WAIT_ELECTIONS;
-        return replica->tick_count < elections * timeout;
+        return replica->tick_count < wait_ticks;
     }
     return raft_position_before(last, seen->last) &&
-           replica->tick_count - seen->first_tick < WAIT_ELECTIONS * timeout;
+           replica->tick_count - seen->first_tick < wait_ticks;
 }
 
 /* Whether it is too early after the start to elect a log that ends at `last` together with the

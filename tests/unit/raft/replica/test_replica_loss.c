@@ -273,6 +273,21 @@ static void test_restarted_replica_waits_for_a_slow_connection(void **state)
     }
 }
 
+/* Connections to the intact replica fail until it starts, between 0.5 and 2.25 seconds late. */
+static void test_restarted_replica_waits_for_a_voter_that_starts_late(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group_with_one_copy(seed);
+        start(&group, group.follower);
+        start(&group, group.other);
+        assert_int_equal(harness_wait_leader(group.harness, (seed + 1) * SIM_S / 4), -1);
+        start(&group, group.leader);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
 /* The intact replica reports its log, and then stalls for most of the wait. */
 static void test_restarted_replica_waits_for_a_better_log_that_falls_silent(void **state)
 {
@@ -318,8 +333,7 @@ static void test_wait_for_an_absent_voter_is_bounded(void **state)
         }
         start(&group, group.follower);
         start(&group, group.other);
-        uint64_t limit_ns = is_refused ? 3 * SIM_S / 2 : 5 * SIM_S;
-        assert_int_not_equal(harness_wait_leader(group.harness, limit_ns), -1);
+        assert_int_not_equal(harness_wait_leader(group.harness, 5 * SIM_S), -1);
         end_group(&group);
     }
 }
@@ -520,6 +534,7 @@ int main(void)
         cmocka_unit_test(test_reverted_majority_follows_the_intact_replica),
         cmocka_unit_test(test_restarted_group_elects_the_longest_log),
         cmocka_unit_test(test_restarted_replica_waits_for_a_slow_connection),
+        cmocka_unit_test(test_restarted_replica_waits_for_a_voter_that_starts_late),
         cmocka_unit_test(test_restarted_replica_waits_for_a_better_log_that_falls_silent),
         cmocka_unit_test(test_longest_log_that_cannot_win_delays_the_election_briefly),
         cmocka_unit_test(test_wait_for_an_absent_voter_is_bounded),
