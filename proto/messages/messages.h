@@ -708,7 +708,10 @@ struct msg_frame {
     bool apply_slow;
     uint64_t leader_term; /* 0: log_time_ms is not set */
     uint64_t log_time_ms;
-    uint64_t run; /* 0: a version before 0.4.0, which sends nothing from here to loss_id */
+    bool uses_tickets; /* false: a version before 0.4.0, which sends nothing from here to loss_id */
+    uint64_t ticket;
+    uint64_t echo;
+    uint64_t refused_echo;
     char address[ADDRESS_BYTES_MAX];
     uint32_t listen_port;
     uint64_t committed_term;
@@ -782,6 +785,9 @@ struct msg_frame_place {
 };
 struct msg_frame_place msg_frame_begin_message(struct buf *out, size_t size_max);
 void msg_frame_end_message(struct buf *out, struct msg_frame_place place);
+/* Both add fields to an encoded frame. The first also sets uses_tickets. */
+void msg_frame_append_echoes(struct buf *frame, uint64_t echo, uint64_t refused_echo);
+void msg_frame_append_ticket(struct buf *frame, uint64_t ticket);
 int msg_frame_decode(struct bytes bytes, struct msg_frame *out) MUST_USE;
 void msg_peer_move_request_encode(const struct msg_peer_move_request *message, struct buf *out);
 int msg_peer_move_request_decode(struct bytes bytes, struct msg_peer_move_request *out) MUST_USE;

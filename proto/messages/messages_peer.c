@@ -41,7 +41,10 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.apply_slow = message->apply_slow;
     pb.leader_term = message->leader_term;
     pb.log_time_ms = message->log_time_ms;
-    pb.run = message->run;
+    pb.uses_tickets = message->uses_tickets;
+    pb.ticket = message->ticket;
+    pb.echo = message->echo;
+    pb.refused_echo = message->refused_echo;
     pb.listen_port = message->listen_port;
     pb.committed_term = message->committed_term;
     pb.committed_index = message->committed_index;
@@ -90,6 +93,29 @@ void msg_frame_end_message(struct buf *out, struct msg_frame_place place)
     memcpy(out->data + place.at, head, head_size);
 }
 
+static void append_number(struct buf *frame, pb_wire_type_t type, uint32_t tag, uint64_t value)
+{
+    uint8_t field[5 + 10];
+    pb_ostream_t stream = pb_ostream_from_buffer(field, sizeof(field));
+    bool fits = pb_encode_tag(&stream, type, tag) &&
+                (type == PB_WT_VARINT ? pb_encode_varint(&stream, value)
+                                      : pb_encode_fixed64(&stream, &value));
+    ASSERT(fits);
+    buf_append(frame, field, stream.bytes_written);
+}
+
+void msg_frame_append_echoes(struct buf *frame, uint64_t echo, uint64_t refused_echo)
+{
+    append_number(frame, PB_WT_VARINT, shardkv_peer_v1_Frame_uses_tickets_tag, 1);
+    append_number(frame, PB_WT_64BIT, shardkv_peer_v1_Frame_echo_tag, echo);
+    append_number(frame, PB_WT_64BIT, shardkv_peer_v1_Frame_refused_echo_tag, refused_echo);
+}
+
+void msg_frame_append_ticket(struct buf *frame, uint64_t ticket)
+{
+    append_number(frame, PB_WT_64BIT, shardkv_peer_v1_Frame_ticket_tag, ticket);
+}
+
 static int frame_take_message(void *context, struct bytes element)
 {
     struct msg_frame *frame = context;
@@ -132,7 +158,10 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->apply_slow = pb.apply_slow;
     out->leader_term = pb.leader_term;
     out->log_time_ms = pb.log_time_ms;
-    out->run = pb.run;
+    out->uses_tickets = pb.uses_tickets;
+    out->ticket = pb.ticket;
+    out->echo = pb.echo;
+    out->refused_echo = pb.refused_echo;
     out->listen_port = pb.listen_port;
     out->committed_term = pb.committed_term;
     out->committed_index = pb.committed_index;

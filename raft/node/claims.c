@@ -48,12 +48,6 @@ static struct claim *claim_of(struct claims *claims, uint64_t id)
     return oldest;
 }
 
-static bool is_current(const struct claims *claims, const struct claim *claim, uint64_t now_ns)
-{
-    return claim->run != 0 &&
-           now_ns - claim->last_ns <= EXPIRES_AFTER_ELECTIONS * claims->election_ns;
-}
-
 /* "ipv4:192.0.2.4:51234" becomes "192.0.2.4:7402". Newer gRPC escapes the brackets of IPv6. */
 static void describe_source(struct claim *claim, const char *source, uint32_t listen_port)
 {
@@ -73,11 +67,36 @@ static void describe_source(struct claim *claim, const char *source, uint32_t li
     }
 }
 
-bool claims_admit(struct claims *claims, const struct msg_frame *frame, enum claim_route route,
-                  const char *source, uint64_t now_ns)
+static bool is_valid(const struct claim *claim, const struct claim_arrival *arrival, uint64_t echo)
 {
-    if (frame->run == 0 || !claims->has_members) {
-        return frame->run == 0;
+    return echo >= arrival->stream && echo >= claim->answered_stream && echo <= arrival->ticket;
+}
+
+static void note_refusal(const struct claims *claims, struct claim *claim,
+                         const struct msg_frame *frame, const struct claim_arrival *arrival)
+{
+    uint64_t now_ns = arrival->now_ns;
+    claim->last_ns = now_ns;
+    claim->last_stream = arrival->stream;
+    claim->is_pending = true;
+    if (arrival->stream > claim->newest_stream) {
+        claim->newest_stream = arrival->stream;
+        claim->greeted_ns = 0; /* the last greeting's ticket may be too old for it */
+    }
+    if (claim->longest.serial == arrival->stream) {
+        claim->longest.last_ns = now_ns;
+    } else if (claim->longest.serial == 0 ||
+               now_ns - claim->longest.last_ns > REFUSED_AFTER_ELECTIONS * claims->election_ns) {
+        claim->longest = (struct refused_stream){arrival->stream, now_ns, now_ns};
+        describe_source(claim, arrival->source, frame->listen_port);
+    }
+}
+
+bool claims_admit(struct claims *claims, const struct msg_frame *frame,
+                  const struct claim_arrival *arrival)
+{
+    if (!frame->uses_tickets || !claims->has_members) {
+        return !frame->uses_tickets;
     }
     const struct raft_member *member = raft_membership_find(&claims->members, frame->from);
     const struct raft_position theirs = {frame->members_index, frame->members_term};
@@ -89,17 +108,21 @@ bool claims_admit(struct claims *claims, const struct msg_frame *frame, enum cla
     }
     struct claim *claim = claim_of(claims, frame->from);
     /* A copy that was left at a former address does not know the replica's current one. */
-    if (route == CLAIM_AT_ADDRESS || (route == CLAIM_AT_FLAG && (!disagrees || knows_better))) {
-        claim->confirmed_run = frame->run;
-    }
-    if (frame->run == claim->confirmed_run || MUTANT(copied_disk_counts)) {
-        claim->run = claim->run == frame->run ? 0 : claim->run;
+    bool is_at_address = arrival->route == CLAIM_AT_ADDRESS ||
+                         (arrival->route == CLAIM_AT_FLAG && (!disagrees || knows_better));
+    if (is_at_address && arrival->stream >= claim->answered_stream) {
+        claim->answered_stream = arrival->stream;
         return true;
     }
-    claim->first_ns = is_current(claims, claim, now_ns) ? claim->first_ns : now_ns;
-    claim->last_ns = now_ns;
-    claim->run = frame->run;
-    describe_source(claim, source, frame->listen_port);
+    if (is_valid(claim, arrival, frame->echo) || is_valid(claim, arrival, frame->refused_echo) ||
+        MUTANT(copied_disk_counts)) {
+        claim->is_pending = claim->is_pending && claim->last_stream != arrival->stream;
+        if (claim->longest.serial == arrival->stream) {
+            claim->longest.serial = 0;
+        }
+        return true;
+    }
+    note_refusal(claims, claim, frame, arrival);
     (void)snprintf(claim->newer_address, sizeof(claim->newer_address), "%s",
                    knows_better ? frame->address : "");
     return false;
@@ -110,7 +133,7 @@ const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns
     for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
         struct claim *claim = &claims->peers[i];
         /* The first greeting may find the connection still down. */
-        if (claim->run != 0 && now_ns - claim->last_ns <= claims->election_ns &&
+        if (claim->is_pending && now_ns - claim->last_ns <= claims->election_ns &&
             (claim->greeted_ns == 0 || now_ns - claim->greeted_ns >= GREETING_INTERVAL_NS)) {
             claim->greeted_ns = now_ns;
             return claim;
@@ -123,8 +146,10 @@ const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
 {
     for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
         const struct claim *claim = &claims->peers[i];
-        if (is_current(claims, claim, now_ns) &&
-            claim->last_ns - claim->first_ns >= REFUSED_AFTER_ELECTIONS * claims->election_ns &&
+        const struct refused_stream *stream = &claim->longest;
+        if (stream->serial != 0 &&
+            now_ns - stream->last_ns <= EXPIRES_AFTER_ELECTIONS * claims->election_ns &&
+            stream->last_ns - stream->first_ns >= REFUSED_AFTER_ELECTIONS * claims->election_ns &&
             raft_membership_find(&claims->members, claim->id) != NULL) {
             return claim;
         }

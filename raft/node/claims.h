@@ -1,15 +1,15 @@
-/* Decides which process counts as each peer. A copy of a disk has the same IDs as the original, so
- * only the address can tell the two apart.
+/* Decides which process counts as each peer. A clone has the same IDs as the original, and may have
+ * the same memory, so only the address can tell the two apart.
  *
- * Each process draws a **run ID** when it starts, and puts it into every frame. A frame that arrives
- * on a connection which this replica opened to a peer's address **confirms** its run. Only frames of
- * the confirmed run count. Any other frame is a **claim**: it is dropped, and the caller greets the
- * peer's address to learn who answers there.
+ * A frame counts if it arrives on the data stream that this replica opened to the peer's address. On
+ * any other stream, it must echo a ticket (tickets.h) that is as new as that stream. Otherwise it is a
+ * **claim**: the caller withholds it, and greets the peer's address with the current ticket.
  *
- * A run stays confirmed until another one answers at the address. So a process that was reached once
- * still counts if its address becomes unreachable, or is changed by mistake.
+ * A ticket stays valid until a process answers at the address on a newer stream. So a process that was
+ * reached once still counts on its open streams if its address becomes unreachable, or is changed by
+ * mistake.
  *
- * Frames of versions before 0.4.0 have no run ID, and always count. No I/O; one thread at a time. */
+ * Frames of versions before 0.4.0 use no tickets, and always count. No I/O; one thread at a time. */
 #ifndef RAFT_NODE_CLAIMS_H
 #define RAFT_NODE_CLAIMS_H
 
@@ -26,14 +26,32 @@ enum claim_route {
     CLAIM_AT_FLAG,    /* from the address in --peers, which may be obsolete */
 };
 
-struct claim {
-    uint64_t id;
-    uint64_t confirmed_run; /* 0: none yet */
-    uint64_t run;           /* of the last dropped frame; 0: there is no claim */
+struct claim_arrival {
+    enum claim_route route;
+    uint64_t stream;    /* its serial number */
+    const char *source; /* rpc_stream_peer of an incoming stream, or "" */
+    uint64_t ticket;    /* this replica's current one */
+    uint64_t now_ns;
+};
+
+/* A stream whose frames do not count. */
+struct refused_stream {
+    uint64_t serial; /* 0: none */
     uint64_t first_ns;
     uint64_t last_ns;
+};
+
+struct claim {
+    uint64_t id;
+    uint64_t answered_stream; /* the newest one on which it has answered at its address */
+    uint64_t newest_stream;   /* the newest one with a refused frame */
+    uint64_t last_stream;     /* of the last refused frame */
+    uint64_t last_ns;
+    bool is_pending; /* no frame has counted on last_stream since then */
     uint64_t greeted_ns;
-    char source[CLAIM_SOURCE_BYTES_MAX];        /* the claimant's IP address and listening port */
+    /* Any new stream may be refused briefly, so only one that stays refused is reported. */
+    struct refused_stream longest;
+    char source[CLAIM_SOURCE_BYTES_MAX];        /* of `longest`: IP address and listening port */
     char newer_address[RAFT_ADDRESS_BYTES_MAX]; /* from a newer membership than ours; or "" */
 };
 
@@ -45,11 +63,11 @@ struct claims {
 };
 
 void claims_init(struct claims *claims, uint64_t election_ns);
-/* The registered addresses. No frame with a run ID counts before the first call. */
+/* The registered addresses. No frame that uses tickets counts before the first call. */
 void claims_set_members(struct claims *claims, const struct raft_membership *members);
-/* Whether the frame counts. `source` is rpc_stream_peer of an incoming stream, or "". */
-bool claims_admit(struct claims *claims, const struct msg_frame *frame, enum claim_route route,
-                  const char *source, uint64_t now_ns);
+/* Whether the frame counts. */
+bool claims_admit(struct claims *claims, const struct msg_frame *frame,
+                  const struct claim_arrival *arrival);
 /* A claim whose address must be greeted now, or NULL. Call it until it returns NULL. The result lives
  * until the next call of this module, as does the next function's. */
 const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns);

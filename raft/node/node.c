@@ -192,10 +192,21 @@ int node_hash(struct node *node, node_hash_fn done, void *context)
 
 /* ---- streams that peers open ----------------------------------------------------------------- */
 
+static int peer_opened(void *context, struct rpc_stream *stream)
+{
+    struct node *node = context;
+    uint64_t *serial = mem_alloc(sizeof(*serial));
+    *serial = tickets_next_serial(&node->tickets);
+    rpc_stream_set_user(stream, serial);
+    return 0;
+}
+
 static bool peer_message(void *context, struct rpc_stream *stream, struct bytes message,
                          struct blob *owner)
 {
-    transport_received(context, (struct transport_origin){.stream = stream}, message, owner);
+    const uint64_t *serial = rpc_stream_user(stream);
+    const struct transport_origin origin = {.stream = stream, .serial = *serial};
+    transport_received(context, origin, message, owner);
     return true;
 }
 
@@ -204,12 +215,14 @@ static void peer_closed(void *context, struct rpc_stream *stream, int error, con
     struct node *node = context;
     (void)error;
     (void)text;
+    free(rpc_stream_user(stream));
     transport_forget(node->transport, stream);
 }
 
 int node_add_methods(struct node *node, struct rpc_server *server)
 {
-    static const struct rpc_stream_events events = {.message = peer_message, .closed = peer_closed};
+    static const struct rpc_stream_events events = {
+        .opened = peer_opened, .message = peer_message, .closed = peer_closed};
     node->server = server;
     int error = rpc_server_add_stream(server, METHOD_PEER_MESSAGES, &events, node);
     return error == 0 ? node__admin_add_methods(node, server) : error;
@@ -259,9 +272,11 @@ static void create_parts(struct node *node, const struct node_options *options)
         node->workers[i] = (struct worker){
             .node = node, .kind = (enum replica_worker)i, .jobs = queue_create(jobs)};
     }
+    tickets_init(&node->tickets, node->options.clock, rng_seed_from_system());
     struct transport_options transport = {
         .rpc = node->rpc,
         .clock = node->options.clock,
+        .tickets = &node->tickets,
         .self = node->options.replica_id,
         .seed = node->options.seed ^ 0x7472616e73706f72ull, /* not the core's numbers again */
         .context = node,
@@ -333,8 +348,8 @@ void node_set_frame_hooks(struct node *node, struct node_frame_hooks hooks)
 int node_start(struct node *node)
 {
     ASSERT(!node->started);
-    replica_set_process(node->replica, rng_seed_from_system() | 1,
-                        node->server != NULL ? rpc_server_port(node->server) : 0);
+    replica_set_listen_port(node->replica,
+                            node->server != NULL ? rpc_server_port(node->server) : 0);
     return node__threads_start(node);
 }
 
@@ -369,6 +384,10 @@ void node_destroy(struct node *node)
         replica_destroy(node->replica);
     }
     transport_destroy(node->transport);
+    tickets_deinit(&node->tickets);
+    for (uint32_t i = 0; i < node->withheld_count; i++) {
+        blob_unref(node->withheld[i].bytes);
+    }
     for (size_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
         queue_destroy(node->workers[i].jobs);
     }

@@ -8,6 +8,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 METRIC(peer_frames_unconfirmed_count, COUNTER,
        "Raft frames dropped because their sender had not been reached at its registered address")
@@ -42,17 +43,85 @@ static bool is_meant(const struct node *node, const struct msg_frame *frame)
 static bool admit(struct node *node, const struct msg_frame *frame,
                   const struct transport_origin *origin)
 {
-    enum claim_route route = origin->peer == frame->from ? origin->route : CLAIM_UNVERIFIED;
-    const char *source = origin->stream != NULL ? rpc_stream_peer(origin->stream) : "";
-    if (frame->from == 0 || frame->from == node->options.replica_id ||
-        claims_admit(&node->claims, frame, route, source, clock_now_ns(node->options.clock))) {
-        return true;
-    }
-    metric_add(&peer_frames_unconfirmed_count, 1);
-    if (route == CLAIM_AT_FLAG) {
+    const struct claim_arrival arrival = {
+        .route = origin->peer == frame->from ? origin->route : CLAIM_UNVERIFIED,
+        .stream = origin->serial,
+        .source = origin->stream != NULL ? rpc_stream_peer(origin->stream) : "",
+        .ticket = tickets_current(&node->tickets),
+        .now_ns = clock_now_ns(node->options.clock),
+    };
+    bool counts = frame->from == 0 || frame->from == node->options.replica_id ||
+                  claims_admit(&node->claims, frame, &arrival);
+    if (arrival.route == CLAIM_AT_FLAG && counts) {
+        transport_accept(node->transport, origin);
+    } else if (arrival.route == CLAIM_AT_FLAG) {
         transport_hang_up(node->transport, frame->from);
     }
-    return false;
+    return counts;
+}
+
+static struct blob *take_withheld(struct node *node, uint32_t index)
+{
+    struct withheld_frame *frame = &node->withheld[index];
+    struct blob *bytes = frame->bytes;
+    node->withheld_count--;
+    memmove(frame, frame + 1, (node->withheld_count - index) * sizeof(*frame));
+    return bytes;
+}
+
+static void drop_oldest_withheld(struct node *node)
+{
+    blob_unref(take_withheld(node, 0));
+    metric_add(&peer_frames_unconfirmed_count, 1);
+}
+
+/* The first frames after a reconnect wait for a round trip. To drop a vote would cost an election. */
+static void withhold(struct node *node, struct blob *bytes, uint64_t stream)
+{
+    if (blob_view(bytes).size > NODE_WITHHELD_FRAME_BYTES_MAX) {
+        metric_add(&peer_frames_unconfirmed_count, 1);
+        return;
+    }
+    if (node->withheld_count == NODE_WITHHELD_MAX) {
+        drop_oldest_withheld(node);
+    }
+    node->withheld[node->withheld_count++] = (struct withheld_frame){
+        .bytes = blob_ref(bytes),
+        .stream = stream,
+        .arrived_ns = clock_now_ns(node->options.clock),
+    };
+}
+
+/* `frame` counts, so the earlier ones on its stream do too. The exception is a sender that has noticed
+ * lost entries meanwhile: it wrote those frames without knowing. */
+static void release_withheld(struct node *node, const struct msg_frame *frame, uint64_t stream)
+{
+    uint32_t index = 0;
+    while (index < node->withheld_count) {
+        if (node->withheld[index].stream != stream) {
+            index++;
+            continue;
+        }
+        struct blob *bytes = take_withheld(node, index);
+        if (frame->loss_id == 0) {
+            (void)deliver(node, bytes);
+        }
+        blob_unref(bytes);
+    }
+}
+
+/* A new ticket is echoed at once, because the peer may be withholding frames from this replica. */
+static void answer(struct node *node, const struct msg_frame *frame, struct rpc_stream *stream,
+                   bool counts)
+{
+    if (frame->ticket != 0 && tickets_note(&node->tickets, frame->from, frame->ticket, counts)) {
+        struct buf greeting = greeting_for(node, frame->from);
+        transport_greet(node->transport, frame->from, &greeting);
+    }
+    if (frame->message_count == 0) {
+        struct buf greeting = greeting_for(node, frame->from);
+        transport_answer(node->transport, frame->from, stream, &greeting);
+    }
 }
 
 uint64_t node__frame_receive(struct node *node, struct blob *bytes,
@@ -66,16 +135,20 @@ uint64_t node__frame_receive(struct node *node, struct blob *bytes,
         }
         return 0;
     }
-    uint64_t from = admit(node, &frame, origin) ? deliver(node, bytes) : 0;
+    bool counts = admit(node, &frame, origin);
+    uint64_t from = 0;
+    if (counts) {
+        release_withheld(node, &frame, origin->serial);
+        from = deliver(node, bytes);
+    } else {
+        withhold(node, bytes, origin->serial);
+    }
     if (from != 0 && origin->stream != NULL) {
         transport_learn(node->transport, from, origin->stream);
     }
     /* Also for a sender that is not confirmed: otherwise two peers would wait for each other. */
-    if (origin->stream != NULL && frame.run != 0 && frame.message_count == 0 &&
-        !node->replica_stopped) {
-        struct buf answer = greeting_for(node, frame.from);
-        (void)!rpc_stream_send(origin->stream, &answer); /* the sender greets again */
-        buf_deinit(&answer);
+    if (origin->stream != NULL && frame.uses_tickets && !node->replica_stopped) {
+        answer(node, &frame, origin->stream, counts);
     }
     return from;
 }
@@ -83,6 +156,10 @@ uint64_t node__frame_receive(struct node *node, struct blob *bytes,
 void node__claims_verify(struct node *node)
 {
     uint64_t now_ns = clock_now_ns(node->options.clock);
+    while (node->withheld_count > 0 &&
+           now_ns - node->withheld[0].arrived_ns > node->claims.election_ns) {
+        drop_oldest_withheld(node);
+    }
     const struct claim *claim = NULL;
     while ((claim = claims_next_to_verify(&node->claims, now_ns)) != NULL) {
         if (claim->newer_address[0] != '\0') {

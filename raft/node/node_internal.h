@@ -27,6 +27,8 @@ enum {
      * that finds the disk slow keeps its thread, and who waits for that, as long as it takes. */
     NODE_PASSING_SLOW_NS = 3 * 1000 * 1000,
     NODE_PASSING_PAUSE = 16,
+    NODE_WITHHELD_MAX = 32, /* frames that wait for their stream to count */
+    NODE_WITHHELD_FRAME_BYTES_MAX = 256 * 1024,
     NODE_EXIT_FATAL = 6, /* = SERVER_EXIT_DISK of server_main.h */
 };
 
@@ -98,6 +100,12 @@ struct in_passing {
     _Atomic uint64_t not_before_ns; /* one took long: the next ones are the worker's */
 };
 
+struct withheld_frame {
+    struct blob *bytes;
+    uint64_t stream; /* its serial number */
+    uint64_t arrived_ns;
+};
+
 struct node {
     node_status_fn status_hook; /* may be NULL */
     void *status_hook_context;
@@ -108,6 +116,7 @@ struct node {
     struct rpc *rpc;
     struct state_machine sm;
     struct replica *replica;
+    struct tickets tickets;
     struct transport *transport;
     struct rpc_server *server; /* that peers connect to; NULL: none */
     struct node_frame_hooks hooks;
@@ -134,6 +143,8 @@ struct node {
     uint32_t replied_count;
     struct claims claims;
     uint64_t claim_logged_ns;
+    struct withheld_frame withheld[NODE_WITHHELD_MAX]; /* oldest first */
+    uint32_t withheld_count;
 
     pthread_mutex_t sleep_lock;
     pthread_cond_t woken_changed;
@@ -173,7 +184,7 @@ void node__event_refuse(struct node *node, struct node_event *event);
 /* Gives the sender's ID, or 0 if the frame was refused. */
 uint64_t node__frame_receive(struct node *node, struct blob *bytes,
                              const struct transport_origin *origin);
-/* Greets the addresses of peers whose frames were dropped. */
+/* Greets the addresses of peers whose frames were refused, and drops old withheld frames. */
 void node__claims_verify(struct node *node);
 /* Names a refused process for the operator; "" if there is none. */
 void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX]);

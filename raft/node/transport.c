@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/rng.h"
+#include "proto/messages/messages.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -49,6 +50,8 @@ struct peer {
     /* Of `second`; "": it is the one from transport_set_second. */
     char suggested[RAFT_ADDRESS_BYTES_MAX];
     _Atomic enum claim_route route; /* of `ours` */
+    _Atomic uint64_t serial;        /* of `ours` */
+    bool gets_tickets;              /* on `ours` */
     bool hung_up;                   /* `ours` was cancelled, and its answers do not count */
     struct rpc_stream *ours;    /* a reference; NULL: none */
     struct rpc_stream *theirs;  /* where its newest frame came, if it opened that: a reference */
@@ -56,6 +59,7 @@ struct peer {
     uint64_t echo_at_ns;
     struct rpc_channel *control_channel;
     struct rpc_stream *control; /* a reference; NULL: none */
+    _Atomic uint64_t control_serial;
     uint64_t control_retry_at_ns;
     _Atomic uint64_t control_trusted_until_ns; /* set without the lock */
     uint64_t returned_at_ns; /* when it opened a stream to us while it was astray */
@@ -431,6 +435,8 @@ static void open_locked(struct peer *peer)
     }
     bool is_flag = channel == peer->second && peer->suggested[0] == '\0';
     peer->route = is_flag ? CLAIM_AT_FLAG : CLAIM_AT_ADDRESS;
+    peer->serial = tickets_next_serial(transport->options.tickets);
+    peer->gets_tickets = !is_flag;
     peer->hung_up = false;
     atomic_store_explicit(&peer->answered, false, memory_order_relaxed);
     int error = rpc_stream_open(channel, METHOD_PEER_MESSAGES, &stream_events, peer,
@@ -454,6 +460,7 @@ static void open_control_locked(struct peer *peer)
         return;
     }
     peer->control_retry_at_ns = now_ns + CONTROL_RETRY_MS * NS_PER_MS;
+    peer->control_serial = tickets_next_serial(transport->options.tickets);
     if (rpc_stream_open(peer->control_channel, METHOD_PEER_MESSAGES, &control_events, peer,
                         CONTROL_QUEUE_BYTES_MAX, &peer->control) != 0) {
         peer->control = NULL;
@@ -511,11 +518,27 @@ static struct rpc_stream *way_to_locked(struct peer *peer, bool replies, bool is
     return peer->ours;
 }
 
-/* takes the reference to `stream`. Returns whether the stream accepted the frame. */
-static bool send_copy(struct rpc_stream *stream, const struct buf *frame)
+/* The ticket to send on `stream`, or 0. */
+static uint64_t ticket_locked(const struct peer *peer, const struct rpc_stream *stream)
+{
+    bool is_due = stream != NULL && stream == peer->ours && peer->gets_tickets;
+    return is_due ? tickets_current(peer->transport->options.tickets) : 0;
+}
+
+static void append_echoes(struct transport *transport, uint64_t id, struct buf *frame)
+{
+    struct echoes echoes = tickets_echoes(transport->options.tickets, id);
+    msg_frame_append_echoes(frame, echoes.admitted, echoes.refused);
+}
+
+/* takes the reference to `stream`. `ticket` may be 0. Returns whether the stream accepted the frame. */
+static bool send_copy(struct rpc_stream *stream, const struct buf *frame, uint64_t ticket)
 {
     struct buf copy = {0};
     buf_append_bytes(&copy, buf_view(frame));
+    if (ticket != 0) {
+        msg_frame_append_ticket(&copy, ticket);
+    }
     int error = rpc_stream_send(stream, &copy);
     buf_deinit(&copy);
     rpc_stream_unref(stream);
@@ -534,13 +557,14 @@ static bool send_on_control(struct transport *transport, uint64_t id, const stru
         trusted_until_ns = transport->peers[place]->control_trusted_until_ns;
     }
     pthread_mutex_unlock(&transport->lock);
-    return control != NULL && send_copy(control, frame) &&
+    return control != NULL && send_copy(control, frame, 0) &&
            clock_now_ns(transport->options.clock) < trusted_until_ns;
 }
 
 void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
                     enum frame_kind kind)
 {
+    append_echoes(transport, id, frame);
     if (kind == FRAME_URGENT && send_on_control(transport, id, frame)) {
         metric_add(&peer_frames_sent_count, 1);
         buf_deinit(frame);
@@ -548,17 +572,24 @@ void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
     }
     struct rpc_stream *stream = NULL;
     struct rpc_stream *also = NULL;
+    uint64_t ticket = 0;
+    uint64_t also_ticket = 0;
     pthread_mutex_lock(&transport->lock);
     size_t place = find_locked(transport, id);
     if (place < transport->peer_count) {
         stream = way_to_locked(transport->peers[place], kind == FRAME_REPLIES,
                                frame->size >= LARGE_FRAME_BYTES, &also);
+        ticket = ticket_locked(transport->peers[place], stream);
+        also_ticket = ticket_locked(transport->peers[place], also);
         stream = stream == NULL ? NULL : rpc_stream_ref(stream);
         also = also == NULL ? NULL : rpc_stream_ref(also);
     }
     pthread_mutex_unlock(&transport->lock);
     if (also != NULL) {
-        (void)send_copy(also, frame);
+        (void)send_copy(also, frame, also_ticket);
+    }
+    if (ticket != 0) {
+        msg_frame_append_ticket(frame, ticket);
     }
 
     int error = stream == NULL ? ERR_UNAVAILABLE : rpc_stream_send(stream, frame);
@@ -582,6 +613,24 @@ static struct peer *peer_locked(const struct transport *transport, uint64_t id)
 {
     size_t place = find_locked(transport, id);
     return place < transport->peer_count ? transport->peers[place] : NULL;
+}
+
+void transport_answer(struct transport *transport, uint64_t id, struct rpc_stream *stream,
+                      struct buf *frame)
+{
+    append_echoes(transport, id, frame);
+    (void)!rpc_stream_send(stream, frame); /* the peer greets again */
+    buf_deinit(frame);
+}
+
+void transport_accept(struct transport *transport, const struct transport_origin *origin)
+{
+    pthread_mutex_lock(&transport->lock);
+    struct peer *peer = peer_locked(transport, origin->peer);
+    if (peer != NULL && peer->serial == origin->serial) {
+        peer->gets_tickets = true;
+    }
+    pthread_mutex_unlock(&transport->lock);
 }
 
 void transport_hang_up(struct transport *transport, uint64_t id)
@@ -646,6 +695,7 @@ void transport_greet(struct transport *transport, uint64_t id, struct buf *frame
         open_locked(peer);
     }
     stream = peer != NULL && peer->ours != NULL ? rpc_stream_ref(peer->ours) : NULL;
+    uint64_t ticket = stream != NULL ? ticket_locked(peer, stream) : 0;
     pthread_mutex_unlock(&transport->lock);
     for (size_t i = 0; i < sizeof(channels) / sizeof(channels[0]); i++) {
         if (channels[i] != NULL) {
@@ -653,7 +703,8 @@ void transport_greet(struct transport *transport, uint64_t id, struct buf *frame
         }
     }
     if (stream != NULL) {
-        (void)send_copy(stream, frame);
+        append_echoes(transport, id, frame);
+        (void)send_copy(stream, frame, ticket);
     }
     buf_deinit(frame);
 }
@@ -695,14 +746,14 @@ size_t transport_losses(struct transport *transport, struct transport_loss out[T
 
 /* ---- rpc's callbacks ------------------------------------------------------------------------- */
 
-static bool pass_on(struct peer *peer, enum claim_route route, struct bytes message,
-                    struct blob *owner)
+static bool pass_on(struct peer *peer, enum claim_route route, uint64_t serial,
+                    struct bytes message, struct blob *owner)
 {
     struct transport *transport = peer->transport;
     if (!atomic_load_explicit(&peer->answered, memory_order_relaxed)) {
         atomic_store_explicit(&peer->answered, true, memory_order_relaxed);
     }
-    const struct transport_origin origin = {.peer = peer->id, .route = route};
+    const struct transport_origin origin = {.peer = peer->id, .route = route, .serial = serial};
     transport->options.received(transport->options.context, origin, message, owner);
     return true;
 }
@@ -712,7 +763,7 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
 {
     struct peer *peer = context;
     (void)stream;
-    return pass_on(peer, peer->route, message, owner);
+    return pass_on(peer, peer->route, peer->serial, message, owner);
 }
 
 static bool control_message(void *context, struct rpc_stream *stream, struct bytes message,
@@ -723,7 +774,7 @@ static bool control_message(void *context, struct rpc_stream *stream, struct byt
         clock_now_ns(peer->transport->options.clock) + CONTROL_TRUSTED_MS * NS_PER_MS;
     (void)stream;
     /* After a name has moved, the two connections may lead to different processes. */
-    return pass_on(peer, CLAIM_UNVERIFIED, message, owner);
+    return pass_on(peer, CLAIM_UNVERIFIED, peer->control_serial, message, owner);
 }
 
 static void stream_closed(void *context, struct rpc_stream *stream, int error, const char *text)

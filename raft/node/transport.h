@@ -18,6 +18,8 @@
  * It uses the same method, so peers of every version accept it. A peer replies on the stream of the
  * newest frame; that direction carries no data on either stream.
  *
+ * The transport adds echoes to every frame, and the ticket to those on its data streams (tickets.h).
+ *
  * Threads: transport_send any; the other calls one at a time (the node's loop).
  * Callbacks `received` and `wake` run on rpc's threads and must not block. */
 #ifndef RAFT_NODE_TRANSPORT_H
@@ -26,6 +28,7 @@
 #include "base/clock.h"
 #include "raft/core/types.h"
 #include "raft/node/claims.h"
+#include "raft/node/tickets.h"
 #include "raft/replica/outbox.h"
 #include "rpc/rpc.h"
 
@@ -42,11 +45,13 @@ struct transport_origin {
     struct rpc_stream *stream; /* that the sender opened; NULL: it came on one of ours */
     uint64_t peer;             /* to whom we opened it */
     enum claim_route route;
+    uint64_t serial; /* of the stream, whoever opened it */
 };
 
 struct transport_options {
     struct rpc *rpc;
     const struct clock *clock;
+    struct tickets *tickets; /* must outlive the transport */
     uint64_t self;
     uint64_t seed;
     void *context;
@@ -73,6 +78,11 @@ void transport_seek(struct transport *transport, bool has_no_leader);
 void transport_suggest(struct transport *transport, uint64_t id, const char *address);
 /* Sends on the stream to the peer's address, and connects without back-off. takes `frame`'s memory. */
 void transport_greet(struct transport *transport, uint64_t id, struct buf *frame);
+/* Sends on a stream that `id` opened, whether or not it counts. takes `frame`'s memory. */
+void transport_answer(struct transport *transport, uint64_t id, struct rpc_stream *stream,
+                      struct buf *frame);
+/* The right process has answered at the second address, on this stream: it gets tickets from now on. */
+void transport_accept(struct transport *transport, const struct transport_origin *origin);
 /* The wrong process has answered at the second address: closes the stream to it. */
 void transport_hang_up(struct transport *transport, uint64_t id);
 

@@ -15,7 +15,7 @@
 _Static_assert(NODE_COMMAND_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX,
                "the largest entry fits a frame of its own");
 
-enum { SENDER_BYTES_MAX = 400 }; /* what a frame says besides its messages */
+enum { SENDER_BYTES_MAX = 440 }; /* what a frame says besides its messages */
 
 void outbox_init(struct outbox *outbox)
 {
@@ -122,7 +122,10 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.log_time_ms = sender->log_time_ms;
         about.members_term = sender->members.term;
         about.members_index = sender->members.index;
-        about.run = sender->run;
+        about.uses_tickets = false; /* the transport appends these four */
+        about.ticket = 0;
+        about.echo = 0;
+        about.refused_echo = 0;
         about.listen_port = sender->listen_port;
         memcpy(about.address, sender->address, sizeof(about.address));
         about.committed_term = sender->committed.term;

@@ -32,7 +32,6 @@ struct outbox_sender {
     struct raft_position members; /* where its newest membership stands */
     uint64_t leader_term;         /* 0: the frames carry no log time */
     uint64_t log_time_ms;
-    uint64_t run; /* see replica_set_process */
     uint16_t listen_port;
     char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
     struct raft_position committed;       /* see replica_loss.c, as for the next two */

@@ -156,7 +156,7 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame);
 /* Appends a frame for `peer` that has no messages, and only describes this replica. */
 void replica_greeting(struct replica *replica, uint64_t peer, struct buf *out);
 /* What its frames say about this process from now on (raft/node/claims.h). */
-void replica_set_process(struct replica *replica, uint64_t run, uint16_t listen_port);
+void replica_set_listen_port(struct replica *replica, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);

@@ -119,8 +119,8 @@ static struct peer_seen *see(struct replica *replica, const struct msg_frame *fr
     const struct peer_seen *before = replica__seen(replica, frame->from);
     uint64_t own = replica->identity.incarnation;
     bool news = before == NULL || before->incarnation != frame->from_incarnation;
-    /* The node answers the greetings of a sender that has a run ID (node_frames.c). */
-    bool wants_answer = news || (frame->to_incarnation == 0 && frame->run == 0);
+    /* The node answers the greetings of a sender that uses tickets (node_frames.c). */
+    bool wants_answer = news || (frame->to_incarnation == 0 && !frame->uses_tickets);
     bool members_changed =
         before == NULL || !raft_position_equal(before->members, members_of(frame));
     struct peer_seen *seen =
@@ -213,9 +213,8 @@ void replica__sender_refresh(struct replica *replica)
     replica__loss_stamp(replica);
 }
 
-void replica_set_process(struct replica *replica, uint64_t run, uint16_t listen_port)
+void replica_set_listen_port(struct replica *replica, uint16_t listen_port)
 {
-    replica->sender.run = run;
     replica->sender.listen_port = listen_port;
 }
 

@@ -733,7 +733,10 @@ static void fill_frame(void *message, struct rng *rng)
     frame->members_term = number(rng);
     frame->members_index = number(rng);
     frame->to = number(rng);
-    frame->run = number(rng);
+    frame->uses_tickets = flag(rng);
+    frame->ticket = number(rng);
+    frame->echo = number(rng);
+    frame->refused_echo = number(rng);
     frame->committed_term = number(rng);
     frame->committed_index = number(rng);
     frame->last_term = number(rng);

@@ -82,6 +82,7 @@ int node_up(struct fixture *fixture, uint32_t i, const struct node_options *opti
         server_close(server);
         return error;
     }
+    node_set_frame_hooks(server->node, fixture->hooks);
     assert_int_equal(node_add_methods(server->node, server->server), 0);
     error = rpc_server_start(server->server);
     /* the port of its former life lingers */

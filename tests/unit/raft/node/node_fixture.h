@@ -37,6 +37,7 @@ struct fixture {
     struct vfs vfs;
     struct server servers[NODES];
     struct node_member members[NODES];
+    struct node_frame_hooks hooks; /* of every node that is started */
     uint64_t foundation; /* 0: the members found their group themselves */
 };
 

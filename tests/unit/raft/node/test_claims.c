@@ -11,7 +11,8 @@
 
 #include <cmocka.h>
 
-enum { ORIGINAL = 11, COPY = 12, RESTARTED = 13 };
+/* Serial numbers of streams, in the order in which they were opened. */
+enum { OURS = 10, ORIGINAL, COPY, OURS_AGAIN, RESTARTED, NEWEST = RESTARTED };
 
 static struct claims claims;
 static struct msg_frame frame;
@@ -26,51 +27,75 @@ static int set_up(void **state)
     claims_set_members(&claims, &members);
     frame = (struct msg_frame){
         .from = 3, .address = "c:1", .listen_port = 7, .members_index = 5, .members_term = 2};
+    frame.uses_tickets = true;
     now_ns = NS_PER_S;
     return 0;
 }
 
-static bool admit(uint64_t run, enum claim_route route)
+static bool admit(uint64_t stream, uint64_t echo, enum claim_route route)
 {
-    frame.run = run;
-    return claims_admit(&claims, &frame, route, "ipv6:%5B::1%5D:50000", now_ns);
+    const struct claim_arrival arrival = {.route = route,
+                                          .stream = stream,
+                                          .source = "ipv6:%5B::1%5D:50000",
+                                          .ticket = NEWEST,
+                                          .now_ns = now_ns};
+    frame.echo = echo;
+    return claims_admit(&claims, &frame, &arrival);
 }
 
-static void test_only_the_last_run_at_the_address_counts(void **state)
+static void test_only_the_last_process_at_the_address_counts(void **state)
 {
     (void)state;
-    assert_false(admit(ORIGINAL, CLAIM_UNVERIFIED));
+    assert_false(admit(ORIGINAL, 0, CLAIM_UNVERIFIED));
     assert_int_equal(claims_next_to_verify(&claims, now_ns)->id, 3);
     assert_null(claims_next_to_verify(&claims, now_ns));
-    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
-    assert_true(admit(ORIGINAL, CLAIM_UNVERIFIED));
-    assert_false(admit(COPY, CLAIM_UNVERIFIED));
-    assert_true(admit(RESTARTED, CLAIM_AT_ADDRESS));
-    assert_false(admit(ORIGINAL, CLAIM_UNVERIFIED));
-    assert_true(admit(0, CLAIM_UNVERIFIED)); /* an earlier version */
+    assert_true(admit(OURS, 0, CLAIM_AT_ADDRESS));
+    assert_true(admit(ORIGINAL, ORIGINAL, CLAIM_UNVERIFIED));
+    assert_null(claims_next_to_verify(&claims, now_ns + (100 * NS_PER_MS)));
+    assert_false(admit(COPY, ORIGINAL, CLAIM_UNVERIFIED));   /* it has the original's memory */
+    assert_false(admit(COPY, NEWEST + 1, CLAIM_UNVERIFIED)); /* another process issued this one */
+    assert_true(admit(ORIGINAL, ORIGINAL, CLAIM_UNVERIFIED));
+    assert_true(admit(OURS_AGAIN, 0, CLAIM_AT_ADDRESS));
+    assert_false(admit(ORIGINAL, ORIGINAL, CLAIM_UNVERIFIED));
+    assert_false(admit(OURS, ORIGINAL, CLAIM_AT_ADDRESS));
+    frame.refused_echo = RESTARTED;
+    assert_true(admit(RESTARTED, 0, CLAIM_UNVERIFIED));
+    frame = (struct msg_frame){.from = 3}; /* an earlier version */
+    assert_true(admit(RESTARTED, 0, CLAIM_UNVERIFIED));
 }
 
 static void test_copy_is_named_while_it_runs(void **state)
 {
     (void)state;
-    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_false(admit(COPY, ORIGINAL, CLAIM_UNVERIFIED));
     now_ns += 2 * NS_PER_S;
     assert_null(claims_refused(&claims, now_ns)); /* one frame may be a late one */
-    assert_false(admit(COPY, CLAIM_UNVERIFIED));
-    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
+    assert_false(admit(COPY, ORIGINAL, CLAIM_UNVERIFIED));
+    assert_true(admit(ORIGINAL, NEWEST, CLAIM_UNVERIFIED));
     assert_string_equal(claims_refused(&claims, now_ns)->source, "[::1]:7");
-    assert_null(claims_refused(&claims, now_ns + 10 * NS_PER_S));
-    assert_true(admit(COPY, CLAIM_AT_ADDRESS)); /* the operator has registered its address */
+    assert_null(claims_refused(&claims, now_ns + (10 * NS_PER_S)));
+    assert_true(admit(COPY, NEWEST, CLAIM_UNVERIFIED)); /* its address has been registered */
     assert_null(claims_refused(&claims, now_ns));
+}
+
+static void test_reconnects_are_verified_at_once_and_not_named(void **state)
+{
+    (void)state;
+    for (uint64_t stream = OURS; stream <= NEWEST; stream++) {
+        assert_false(admit(stream, 0, CLAIM_UNVERIFIED));
+        assert_non_null(claims_next_to_verify(&claims, now_ns));
+        assert_null(claims_refused(&claims, now_ns));
+        now_ns += stream % 2 == 0 ? NS_PER_MS : NS_PER_S;
+    }
 }
 
 static void test_copy_at_a_former_address_in_the_flags_is_refused(void **state)
 {
     (void)state;
-    assert_true(admit(ORIGINAL, CLAIM_AT_FLAG));
+    assert_true(admit(OURS, 0, CLAIM_AT_FLAG));
     (void)snprintf(frame.address, sizeof(frame.address), "former:1");
     frame.members_index = 4;
-    assert_false(admit(COPY, CLAIM_AT_FLAG));
+    assert_false(admit(OURS_AGAIN, ORIGINAL, CLAIM_AT_FLAG));
     assert_string_equal(claims_next_to_verify(&claims, now_ns)->newer_address, "");
 }
 
@@ -80,16 +105,17 @@ static void test_member_of_a_newer_membership_is_verified_at_its_address(void **
     frame.from = 4;
     frame.members_index = 6;
     (void)snprintf(frame.address, sizeof(frame.address), "d:1");
-    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_false(admit(COPY, 0, CLAIM_UNVERIFIED));
     assert_string_equal(claims_next_to_verify(&claims, now_ns)->newer_address, "d:1");
-    assert_true(admit(ORIGINAL, CLAIM_AT_ADDRESS));
-    assert_false(admit(COPY, CLAIM_UNVERIFIED));
+    assert_true(admit(OURS_AGAIN, 0, CLAIM_AT_ADDRESS));
+    assert_false(admit(COPY, 0, CLAIM_UNVERIFIED));
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup(test_only_the_last_run_at_the_address_counts, set_up),
+        cmocka_unit_test_setup(test_only_the_last_process_at_the_address_counts, set_up),
+        cmocka_unit_test_setup(test_reconnects_are_verified_at_once_and_not_named, set_up),
         cmocka_unit_test_setup(test_copy_is_named_while_it_runs, set_up),
         cmocka_unit_test_setup(test_copy_at_a_former_address_in_the_flags_is_refused, set_up),
         cmocka_unit_test_setup(test_member_of_a_newer_membership_is_verified_at_its_address,

@@ -8,6 +8,7 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -351,6 +352,98 @@ static void test_node_admin_calls_transfer_and_change(void **state)
     }
 }
 
+/* A second sender of replica 2's frames to replica 1. It repeats the original's bytes, as a clone with
+ * the same memory would. Its ticket is its only mark. */
+static struct {
+    pthread_mutex_t lock;
+    struct buf last_frame; /* under lock */
+    atomic_bool has_counted;
+} twin = {.lock = PTHREAD_MUTEX_INITIALIZER};
+enum { TWIN_TICKET = 12345 };
+
+static bool twin_overhears(void *context, struct bytes bytes)
+{
+    (void)context;
+    struct msg_frame frame;
+    if (msg_frame_decode(bytes, &frame) == 0 && frame.from == 2 && frame.to == 1) {
+        if (frame.ticket == TWIN_TICKET) {
+            twin.has_counted = true;
+        }
+        pthread_mutex_lock(&twin.lock);
+        twin.last_frame.size = 0;
+        buf_append_bytes(&twin.last_frame, bytes);
+        pthread_mutex_unlock(&twin.lock);
+    }
+    return true;
+}
+
+static struct buf twin_frame(void)
+{
+    struct buf frame = {0};
+    pthread_mutex_lock(&twin.lock);
+    buf_append_bytes(&frame, buf_view(&twin.last_frame));
+    pthread_mutex_unlock(&twin.lock);
+    return frame;
+}
+
+static bool twin_message(void *context, struct rpc_stream *stream, struct bytes message,
+                         struct blob *owner)
+{
+    (void)context;
+    (void)stream;
+    (void)message;
+    (void)owner;
+    return true;
+}
+
+static void twin_closed(void *context, struct rpc_stream *stream, int error, const char *text)
+{
+    (void)context;
+    (void)stream;
+    (void)error;
+    (void)text;
+}
+
+static void test_node_cloned_with_its_memory_is_refused_and_named(void **state)
+{
+    static const struct rpc_stream_events events = {.message = twin_message, .closed = twin_closed};
+    struct fixture *fixture = *state;
+    struct server *receiver = &fixture->servers[0];
+    fixture->hooks.received = twin_overhears;
+    start_members(fixture);
+    put(fixture, "a", "1");
+    server_stop(fixture, 2); /* so that every write needs frames of the original */
+    put(fixture, "a", "2");
+
+    struct buf memory = twin_frame();
+    assert_true(memory.size > 0);
+    msg_frame_append_ticket(&memory, TWIN_TICKET);
+    struct rpc_channel *channel = NULL;
+    struct rpc_stream *stream = NULL;
+    assert_int_equal(rpc_channel_create(receiver->rpc, receiver->address, &channel), 0);
+    assert_int_equal(rpc_stream_open(channel, METHOD_PEER_MESSAGES, &events, NULL, 1 << 20, &stream),
+                     0);
+    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (strstr(status->attention, "second") == NULL && !twin.has_counted && now_ns() < end_ns) {
+        struct buf frame = {0};
+        buf_append_bytes(&frame, buf_view(&memory));
+        assert_int_equal(rpc_stream_send(stream, &frame), 0);
+        put(fixture, "a", "3");
+        nap();
+        node_fill_status(receiver->node, status);
+    }
+    rpc_channel_destroy(channel);
+    rpc_stream_unref(stream);
+    assert_false(twin.has_counted);
+    assert_non_null(strstr(status->attention, "claims to be replica 2"));
+    server_stop(fixture, 0);
+    server_stop(fixture, 1);
+    free(status);
+    buf_deinit(&memory);
+    buf_deinit(&twin.last_frame);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -358,6 +451,7 @@ int main(void)
         NODE_TEST(test_node_that_has_moved_counts_once_its_address_is_given),
         NODE_TEST(test_node_that_has_moved_is_not_looked_for_at_a_strangers),
         NODE_TEST(test_node_group_that_moves_as_a_whole_finds_itself),
+        NODE_TEST(test_node_cloned_with_its_memory_is_refused_and_named),
         NODE_TEST(test_node_wrong_identity_is_refused),
         NODE_TEST(test_node_directory_in_use_is_busy),
         NODE_TEST(test_node_of_another_cluster_is_not_counted),
