@@ -15,6 +15,7 @@
 #include "agent/settings.h"
 #include "agent/supervisor.h"
 #include "control/json_call.h"
+#include "control/probe.h"
 
 #include <pthread.h>
 
@@ -64,7 +65,9 @@ struct agent {
     bool is_refused;                       /* by the controllers, at the last heartbeat */
     json_t *init_request;                  /* accepted, and not executed yet */
     uint64_t init_request_ns;
-    uint32_t forwarded_count; /* enrollments in flight */
+    uint32_t forwarded_count;      /* enrollments in flight */
+    uint64_t nonces[PROBE_NONCES]; /* of the last heartbeats; a ring */
+    uint64_t heartbeat_count;
 };
 
 /* agent.c */

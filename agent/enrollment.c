@@ -31,10 +31,14 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
     (void)request;
     (void)owner;
     struct agent *agent = context;
+    json_t *nonces = json_array();
     pthread_mutex_lock(&agent->mutex);
-    json_t *body =
-        json_pack("{s:b, s:s, s:s, s:I}", "member", agent->is_member, "seed", agent__seed(agent),
-                  "address", agent->address, "run", (json_int_t)agent->run_id);
+    for (size_t i = 0; i < PROBE_NONCES && i < agent->heartbeat_count; i++) {
+        (void)json_array_append_new(nonces, json_integer((json_int_t)agent->nonces[i]));
+    }
+    json_t *body = json_pack("{s:b, s:s, s:s, s:I, s:o}", "member", agent->is_member, "seed",
+                             agent__seed(agent), "address", agent->address, "run",
+                             (json_int_t)agent->run_id, "nonces", nonces);
     pthread_mutex_unlock(&agent->mutex);
     json_reply(call, &(struct json_reply){.body = body});
 }

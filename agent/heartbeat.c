@@ -263,6 +263,17 @@ static int check_instance(struct agent *agent, struct json_call *call)
     return ERR_UNAVAILABLE;
 }
 
+/* Identifies one heartbeat in the answer to Node.Probe. A clone may draw the same random numbers, but
+ * not in the same nanosecond. */
+static json_t *next_nonce(struct agent *agent)
+{
+    uint64_t nonce = (rng_seed_from_system() + clock_now_ns(clock_system())) & INT64_MAX;
+    pthread_mutex_lock(&agent->mutex);
+    agent->nonces[agent->heartbeat_count++ % PROBE_NONCES] = nonce;
+    pthread_mutex_unlock(&agent->mutex);
+    return json_integer((json_int_t)nonce);
+}
+
 uint64_t agent__heartbeat(struct agent *agent)
 {
     supervisor_measure(agent->supervisor);
@@ -270,6 +281,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                              .body = agent__describe(agent),
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
+    (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);
     int error = json_call(agent->controllers, &call);
     error = error != 0 ? error : check_instance(agent, &call);

@@ -23,6 +23,10 @@ static int read_answer(struct probe *probe, struct bytes reply)
     json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
     probe->is_member = json_flag(body, "member");
     probe->run_id = json_uint(body, "run");
+    const json_t *nonces = json_object_get(body, "nonces");
+    for (size_t i = 0; i < PROBE_NONCES; i++) {
+        probe->nonces[i] = (uint64_t)json_integer_value(json_array_get(nonces, i));
+    }
     int error = topology_parse_address(bytes_of_string(json_text(body, "address")), probe->node);
     error = error != 0
                 ? error

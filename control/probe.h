@@ -5,15 +5,18 @@
 #include "proto/limits.h"
 #include "rpc/rpc.h"
 
+enum { PROBE_NONCES = 32 }; /* more heartbeats than a node sends while a probe is in flight */
+
 struct probe {
     char address[ADDRESS_BYTES_MAX]; /* to ask; set by the caller */
     /* Results: */
     int error; /* ERR_UNSUPPORTED: a server answers, but it is not a node */
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     bool is_member;
-    uint64_t run_id;              /* drawn when the node started; 0: a version before 0.4.0 */
-    char node[ADDRESS_BYTES_MAX]; /* the node's own address */
-    char seed[ADDRESS_BYTES_MAX]; /* the node that initializes its cluster */
+    uint64_t run_id;               /* drawn when the node started; 0: a version before 0.4.0 */
+    uint64_t nonces[PROBE_NONCES]; /* of its last heartbeats, in any order; 0: unused */
+    char node[ADDRESS_BYTES_MAX];  /* the node's own address */
+    char seed[ADDRESS_BYTES_MAX];  /* the node that initializes its cluster */
 };
 
 /* Fills in the results, for a caller that makes the call itself. */

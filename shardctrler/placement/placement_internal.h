@@ -31,11 +31,18 @@ struct heartbeat {
     ARRAY(struct stored_replica) stored;
 };
 
+/* The process that sent a heartbeat, and its connection. */
+struct heartbeat_sender {
+    uint64_t run_id;     /* 0: none */
+    char connection[96]; /* rpc_call_peer; "" for versions before 0.4.0, which send no nonce */
+};
+
 /* Which process counts as a node: node_claims.c. */
 struct node_claim {
     uint64_t node_id;
-    uint64_t confirmed_run_id; /* 0: none yet */
-    uint64_t run_id;           /* of the last heartbeat that was not accepted; 0: none */
+    struct heartbeat_sender confirmed;
+    bool has_just_joined;             /* the connection of its first heartbeat is not checked */
+    struct heartbeat_sender claimant; /* of the last heartbeat that was not accepted */
     uint64_t first_ns;
     uint64_t last_ns;
     char source[64];          /* its IP address */

@@ -93,7 +93,8 @@ function(nodes_tests tier file class)
     endforeach()
 endfunction()
 nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
-    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics ManyShards OwnTiming)
+    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics ManyShards OwnTiming
+    MemoryCloneIsRefused)
 nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
     LostMajorityNeedsTheOperator OldControllersReturn AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)

@@ -3,12 +3,17 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 from fixture import NodesTest, main
+
+# isort: split
+from key_value_api import OPTIONS
 from nodes import is_alive, wait_for
 
 
@@ -195,6 +200,26 @@ class Lifecycle(NodesTest):
             for arguments, word in [(("drain",), "NAME"), (("list", "--replicas=3"), "usage"), (("drian", "a"), "drain"),
                                     (("resume", "a"), "activate"), (("set", "--repair-after=1s"), "3s")]:
                 self.assert_fails(cluster.run("node", *arguments), 2, word)
+
+    def test_MemoryCloneIsRefused(self):
+        """The test sends the heartbeats of a clone: the original's IDs, on a connection of its own."""
+        with self.cluster() as cluster:
+            machine = cluster[1]
+            machine.start("--insecure", f"--listen={machine.address}")
+            cluster.ctl_flags = [f"--controllers={machine.address}"]
+            cluster.settle(1)
+            with grpc.insecure_channel(machine.address, OPTIONS) as channel:
+                probe = channel.unary_unary("/shardkv.v1.Node/Probe")(b"", timeout=60)
+            body = json.dumps({"id": json.loads((machine.data / "node.json").read_text())["node"]["id"],
+                               "run": int(re.search(rb'"run":(\d+)', probe)[1]),
+                               "address": machine.address, "nonce": 1}).encode()
+            request = bytes([2 << 3 | 2, len(body)]) + body  # JsonRequest.json
+            with grpc.insecure_channel(f"{machine.host}:7402", OPTIONS) as channel:
+                heartbeat = channel.unary_unary("/shardkv.v1.Controller/Heartbeat")
+                wait_for(lambda: b"another process" in heartbeat(request, timeout=60)
+                         and f"claims to be node {machine.address}" in cluster.run("status").stdout,
+                         "the clone is refused and named")
+            self.assertEqual(cluster.node(machine)["state"], "up")
 
     def test_MemoryAndMetrics(self):
         with self.cluster() as cluster:
