@@ -117,7 +117,7 @@ ok user add other --role=admin
 expect 0 "keeps its users & --users=replace" "$ctl" restore "$backup" --rollback --yes
 as other expect 1 "lock you out" "$ctl" "${only_users[@]}"
 as reader expect 1 "admin" "$ctl" "${only_users[@]}"
-json 'o["users"] == "not_saved"' "$ctl" restore "$work/by-reader"
+json 'o["users"] == "not_saved" and o["missing_users"] is None' "$ctl" restore "$work/by-reader"
 ok auth disable
 expect 1 "authorization & --users=replace" "$ctl" restore "$backup"
 has_users machine other reader root
@@ -127,5 +127,5 @@ unset SHARDKV_TLS_CA SHARDKV_TLS_CERT SHARDKV_TLS_KEY
 new_cluster
 expect 1 "TLS & --users=skip" "$ctl" restore "$backup"
 is_empty
-json 'o["users"] == "kept" and o["put"] == 501' "$ctl" restore "$backup" --users=skip
+json 'o["users"] == "kept" and o["put"] == 501 and o["missing_users"] is None' "$ctl" restore "$backup" --users=skip
 [ "$failures" -eq 0 ]

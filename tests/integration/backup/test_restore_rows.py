@@ -90,6 +90,12 @@ class ReadBack(RestoreTest):
         self.save("{a}key")
         self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key")
 
+    def test_a_repaired_ttl_does_not_excuse_a_changed_one(self):
+        db.put("{a}repaired", "saved", ttl=HOUR)
+        self.save("{a}key")
+        db.put("{a}repaired", "saved", ttl=5 * HOUR)
+        self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key")
+
     def test_expired_row_passes(self):
         self.save("{a}key", 4)
         code, output = self.restore_around(self.await_expiry)

@@ -218,16 +218,17 @@ int __wrap_client__start_together(struct skv_client *owner, const struct skv_com
     return 0;
 }
 
-/* Retries after failures. Returns whether the deletion finishes. */
-static bool delete_with_retries(struct skv_deletion_progress *progress)
+/* Retries after failures. Returns the code of the last step. */
+static int delete_with_retries(struct skv_deletion_progress *progress)
 {
     struct skv_deletion *deletion = open_deletion(client, all_keys);
-    bool finished = false;
-    for (int i = 0; i < 20 && !finished; i++) {
-        finished = skv_deletion_step(deletion, HANG_MS, progress) == SKV_OK && progress->finished;
+    int code = SKV_TIMEOUT;
+    for (int i = 0; i < 20 && (code != SKV_OK || !progress->finished); i++) {
+        code = skv_deletion_step(deletion, HANG_MS, progress);
     }
+    CHECK_EQ(progress->finished, code == SKV_OK);
     skv_deletion_close(deletion);
-    return finished;
+    return code;
 }
 
 static void test_late_attempt_spares_newer_value(void)
@@ -237,7 +238,7 @@ static void test_late_attempt_spares_newer_value(void)
     two_groups_start();
     put_late_key("old");
     network.countdown = 1;
-    CHECK(delete_with_retries(&progress));
+    CHECK_EQ(delete_with_retries(&progress), SKV_OK);
     CHECK_EQ(progress.deleted, 1);
     put_late_key("new");
     const struct skv_command late = {.op = SKV_TXN,
@@ -251,14 +252,14 @@ static void test_late_attempt_spares_newer_value(void)
 
     /* A key that changes before every attempt is deleted too. */
     network.rewrites = true;
-    CHECK(delete_with_retries(&progress));
+    CHECK_EQ(delete_with_retries(&progress), SKV_OK);
     CHECK_EQ(progress.deleted, 1);
     CHECK_EQ(count_keys(), 0);
 
     /* Its last attempt has no version. While that may still arrive, there is no success. */
     put_late_key("old");
     network.countdown = 4;
-    CHECK(!delete_with_retries(&progress));
+    CHECK_EQ(delete_with_retries(&progress), SKV_INVALID);
     CHECK_EQ(progress.unknown, 1);
     buf_deinit(&network.steps);
     two_groups_stop();
