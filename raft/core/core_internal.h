@@ -30,7 +30,8 @@ enum {
     /* unconfirmed rounds that reads may have started between two heartbeats */
     CORE_READ_ROUNDS_MAX = 4,
     CORE_ROUND_RING = 64, /* rounds whose send time is remembered, for the lease */
-    CORE_CAMPAIGNS_SKIPPED_MAX = 8,
+    /* The next campaign starts within eight election timeouts. Peers wait ten for a better log. */
+    CORE_CAMPAIGNS_SKIPPED_MAX = 3,
     /* With less than this in flight, a heartbeat shares the appends' frame, which saves a send. */
     CORE_OVERTAKE_BYTES = 32 * 1024,
     CORE_ELECTION_TICKS_MAX = 10000,

@@ -137,8 +137,10 @@ struct entry_loss {
     struct raft_position goal;      /* a commit of the current leader; zero: none was heard yet */
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
-    uint64_t led_term; /* the last in which this process was the leader; 0: none */
-    bool has_known_leader; /* since the start of this process */
+    uint64_t led_term;     /* the last in which this process was the leader; 0: none */
+    uint64_t heard_tick;   /* when the last frame came from any peer */
+    uint64_t joined_tick;  /* when its last isolation ended; 0: the start of this process */
+    bool has_known_leader; /* since joined_tick */
 };
 
 /* See replica_lag.c. Loop. */
@@ -188,7 +190,7 @@ struct peer_seen {
     uint64_t incarnation;
     uint64_t foundation;
     uint64_t tick;                /* when it came */
-    uint64_t first_tick;          /* when the first one came from this disk */
+    uint64_t first_tick;          /* when the first came from this disk since loss.joined_tick */
     struct raft_position members; /* where its newest membership stands */
     struct raft_position last;    /* of its log; these three only from frames that count */
     struct raft_position stored;  /* the newest committed entry that this disk ever had */

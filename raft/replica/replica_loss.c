@@ -13,13 +13,15 @@
  * them, because no disk has a better one.
  *
  * A leader that is reverted with its memory continues in its term. It may append other entries at the
- * positions of the lost ones, so it compares the evidence with its commit index instead.
+ * positions of the lost ones, so it compares the evidence with its commit index instead. A peer that
+ * has more entries of that term than the leader is evidence too.
  *
  * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
  * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
  * A restarted peer may not know that its last entries are committed. So until a replica has known a
  * leader, it waits for every voter's report, and lets the most up-to-date log win. Both waits are
- * bounded, because a voter may be down or unable to win.
+ * bounded, because a voter may be down or unable to win. A replica that was isolated knows as little
+ * as one that was down, so the waits start again when it hears a peer.
  *
  * If such a candidate has won nevertheless, a replica that has the missing entries ignores it, and
  * keeps them for the operator. */
@@ -32,7 +34,11 @@
 
 #include <inttypes.h>
 
-enum { WAIT_ELECTIONS = 10 }; /* election timeouts that a started replica waits for a voter */
+/* In election timeouts. */
+enum {
+    WAIT_ELECTIONS = 10,    /* how long a started replica waits for a voter */
+    ISOLATED_ELECTIONS = 4, /* a failover is never silent for this long */
+};
 
 static void advance(struct raft_position *position, struct raft_position to)
 {
@@ -137,6 +143,18 @@ static bool forgot_own_commit(const struct replica *replica, struct raft_positio
     return now.term == term && stored.index > now.commit;
 }
 
+/* Until its term ends, a leader has every entry of that term, whether committed or not. */
+static bool forgot_own_entry(const struct replica *replica, struct raft_position peer_last)
+{
+    uint64_t term = replica->loss.led_term;
+    if (term == 0 || peer_last.term != term || !lacks(replica, peer_last)) {
+        return false;
+    }
+    struct raft_status now;
+    raft_core_status(replica->core, &now);
+    return now.term == term;
+}
+
 static void discard_uncommitted(struct replica *replica)
 {
     raft_core_discard_uncommitted(replica->core);
@@ -163,6 +181,20 @@ static void note_loss(struct replica *replica, struct raft_position lost, uint64
     }
 }
 
+static void note_contact(struct replica *replica, struct peer_seen *seen)
+{
+    struct entry_loss *loss = &replica->loss;
+    uint64_t silent_ticks = replica->tick_count - loss->heard_tick;
+    if (silent_ticks >= ISOLATED_ELECTIONS * (uint64_t)replica->options.election_ticks) {
+        loss->joined_tick = replica->tick_count;
+        loss->has_known_leader = false;
+    }
+    loss->heard_tick = replica->tick_count;
+    if (seen->first_tick < loss->joined_tick) {
+        seen->first_tick = replica->tick_count;
+    }
+}
+
 void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
                            struct peer_seen *seen)
 {
@@ -171,6 +203,7 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
     if (frame->foundation != replica->identity.foundation) {
         return;
     }
+    note_contact(replica, seen);
     seen->last = (struct raft_position){frame->last_index, frame->last_term};
     advance(&seen->stored, committed);
     advance(&loss->committed, committed);
@@ -180,7 +213,10 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
         raft_core_peer_lost_entries(replica->core, frame->from);
     }
     seen->loss_id = frame->loss_id;
-    const struct raft_position stored = stored_here(replica, frame);
+    struct raft_position stored = stored_here(replica, frame);
+    if (forgot_own_entry(replica, seen->last)) {
+        advance(&stored, seen->last);
+    }
     if (forgot_own_commit(replica, stored)) {
         discard_uncommitted(replica);
     }
@@ -251,15 +287,15 @@ static bool awaits_voter(const struct replica *replica, uint64_t voter, struct r
 {
     const struct peer_seen *seen = replica__seen(replica, voter);
     uint64_t wait_ticks = WAIT_ELECTIONS * (uint64_t)replica->options.election_ticks;
-    if (seen == NULL) {
-        return replica->tick_count < wait_ticks;
+    if (seen == NULL || seen->first_tick < replica->loss.joined_tick) {
+        return replica->tick_count - replica->loss.joined_tick < wait_ticks;
     }
     return raft_position_before(last, seen->last) &&
            replica->tick_count - seen->first_tick < wait_ticks;
 }
 
-/* Whether it is too early after the start to elect a log that ends at `last` together with the
- * sender of `frame`. A sender that reports no log is of a new group or of an earlier version. */
+/* Whether it is too early after the start or an isolation to elect a log that ends at `last` together
+ * with the sender of `frame`. A sender that reports no log is of a new group or an earlier version. */
 static bool awaits_better_log(const struct replica *replica, const struct msg_frame *frame,
                               struct raft_position last)
 {

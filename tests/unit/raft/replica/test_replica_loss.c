@@ -1,5 +1,6 @@
 /* Disks that are reverted to a snapshot, and replicas that lag. */
 #include "base/log.h"
+#include "raft/replica/replica_internal.h"
 #include "support/node/kv_ask.h"
 
 #include <setjmp.h>
@@ -498,6 +499,77 @@ static void test_leader_reverted_with_its_memory_discards_what_it_appends(void *
     }
 }
 
+/* The leader is reverted before it tells the follower that the write is committed. */
+static void test_leader_reverted_with_its_memory_notices_an_unannounced_commit(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *image = take_image_with_memory(&group, group.leader, seed);
+        harness_connect(group.harness, group.other, false);
+        assert_true(kv_put(group.harness, "new", "2", LIMIT_NS));
+        crash(&group, group.leader);
+        const struct raft_status follower = status_of(&group, group.follower).raft;
+        assert_true(follower.commit < follower.last.index);
+        harness_resume(group.harness, image);
+        harness_run_for(group.harness, 150 * SIM_MS);
+        harness_heal(group.harness);
+        assert_true(kv_put(group.harness, "later", "3", LIMIT_NS));
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* The intact replica has restarted, and the lagging one was cut off. With an odd seed, the intact
+ * replica starts a second after the other two meet. */
+static void test_follower_reverted_with_its_memory_is_outvoted_after_a_partition(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *image = take_image_with_memory(&group, group.follower, seed);
+        harness_connect(group.harness, group.other, false);
+        put_new(&group);
+        crash(&group, group.leader);
+        crash(&group, group.follower);
+        harness_run_for(group.harness, 5 * SIM_S);
+        harness_heal(group.harness);
+        harness_resume(group.harness, image);
+        harness_run_for(group.harness, seed % 2 * SIM_S);
+        start(&group, group.leader);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+static void test_wait_after_a_partition_is_bounded(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        harness_connect(group.harness, group.other, false);
+        put_new(&group);
+        crash(&group, group.leader);
+        harness_run_for(group.harness, 5 * SIM_S);
+        harness_heal(group.harness);
+        assert_int_equal(harness_wait_leader(group.harness, 5 * SIM_S), group.follower);
+        end_group(&group);
+    }
+}
+
+/* The intact replica has restarted, so it knows only its own log, and it avoids leadership. */
+static void test_stalled_replica_campaigns_before_the_wait_ends(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group_with_one_copy(seed);
+        harness_start_all(group.harness);
+        raft_core_avoid_leadership(harness_replica(group.harness, group.leader)->core, true);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
 /* Writes for ten seconds, and returns how often in 100 looks the follower was behind. */
 static uint32_t count_behind(struct group *group, uint64_t sync_ns)
 {
@@ -544,6 +616,10 @@ int main(void)
         cmocka_unit_test(test_follower_reverted_with_its_memory_stops_voting_and_catches_up),
         cmocka_unit_test(test_follower_reverted_again_during_its_repair_catches_up),
         cmocka_unit_test(test_leader_reverted_with_its_memory_discards_what_it_appends),
+        cmocka_unit_test(test_leader_reverted_with_its_memory_notices_an_unannounced_commit),
+        cmocka_unit_test(test_follower_reverted_with_its_memory_is_outvoted_after_a_partition),
+        cmocka_unit_test(test_wait_after_a_partition_is_bounded),
+        cmocka_unit_test(test_stalled_replica_campaigns_before_the_wait_ends),
         cmocka_unit_test(test_lagging_follower_is_reported_steadily),
     };
     log_set_level(LOG_ERROR);
