@@ -175,7 +175,7 @@ void auth_user_of(struct auth *auth, const struct rpc_caller *caller,
     }
 }
 
-bool auth_is_server(struct auth *auth, const struct rpc_caller *caller)
+static bool has_any_right(struct auth *auth, const struct rpc_caller *caller, uint32_t rights)
 {
     if (auth == NULL) {
         return true;
@@ -183,9 +183,19 @@ bool auth_is_server(struct auth *auth, const struct rpc_caller *caller)
     struct rules *rules = rules_ref(auth);
     struct who who;
     identify(rules, caller, &who);
-    bool is = !is_restricted(rules, caller) || (rights_of(rules, &who) & RIGHT_NODE) != 0;
+    bool is = !is_restricted(rules, caller) || (rights_of(rules, &who) & rights) != 0;
     rules_unref(rules);
     return is;
+}
+
+bool auth_is_server(struct auth *auth, const struct rpc_caller *caller)
+{
+    return has_any_right(auth, caller, RIGHT_NODE);
+}
+
+bool auth_is_staff(struct auth *auth, const struct rpc_caller *caller)
+{
+    return has_any_right(auth, caller, RIGHT_NODE | RIGHT_ADMIN);
 }
 
 /* ---- words of refusals ---- */

@@ -130,6 +130,8 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
                     const struct roles_range *range, char text[RPC_ERROR_TEXT_BYTES_MAX]) MUST_USE;
 /* Whether he may read every key. Nothing is said of it to anybody. True for NULL. */
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller);
+/* Whether the caller is a server or an administrator, or authorization is off. */
+bool auth_is_staff(struct auth *auth, const struct rpc_caller *caller);
 /* Whether the caller may write every key that `op` reads or writes. Logs nothing. */
 struct op;
 bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, const struct op *op);

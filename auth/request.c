@@ -56,8 +56,8 @@ static int txn_claims(struct bytes packed, claim_fn take, void *context)
     return error;
 }
 
-/* What has no steps touches only what somebody was let in to prepare;
- * and servers end transactions whose owner has gone. */
+/* The state machine keeps a command without steps to its user's transactions. Only servers need ASK,
+ * which restarts the undecided transactions of all users. */
 static int txn_part_claims(const struct op *op, claim_fn take, void *context)
 {
     struct txn_part part;
@@ -67,6 +67,10 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     }
     if (part.verb == TXN_PREPARE || (part.verb == TXN_DECIDE && !part.large)) {
         return txn_claims(part.steps, take, context);
+    }
+    if (part.verb == TXN_ASK) {
+        (void)take(context, &(struct claim){.right = RIGHT_WRITE, .or_server = true});
+        return 0;
     }
     (void)take(context, &(struct claim){.right = (enum right)(RIGHT_READ | RIGHT_WRITE),
                                         .or_server = true,

@@ -46,7 +46,7 @@ uint64_t txn_op_options(enum op_kind kind, struct bytes value)
 {
     struct txn_part part;
     if (kind == OP_TXN_PART && txn_part_read(value, &part) == 0) {
-        if (part.large) {
+        if (part.large || part.user != 0) {
             return OP_OPTION_LARGE_TXN;
         }
         value = part.steps;
@@ -140,11 +140,14 @@ bool txn_part_key(struct bytes *keys, struct bytes *key)
 
 void txn_part_put(struct buf *out, const struct txn_part *part)
 {
-    put_u8(out, (uint8_t)(part->verb + (part->large ? TXN_VERB_LARGE : 0)));
+    unsigned form = part->large ? TXN_VERB_LARGE : part->user != 0 ? TXN_VERB_USER : 0;
+    put_u8(out, (uint8_t)(part->verb + form));
     put_u64(out, part->id.part[0]);
     put_u64(out, part->id.part[1]);
-    if (part->large) {
+    if (form != 0) {
         put_u64(out, part->user);
+    }
+    if (part->large) {
         put_u8(out, part->yields);
     }
     if (part->verb == TXN_PREPARE || part->verb == TXN_BEGIN) {
@@ -218,6 +221,11 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
     if (out->large) {
         return read_large_part(&reader, out) && reader_done(&reader) ? 0 : ERR_INVALID;
     }
+    if (verb >= TXN_VERB_USER) {
+        out->user = get_u64(&reader);
+        verb -= out->user != 0 ? TXN_VERB_USER : 0;
+        out->verb = (enum txn_verb)verb;
+    }
     bool right = verb >= TXN_PREPARE && verb <= TXN_FORGET;
     if (verb == TXN_PREPARE) {
         out->owner_ms = get_varint(&reader);
@@ -235,18 +243,24 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
     if (verb == TXN_PREPARE || verb == TXN_DECIDE) {
         out->steps = get_bytes(&reader, reader_left(&reader));
     }
+    right = right && (out->user == 0 || packed.size <= VALUE_BYTES_MAX + sizeof(out->user));
     return right && reader_done(&reader) ? 0 : ERR_INVALID;
 }
 
 int txn_part_of(const struct op *op, struct txn_part *out)
 {
     int error = txn_part_read(op->value, out);
-    return out->large == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
+    bool needs_option = out->large || out->user != 0;
+    return needs_option == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
 }
 
-const uint8_t *txn_part_caller(const struct op *op)
+void txn_part_put_op(struct buf *block, const struct op *op, const struct txn_part *part)
 {
-    enum { OFFSET = 1 + 2 * sizeof(uint64_t) }; /* after the verb and the ID */
-    bool has_user = op->options == OP_OPTION_LARGE_TXN && op->value.size >= OFFSET + TXN_CALLER_BYTES;
-    return has_user ? op->value.data + OFFSET : NULL;
+    struct buf value = {0};
+    txn_part_put(&value, part);
+    struct op changed = *op;
+    changed.value = buf_view(&value);
+    changed.options = txn_op_options(op->kind, changed.value);
+    block_put_op(block, &changed);
+    buf_deinit(&value);
 }

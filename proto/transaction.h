@@ -47,7 +47,11 @@
  *     FINISH    as above, but the leader may delay it with BUSY. Servers send the plain one
  *
  * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous
- * one only if it has no other key. FINISH applies one chunk, and CANCEL drops all. FORGET also gives up the lease. */
+ * one only if it has no other key. FINISH applies one chunk, and CANCEL drops all. FORGET also gives up the lease.
+ *
+ * A small command with a user adds TXN_VERB_USER to the verb, has the u64 user after the ID, and also needs
+ * OP_OPTION_LARGE_TXN. A command that meets another user's transaction gets DENIED, except that ASK answers
+ * TXN_ABORTED, and a small DECIDE or a large PREPARE gets NOT_FOUND. User 0 matches every user. */
 #ifndef PROTO_TRANSACTION_H
 #define PROTO_TRANSACTION_H
 
@@ -152,7 +156,7 @@ enum txn_verb {
     TXN_BEGIN = 8,
     TXN_RENEW = 9,
 };
-enum { TXN_VERB_LARGE = 0x80 };
+enum { TXN_VERB_USER = 0x40, TXN_VERB_LARGE = 0x80 };
 
 struct txn_id { /* drawn at random for each attempt */
     uint64_t part[2];
@@ -174,8 +178,8 @@ struct txn_part {
     int failure;        /* RESOLVE: an enum err, or 0 to record nothing */
     uint64_t failed_step;
     bool large;           /* BEGIN and DECIDE then have their lease in owner_ms */
-    uint64_t user;        /* if large: whose leases and locks these are */
-    bool yields;          /* the same: it read-locks a key that its user may not write */
+    uint64_t user;        /* whose transaction it is; 0: unknown */
+    bool yields;          /* if large: it read-locks a key that its user may not write */
     uint32_t chunk;       /* of a large PREPARE, and: */
     bool reports_version; /* its FINISH returns the version of its last write, and not 0 */
 };
@@ -189,8 +193,7 @@ int txn_part_read(struct bytes packed, struct txn_part *out) MUST_USE;
 /* The same for an operation of the log. Like older replicas, it rejects a large part without its option. */
 struct op;
 int txn_part_of(const struct op *op, struct txn_part *out) MUST_USE;
-/* Where `user` and `yields` are in the value of a large operation; NULL for any other operation. */
-enum { TXN_CALLER_BYTES = sizeof(uint64_t) + 1 };
-const uint8_t *txn_part_caller(const struct op *op);
+/* Appends `op`, an OP_TXN_PART, to a block with `part` as its value. */
+void txn_part_put_op(struct buf *block, const struct op *op, const struct txn_part *part);
 
 #endif

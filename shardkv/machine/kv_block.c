@@ -387,16 +387,21 @@ struct coming_op {
     uint32_t fingerprint;
 };
 
-/* Omits the caller of a large transaction: a retry may get another, if the access rules have changed. */
+/* Omits the user of a transaction: a retry may get another, if the access rules or the cluster version have changed. */
 static uint32_t fingerprint_of(const struct op *op, const uint8_t *start, const uint8_t *end)
 {
-    const uint8_t *caller = op->kind == OP_TXN_PART ? txn_part_caller(op) : NULL;
-    uint32_t crc = 0;
-    if (caller != NULL) {
-        crc = crc32c_extend(0, start, (size_t)(caller - start));
-        start = caller + TXN_CALLER_BYTES;
+    struct txn_part part;
+    if (op->kind != OP_TXN_PART || op->options != OP_OPTION_LARGE_TXN ||
+        txn_part_of(op, &part) != 0) {
+        return crc32c_extend(0, start, (size_t)(end - start));
     }
-    return crc32c_extend(crc, start, (size_t)(end - start));
+    struct buf sent = {0};
+    part.user = 0;
+    part.yields = false;
+    txn_part_put_op(&sent, op, &part);
+    uint32_t crc = crc32c_extend(0, sent.data, sent.size);
+    buf_deinit(&sent);
+    return crc;
 }
 
 static void read_ops(const struct block_run *block, struct block_reader *reader,

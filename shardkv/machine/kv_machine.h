@@ -166,6 +166,7 @@ struct kv_due_txn {
     bool decided; /* this is the home: the others are to finish. Else the home is to be asked */
     bool ends_lease; /* a lease at the home is no reason to wait */
     struct txn_id id;
+    uint64_t user; /* the commands that end it act for this user */
     /* for txn_part_key: a key of this shard; then of the home, or of each other shard */
     struct buf keys;
 };

@@ -184,6 +184,7 @@ static void ask(struct settling *settling, const struct config *config, uint64_t
     struct buf request = {0};
     txn_part_put(&part, &(struct txn_part){.verb = settling->verb,
                                            .large = settling->verb == TXN_ASK && settling->ends_lease,
+                                           .user = settling->txn.user,
                                            .id = settling->txn.id});
     msg_put_request_encode(
         &(struct msg_put_request){.header.cluster_id = settler->options.cluster_id,

@@ -236,34 +236,51 @@ uint64_t service__user_of(const struct kv_service *service, const struct rpc_cal
     return name[0] != '\0' ? row_sum(bytes_of(name, strlen(name)), 0, BYTES_EMPTY) : 0;
 }
 
-void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
-                       struct bytes *block, struct blob **owner)
+/* Whether the leader writes the caller into `op`, whose value is then in *part. */
+static bool takes_user(const struct kv_service *service, const struct rpc_caller *caller,
+                       const struct op *op, struct txn_part *part)
+{
+    if (op->kind != OP_TXN_PART || txn_part_of(op, part) != 0 || part->verb == TXN_RESOLVE ||
+        service__check_level(service, NODE_LEVEL_V0_4) != 0) {
+        return false;
+    }
+    /* Servers and administrators end the transactions of the user that they name, or of any. */
+    return part->verb == TXN_PREPARE || part->verb == TXN_DECIDE || part->verb == TXN_BEGIN ||
+           !auth_is_staff(service->options.auth, caller);
+}
+
+int service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
+                      struct bytes *block, struct blob **owner)
 {
     if (!auth_is_on(service->guard)) {
-        return;
+        return 0;
     }
     struct block_reader reader;
     struct op op;
     struct buf copy = {0};
-    uint64_t user = 0;
+    const uint8_t *copied = block->data; /* `copy` has the block up to here */
     int error = block_open(*block, &reader);
     ASSERT(error == 0);
-    while (block_next(&reader, &op) == 0) {
-        const uint8_t *field = txn_part_caller(&op);
-        if (field == NULL) {
-            continue;
+    for (const uint8_t *at = reader.reader.at; block_next(&reader, &op) == 0; at = reader.reader.at) {
+        struct txn_part part;
+        if (takes_user(service, caller, &op, &part)) {
+            part.user = service__user_of(service, caller);
+            part.yields = part.large && !auth_may_write_all(service->options.auth, caller, &op);
+            buf_append(&copy, copied, (size_t)(at - copied));
+            txn_part_put_op(&copy, &op, &part);
+            copied = reader.reader.at;
         }
-        if (copy.size == 0) {
-            buf_append_bytes(&copy, *block);
-            user = service__user_of(service, caller);
-        }
-        uint8_t *copied = copy.data + (field - block->data);
-        store_u64(copied, user);
-        copied[sizeof(user)] = !auth_may_write_all(service->options.auth, caller, &op);
     }
-    if (copy.size > 0) {
-        blob_unref(*owner);
-        *owner = blob_take_buf(&copy);
-        *block = blob_view(*owner);
+    if (copy.size == 0) {
+        return 0;
     }
+    buf_append(&copy, copied, block->size - (size_t)(copied - block->data));
+    if (copy.size > BLOCK_BYTES_MAX) {
+        buf_deinit(&copy);
+        return ERR_TOO_LARGE;
+    }
+    blob_unref(*owner);
+    *owner = blob_take_buf(&copy);
+    *block = blob_view(*owner);
+    return 0;
 }

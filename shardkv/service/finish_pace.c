@@ -28,5 +28,5 @@ bool finish_pace_pauses(const struct finish_pace *pace, const struct op *op, uin
     return op->options == OP_OPTION_LARGE_TXN &&
            now_ms + FINISH_PACE_BURST_MS < atomic_load(&pace->due_ms) &&
            age_ms <= FINISH_PACE_WAIT_MS_MAX && txn_part_read(op->value, &part) == 0 &&
-           part.verb == TXN_FINISH;
+           part.large && part.verb == TXN_FINISH;
 }

@@ -49,7 +49,8 @@ function(access_tests tier)
             $<TARGET_FILE:auth_probe> Access.test_${name})
     endforeach()
 endfunction()
-access_tests(integration outdated_credentials hosts_that_left increment large_transaction greedy_reader)
+access_tests(integration outdated_credentials hosts_that_left increment large_transaction greedy_reader
+    foreign_transaction)
 access_tests(full rules_follow_rows damaged_rules_file without_authorization lost_controllers recover revoked_server
     watch_without_group renewal restart_without_tls)
 function(forwarding_tests tier)

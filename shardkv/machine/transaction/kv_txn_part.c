@@ -87,13 +87,14 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
         result->error = ERR_INVALID;
         return 0;
     }
-    bool resolves = op->options == OP_OPTION_V0_3_STEPS;
+    bool resolves = part->user != 0 ? txn_op_options(OP_TXN, part->steps) != 0
+                                    : op->options == OP_OPTION_V0_3_STEPS;
     struct buf resolved = {0};
     if (resolves) {
         buf_append(&resolved, op->value.data, op->value.size - part->steps.size);
     }
     int error = kv__txn_judge(machine, op, part, resolves ? &resolved : NULL, result);
-    if (resolved.size > VALUE_BYTES_MAX) {
+    if (resolved.size > VALUE_BYTES_MAX + (part->user != 0 ? sizeof(part->user) : 0)) {
         result->error = ERR_TOO_LARGE;
     }
     if (error != 0 || result->error != 0) {
@@ -161,6 +162,29 @@ static struct txn_entry *find_at_home(const struct kv_machine *machine, uint32_t
 {
     struct txn_entry *entry = txn_table_find(&machine->txns, shard, TXN_ROLE_DECIDED, id);
     return entry != NULL ? entry : txn_table_find(&machine->txns, shard, TXN_ROLE_OPEN, id);
+}
+
+static bool is_of_another_user(const struct txn_entry *entry, const struct txn_part *part)
+{
+    return entry != NULL && entry->part.user != 0 && part->user != 0 &&
+           entry->part.user != part->user;
+}
+
+/* Sets result->error if the command would act on another user's transaction. */
+static void check_user(const struct kv_machine *machine, uint32_t shard,
+                       const struct txn_part *part, struct op_result *result)
+{
+    bool on_locks = part->verb == TXN_PREPARE || part->verb == TXN_FINISH || part->verb == TXN_CANCEL;
+    const struct txn_entry *entry =
+        on_locks ? txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id)
+                 : find_at_home(machine, shard, part->id);
+    if (part->verb == TXN_ASK || !is_of_another_user(entry, part)) {
+        return;
+    }
+    /* The other user may have taken this client's ID first. NOT_FOUND makes the client draw a new one. */
+    bool restarts = part->verb == (part->large ? TXN_PREPARE : TXN_DECIDE);
+    result->error = restarts ? ERR_NOT_FOUND : ERR_DENIED;
+    result->version = restarts && !part->large ? txn_table_epoch(&machine->txns, shard) : 0;
 }
 
 /* BEGIN, and the DECIDE of a large transaction. */
@@ -247,7 +271,7 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
                     struct op_result *result)
 {
     struct txn_entry *entry = find_at_home(machine, op->shard, part->id);
-    if (entry != NULL) {
+    if (entry != NULL && !is_of_another_user(entry, part)) {
         if (entry->part.large && entry->since_ms + entry->part.owner_ms > machine->time_ms &&
             !part->large && !MUTANT(lease_ignored)) {
             result->version = TXN_LEASED;
@@ -281,6 +305,9 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     bool once = part.verb == TXN_PREPARE || part.verb == TXN_DECIDE || part.verb == TXN_BEGIN;
     if (result->error == 0 && once && op->sequence == 0) {
         result->error = ERR_INVALID; /* without a session it might run twice */
+    }
+    if (result->error == 0) {
+        check_user(machine, op->shard, &part, result);
     }
     if (result->error != 0) {
         return 0;
@@ -338,6 +365,7 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
         }
         struct kv_due_txn *due = &out->txns[out->count++];
         *due = (struct kv_due_txn){.shard = entry->shard, .decided = decided, .id = entry->id};
+        due->user = entry->part.user;
         /* A small transaction has no lease, but its client may have given it the ID of one. */
         due->ends_lease = blocks || !entry->part.large;
         if (!decided) {

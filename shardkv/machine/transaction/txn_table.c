@@ -321,9 +321,9 @@ uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard)
     return bytes;
 }
 
-static bool any_is_large(const struct txn_entry *entry)
+static bool any_needs_v0_4(const struct txn_entry *entry)
 {
-    while (entry != NULL && !entry->part.large) {
+    while (entry != NULL && !entry->part.large && entry->part.user == 0) {
         entry = entry->next;
     }
     return entry != NULL;
@@ -332,8 +332,8 @@ static bool any_is_large(const struct txn_entry *entry)
 bool txn_table_has_large(const struct txn_table *table, uint32_t shard)
 {
     return shard < table->shard_count &&
-           (table->shards[shard].open != NULL || any_is_large(table->shards[shard].prepared) ||
-            any_is_large(table->shards[shard].decided));
+           (table->shards[shard].open != NULL || any_needs_v0_4(table->shards[shard].prepared) ||
+            any_needs_v0_4(table->shards[shard].decided));
 }
 
 static int load_chunk(struct txn_table *table, uint32_t shard_count, struct bytes store_key,

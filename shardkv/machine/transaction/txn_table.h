@@ -119,6 +119,7 @@ static inline bool txn_table_has(const struct txn_table *table, uint32_t shard)
 }
 /* The size of the shard's prepared chunks in the store. */
 uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard);
+/* Whether the shard has rows that only version 0.4 can read: of a large transaction, or with a user. */
 bool txn_table_has_large(const struct txn_table *table, uint32_t shard);
 
 enum txn_lock { TXN_FREE, TXN_READ_ONLY, TXN_LOCKED };

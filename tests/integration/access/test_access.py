@@ -28,7 +28,7 @@ from secured_cluster import HANG_S, Cluster, Server, eventually, finish  # noqa:
 import shardkv  # noqa: E402
 
 NONE, READ, NODE = 0, 1, 8  # enum right
-PREPARE, BEGIN = 1, 8  # enum txn_verb
+PREPARE, DECIDE, FINISH, CANCEL, ASK, FORGET, BEGIN, RENEW = 1, 2, 3, 4, 5, 6, 8, 9  # enum txn_verb
 
 
 def start(*servers: Server) -> None:
@@ -44,6 +44,10 @@ def kill(*servers: Server, wipe: bool = False) -> None:
 def await_walk(servers: list[Server], rights: int, name: str) -> None:
     for server in servers:
         eventually(functools.partial(server.walk, rights, name))
+
+
+def sized(value: bytes) -> bytes:
+    return bytes([len(value)]) + value
 
 
 def get_in_plaintext(server: Server) -> None:
@@ -396,6 +400,58 @@ class Access(unittest.TestCase):
                 is_done(PREPARE, range(number, number + 1), condition)
             writer.result()
         self.assertEqual(db.get("k/{t}0").value, b"x")
+
+    def send_part(self, user: str, verb: int, number: int, rest: bytes = b"", key: bytes = b"k/{t}") -> int:
+        """Sends a command of transaction `number` to the leader, in a new session. Returns the code."""
+        ca, secret, certificate = ((self.cluster.dir / name).read_bytes() for name in ("ca.pem", f"{user}.key", f"{user}.pem"))
+        part = struct.pack("<B2Q", verb, number, 0) + (bytes(9) if verb & 0x80 else b"") + rest
+        request = b"\x0a\x0b\x11" + os.urandom(8) + b"\x18\x01\x12" + sized(key) + b"\x1a" + sized(part)
+        deadline = time.monotonic() + HANG_S
+        while time.monotonic() < deadline:
+            for server in self.group:
+                with grpc.secure_channel(server.address, grpc.ssl_channel_credentials(ca, secret, certificate),
+                                         [("grpc.enable_http_proxy", 0)]) as channel:
+                    try:
+                        reply = channel.unary_unary("/shardkv.v1.Kv/TransactPart")(request, timeout=HANG_S)
+                    except grpc.RpcError as error:
+                        self.assertEqual(error.code(), grpc.StatusCode.PERMISSION_DENIED)
+                        return shardkv.Code.DENIED
+                code = reply[3] if reply[2:3] == b"\x08" else 0
+                if code in (0, shardkv.Code.DENIED, shardkv.Code.NOT_FOUND):
+                    return code
+        raise AssertionError(f"no leader answered; the last code was {code}")
+
+    def test_foreign_transaction(self) -> None:
+        """A reader that knows the ID of another user's transaction can neither end nor decide it."""
+        self.enable()
+        self.cluster.await_rules()
+        denied, home = shardkv.Code.DENIED, b"k/{u}"
+
+        def put(key: bytes) -> bytes:
+            return b"\x01\x10" + sized(key) + sized(b"x")
+
+        lease = b"\x80\xf1\x04" + sized(b"k/{t}")  # 80 s
+        self.assertEqual(self.send_part("root", 0x80 | BEGIN, 1, lease), 0)
+        self.assertEqual(self.send_part("root", 0x80 | PREPARE, 1, lease + b"\x00\x00" + put(b"k/{t}large")), 0)
+        for verb, rest in ((FINISH, b""), (CANCEL, b""), (FORGET, b""), (0x80 | ASK, b""), (0x80 | RENEW, b""),
+                           (0x80 | FINISH, b""), (0x80 | DECIDE, b"\x00\x01" + sized(b"{t}"))):
+            self.assertEqual(self.send_part("reader", verb, 1, rest), denied, verb)
+        self.assertEqual(self.send_part("root", FINISH, 1), 0)
+        db = self.connect("root")
+        self.assertEqual(db.get("k/{t}large").value, b"x")
+
+        # The leaders finish an abandoned small transaction if its user has decided it, but not if the reader has.
+        decision = b"\x00\x02" + sized(home) + sized(b"k/{t}") + b"\x01\x01" + sized(home) + b"\x00"
+        expected = [b"k/{t}large"]
+        for number, user in ((2, "root"), (3, "reader")):
+            steps = put(b"k/{t}" + user.encode())
+            self.assertEqual(self.send_part("root", PREPARE, number, b"\x88\x27" + sized(home) + steps), 0)  # 5 s
+            code = self.send_part(user, DECIDE, number, decision, home)
+            self.assertIn(code, (0, shardkv.Code.NOT_FOUND))  # on a slow machine, the leaders abort it first
+            self.send_part("reader", FINISH, number)
+            if user == "root" and code == 0:
+                expected.append(b"k/{t}root")
+        self.assertEqual([row.key for row in db.scan(prefix="k/{t}")], expected)
 
     def test_increment(self) -> None:
         """An increment needs both permissions. TTL options need only those of their operation."""

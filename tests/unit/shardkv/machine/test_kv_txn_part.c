@@ -15,6 +15,7 @@ enum { SHARDS = 2, CLIENT = 7 };
 struct fixture {
     struct kv_single single;
     uint64_t sequence;
+    uint64_t user;   /* of the following commands */
     char here[2][8]; /* keys of shard 0 */
     char there[8];   /* of shard 1 */
 };
@@ -71,14 +72,17 @@ static struct op_result part_as(struct fixture *fixture, uint64_t sequence, enum
     txn_part_add_key(&keys, KEY(fixture->there));
     txn_part_put(&packed, &(struct txn_part){.verb = verb,
                                              .id = id_of(id),
+                                             .user = fixture->user,
                                              .owner_ms = TXN_OWNER_MS,
                                              .home = KEY(fixture->there),
                                              .epoch = epoch,
                                              .keys = buf_view(&keys),
                                              .key_count = 2,
                                              .steps = buf_view(&steps)});
+    uint64_t options = fixture->user != 0 ? OP_OPTION_LARGE_TXN : 0;
     struct op_result result = kv_single_op(&fixture->single, sequence == 0 ? 0 : CLIENT,
                                            &(struct op){.kind = OP_TXN_PART,
+                                                        .options = options,
                                                         .sequence = sequence,
                                                         .key = KEY(fixture->here[0]),
                                                         .value = buf_view(&packed)});
@@ -130,6 +134,51 @@ static void test_prepared_key_is_locked_until_it_is_finished(void **state)
     assert_int_equal(kv_single_put(&fixture->single, 0, fixture->here[0], "x").error, 0);
     assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, 0);
     expect(fixture, fixture->here[0], 0, "x");
+}
+
+static void test_only_its_user_ends_a_prepared_part(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step step = put_of(fixture->here[0], "new");
+    fixture->user = 1;
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &step).error, 0);
+    fixture->user = 2;
+    assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, ERR_DENIED);
+    assert_int_equal(part(fixture, TXN_CANCEL, 1, 0, NULL).error, ERR_DENIED);
+    expect(fixture, fixture->here[0], ERR_BUSY, NULL);
+    fixture->user = 1;
+    assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, 0);
+    expect(fixture, fixture->here[0], 0, "new");
+    assert_int_equal(part(fixture, TXN_PREPARE, 2, 0, &step).error, 0);
+    fixture->user = 0; /* an administrator */
+    assert_int_equal(part(fixture, TXN_CANCEL, 2, 0, NULL).error, 0);
+    expect(fixture, fixture->here[0], 0, "new");
+}
+
+static void test_decision_counts_only_for_its_user(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step step = put_of(fixture->here[0], "new");
+    fixture->user = 2;
+    assert_int_equal(part(fixture, TXN_DECIDE, 1, 0, &step).error, 0);
+    fixture->user = 1;
+    assert_int_equal(part(fixture, TXN_DECIDE, 1, 0, &step).error, ERR_NOT_FOUND);
+    assert_int_equal(part(fixture, TXN_FORGET, 1, 0, NULL).error, ERR_DENIED);
+    assert_int_equal(part(fixture, TXN_ASK, 1, 0, NULL).version, TXN_ABORTED);
+    fixture->user = 2;
+    assert_int_equal(part(fixture, TXN_ASK, 1, 0, NULL).version, TXN_COMMITTED);
+}
+
+/* As when authorization is enabled, or the upgrade is finalized, during a transaction. */
+static void test_part_without_a_user_continues_with_one(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step step = put_of(fixture->here[0], "new");
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &step).error, 0);
+    fixture->user = 1;
+    assert_int_equal(part_as(fixture, fixture->sequence, TXN_PREPARE, 1, 0, &step).error, 0);
+    assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, 0);
+    expect(fixture, fixture->here[0], 0, "new");
 }
 
 static void test_canceled_part_leaves_nothing(void **state)
@@ -608,6 +657,9 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(test_prepared_key_is_locked_until_it_is_finished),
+        TEST(test_only_its_user_ends_a_prepared_part),
+        TEST(test_decision_counts_only_for_its_user),
+        TEST(test_part_without_a_user_continues_with_one),
         TEST(test_canceled_part_leaves_nothing),
         TEST(test_condition_lets_others_read_and_not_write),
         TEST(test_asked_home_does_not_decide_any_more),
