@@ -9,7 +9,12 @@
 #include <string.h>
 
 #define GREETING_INTERVAL_NS (50 * NS_PER_MS)
+/* After a partition, our connection attempt may have to time out and back off (rpc/channel.c), or wait
+ * for a SYN retransmission, before the ticket can leave. */
+#define RECONNECT_NS (5 * NS_PER_S)
 enum {
+    SLOWEST_LINK_BYTES_PER_S = 32 * 1024,
+    BACKLOG_BYTES_MAX = 32 * 1024 * 1024,
     /* In election timeouts. Every replica greets its peers at least once in ten. */
     REFUSED_AFTER_ELECTIONS = 4,
     EXPIRES_AFTER_ELECTIONS = 12,
@@ -83,11 +88,18 @@ static void note_refusal(const struct claims *claims, struct claim *claim,
         claim->newest_stream = arrival->stream;
         claim->greeted_ns = 0; /* the last greeting's ticket may be too old for it */
     }
+    if (arrival->source[0] == '\0') {
+        return; /* this replica opened the stream, so it does not come from a second address */
+    }
     if (claim->longest.serial == arrival->stream) {
         claim->longest.last_ns = now_ns;
+        if (arrival->frame_bytes > CLAIM_SMALL_FRAME_BYTES_MAX) {
+            claim->longest.data_bytes += arrival->frame_bytes;
+        }
     } else if (claim->longest.serial == 0 ||
                now_ns - claim->longest.last_ns > REFUSED_AFTER_ELECTIONS * claims->election_ns) {
-        claim->longest = (struct refused_stream){arrival->stream, now_ns, now_ns};
+        claim->longest = (struct refused_stream){
+            .serial = arrival->stream, .first_ns = now_ns, .last_ns = now_ns};
         describe_source(claim, arrival->source, frame->listen_port);
     }
 }
@@ -142,6 +154,16 @@ const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns
     return NULL;
 }
 
+/* How long the stream of a healthy peer may stay refused. */
+static uint64_t confirmation_ns(const struct claims *claims, const struct refused_stream *stream)
+{
+    uint64_t wait_ns = REFUSED_AFTER_ELECTIONS * claims->election_ns;
+    uint64_t backlog =
+        stream->data_bytes < BACKLOG_BYTES_MAX ? stream->data_bytes : BACKLOG_BYTES_MAX;
+    return (wait_ns > RECONNECT_NS ? wait_ns : RECONNECT_NS) +
+           (backlog * NS_PER_S / SLOWEST_LINK_BYTES_PER_S);
+}
+
 const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
 {
     for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
@@ -149,7 +171,7 @@ const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
         const struct refused_stream *stream = &claim->longest;
         if (stream->serial != 0 &&
             now_ns - stream->last_ns <= EXPIRES_AFTER_ELECTIONS * claims->election_ns &&
-            stream->last_ns - stream->first_ns >= REFUSED_AFTER_ELECTIONS * claims->election_ns &&
+            stream->last_ns - stream->first_ns >= confirmation_ns(claims, stream) &&
             raft_membership_find(&claims->members, claim->id) != NULL) {
             return claim;
         }

@@ -18,6 +18,8 @@
 struct msg_frame;
 
 enum { CLAIMS_PEERS_MAX = 2 * RAFT_MEMBERS_MAX, CLAIM_SOURCE_BYTES_MAX = 64 };
+/* Larger frames carry data. A healthy peer's echo may be queued behind them on a slow link. */
+enum { CLAIM_SMALL_FRAME_BYTES_MAX = 1024 };
 
 /* How a frame has arrived. */
 enum claim_route {
@@ -32,6 +34,7 @@ struct claim_arrival {
     const char *source; /* rpc_stream_peer of an incoming stream, or "" */
     uint64_t ticket;    /* this replica's current one */
     uint64_t now_ns;
+    size_t frame_bytes;
 };
 
 /* A stream whose frames do not count. */
@@ -39,6 +42,7 @@ struct refused_stream {
     uint64_t serial; /* 0: none */
     uint64_t first_ns;
     uint64_t last_ns;
+    uint64_t data_bytes; /* of the frames that are not small */
 };
 
 struct claim {
@@ -71,7 +75,8 @@ bool claims_admit(struct claims *claims, const struct msg_frame *frame,
 /* A claim whose address must be greeted now, or NULL. Call it until it returns NULL. The result lives
  * until the next call of this module, as does the next function's. */
 const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns);
-/* A process that has claimed to be a member for longer than a confirmation takes, or NULL. */
+/* A process that has claimed to be a member for longer than a confirmation takes, or NULL. That
+ * includes the time to connect to its address, and to receive its backlog over a slow link. */
 const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns);
 
 #endif

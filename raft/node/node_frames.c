@@ -14,6 +14,7 @@ METRIC(peer_frames_unconfirmed_count, COUNTER,
        "Raft frames dropped because their sender had not been reached at its registered address")
 
 #define REFUSAL_LOG_INTERVAL_NS (30 * NS_PER_S)
+#define BACKLOG_GAP_NS          (60 * NS_PER_S) /* between two frames of data on a slow link, at most */
 
 static struct buf greeting_for(struct node *node, uint64_t peer)
 {
@@ -41,7 +42,7 @@ static bool is_meant(const struct node *node, const struct msg_frame *frame)
 }
 
 static bool admit(struct node *node, const struct msg_frame *frame,
-                  const struct transport_origin *origin)
+                  const struct transport_origin *origin, size_t frame_bytes)
 {
     const struct claim_arrival arrival = {
         .route = origin->peer == frame->from ? origin->route : CLAIM_UNVERIFIED,
@@ -49,6 +50,7 @@ static bool admit(struct node *node, const struct msg_frame *frame,
         .source = origin->stream != NULL ? rpc_stream_peer(origin->stream) : "",
         .ticket = tickets_current(&node->tickets),
         .now_ns = clock_now_ns(node->options.clock),
+        .frame_bytes = frame_bytes,
     };
     bool counts = frame->from == 0 || frame->from == node->options.replica_id ||
                   claims_admit(&node->claims, frame, &arrival);
@@ -65,31 +67,40 @@ static struct blob *take_withheld(struct node *node, uint32_t index)
     struct withheld_frame *frame = &node->withheld[index];
     struct blob *bytes = frame->bytes;
     node->withheld_count--;
+    node->withheld_bytes -= blob_view(bytes).size;
     memmove(frame, frame + 1, (node->withheld_count - index) * sizeof(*frame));
     return bytes;
 }
 
-static void drop_oldest_withheld(struct node *node)
+static void drop_withheld(struct node *node, uint32_t index)
 {
-    blob_unref(take_withheld(node, 0));
+    blob_unref(take_withheld(node, index));
     metric_add(&peer_frames_unconfirmed_count, 1);
 }
 
-/* The first frames after a reconnect wait for a round trip. To drop a vote would cost an election. */
+/* The first frames after a reconnect wait for a round trip. To drop a vote would cost an election.
+ * If the echo is queued behind data, the stream's frames wait for as long as that data keeps arriving. */
 static void withhold(struct node *node, struct blob *bytes, uint64_t stream)
 {
-    if (blob_view(bytes).size > NODE_WITHHELD_FRAME_BYTES_MAX) {
-        metric_add(&peer_frames_unconfirmed_count, 1);
-        return;
+    size_t size = blob_view(bytes).size;
+    while (node->withheld_count == NODE_WITHHELD_MAX ||
+           (node->withheld_count > 0 && node->withheld_bytes + size > NODE_WITHHELD_BYTES_MAX)) {
+        drop_withheld(node, 0);
     }
-    if (node->withheld_count == NODE_WITHHELD_MAX) {
-        drop_oldest_withheld(node);
+    bool is_data = size > CLAIM_SMALL_FRAME_BYTES_MAX;
+    uint64_t expires_ns = clock_now_ns(node->options.clock) + node->claims.election_ns +
+                          (is_data ? BACKLOG_GAP_NS : 0);
+    for (uint32_t i = 0; i < node->withheld_count; i++) {
+        struct withheld_frame *earlier = &node->withheld[i];
+        if (earlier->stream == stream && is_data) {
+            earlier->expires_ns = expires_ns;
+        } else if (earlier->stream == stream && earlier->expires_ns > expires_ns) {
+            expires_ns = earlier->expires_ns;
+        }
     }
+    node->withheld_bytes += size;
     node->withheld[node->withheld_count++] = (struct withheld_frame){
-        .bytes = blob_ref(bytes),
-        .stream = stream,
-        .arrived_ns = clock_now_ns(node->options.clock),
-    };
+        .bytes = blob_ref(bytes), .stream = stream, .expires_ns = expires_ns};
 }
 
 /* `frame` counts, so the earlier ones on its stream do too. The exception is a sender that has noticed
@@ -135,7 +146,7 @@ uint64_t node__frame_receive(struct node *node, struct blob *bytes,
         }
         return 0;
     }
-    bool counts = admit(node, &frame, origin);
+    bool counts = admit(node, &frame, origin, blob_view(bytes).size);
     uint64_t from = 0;
     if (counts) {
         release_withheld(node, &frame, origin->serial);
@@ -156,9 +167,10 @@ uint64_t node__frame_receive(struct node *node, struct blob *bytes,
 void node__claims_verify(struct node *node)
 {
     uint64_t now_ns = clock_now_ns(node->options.clock);
-    while (node->withheld_count > 0 &&
-           now_ns - node->withheld[0].arrived_ns > node->claims.election_ns) {
-        drop_oldest_withheld(node);
+    for (uint32_t i = node->withheld_count; i > 0; i--) {
+        if (now_ns > node->withheld[i - 1].expires_ns) {
+            drop_withheld(node, i - 1);
+        }
     }
     const struct claim *claim = NULL;
     while ((claim = claims_next_to_verify(&node->claims, now_ns)) != NULL) {

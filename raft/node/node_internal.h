@@ -27,8 +27,8 @@ enum {
      * that finds the disk slow keeps its thread, and who waits for that, as long as it takes. */
     NODE_PASSING_SLOW_NS = 3 * 1000 * 1000,
     NODE_PASSING_PAUSE = 16,
-    NODE_WITHHELD_MAX = 32, /* frames that wait for their stream to count */
-    NODE_WITHHELD_FRAME_BYTES_MAX = 256 * 1024,
+    NODE_WITHHELD_MAX = 512, /* frames that wait for their stream to count */
+    NODE_WITHHELD_BYTES_MAX = TRANSPORT_QUEUE_BYTES_MAX, /* in total: a peer's whole backlog */
     NODE_EXIT_FATAL = 6, /* = SERVER_EXIT_DISK of server_main.h */
 };
 
@@ -103,7 +103,7 @@ struct in_passing {
 struct withheld_frame {
     struct blob *bytes;
     uint64_t stream; /* its serial number */
-    uint64_t arrived_ns;
+    uint64_t expires_ns;
 };
 
 struct node {
@@ -145,6 +145,7 @@ struct node {
     uint64_t claim_logged_ns;
     struct withheld_frame withheld[NODE_WITHHELD_MAX]; /* oldest first */
     uint32_t withheld_count;
+    size_t withheld_bytes;
 
     pthread_mutex_t sleep_lock;
     pthread_cond_t woken_changed;

@@ -358,12 +358,17 @@ static struct {
     pthread_mutex_t lock;
     struct buf last_frame; /* under lock */
     atomic_bool has_counted;
+    atomic_int backlog_count; /* padded frames that have counted */
 } twin = {.lock = PTHREAD_MUTEX_INITIALIZER};
-enum { TWIN_TICKET = 12345 };
+enum { TWIN_TICKET = 12345, BACKLOG_FRAMES = 16, PADDING_BYTES = 512 * 1024 };
 
 static bool twin_overhears(void *context, struct bytes bytes)
 {
     (void)context;
+    if (bytes.size > PADDING_BYTES) {
+        twin.backlog_count++;
+        return false;
+    }
     struct msg_frame frame;
     if (msg_frame_decode(bytes, &frame) == 0 && frame.from == 2 && frame.to == 1) {
         if (frame.ticket == TWIN_TICKET) {
@@ -444,6 +449,61 @@ static void test_node_cloned_with_its_memory_is_refused_and_named(void **state)
     buf_deinit(&twin.last_frame);
 }
 
+static void nap_for(uint64_t duration_ns)
+{
+    uint64_t end_ns = now_ns() + duration_ns;
+    while (now_ns() < end_ns) {
+        nap();
+    }
+}
+
+/* Here the second stream stands for the original's own: a current echo follows its backlog. */
+static void test_node_backlog_before_the_echo_is_delivered(void **state)
+{
+    static const struct rpc_stream_events events = {.message = twin_message, .closed = twin_closed};
+    static const uint8_t padding[PADDING_BYTES + 5] = {0xc2, 0x3e, 0x80, 0x80, 0x20}; /* field 1000 */
+    struct fixture *fixture = *state;
+    struct server *receiver = &fixture->servers[0];
+    twin.has_counted = false;
+    twin.last_frame = (struct buf){0};
+    fixture->hooks.received = twin_overhears;
+    start_members(fixture);
+    put(fixture, "a", "1");
+    server_stop(fixture, 2); /* so that replica 2 keeps sending to replica 1 */
+    put(fixture, "a", "2");
+
+    struct buf stale = twin_frame();
+    buf_append_bytes(&stale, (struct bytes){.data = padding, .size = sizeof(padding)});
+    struct rpc_channel *channel = NULL;
+    struct rpc_stream *stream = NULL;
+    assert_int_equal(rpc_channel_create(receiver->rpc, receiver->address, &channel), 0);
+    assert_int_equal(rpc_stream_open(channel, METHOD_PEER_MESSAGES, &events, NULL, 1 << 24, &stream),
+                     0);
+    for (int i = 0; i < BACKLOG_FRAMES; i++) {
+        struct buf frame = {0};
+        buf_append_bytes(&frame, buf_view(&stale));
+        assert_int_equal(rpc_stream_send(stream, &frame), 0);
+    }
+    struct node_options options = options_of(fixture, 0);
+    nap_for(2 * options.tick_ns * options.election_ticks); /* a slow link */
+    int counted_early = twin.backlog_count;
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (!twin.has_counted && now_ns() < end_ns) {
+        struct buf frame = twin_frame();
+        msg_frame_append_ticket(&frame, TWIN_TICKET);
+        assert_int_equal(rpc_stream_send(stream, &frame), 0);
+        nap_for(100 * NS_PER_MS); /* too few frames to displace the backlog */
+    }
+    rpc_channel_destroy(channel);
+    rpc_stream_unref(stream);
+    server_stop(fixture, 0);
+    server_stop(fixture, 1);
+    buf_deinit(&stale);
+    buf_deinit(&twin.last_frame);
+    assert_int_equal(counted_early, 0);
+    assert_int_equal(twin.backlog_count, BACKLOG_FRAMES);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -452,6 +512,7 @@ int main(void)
         NODE_TEST(test_node_that_has_moved_is_not_looked_for_at_a_strangers),
         NODE_TEST(test_node_group_that_moves_as_a_whole_finds_itself),
         NODE_TEST(test_node_cloned_with_its_memory_is_refused_and_named),
+        NODE_TEST(test_node_backlog_before_the_echo_is_delivered),
         NODE_TEST(test_node_wrong_identity_is_refused),
         NODE_TEST(test_node_directory_in_use_is_busy),
         NODE_TEST(test_node_of_another_cluster_is_not_counted),
