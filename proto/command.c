@@ -131,7 +131,7 @@ size_t block_op_bytes(const struct op *op)
 
 int block_open(struct bytes block, struct block_reader *out)
 {
-    if (block.size > BLOCK_BYTES_MAX) {
+    if (block.size > LOG_BLOCK_BYTES_MAX) {
         return ERR_TOO_LARGE;
     }
     struct reader reader = reader_of(block);

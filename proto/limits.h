@@ -16,6 +16,8 @@ enum {
     BLOCK_OPERATIONS_MAX = 8192, /* operations in one block */
     /* one operation of the largest size fits with its header */
     BLOCK_BYTES_MAX = VALUE_BYTES_MAX + 64 * 1024,
+    /* in the log, where the leader may have added the user to each operation */
+    LOG_BLOCK_BYTES_MAX = BLOCK_BYTES_MAX + 16 * BLOCK_OPERATIONS_MAX,
     RESULTS_BYTES_MAX = VALUE_BYTES_MAX + 256 * 1024, /* one largest value, and a result for every
                                                        * operation: the server answers BUSY for a
                                                        * get whose value does not fit any more */

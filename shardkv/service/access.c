@@ -249,11 +249,11 @@ static bool takes_user(const struct kv_service *service, const struct rpc_caller
            !auth_is_staff(service->options.auth, caller);
 }
 
-int service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
-                      struct bytes *block, struct blob **owner)
+void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
+                       struct bytes *block, struct blob **owner)
 {
     if (!auth_is_on(service->guard)) {
-        return 0;
+        return;
     }
     struct block_reader reader;
     struct op op;
@@ -272,15 +272,11 @@ int service__set_user(const struct kv_service *service, const struct rpc_caller 
         }
     }
     if (copy.size == 0) {
-        return 0;
+        return;
     }
     buf_append(&copy, copied, block->size - (size_t)(copied - block->data));
-    if (copy.size > BLOCK_BYTES_MAX) {
-        buf_deinit(&copy);
-        return ERR_TOO_LARGE;
-    }
+    ASSERT_CMP(copy.size, <=, LOG_BLOCK_BYTES_MAX);
     blob_unref(*owner);
     *owner = blob_take_buf(&copy);
     *block = blob_view(*owner);
-    return 0;
 }

@@ -458,8 +458,8 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
                                        rpc_stream_caller(call->stream->stream), call->block);
     }
     if (error == 0 && !call->reads) {
-        error = service__set_user(service, rpc_stream_caller(call->stream->stream), &call->block,
-                                  &call->owner);
+        service__set_user(service, rpc_stream_caller(call->stream->stream), &call->block,
+                          &call->owner);
     }
     if (error == 0 &&
         (auth_is_on(service->guard) || quota_gate_is_on(service->quotas) ||

@@ -133,9 +133,9 @@ void service__refusals_free(struct refusals *refusals); /* NULL is fine */
 /* The caller as a user of user_usage.h. */
 uint64_t service__user_of(const struct kv_service *service, const struct rpc_caller *caller);
 /* Writes the caller into each command of two-phase commit. If there is one, the checked `block` becomes a
- * copy, and `owner`, a reference, its owner. ERR_TOO_LARGE: the copy would exceed the size of a block. */
-int service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
-                      struct bytes *block, struct blob **owner) MUST_USE;
+ * copy, and `owner`, a reference, its owner. */
+void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
+                       struct bytes *block, struct blob **owner);
 
 /* Each in the file of its methods: service_unary.c, service_batch.c, service_admin.c, service_scrub.c, scan.c, hold.c,
  * fill.c; that of Kv.Watch in service.c. */

@@ -213,10 +213,7 @@ static int propose(struct unary *unary)
 {
     struct kv_service *service = unary->service;
     struct bytes block = blob_view(unary->block);
-    int error = service__set_user(service, rpc_call_caller(unary->call), &block, &unary->block);
-    if (error != 0) {
-        return error;
-    }
+    service__set_user(service, rpc_call_caller(unary->call), &block, &unary->block);
     struct block_reader reader;
     struct op op;
     if (unary->kind == OP_TXN_PART && block_open(block, &reader) == 0 &&

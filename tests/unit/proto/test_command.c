@@ -221,8 +221,12 @@ static void test_block_over_its_limits_is_refused(void **state)
     struct buf block;
     struct block_reader reader;
     buf_init(&block);
-    memset(buf_reserve(&block, BLOCK_BYTES_MAX + 1), 1, BLOCK_BYTES_MAX + 1);
-    assert_int_equal(block_open(bytes_of(block.data, BLOCK_BYTES_MAX + 1), &reader), ERR_TOO_LARGE);
+    memset(buf_reserve(&block, LOG_BLOCK_BYTES_MAX + 1), 1, LOG_BLOCK_BYTES_MAX + 1);
+    assert_int_equal(block_open(bytes_of(block.data, LOG_BLOCK_BYTES_MAX + 1), &reader),
+                     ERR_TOO_LARGE);
+    /* A client's largest block still opens after the leader has added a user to each operation. */
+    size_t with_users = BLOCK_BYTES_MAX + BLOCK_OPERATIONS_MAX * sizeof(uint64_t);
+    assert_int_not_equal(block_open(bytes_of(block.data, with_users), &reader), ERR_TOO_LARGE);
     buf_clear(&block);
     put_u8(&block, 1);
     put_u64(&block, 7);
