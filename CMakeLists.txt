@@ -18,12 +18,12 @@ include(cmake/Toolchain.cmake)     # warnings, hardening, sanitizers
 include(cmake/Dependencies.cmake)  # everything comes from Debian's packages
 include(cmake/Rooms.cmake)         # skv_room(), skv_binary()
 
-# The house, from the ground up. A room may use only rooms above it; skv_room() gives each target only the
-# include directories of the rooms it names, so an upward include does not compile.
-set(rooms base interpose raft/core raft/wal proto policy placement rpc auth raft/replica raft/node server
-    monitor/http monitor client control api formats backup agent/web agent shardctrler shardkv mapreduce shardctl redis)
+# The modules, from the lowest up. Each may use only earlier ones, and any other include does not compile.
+set(rooms base base/interpose base/rpc proto raft/core raft/wal raft/replica raft/runtime client
+    cluster/policy cluster/placement cluster/control server/auth server server/monitor/http server/monitor server/api
+    backup/formats backup node/web node shardctrler shardkv mapreduce shardctl gateway/redis)
 if(NOT SHARDKV_PROGRAMS)
-    set(rooms base proto rpc client)
+    set(rooms base proto base/rpc client)
 endif()
 foreach(room ${rooms})
     add_subdirectory(${room})

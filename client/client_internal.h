@@ -14,7 +14,7 @@
 #include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 

@@ -3,7 +3,7 @@
 
 #include "base/codec.h"
 #include "base/vfs/vfs.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

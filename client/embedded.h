@@ -3,12 +3,12 @@
 #ifndef CLIENT_EMBEDDED_H
 #define CLIENT_EMBEDDED_H
 
+#include "base/rpc/rpc.h"
 #include "client/shardkv.h"
 #include "proto/config.h"
-#include "rpc/rpc.h"
 
 struct client_embedding {
-    struct rpc *groups_rpc; /* taken, also on failure; see rpc/delegate.h */
+    struct rpc *groups_rpc; /* taken, also on failure; see base/rpc/delegate.h */
     struct rpc *controllers_rpc;
     const char *controllers;
     uint64_t cluster_id;

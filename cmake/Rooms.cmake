@@ -1,8 +1,9 @@
 # skv_room(NAME <path> [EXCEPT <regex>] USES <rooms> [LIBRARIES ...])
-#   Its sources are all .c files below <path>, except main.c and those whose path matches EXCEPT.
+#   Its sources are all .c files below <path>, except main.c and those whose path matches EXCEPT. A subdirectory with its
+#   own CMakeLists.txt is another module: neither its sources nor its headers belong to this one.
 #   One static library a room. <path> is the folder from the root ("raft/core"); its target is the same with '-' for '/'.
 #   (As part of another project, which may have a 'client' of its own, 'shardkv-room-' stands before it.) Files include
-#   each other as "room/file.h". The only include directory of a room is build/rooms/<target>, which holds a link to that
+#   each other as "room/file.h". The only include directory of a room is build/rooms/<target>, which holds links to that
 #   room alone, so a room sees nothing it did not name in USES.
 # skv_binary(NAME <name> SOURCES ... USES ...)       an installed program, left out without SHARDKV_PROGRAMS
 
@@ -14,11 +15,18 @@ function(skv__room_target path out)
     set(${out} ${target} PARENT_SCOPE)
 endfunction()
 
-function(skv__room_view path)
+# Links the module's headers and subdirectories, except `nested`, into its include directory.
+function(skv__room_view path nested)
     skv__room_target(${path} target)
-    get_filename_component(parent ${path} DIRECTORY)
-    file(MAKE_DIRECTORY ${PROJECT_BINARY_DIR}/rooms/${target}/${parent})
-    file(CREATE_LINK ${PROJECT_SOURCE_DIR}/${path} ${PROJECT_BINARY_DIR}/rooms/${target}/${path} SYMBOLIC)
+    set(view ${PROJECT_BINARY_DIR}/rooms/${target})
+    file(REMOVE_RECURSE ${view})
+    file(MAKE_DIRECTORY ${view}/${path})
+    file(GLOB entries CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} *)
+    foreach(entry ${entries})
+        if(NOT entry IN_LIST nested)
+            file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/${entry} ${view}/${path}/${entry} SYMBOLIC)
+        endif()
+    endforeach()
 endfunction()
 
 function(skv__uses target scope)
@@ -35,8 +43,13 @@ function(skv_room)
     if(R_EXCEPT)
         list(FILTER sources EXCLUDE REGEX "${R_EXCEPT}")
     endif()
+    file(GLOB nested RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} */CMakeLists.txt)
+    list(TRANSFORM nested REPLACE "/.*" "")
+    foreach(directory ${nested})
+        list(FILTER sources EXCLUDE REGEX "^${directory}/")
+    endforeach()
     skv__room_target(${R_NAME} target)
-    skv__room_view(${R_NAME})
+    skv__room_view(${R_NAME} "${nested}")
     add_library(${target} STATIC ${sources} ${R_GENERATED})
     target_include_directories(${target} PUBLIC ${PROJECT_BINARY_DIR}/rooms/${target})
     skv__uses(${target} PUBLIC ${R_USES})

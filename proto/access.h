@@ -1,5 +1,5 @@
 /* The parts of roles and quotas that appear in messages: a change request, size limits, and the
- * results of an operation that exceeds a quota. policy/roles.h and policy/quota.h have the rules. */
+ * results of an operation that exceeds a quota. cluster/policy/roles.h and cluster/policy/quota.h have the rules. */
 #ifndef PROTO_ACCESS_H
 #define PROTO_ACCESS_H
 

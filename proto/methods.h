@@ -9,7 +9,7 @@
  *   served by   METHOD_BY_REPLICAS of groups, METHOD_BY_CONTROLLERS
  *   needs       METHOD_NEEDS_LEADER: of that group, or of the controllers; another server answers
  *               NOT_LEADER. METHOD_NEEDS_ANY: each speaks for itself
- *   whom        it is for, once rights are switched on (policy/roles.h): see enum method_for. An
+ *   whom        it is for, once rights are switched on (cluster/policy/roles.h): see enum method_for. An
  *               operation on a key is for those who may READ or WRITE that key, as its row says */
 #ifndef PROTO_METHODS_H
 #define PROTO_METHODS_H

@@ -1,1 +1,1 @@
-skv_room(NAME server USES base interpose proto rpc auth raft/node LIBRARIES PkgConfig::CRYPTO)
+skv_room(NAME server USES base base/interpose proto base/rpc server/auth raft/runtime LIBRARIES PkgConfig::CRYPTO)

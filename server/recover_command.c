@@ -3,11 +3,11 @@
  * special. The file `identity` follows it. */
 #include "server/recover_command.h"
 
-#include "auth/rules_file.h"
+#include "server/auth/rules_file.h"
 #include "base/flags/flags.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/damage.h"

@@ -1,8 +1,8 @@
 /* See server_access.h. */
 #include "server/server_access.h"
 
-#include "auth/rules_exchange.h"
 #include "base/threads/ticker.h"
+#include "server/auth/rules_exchange.h"
 #include <string.h>
 
 #define TICK_NS (200 * NS_PER_MS)

@@ -15,8 +15,8 @@
 #include "server/server_limits.h"
 
 #include "base/threads/cpu_count.h"
-#include "interpose/server_accept.h"
-#include "interpose/server_reads.h"
+#include "base/interpose/server_accept.h"
+#include "base/interpose/server_reads.h"
 
 #include <errno.h>
 #include <fcntl.h>

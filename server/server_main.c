@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "base/log_stderr.h"
 #include "base/rng.h"
-#include "interpose/server_abseil.h"
+#include "base/interpose/server_abseil.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/server_data.h"

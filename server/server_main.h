@@ -13,11 +13,11 @@
 #ifndef RAFT_NODE_SERVER_MAIN_H
 #define RAFT_NODE_SERVER_MAIN_H
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/flags/flags.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "server/server_listen.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "server/tls/transition.h"
 
 /* Exit codes; the same table stands in --help (server_main_exit_help). */

@@ -4,7 +4,7 @@
 #ifndef RAFT_NODE_SERVER_NOTIFY_H
 #define RAFT_NODE_SERVER_NOTIFY_H
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 
 enum { SERVER_NOTIFY_BYTES_MAX = 512 };
 

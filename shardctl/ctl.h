@@ -9,7 +9,7 @@
 #include "client/controller/controller_client.h"
 #include "client/shardkv.h"
 #include "proto/messages/messages.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <jansson.h>
 #include <stdio.h>
 

@@ -15,7 +15,7 @@
 
 #include "base/clock.h"
 #include "base/error.h"
-#include "policy/balance_plan.h"
+#include "cluster/policy/balance_plan.h"
 #include "shardctrler/config_machine.h"
 
 struct balancer;

@@ -86,7 +86,7 @@ int config_machine_latest(struct config_machine *machine, struct config **out) M
 void config_machine_roles(struct config_machine *machine, enum roles_format newest,
                           struct buf *out);
 uint64_t config_machine_roles_version(struct config_machine *machine);
-/* Appends the encoded topology (placement/topology.h), unless `out` is NULL, and returns its version;
+/* Appends the encoded topology (cluster/placement/topology.h), unless `out` is NULL, and returns its version;
  * 0: no node has ever joined. */
 uint64_t config_machine_topology(struct config_machine *machine, struct buf *out);
 /* gives *out, with room for MSG_MOVED_MAX: how the last shards were given over, oldest first. */

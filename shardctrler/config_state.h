@@ -5,7 +5,7 @@
 
 #include "base/error.h"
 #include "proto/messages/messages.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "raft/core/types.h"
 #include "raft/replica/session.h"
 #include "raft/replica/state_machine.h"

@@ -4,13 +4,13 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "base/rpc/rpc.h"
 #include "base/threads/ticker.h"
-#include "placement/topology.h"
-#include "policy/roles.h"
+#include "cluster/placement/topology.h"
+#include "cluster/policy/roles.h"
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* Maintains the list of hosts in the access rules (policy/hosts.h), on the leading controller.
+/* Maintains the list of hosts in the access rules (cluster/policy/hosts.h), on the leading controller.
  *
  * A host leaves the list when its last replica is removed, or its node. A group that has left still needs the
  * controllers to hand over its shards, so its hosts stay until every remaining group has reported
@@ -6,7 +6,7 @@
 #ifndef SHARDCTRLER_HOST_TRACKER_H
 #define SHARDCTRLER_HOST_TRACKER_H
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardctrler/config_machine.h"
 
 struct host_tracker;

@@ -1,7 +1,7 @@
 /* shardctrler: one replica of the shard controller. */
-#include "api/api.h"
+#include "server/api/api.h"
 #include "base/log.h"
-#include "monitor/monitor.h"
+#include "server/monitor/monitor.h"
 #include "proto/limits.h"
 #include "server/recover_command.h"
 #include "server/server_access.h"

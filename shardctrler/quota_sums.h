@@ -1,4 +1,4 @@
-/* What the groups use of each quota (policy/quota.h), as their leaders tell it once a second. Only
+/* What the groups use of each quota (cluster/policy/quota.h), as their leaders tell it once a second. Only
  * in the leading controller's memory: a new leader knows it a second later, and until then says
  * which groups are missing. Thread-safe. */
 #ifndef SHARDCTRLER_QUOTA_SUMS_H
@@ -6,7 +6,7 @@
 
 #include "base/clock.h"
 #include "proto/config.h"
-#include "policy/quota.h"
+#include "cluster/policy/quota.h"
 
 /* A group that has said nothing for so long is silent, and what it told counts no more. */
 #define QUOTA_SUMS_SILENT_NS (5 * NS_PER_S)

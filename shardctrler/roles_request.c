@@ -1,8 +1,8 @@
 /* See roles_request.h. */
 #include "shardctrler/roles_request.h"
 
-#include "auth/certificate.h"
 #include "base/rng.h"
+#include "server/auth/certificate.h"
 #include "shardctrler/host_tracker.h"
 
 /* Collects what the change enables or revokes. Malformed input is refused when it is applied. */

@@ -2,9 +2,9 @@
 #ifndef SHARDCTRLER_ROLES_REQUEST_H
 #define SHARDCTRLER_ROLES_REQUEST_H
 
-#include "policy/roles.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
+#include "cluster/policy/roles.h"
+#include "raft/runtime/node.h"
 #include "shardctrler/config_machine.h"
 
 struct roles_request {

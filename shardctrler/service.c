@@ -3,14 +3,14 @@
  * its rpc_call. */
 #include "shardctrler/service.h"
 
-#include "auth/auth.h"
-#include "auth/certificate.h"
+#include "server/auth/auth.h"
+#include "server/auth/certificate.h"
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "shardctrler/change.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/roles_request.h"

@@ -4,7 +4,7 @@
 #define SHARDCTRLER_SERVICE_H
 
 #include "base/error.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardctrler/config_machine.h"
 
 struct auth;

@@ -4,12 +4,12 @@
  * costs a number, not memory. */
 #include "shardctrler/watch.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>

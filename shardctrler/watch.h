@@ -5,7 +5,7 @@
 #ifndef SHARDCTRLER_WATCH_H
 #define SHARDCTRLER_WATCH_H
 
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "shardctrler/config_machine.h"
 
 struct auth;

@@ -57,14 +57,14 @@ fi
 
 json=$(mktemp)
 trap 'rm -f "$json"' EXIT
-gcovr --root "$root" --filter 'raft/' --filter 'shardkv/' --filter 'server/' --filter 'interpose/' --exclude '.*/rooms/' --exclude-unreachable-branches --exclude-throw-branches \
+gcovr --root "$root" --filter 'raft/' --filter 'shardkv/' --filter 'server/' --filter 'base/interpose/' --exclude '.*/rooms/' --exclude-unreachable-branches --exclude-throw-branches \
     --gcov-ignore-parse-errors --json-summary-pretty --json-summary "$json" --print-summary \
     "$build" >/dev/null 2>&1 || {
     echo "error: gcovr could not read $build; was it run?" >&2
     exit 1
 }
 if [ $missing = yes ]; then
-    gcovr --root "$root" --filter 'raft/' --filter 'shardkv/' --filter 'server/' --filter 'interpose/' --exclude '.*/rooms/' --gcov-ignore-parse-errors --txt - "$build" 2>/dev/null
+    gcovr --root "$root" --filter 'raft/' --filter 'shardkv/' --filter 'server/' --filter 'base/interpose/' --exclude '.*/rooms/' --gcov-ignore-parse-errors --txt - "$build" 2>/dev/null
     exit 0
 fi
 python3 - "$json" <<'PYTHON'

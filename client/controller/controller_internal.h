@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 #include "base/rng.h"
 #include "client/controller/controller_client.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 
 enum {

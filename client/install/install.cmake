@@ -6,7 +6,7 @@ include(CMakePackageConfigHelpers)
 
 set(library_rooms "")
 set(library_objects "")
-foreach(room client rpc proto base)
+foreach(room client base/rpc proto base)
     skv__room_target(${room} target)
     list(APPEND library_rooms ${target})
     list(APPEND library_objects $<TARGET_OBJECTS:${target}>)

@@ -9,7 +9,7 @@ export default defineConfig(
   { ignores: ['**/dist/', '**/generated/'] },
   js.configs.recommended,
   { languageOptions: { globals: globals.node }, rules: { eqeqeq: 'error', 'prefer-const': 'error' } },
-  { files: ['agent/web/static/*.js'], languageOptions: { globals: globals.browser } },
+  { files: ['node/web/static/*.js'], languageOptions: { globals: globals.browser } },
   { files: ['**/*.{ts,mts,cts}'], extends: [typescript.configs.recommended] },
   {
     files: ['**/src/*.ts'],

@@ -4,7 +4,7 @@
 
 #include "base/codec.h"
 #include "base/threads/thread.h"
-#include "formats/import/source.h"
+#include "backup/formats/import/source.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "mapreduce/worker/broker.h"

@@ -1,7 +1,7 @@
 /* See program.h: rows as lines, and back. */
 #include "mapreduce/worker/program.h"
 
-#include "formats/jsonl.h"
+#include "backup/formats/jsonl.h"
 #include "mapreduce/worker/program_careful.h"
 
 #include <string.h>

@@ -8,7 +8,7 @@
 #include "base/threads/thread.h"
 #include "mapreduce/runs.h"
 #include "mapreduce/worker/ticket.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -2,7 +2,7 @@
 #include "mapreduce/worker/program.h"
 
 #include "base/codec.h"
-#include "formats/jsonl.h"
+#include "backup/formats/jsonl.h"
 #include "mapreduce/groups.h"
 #include "mapreduce/runs.h"
 

@@ -9,7 +9,7 @@
 #include "mapreduce/worker/broker.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/ticket.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -7,7 +7,7 @@
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 
 #include <errno.h>
 #include <limits.h>

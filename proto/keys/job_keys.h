@@ -1,4 +1,4 @@
-/* The layout of MapReduce keys, as far as servers need it for authorization (auth/job_access.h).
+/* The layout of MapReduce keys, as far as servers need it for authorization (server/auth/job_access.h).
  * mapreduce/job.h describes the records.
  *
  *   {mapreduce}KIND/ID...                 a record

@@ -1,4 +1,4 @@
-/* Recognizes the rows in which the Redis gateway stores pages and decisions (redis/storage/layout.h),
+/* Recognizes the rows in which the Redis gateway stores pages and decisions (gateway/redis/storage/layout.h),
  * under any key prefix. A gateway deletes a page while its head does not refer to it, which affects
  * a restore. */
 #ifndef PROTO_REDIS_PAGE_KEY_H

@@ -155,7 +155,7 @@ uint32_t replica_quiet_ticks(const struct replica *replica);
 uint64_t replica_receive(struct replica *replica, struct blob *frame);
 /* Appends a frame for `peer` that has no messages, and only describes this replica. */
 void replica_greeting(struct replica *replica, uint64_t peer, struct buf *out);
-/* What its frames say about this process from now on (raft/node/claims.h). */
+/* What its frames say about this process from now on (raft/runtime/claims.h). */
 void replica_set_listen_port(struct replica *replica, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */

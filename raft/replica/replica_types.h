@@ -1,4 +1,4 @@
-/* The options, status and callbacks of a replica. The node (raft/node/node.h), which runs a replica
+/* The options, status and callbacks of a replica. The node (raft/runtime/node.h), which runs a replica
  * on threads, passes them through to its own callers, so they have its prefix. */
 #ifndef RAFT_REPLICA_REPLICA_TYPES_H
 #define RAFT_REPLICA_REPLICA_TYPES_H

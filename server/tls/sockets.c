@@ -13,8 +13,8 @@
 
 #include "base/clock.h"
 #include "base/containers/array.h"
+#include "base/interpose/server_accept.h"
 #include "base/threads/thread.h"
-#include "interpose/server_accept.h"
 
 #include <fcntl.h>
 #include <netinet/in.h>

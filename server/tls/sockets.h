@@ -1,13 +1,13 @@
 /* The accepted sockets of a server with TLS.
  *
  * gRPC serves one protocol on a port, and cannot close a chosen connection. This module sees each
- * socket before gRPC does (interpose/server_accept.h). While the server accepts plaintext, it
+ * socket before gRPC does (base/interpose/server_accept.h). While the server accepts plaintext, it
  * selects the protocol by the first byte. It also records the sockets, so that it can disconnect
  * them later. There is one instance per process. */
 #ifndef SERVER_TLS_SOCKETS_H
 #define SERVER_TLS_SOCKETS_H
 
-#include "rpc/plaintext.h"
+#include "base/rpc/plaintext.h"
 
 /* Call it before the server starts. ERR_BUSY or ERR_IO: out of threads or file descriptors. */
 int tls_sockets_start(struct rpc_server *server) MUST_USE;

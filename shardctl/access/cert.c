@@ -1,6 +1,6 @@
 /* shardctl cert: the cluster's list of revoked certificates, and the flags of `issue`. Thread: main. */
-#include "auth/certificate.h"
-#include "control/issuer.h"
+#include "cluster/control/issuer.h"
+#include "server/auth/certificate.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/node/issue.h"
 

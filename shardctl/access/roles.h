@@ -4,7 +4,7 @@
 #define CLIENT_CTL_ROLES_H
 
 #include "shardctl/ctl.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 
 /* CTL_DONE, or said already. */
 int ctl_change_roles(struct ctl *ctl, const struct roles_change *change);

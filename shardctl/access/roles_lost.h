@@ -3,7 +3,7 @@
 #define CLIENT_CTL_ROLES_LOST_H
 
 #include "shardctl/view.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 
 /* Asks the groups' replicas that answered in `view`, then the controllers. Into an inited state, whose
  * version is 0 if nothing is lost. CTL_DONE, or said already. */

@@ -1,9 +1,9 @@
 /* See operator.h. */
 #include "shardctl/backup/operator.h"
 
-#include "auth/certificate.h"
-#include "auth/token.h"
 #include "base/vfs/vfs.h"
+#include "server/auth/certificate.h"
+#include "server/auth/token.h"
 #include <arpa/inet.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>

@@ -2,10 +2,10 @@
 #ifndef SHARDCTL_BACKUP_OPERATOR_H
 #define SHARDCTL_BACKUP_OPERATOR_H
 
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "shardctl/ctl.h"
 
-/* Whether a server with `roles` would identify this process as an administrator (auth/auth.h).
+/* Whether a server with `roles` would identify this process as an administrator (server/auth/auth.h).
  * Returns false if the credentials cannot be read. */
 bool operator_is_admin(const struct ctl *ctl, const struct roles *roles);
 

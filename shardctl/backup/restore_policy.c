@@ -1,7 +1,7 @@
 /* See restore_policy.h. */
 #include "shardctl/backup/restore_policy.h"
 
-#include "control/issuer.h"
+#include "cluster/control/issuer.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
 #include "shardctl/backup/policy_fetch.h"

@@ -8,7 +8,7 @@
 
 #include "backup/files/saved_policy.h"
 #include "base/containers/array.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "shardctl/ctl.h"
 
 /* The values of --users; docs/operations/restore.md describes them. */

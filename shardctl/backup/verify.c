@@ -4,7 +4,7 @@
 #include "backup/files/folder_check.h"
 #include "backup/files/journal.h"
 #include "backup/restore/past.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "shardctl/backup/summary.h"
 #include "shardctl/progress.h"
 #include <inttypes.h>

@@ -1,7 +1,7 @@
 /* balance: moves shards so that groups have even shares of what is stored and asked. Looks at the servers twice,
  * since operations a second are a difference, shows what would come of it, and asks for the moves, which are
  * jobs like any other. Thread: main. */
-#include "policy/balance_plan.h"
+#include "cluster/policy/balance_plan.h"
 #include "shardctl/cluster/moves.h"
 
 #include "proto/methods.h"

@@ -8,7 +8,7 @@
 #include "shardctl/config/config_groups.h"
 
 #include "base/vfs/vfs.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "proto/methods.h"
 #include <inttypes.h>
 #include <stdlib.h>

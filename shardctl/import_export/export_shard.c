@@ -1,7 +1,7 @@
 /* See export_shard.h. Functions that return an int return an exit code. */
 #include "shardctl/import_export/export_shard.h"
 
-#include "formats/jsonl.h"
+#include "backup/formats/jsonl.h"
 #include "shardctl/keys/internal_keys.h"
 
 #include <errno.h>

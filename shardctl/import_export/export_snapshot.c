@@ -1,8 +1,8 @@
 /* See export_snapshot.h. Functions that return an int return an exit code, or SNAPSHOT_LOST. */
 #include "shardctl/import_export/export_snapshot.h"
 
+#include "backup/formats/jsonl.h"
 #include "backup/write/pin.h"
-#include "formats/jsonl.h"
 #include "shardctl/import_export/export_probe.h"
 
 #include <errno.h>

@@ -1,4 +1,4 @@
-/* load: puts the rows of a file, many at a time; formats/import reads them. Large files
+/* load: puts the rows of a file, many at a time; backup/formats/import reads them. Large files
  * are sorted and ingested instead (load_sorter.h).
  *
  * Threads: main reads, parses and starts commands; the library's thread counts what became of them,
@@ -10,7 +10,7 @@
 #include "shardctl/ctl.h"
 #include "shardctl/import_export/load_sorter.h"
 #include "shardctl/progress.h"
-#include "formats/import/rows.h"
+#include "backup/formats/import/rows.h"
 
 #include <errno.h>
 #include <fcntl.h>

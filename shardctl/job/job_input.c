@@ -1,7 +1,7 @@
 /* The input of a job, cut into map tasks: pieces of files, or shards of the cluster. */
 #include "shardctl/job/job.h"
 
-#include "formats/import/source.h"
+#include "backup/formats/import/source.h"
 #include "mapreduce/moments.h"
 #include "shardctl/view.h"
 

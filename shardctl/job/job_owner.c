@@ -1,10 +1,10 @@
 /* Finds the user name under which the servers know the submitter, and adds its tag to the job's ID.
- * The servers verify the tag on every access (auth/job_access.h). */
+ * The servers verify the tag on every access (server/auth/job_access.h). */
 #include "shardctl/job/job.h"
 
-#include "auth/job_access.h"
 #include "base/assert.h"
 #include "mapreduce/job_permissions.h"
+#include "server/auth/job_access.h"
 
 #include <arpa/inet.h>
 #include <openssl/pem.h>

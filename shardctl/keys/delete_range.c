@@ -1,7 +1,7 @@
 #include "shardctl/keys/delete_range.h"
 
+#include "backup/formats/encoding.h"
 #include "client/range/deletion.h"
-#include "formats/encoding.h"
 #include "shardctl/keys/internal_keys.h"
 #include "shardctl/progress.h"
 

@@ -3,7 +3,7 @@
 
 #include "client/client_internal.h"
 #include "shardctl/ctl.h"
-#include "formats/encoding.h"
+#include "backup/formats/encoding.h"
 #include "shardctl/keys/delete_range.h"
 #include "shardctl/keys/list.h"
 

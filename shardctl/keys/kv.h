@@ -2,7 +2,7 @@
 #ifndef SHARDCTL_KEYS_KV_H
 #define SHARDCTL_KEYS_KV_H
 
-#include "formats/encoding.h"
+#include "backup/formats/encoding.h"
 #include "proto/operations.h"
 #include "shardctl/ctl.h"
 

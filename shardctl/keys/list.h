@@ -3,7 +3,7 @@
 #define CLIENT_CTL_LIST_H
 
 #include "shardctl/ctl.h"
-#include "formats/encoding.h"
+#include "backup/formats/encoding.h"
 
 struct list_flags {
     bool prefix, from_key;

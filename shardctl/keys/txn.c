@@ -1,7 +1,7 @@
 /* txn: conditions and changes of several keys, all or nothing. Thread: main. */
 #include "shardctl/ctl.h"
 #include "base/containers/array.h"
-#include "formats/encoding.h"
+#include "backup/formats/encoding.h"
 #include "shardctl/keys/txn_syntax.h"
 
 #include <errno.h>

@@ -1,10 +1,10 @@
 /* See txn_syntax.h. */
 #include "shardctl/keys/txn_syntax.h"
 
+#include "backup/formats/encoding.h"
 #include "base/clock.h"
 #include "base/codec.h"
 #include "base/flags/flags.h"
-#include "formats/encoding.h"
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

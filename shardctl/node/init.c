@@ -1,11 +1,11 @@
-/* shardctl init: creates the cluster on nodes that are waiting for it. See agent/join.c for their
+/* shardctl init: creates the cluster on nodes that are waiting for it. See node/join.c for their
  * side. Thread: main. */
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "client/client_rpc.h"
-#include "control/issuer.h"
-#include "control/probe.h"
-#include "control/settings.h"
+#include "cluster/control/issuer.h"
+#include "cluster/control/probe.h"
+#include "cluster/control/settings.h"
 #include "proto/methods.h"
 #include "shardctl/node/profile.h"
 #include "shardctl/node/report.h"

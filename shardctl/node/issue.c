@@ -2,7 +2,7 @@
 #include "shardctl/node/issue.h"
 
 #include "base/vfs/vfs.h"
-#include "control/issuer.h"
+#include "cluster/control/issuer.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 

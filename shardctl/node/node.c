@@ -1,5 +1,5 @@
 /* shardctl node: the machines of a cluster of nodes, its jobs and its settings. Thread: main. */
-#include "control/issuer.h"
+#include "cluster/control/issuer.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 

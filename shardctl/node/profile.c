@@ -1,8 +1,8 @@
 /* See profile.h. */
 #include "shardctl/node/profile.h"
 
-#include "control/issuer.h"
-#include "placement/topology.h"
+#include "cluster/control/issuer.h"
+#include "cluster/placement/topology.h"
 
 #include <sys/stat.h>
 

@@ -3,7 +3,7 @@
 #ifndef SHARDCTL_NODE_REPORT_H
 #define SHARDCTL_NODE_REPORT_H
 
-#include "control/json_call.h"
+#include "cluster/control/json_call.h"
 #include "shardctl/ctl.h"
 
 /* A call to the controllers. takes `body`; gives *reply. */

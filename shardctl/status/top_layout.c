@@ -1,7 +1,7 @@
 /* The lines of `shardctl top`, for people and for programs: see top_screen.h. */
 #include "shardctl/status/top_screen.h"
 
-#include "formats/encoding.h"
+#include "backup/formats/encoding.h"
 
 #include <string.h>
 

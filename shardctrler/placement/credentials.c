@@ -1,9 +1,9 @@
 /* Secures a new cluster, and issues certificates to nodes and users. */
 #include "shardctrler/placement/placement_internal.h"
 
-#include "auth/servers.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "server/auth/servers.h"
 #include "shardctrler/host_tracker.h"
 
 static_assert((int)JOIN_KEY_BYTES == (int)TOPOLOGY_TOKEN_KEY_BYTES,

@@ -1,10 +1,10 @@
 /* Tells a node from its clone. Both report the same ID and address, and have the same certificate. A
  * clone of the memory also has the same run ID, but it must open its own connection. So for each new
  * connection, the leader asks the node's address whether the process there sent the heartbeat, and
- * accepts only that connection. raft/node/claims.h does the same for replicas. */
+ * accepts only that connection. raft/runtime/claims.h does the same for replicas. */
 #include "shardctrler/placement/placement_internal.h"
 
-#include "control/probe.h"
+#include "cluster/control/probe.h"
 
 #include <stdatomic.h>
 

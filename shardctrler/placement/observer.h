@@ -4,10 +4,10 @@
 #ifndef SHARDCTRLER_PLACEMENT_OBSERVER_H
 #define SHARDCTRLER_PLACEMENT_OBSERVER_H
 
-#include "placement/plan.h"
+#include "base/rpc/rpc.h"
+#include "cluster/placement/plan.h"
 #include "proto/messages/messages.h"
 #include "raft/core/types.h"
-#include "rpc/rpc.h"
 
 struct observer;
 

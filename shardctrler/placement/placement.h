@@ -1,11 +1,11 @@
-/* Runs the placement of replicas (placement/plan.h) on the controller leader, and serves the RPCs of
+/* Runs the placement of replicas (cluster/placement/plan.h) on the controller leader, and serves the RPCs of
  * nodes. One thread owns all its state. It sleeps until the first node calls, so a cluster that is
  * run by hand pays nothing for it. docs/internals/placement.md describes the protocol. */
 #ifndef SHARDCTRLER_PLACEMENT_PLACEMENT_H
 #define SHARDCTRLER_PLACEMENT_PLACEMENT_H
 
-#include "auth/auth.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
+#include "server/auth/auth.h"
 #include "shardctrler/config_machine.h"
 
 struct placement;

@@ -2,10 +2,10 @@
 #ifndef SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
 #define SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
 
-#include "control/issuer.h"
-#include "control/json_call.h"
-#include "control/settings.h"
-#include "placement/plan.h"
+#include "cluster/control/issuer.h"
+#include "cluster/control/json_call.h"
+#include "cluster/control/settings.h"
+#include "cluster/placement/plan.h"
 #include "proto/methods.h"
 #include "proto/node_level.h"
 #include "shardctrler/placement/observer.h"

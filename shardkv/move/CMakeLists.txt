@@ -1,2 +1,2 @@
 skv_room(NAME shardkv/move
-    USES base raft/core proto rpc raft/node client shardkv/store shardkv/machine shardkv/service)
+    USES base raft/core proto base/rpc raft/runtime client shardkv/store shardkv/machine shardkv/service)

@@ -7,8 +7,8 @@
 #define SHARDKV_MOVE_MOVE_SERVICE_H
 
 #include "base/threads/worker.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/checksum/comparison.h"
 #include "shardkv/service/service.h"

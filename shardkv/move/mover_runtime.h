@@ -3,8 +3,8 @@
 #ifndef SHARDKV_MOVE_MOVER_RUNTIME_H
 #define SHARDKV_MOVE_MOVER_RUNTIME_H
 
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/service.h"
 

@@ -2,7 +2,7 @@
  * it can take makes every command wait. */
 #include "shardkv/move/mover_internal.h"
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include <assert.h>
 
 enum {

@@ -4,8 +4,8 @@
 #ifndef SHARDKV_MOVE_QUOTA_EXCHANGE_H
 #define SHARDKV_MOVE_QUOTA_EXCHANGE_H
 
-#include "policy/roles.h"
-#include "rpc/rpc.h"
+#include "cluster/policy/roles.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/service/service.h"
 
 struct quota_exchange;

@@ -7,7 +7,7 @@
 #define SHARDKV_MOVE_TXN_SETTLER_H
 
 #include "proto/config.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 
 struct txn_settler;

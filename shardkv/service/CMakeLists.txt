@@ -1,2 +1,2 @@
 skv_room(NAME shardkv/service
-    USES base proto rpc auth raft/node shardkv/store shardkv/machine)
+    USES base proto base/rpc server/auth raft/runtime shardkv/store shardkv/machine)

@@ -2,7 +2,7 @@
  * A block may hold operations on many keys, of which its client may touch some, or some now. Those are put into a block
  * of their own, which goes the way of all blocks; the others are refused, each in its place. Sequences stay as they are,
  * so a retry finds what was executed. */
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/service/service_internal.h"

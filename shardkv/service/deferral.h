@@ -9,8 +9,8 @@
 #ifndef SHARDKV_SERVICE_DEFERRAL_H
 #define SHARDKV_SERVICE_DEFERRAL_H
 
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
+#include "raft/runtime/node.h"
 
 struct deferral;
 

@@ -5,7 +5,7 @@
  *
  * Whatever has to look at each write (quotas, the audit log) has the call refused: the caller then puts his rows one by
  * one. Nothing is kept between two calls; one that comes twice finds its rows. */
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 

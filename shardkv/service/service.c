@@ -1,7 +1,7 @@
 /* The service's frame: routes and headers of answers. See service.h. */
 #include "shardkv/service/service_internal.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/methods.h"

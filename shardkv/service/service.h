@@ -9,11 +9,11 @@
 
 #include "base/threads/worker.h"
 #include "proto/messages/messages.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 
-struct auth; /* auth/auth.h */
+struct auth; /* server/auth/auth.h */
 struct kv_service;
 struct comparer; /* comparison.h */
 

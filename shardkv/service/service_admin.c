@@ -3,7 +3,7 @@
  * turn between. And Admin.KnownRoles. */
 #include "shardkv/service/service_internal.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "proto/methods.h"
 #include "shardkv/service/checksum/scrubber.h"

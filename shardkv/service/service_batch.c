@@ -10,7 +10,7 @@
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/methods.h"

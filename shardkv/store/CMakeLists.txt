@@ -1,3 +1,3 @@
 skv_room(NAME shardkv/store
-    USES base interpose proto
+    USES base base/interpose proto
     LIBRARIES RocksDB::rocksdb-shared PkgConfig::XXHASH)

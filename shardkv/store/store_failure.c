@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/log_stderr.h"
 #include "base/vfs/vfs.h"
-#include "interpose/store_assert.h"
+#include "base/interpose/store_assert.h"
 
 #include <pthread.h>
 #include <stdio.h>

@@ -1,8 +1,8 @@
 # The benchmark programs. run.sh compares shardkv with etcd; docs/development/benchmarks.md has the method.
 skv_test_library(test-bench SOURCES load/*.c EXCEPT "main.c$" USES client m PkgConfig::JANSSON PkgConfig::XXHASH)
 # interpose comes first, so that the linker takes only the Abseil setting from it and no libc override.
-skv_test_program(shardkv-bench TOOL SOURCES load/main.c USES interpose test-bench)
-skv_test_program(shardkv-ycsb TOOL SOURCES large/ycsb.c USES interpose test-bench)
+skv_test_program(shardkv-bench TOOL SOURCES load/main.c USES base-interpose test-bench)
+skv_test_program(shardkv-ycsb TOOL SOURCES large/ycsb.c USES base-interpose test-bench)
 skv_test_program(shardkv-scan-bench TOOL SOURCES scan.c USES client)
 skv_test_program(shardkv-count-rows TOOL SOURCES count_rows.c USES client)
 skv_test_program(shardkv-watch-bench TOOL SOURCES watch.c USES client)

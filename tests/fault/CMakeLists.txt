@@ -24,7 +24,7 @@ skv_test_program(crash_points_suite SOURCES crash_points*.c USES test-cluster te
 skv_test(fault.CrashPoints full TIMEOUT 600 COMMAND crash_points_suite CrashPoints PROPERTIES RESOURCE_LOCK fault)
 
 # Malformed requests, slow clients and lying peers. ABUSE_FACTOR=10 in the environment does ten times as much of each.
-skv_suite(abuse SOURCES abuse/*.c USES raft-node
+skv_suite(abuse SOURCES abuse/*.c USES raft-runtime
     INTEGRATION WrongCalls RandomFrames HalfOpen LyingPeers
     FULL SlowBodies UnreadAnswers Floods Resets ConnectionChurn TenThousandConnections MoreConnectionsThanFiles)
 

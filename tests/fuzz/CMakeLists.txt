@@ -7,8 +7,8 @@ if(SHARDKV_FUZZ AND NOT (CMAKE_C_COMPILER_ID STREQUAL "Clang" AND SHARDKV_SANITI
 endif()
 if(SHARDKV_FUZZ)
     # libFuzzer sees which way an input goes only through code compiled for it.
-    foreach(library base raft-core raft-wal raft-replica raft-node proto policy client formats shardctrler shardkv-store
-            shardkv-machine shardkv-service shardkv-move redis test-lin)
+    foreach(library base raft-core raft-wal raft-replica raft-runtime proto cluster-policy client backup-formats shardctrler shardkv-store
+            shardkv-machine shardkv-service shardkv-move gateway-redis test-lin)
         target_compile_options(${library} PRIVATE -fsanitize=fuzzer-no-link)
     endforeach()
 endif()
@@ -49,9 +49,9 @@ skv_fuzz(core 4000 test-core-host)
 skv_fuzz(wal 4000 raft-wal test-fake-vfs)
 skv_fuzz(peer 200000 raft-replica)
 skv_fuzz(config 12000 shardctrler)
-skv_fuzz(words 200000 client formats test-lin)
+skv_fuzz(words 200000 client backup-formats test-lin)
 skv_fuzz(kv 6000 test-fake-store)
 skv_fuzz(snapshot 20000 raft-replica test-fake-vfs)
 skv_fuzz(replica 4000 test-node-harness)
 skv_fuzz(service 6000 test-service-host test-fake-store)
-skv_fuzz(resp 100000 redis)
+skv_fuzz(resp 100000 gateway-redis)

@@ -3,8 +3,8 @@
  * the second one the size of a read. */
 #include "fuzz/fuzz.h"
 
-#include "redis/protocol/parser.h"
-#include "redis/protocol/reply.h"
+#include "gateway/redis/protocol/parser.h"
+#include "gateway/redis/protocol/reply.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -3,8 +3,8 @@
 #include "fuzz/fuzz.h"
 
 #include "base/flags/flags.h"
-#include "formats/encoding.h"
-#include "formats/jsonl.h"
+#include "backup/formats/encoding.h"
+#include "backup/formats/jsonl.h"
 #include "support/lin/history_json.h"
 #include "proto/limits.h"
 

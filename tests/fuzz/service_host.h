@@ -9,8 +9,8 @@
 #define TESTS_FUZZ_SERVICE_HOST_H
 
 #include "base/bytes.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 
 enum { SERVICE_METHODS_MAX = 32 };
 

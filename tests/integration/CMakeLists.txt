@@ -27,14 +27,14 @@ skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHo
 skv_suite(disks SOURCES cluster/disks_suite.c INTEGRATION CopyIsRefused RevertedReplicaCatchesUp MovedReplicaCompletesAQuorum)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
     INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes CancelledHalfway FULL BusyShardArrives SourceGetsItsDiskBack)
-skv_suite(scan SOURCES cluster/scan_suite.c USES formats TIMEOUT 420 INTEGRATION OneCallPerGroup
+skv_suite(scan SOURCES cluster/scan_suite.c USES backup-formats TIMEOUT 420 INTEGRATION OneCallPerGroup
     FULL RowsWhileShardsMoveAndLeadersDie)
 skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 FULL EachChangeOnce)
 skv_suite(operations SOURCES cluster/operations_suite.c INTEGRATION EveryOperationThroughEveryDoor KeysExpireForEverybody)
 skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
     INTEGRATION InflatedTerm OwnSync ReadsWaitForReplay OtherDisks TornTail DroppedStaysDropped)
 
-skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES policy rpc)
+skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES cluster-policy base-rpc)
 skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
 set(tls_test ${PYTHON3} ${here}/tls/test_tls.py ${SHARDKV_RELEASE_DIR})
 foreach(name EnableWithoutMode PlaintextStaysRefused OptionalMode InvalidMode ReloadCa)
@@ -103,7 +103,7 @@ nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa)
 
 # ---- The status page
-skv_test_program(web_host SOURCES web/web_host.c USES agent-web)
+skv_test_program(web_host SOURCES web/web_host.c USES node-web)
 foreach(name Http Access Page)
     skv_test(web.${name} integration COMMAND ${PYTHON3} ${here}/web/test_web.py $<TARGET_FILE:web_host> ${name})
 endforeach()
@@ -130,7 +130,7 @@ liveness_tests(full test_slow_links.py FastEthernet put)
 liveness_tests(full test_slow_links.py LongerThanKeepalive reads sudden_slowdown)
 
 # ---- shardctl
-skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES formats
+skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES backup-formats
     INTEGRATION ExportWhileShardsMove ScanGivesEachRowOnceInAnyPieces ScanIsRefusedWhereItMustBe AdministratorsAreToldTheTruth
         ShardIsServedWhileItsNewGroupIsDead DryRunShowsWhatTheChangeDoes)
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)

@@ -13,7 +13,7 @@ skv_test(raft.VirtualTime default COMMAND ${course_time} check 600 ${course} PRO
 skv_test(raft.Swarm default COMMAND raft_suite --test Swarm)
 skv_test(raft.Planted default COMMAND raft_suite --test Planted)
 
-# ---- A whole cluster (cluster/engine/sim.h). The linker replaces what is below the product: all of rpc/ (the simulator
+# ---- A whole cluster (cluster/engine/sim.h). The linker replaces what is below the product: all of base/rpc/ (the simulator
 # defines its functions, so its library is not used), the threads, the clock and the system's randomness.
 skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/suites/*.c
     USES shardkv shardctrler shardctl test-fake-store test-lin)
@@ -86,7 +86,7 @@ skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build
     PROPERTIES PASS_REGULAR_EXPRESSION "minutes: [1-9][0-9]* seeds .[1-9][0-9]* of whole clusters.*, 0 failed")
 
 # ---- The replica placement planner, on a model of machines and Raft groups (placement/world.h).
-skv_test_program(placement_sim SOURCES placement/*.c USES placement)
+skv_test_program(placement_sim SOURCES placement/*.c USES cluster-placement)
 skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 200)
 skv_test(placement.LostMajority default COMMAND placement_sim LostMajority --seeds 20)
 skv_test(placement.Resize default COMMAND placement_sim Resize --seeds 8)

@@ -4,7 +4,7 @@
 #   check_dialect.sh SOURCE_DIR
 set -euo pipefail
 cd "$1"
-mapfile -t files < <(find api auth backup base client formats interpose mapreduce monitor policy proto raft redis rpc server shardctl shardctrler shardkv tests -name '*.[ch]' ! -path '*/released/*')
+mapfile -t files < <(find backup base client cluster gateway mapreduce node proto raft server shardctl shardctrler shardkv tests -name '*.[ch]' ! -path '*/released/*')
 echo "${#files[@]} files"
 ((${#files[@]} > 100))
 if grep -nE '\bsizeof [^(]' "${files[@]}"; then

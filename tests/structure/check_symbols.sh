@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The walls of the house, seen from the object files of a build directory:
-#   nothing outside rpc/ refers to grpc_*, nothing outside shardkv's store to rocksdb_*, nothing outside proto/ to nanopb,
-#   nothing outside monitor/ to libmicrohttpd, the store makes no range deletions, and raft/core refers to nothing of libc that does I/O, tells the time or makes threads.
+#   nothing outside base/rpc/ refers to grpc_*, nothing outside shardkv's store to rocksdb_*, nothing outside proto/ to nanopb,
+#   nothing outside server/monitor/ to libmicrohttpd, the store makes no range deletions, and raft/core refers to nothing of libc that does I/O, tells the time or makes threads.
 #
 #   check_symbols.sh BUILD_DIR
 set -euo pipefail
@@ -29,7 +29,7 @@ while read -r object; do
     symbols=$(undefined_of "$object")
     # Tables that nanopb made of proto/grpc/ are ours, and named after their packages.
     if grep -vE '^grpc_(health|reflection)_v1_' <<<"$symbols" | grep -qE '^(grpc_|gpr_)'; then
-        if [ "$room" = rpc ]; then rpc_seen=1; else complain "$room refers to gRPC in $object"; fi
+        if [ "$room" = base/rpc ]; then rpc_seen=1; else complain "$room refers to gRPC in $object"; fi
     fi
     if grep -q '^rocksdb_' <<<"$symbols"; then
         case "$object" in
@@ -45,7 +45,7 @@ while read -r object; do
         fi
     fi
     if grep -q '^MHD_' <<<"$symbols"; then
-        if [ "$room" = monitor/http ]; then monitor_seen=1; else complain "$room refers to libmicrohttpd in $object"; fi
+        if [ "$room" = server/monitor/http ]; then monitor_seen=1; else complain "$room refers to libmicrohttpd in $object"; fi
     fi
     if grep -qE '^pb_' <<<"$symbols" && [ "$room" != proto ]; then
         complain "$room refers to nanopb in $object"
@@ -60,9 +60,9 @@ while read -r object; do
 done <<<"$objects"
 
 # A check that looked at nothing has not passed.
-[ $rpc_seen = 1 ] || complain "no object of rpc/ refers to gRPC: was it built?"
+[ $rpc_seen = 1 ] || complain "no object of base/rpc/ refers to gRPC: was it built?"
 [ $store_seen = 1 ] || complain "no object of the store refers to RocksDB: was it built?"
-[ $monitor_seen = 1 ] || complain "no object of monitor/ refers to libmicrohttpd: was it built?"
+[ $monitor_seen = 1 ] || complain "no object of server/monitor/ refers to libmicrohttpd: was it built?"
 [ $core_seen = 1 ] || complain "no object of raft/core was found: was it built?"
 echo "$count object files looked at"
 exit $failed

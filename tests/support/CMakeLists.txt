@@ -12,10 +12,10 @@ skv_test_library(test-fake-store SOURCES fake_store.c USES shardkv test-fake-vfs
 skv_test_library(test-kv-harness SOURCES kv_fixture.c USES test-fake-store PkgConfig::CMOCKA)
 skv_test_library(test-fake-cluster SOURCES fake_cluster.c USES client test-ports PkgConfig::CMOCKA)
 skv_test_library(test-messages SOURCES message_cases.c USES proto)
-skv_test_library(test-rpc-world SOURCES rpc/world.c USES rpc test-ports PkgConfig::CMOCKA)
+skv_test_library(test-rpc-world SOURCES rpc/world.c USES base-rpc test-ports PkgConfig::CMOCKA)
 
 # Replicas on a virtual clock, fake disks and a fake network.
-skv_test_library(test-node-harness SOURCES node/*.c ../sim/raft/engine/sim_clock.c USES raft-node test-fake-vfs)
+skv_test_library(test-node-harness SOURCES node/*.c ../sim/raft/engine/sim_clock.c USES raft-runtime test-fake-vfs)
 
 # Clusters of real processes on loopback.
 skv_test_library(test-cluster SOURCES cluster/harness*.c cluster/append_load.c cluster/disk_probe.c

@@ -10,7 +10,7 @@
 #include "base/clock.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 
 enum { FAKE_SERVERS_MAX = 4, FAKE_ROWS_MAX = 4096, FAKE_STREAMS_MAX = 32, FAKE_SHARDS = 16 };

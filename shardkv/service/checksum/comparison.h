@@ -8,8 +8,8 @@
 #define SHARDKV_SERVICE_COMPARISON_H
 
 #include "base/clock.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 
 struct replica_sums {

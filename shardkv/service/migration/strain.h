@@ -3,7 +3,7 @@
 #ifndef SHARDKV_SERVICE_STRAIN_H
 #define SHARDKV_SERVICE_STRAIN_H
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "raft/replica/strain.h"
 
 #define WRITE_RATE_SPAN_NS (250 * NS_PER_MS)

@@ -1,4 +1,4 @@
-/* Keeps users and prefixes within their quotas (policy/quota.h), at a group's leader. What that
+/* Keeps users and prefixes within their quotas (cluster/policy/quota.h), at a group's leader. What that
  * means for a cluster, docs/operations/quotas.md says; this is how:
  *
  *   operations  each quota has a bucket (bucket.h), which gets this group's share of the rate. The
@@ -18,10 +18,10 @@
 #ifndef SHARDKV_SERVICE_QUOTA_H
 #define SHARDKV_SERVICE_QUOTA_H
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/clock.h"
 #include "proto/command.h"
-#include "policy/quota.h"
+#include "cluster/policy/quota.h"
 #include "shardkv/machine/kv_machine.h"
 
 struct quota_gate;

@@ -5,7 +5,7 @@
 
 #include "base/containers/array.h"
 #include "base/threads/queue.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/expiry_index.h"
 
 struct expiry_sweep { /* the owner sets the first three fields, and zeroes the rest */

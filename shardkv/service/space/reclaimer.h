@@ -4,7 +4,7 @@
 #define SHARDKV_SERVICE_SPACE_RECLAIMER_H
 
 #include "proto/messages/messages_compact.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 
 struct reclaimer;

@@ -2,7 +2,7 @@
  * for it wakes it, and it runs again until there is nothing left. */
 #include "shardkv/service/watch/key_watch_internal.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/metrics.h"
 

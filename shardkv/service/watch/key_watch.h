@@ -15,15 +15,15 @@
 #include "base/clock.h"
 #include "base/threads/worker.h"
 #include "proto/messages/messages.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_machine.h"
 
 #define WATCH_NAMES_BYTES_MAX (64ull * 1024 * 1024)
 /* Changes are kept for so long after the last watcher has gone; log time. */
 #define WATCH_KEEP_MS (10ull * 60 * 1000)
 
-struct auth; /* auth/auth.h */
+struct auth; /* server/auth/auth.h */
 struct key_watch;
 
 struct key_watch_options {

@@ -7,7 +7,7 @@
  * The watches that come while one read is under way share the next. */
 #include "shardkv/service/watch/key_watch_internal.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/methods.h"

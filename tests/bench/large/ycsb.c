@@ -7,10 +7,10 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/flags/flags.h"
+#include "base/interpose/server_abseil.h"
 #include "bench/load/histogram.h"
 #include "bench/load/keys.h"
 #include "client/shardkv.h"
-#include "interpose/server_abseil.h"
 #include <inttypes.h>
 #include <pthread.h>
 #include <semaphore.h>

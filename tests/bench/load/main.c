@@ -1,8 +1,8 @@
 /* shardkv-bench: measures a shardkv cluster, or etcd with the same client. --help tells all. */
 #include "base/log.h"
 #include "bench/load/report.h"
-#include "interpose/server_abseil.h"
-#include "rpc/rpc.h"
+#include "base/interpose/server_abseil.h"
+#include "base/rpc/rpc.h"
 #include <signal.h>
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* One operation a gRPC call, through rpc/, to shardkv or to etcd: the same connections, deadlines
+/* One operation a gRPC call, through base/rpc/, to shardkv or to etcd: the same connections, deadlines
  * and retries for both, so that what is measured differs in the server alone. One connection to
  * each server, one completion thread.
  *
@@ -8,7 +8,7 @@
  * the next replica after RETRY_NS. A call whose outcome is unknown is sent again when that can do
  * no harm: gets, and puts, which write the same value again.
  *
- * The mutex guards places, channels and the waiting list; no callback and no call of rpc/ runs
+ * The mutex guards places, channels and the waiting list; no callback and no call of base/rpc/ runs
  * under it, except the making of a channel, which connects lazily. */
 #include "bench/load/target.h"
 
@@ -18,7 +18,7 @@
 #include "bench/load/protocol.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>

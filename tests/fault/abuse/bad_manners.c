@@ -343,7 +343,7 @@ void test_floods(void)
 }
 
 /* A call that is begun weighs kilobytes, and a hundred bytes begin one. Servers that read all there
- * is before they look at it have them all at once (interpose/server_reads.c). */
+ * is before they look at it have them all at once (base/interpose/server_reads.c). */
 void test_resets(void)
 {
     struct scene *scene = scene_begin("resets");

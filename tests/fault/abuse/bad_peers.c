@@ -9,7 +9,7 @@
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/replica/message_codec.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>

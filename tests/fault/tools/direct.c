@@ -8,7 +8,7 @@
 #include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>

@@ -168,7 +168,7 @@ class Identity(Case):
         root, reader = self.connect(self.controller), self.connect(self.controller, "reader")
         self.assertEqual([kv("Increment", key=b"k/n", request_id="same").value for kv in (root, writer, root)], [1, 2, 1])
 
-        # The metadata of auth/forwarded.h: serial number 1, no key, no expiry, and the name "root".
+        # The metadata of server/auth/forwarded.h: serial number 1, no key, no expiry, and the name "root".
         claim = [("authorization", "Bearer forwarded"), ("shardkv-caller-bin", b"\x01\x011\x00\x00root\x00")]
 
         def call_as_root(sender: str, method: str) -> None:

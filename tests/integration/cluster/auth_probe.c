@@ -11,14 +11,14 @@
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  * Rows that were there all the time come exactly once and in order, and none that never was. */
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "formats/jsonl.h"
+#include "backup/formats/jsonl.h"
 #include "support/cluster/harness.h"
 #include "support/ports.h"
 #include "support/suite.h"

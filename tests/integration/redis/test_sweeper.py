@@ -32,7 +32,7 @@ def delete_row(key):
 
 
 def put_intent(head, decision):
-    """It creates the string "new" (redis/storage/transaction/head.h)."""
+    """It creates the string "new" (gateway/redis/storage/transaction/head.h)."""
     put_row(head, b"\x0f%c%s" % (len(decision), decision.encode()) + bytes(9) + b"\5\1\3new" + bytes(8), "--ttl=876000h")
 
 

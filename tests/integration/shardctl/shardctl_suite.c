@@ -1,13 +1,13 @@
 /* shardctl and Kv.Scan against a small cluster of real processes: pieces of a scan, exports while
  * shards move, what administrators do and are told. */
 #include "base/clock.h"
-#include "formats/jsonl.h"
+#include "backup/formats/jsonl.h"
 #include "support/cluster/harness.h"
 #include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>

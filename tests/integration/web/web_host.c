@@ -11,11 +11,11 @@
  *   source PORT                merge the metrics on this port as those of the next group, from 0
  *   slow                       make each report take two seconds
  *   calls                      print the number of reports so far */
-#include "agent/web/metrics.h"
-#include "agent/web/web.h"
-#include "auth/certificate.h"
 #include "base/assert.h"
-#include "monitor/http/exporter.h"
+#include "node/web/metrics.h"
+#include "node/web/web.h"
+#include "server/auth/certificate.h"
+#include "server/monitor/http/exporter.h"
 
 #include <limits.h>
 #include <stdatomic.h>

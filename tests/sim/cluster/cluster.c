@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "support/fake_store.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/applied.h"
 #include "sim/cluster/oracle.h"

@@ -6,8 +6,8 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -5,7 +5,7 @@
 #include "base/assert.h"
 #include "support/fake_store.h"
 #include "proto/shard_hash.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/service.h"

@@ -2,7 +2,7 @@
 #include "sim/cluster/storm.h"
 
 #include "support/fake_store.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/sometimes.h"
 
 #include <inttypes.h>

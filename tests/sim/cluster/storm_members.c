@@ -15,7 +15,7 @@
 #include "sim/cluster/storm.h"
 
 #include "base/assert.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/sometimes.h"
 
 enum {

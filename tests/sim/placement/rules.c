@@ -1,4 +1,4 @@
-/* The rules of placement/plan.h, checked after every round without the planner's code. */
+/* The rules of cluster/placement/plan.h, checked after every round without the planner's code. */
 #include "world.h"
 
 #include <inttypes.h>

@@ -12,7 +12,7 @@
 #define TESTS_SIM_PLACEMENT_WORLD_H
 
 #include "base/rng.h"
-#include "placement/plan.h"
+#include "cluster/placement/plan.h"
 
 enum { MACHINES_MAX = 2048, ZONES_MAX = 8, COPIES_MAX = 32, SECOND = 1000, MINUTE = 60 * SECOND };
 #define NEVER UINT64_MAX

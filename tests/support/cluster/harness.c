@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "support/cluster/harness_net.h"
 #include "support/ports.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <glob.h>

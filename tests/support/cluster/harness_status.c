@@ -5,7 +5,7 @@
 #include "support/suite.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

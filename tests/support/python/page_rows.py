@@ -1,4 +1,4 @@
-"""Access to the rows behind Redis keys (redis/storage/layout.h), and a gateway that reports its work on them."""
+"""Access to the rows behind Redis keys (gateway/redis/storage/layout.h), and a gateway that reports its work on them."""
 import time
 from collections import Counter
 

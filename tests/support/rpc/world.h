@@ -1,11 +1,11 @@
-/* What the tests of rpc/ share: a server and a channel on the loopback, gates to wait at, and unary
+/* What the tests of base/rpc/ share: a server and a channel on the loopback, gates to wait at, and unary
  * results that can be waited for. Every wait has a deadline; reaching it fails the test. */
 #ifndef TESTS_RPC_WORLD_H
 #define TESTS_RPC_WORLD_H
 
 #include "base/bytes.h"
 #include "base/clock.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>

@@ -10,7 +10,7 @@
 #include "support/keywords.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "support/ports.h"
 #include "unit/shardctl/ctl_run.h"
 #include <jansson.h>

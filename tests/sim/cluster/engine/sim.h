@@ -3,8 +3,8 @@
  * below it is replaced, at link time (tests/sim/CMakeLists.txt):
  *
  *     runs unchanged       client/, shardctrler/, shardkv/, raft/core, raft/wal, replica
- *     rpc/rpc.h            sim_rpc*.c over sim_net.c: connections that delay, stall and break
- *     raft/node/node.h     sim_node.c: the same replica.h, driven in virtual time, without threads
+ *     base/rpc/rpc.h            sim_rpc*.c over sim_net.c: connections that delay, stall and break
+ *     raft/runtime/node.h     sim_node.c: the same replica.h, driven in virtual time, without threads
  *     vfs, store           tests/support/fake_vfs, fake_store
  *     clock, system rng    sim_world.c
  *     threads, waiting     sim_threads.c: threads of the product are coroutines; while the test

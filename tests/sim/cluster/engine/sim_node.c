@@ -337,7 +337,7 @@ static void env_submit(void *context, struct replica_job *job)
     }
 }
 
-/* As raft/node/transport.c: who is not at the address that we know is answered where it spoke from. */
+/* As raft/runtime/transport.c: who is not at the address that we know is answered where it spoke from. */
 static struct sim_host *peer_host(const struct node *node, uint64_t id)
 {
     const struct raft_member *member = raft_membership_find(&node->members, id);

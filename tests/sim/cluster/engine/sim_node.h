@@ -1,9 +1,9 @@
-/* raft/node/node.h without threads: the same replica (raft/replica/replica.h), driven in virtual time.
+/* raft/runtime/node.h without threads: the same replica (raft/replica/replica.h), driven in virtual time.
  * And what the oracles and the tests look at. */
 #ifndef TESTS_SIM_SIM_NODE_H
 #define TESTS_SIM_SIM_NODE_H
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
 #include "sim/cluster/engine/sim.h"
 

@@ -5,7 +5,7 @@
 #ifndef TESTS_SIM_SIM_RPC_H
 #define TESTS_SIM_SIM_RPC_H
 
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "sim/cluster/engine/sim_net.h"
 
 struct rpc {

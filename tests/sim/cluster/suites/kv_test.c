@@ -3,7 +3,7 @@
 #include "sim/cluster/suites/kv_test.h"
 
 #include "base/assert.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 
 #include <stdio.h>
 #include <stdlib.h>

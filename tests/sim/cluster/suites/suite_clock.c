@@ -4,7 +4,7 @@
 #include "sim/cluster/suites/kv_test.h"
 #include "sim/cluster/suites/suite.h"
 
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 
 #include <string.h>
 

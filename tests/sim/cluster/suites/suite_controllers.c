@@ -2,7 +2,7 @@
  * shards that wait for a group that is gone. */
 #include "shardctl/config/config_plan.h"
 #include "proto/messages/messages.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/sometimes.h"

@@ -3,7 +3,7 @@
 #include "base/crc32c.h"
 #include "proto/fill_rows.h"
 #include "proto/methods.h"
-#include "rpc/rpc.h"
+#include "base/rpc/rpc.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"
 

@@ -1,5 +1,5 @@
 /* The course's tests of the key-value service on one group that have a story of their own. */
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/suites/kv_test.h"
 #include "sim/cluster/engine/sim_node.h"
 #include "sim/cluster/suites/suite.h"

@@ -1,6 +1,6 @@
 /* Groups whose replicas are replaced, one after the other, until none is left of those they were
  * joined with: whoever reads the newest config finds them all the same. */
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"

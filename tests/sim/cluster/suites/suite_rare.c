@@ -1,7 +1,7 @@
 /* What a storm hardly ever comes to, in clusters of their own; each from any seed, so that the soak
  * reaches it: the last group leaves, the header of a log's segment rots, a frame is damaged on its
  * way. Thread: one. */
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/suites/kv_test.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/sometimes.h"

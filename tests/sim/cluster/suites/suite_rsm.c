@@ -3,7 +3,7 @@
  * given to the node of a shard server as its service would. */
 #include "proto/command.h"
 #include "proto/shard_hash.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/suites/kv_test.h"
 #include "sim/cluster/suites/suite.h"
 

@@ -1,7 +1,7 @@
 /* Replicas compare what their disks have, in a whole cluster: one lies, two lie, leaders change, a shard
  * leaves meanwhile. */
 #include "support/fake_store.h"
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/checksum/scrubber.h"

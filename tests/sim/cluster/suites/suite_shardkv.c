@@ -3,8 +3,8 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"
 

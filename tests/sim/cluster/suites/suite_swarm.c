@@ -2,7 +2,7 @@
  * or lose the network in one direction, clocks that drift, a network that loses and delays,
  * administrators, clients of all keys. Afterwards all heals: the history is linearizable, every
  * client has its answers, every group has taken the newest config, replicas are equal. */
-#include "raft/node/node.h"
+#include "raft/runtime/node.h"
 #include "sim/cluster/engine/sim_node.h"
 #include "sim/cluster/storm.h"
 #include "sim/cluster/suites/suite.h"

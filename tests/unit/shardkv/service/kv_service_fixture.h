@@ -11,8 +11,8 @@
 #include <cmocka.h>
 
 #include "proto/messages/messages.h"
-#include "raft/node/node.h"
-#include "rpc/rpc.h"
+#include "raft/runtime/node.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/machine/read/row_readers.h"

@@ -2,7 +2,7 @@
 #include "support/keywords.h"
 #include "unit/shardkv/service/kv_service_fixture.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "base/crc32c.h"
 #include "base/rng.h"
 #include "proto/fill_rows.h"

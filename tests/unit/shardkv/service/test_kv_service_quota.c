@@ -3,7 +3,7 @@
 #include "support/keywords.h"
 #include "unit/shardkv/service/kv_service_fixture.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "proto/command.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"

@@ -2,10 +2,10 @@
  * nanosecond all are slow. */
 #include "unit/shardkv/service/kv_service_fixture.h"
 
-#include "auth/auth.h"
+#include "server/auth/auth.h"
 #include "proto/command.h"
 #include "proto/methods.h"
-#include "policy/roles.h"
+#include "cluster/policy/roles.h"
 
 #include <stdatomic.h>
 #include <stdio.h>

@@ -1,0 +1,153 @@
+/* See server_accept.h.
+ *
+ * Limit. The kernel assigns the lowest free descriptor, so a descriptor at the limit means that so
+ * many are open. Such a connection is closed at once. The limit is read on every call, because an
+ * operator may change it while the server runs.
+ *
+ * Batches. gRPC accepts until it gets EAGAIN, and then waits for an edge-triggered epoll event.
+ * After a batch, this accept4 returns EAGAIN, although the backlog is not empty. It first connects
+ * to the listener and resets that connection, which queues a new event after those of the other
+ * sockets. The event cannot be lost: if the backlog is full, another client has taken the slot that
+ * was just freed, and has triggered an event itself. */
+#include "base/interpose/server_accept.h"
+
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/metrics.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <stdatomic.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+METRIC(server_connections_refused_count, COUNTER,
+       "connections refused because of the open file limit")
+
+enum {
+    /* A quarter of RLIMIT_NOFILE is reserved for files, but no more than this. */
+    FILES_KEPT_MAX = 1024,
+    /* An idle connection costs about 22 KiB, so this many cost 1.3 GiB. */
+    FILES_MAX = 60000,
+    LOG_INTERVAL_S = 10,
+};
+
+static _Atomic(const struct server_accept_hooks *) installed_hooks;
+
+void server_accept_link(void)
+{
+}
+
+void server_accept_set_hooks(const struct server_accept_hooks *hooks)
+{
+    atomic_store(&installed_hooks, hooks);
+}
+
+static int files_limit(void)
+{
+    struct rlimit files;
+    if (getrlimit(RLIMIT_NOFILE, &files) != 0) {
+        return FILES_MAX;
+    }
+    uint64_t kept = files.rlim_cur / 4;
+    uint64_t limit = files.rlim_cur - (kept < FILES_KEPT_MAX ? kept : FILES_KEPT_MAX);
+    return limit < FILES_MAX ? (int)limit : (int)FILES_MAX;
+}
+
+static void refuse(int connection, int limit)
+{
+    static _Atomic uint64_t logged_ns;
+    (void)close(connection);
+    metric_add(&server_connections_refused_count, 1);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    uint64_t last_ns = atomic_load(&logged_ns);
+    if ((last_ns == 0 || now_ns - last_ns > LOG_INTERVAL_S * NS_PER_S) &&
+        atomic_compare_exchange_strong(&logged_ns, &last_ns, now_ns)) {
+        log_event(LOG_WARN, "server.too_many_connections", "open_files_max=%d", limit);
+    }
+}
+
+/* The error concerns one connection, so the next accept may succeed. */
+static bool is_connection_error(int error)
+{
+    return error == ECONNABORTED || error == EPROTO || error == EPERM || error == EINTR;
+}
+
+/* gRPC would stop listening after such an error. The next connection causes a retry instead. */
+static bool is_resource_shortage(int error)
+{
+    return error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM;
+}
+
+/* True for the connection of server_accept_rearm, and for a client that has timed out. */
+static bool peer_has_closed(int connection)
+{
+    struct pollfd look = {.fd = connection, .events = POLLRDHUP};
+    return poll(&look, 1, 0) == 1;
+}
+
+bool server_accept_rearm(int listener)
+{
+    struct sockaddr_storage address = {0};
+    socklen_t size = sizeof(address);
+    if (getsockname(listener, (struct sockaddr *)&address, &size) != 0) {
+        return false;
+    }
+    int probe = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (probe < 0) {
+        return false;
+    }
+    bool connected =
+        connect(probe, (const struct sockaddr *)&address, size) == 0 || errno == EINPROGRESS;
+    const struct linger reset = {.l_onoff = 1};
+    (void)setsockopt(probe, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
+    (void)close(probe);
+    return connected;
+}
+
+__attribute__((visibility("default"))) int accept4(int listener, struct sockaddr *restrict address,
+                                                   socklen_t *restrict address_size, int flags)
+{
+    static _Thread_local int turn_count; /* connections returned since the last EAGAIN */
+    socklen_t address_capacity = address_size != NULL ? *address_size : 0;
+    if (turn_count >= SERVER_ACCEPTS_A_TURN && server_accept_rearm(listener)) {
+        turn_count = 0;
+        errno = EAGAIN;
+        return -1;
+    }
+    const struct server_accept_hooks *hooks = atomic_load(&installed_hooks);
+    for (;;) {
+        if (address_size != NULL) {
+            *address_size = address_capacity;
+        }
+        int got = hooks != NULL ? hooks->reclaim(listener) : -1;
+        if (got >= 0 && address != NULL && getpeername(got, address, address_size) != 0) {
+            (void)close(got);
+            continue;
+        }
+        if (got >= 0) {
+            turn_count++;
+            return got;
+        }
+        got = (int)syscall(SYS_accept4, listener, address, address_size, flags);
+        if (got < 0 && is_connection_error(errno)) {
+            continue;
+        }
+        if (got < 0) {
+            turn_count = 0;
+            errno = is_resource_shortage(errno) ? EAGAIN : errno;
+            return got;
+        }
+        int limit = files_limit();
+        if (peer_has_closed(got)) {
+            (void)close(got);
+        } else if (got >= limit) {
+            refuse(got, limit);
+        } else if (hooks == NULL || !hooks->divert(listener, got)) {
+            turn_count++;
+            return got;
+        }
+    }
+}

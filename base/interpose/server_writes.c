@@ -1,0 +1,57 @@
+/* See server_writes.h. gRPC does not expose a call's socket, so this overrides sendmsg. */
+#include "base/interpose/server_writes.h"
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <stddef.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+enum { SOCKETS_MAX = 32 }; /* writes to further sockets are not held back */
+
+static _Thread_local struct {
+    bool on;
+    size_t count;
+    int sockets[SOCKETS_MAX];
+    bool held[SOCKETS_MAX];
+} burst;
+
+void server_writes_coalesce(bool on)
+{
+    burst.on = on;
+}
+
+void server_writes_flush(void)
+{
+    for (size_t i = 0; i < burst.count; i++) {
+        if (burst.held[i]) {
+            /* Sends what is pending. Harmless if the descriptor was closed or reused meanwhile. */
+            const int off = 0;
+            (void)syscall(SYS_setsockopt, burst.sockets[i], IPPROTO_TCP, TCP_CORK, &off,
+                          sizeof(off));
+            burst.held[i] = false;
+        }
+    }
+    burst.count = 0;
+}
+
+static bool hold_back(int fd)
+{
+    for (size_t i = 0; i < burst.count; i++) {
+        if (burst.sockets[i] == fd) {
+            burst.held[i] = true;
+            return true;
+        }
+    }
+    if (burst.count < SOCKETS_MAX) {
+        burst.sockets[burst.count++] = fd;
+    }
+    return false;
+}
+
+__attribute__((visibility("default"))) ssize_t sendmsg(int fd, const struct msghdr *message,
+                                                       int flags)
+{
+    return syscall(SYS_sendmsg, fd, message, burst.on && hold_back(fd) ? flags | MSG_MORE : flags);
+}

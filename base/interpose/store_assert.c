@@ -1,0 +1,44 @@
+/* See store_assert.h. The failing thread may hold any lock, so the override uses neither the log
+ * nor a stdio stream. */
+#include "base/interpose/store_assert.h"
+
+#include "base/log_stderr.h"
+#include "base/vfs/vfs.h"
+
+#undef NDEBUG /* otherwise assert.h does not declare __assert_fail */
+#include <assert.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+static const char *store_dir = "(not opened yet)";
+
+void store_assert_set_dir(const char *dir)
+{
+    store_dir = dir;
+}
+
+/* NOLINTNEXTLINE(bugprone-reserved-identifier) */
+__attribute__((visibility("default"))) void __assert_fail(const char *assertion, const char *file,
+                                                          unsigned int line, const char *function)
+{
+    char message[VFS_PATH_BYTES_MAX + 1024];
+    bool write_failed = strstr(file, "writable_file_writer") != NULL;
+    int size = write_failed
+                   ? snprintf(message, sizeof(message),
+                              "error: cannot write a file of the store %s, probably because the "
+                              "disk is full; free disk space or replace the disk, then restart; "
+                              "no acknowledged write is lost\n",
+                              store_dir)
+                   : snprintf(message, sizeof(message), "error: %s:%u: %s: assertion failed: %s\n",
+                              file, line, function, assertion);
+    size = size < (int)sizeof(message) ? size : (int)sizeof(message) - 1;
+    ssize_t written = write(STDERR_FILENO, message, (size_t)size);
+    (void)written; /* a failure cannot be reported */
+    if (write_failed) {
+        log_stderr_flush();
+        _exit(STORE_ASSERT_EXIT);
+    }
+    abort();
+}

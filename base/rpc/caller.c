@@ -1,0 +1,185 @@
+/* Who makes a call, and whether he may: see rpc_guard in rpc.h.
+ *
+ * What the connection proves is read from the core when it is first asked for, into memory of our
+ * own, since its own is gone with the call. On the call's or stream's queue thread, as long as the
+ * core's call is there. */
+#include "base/rpc/rpc_internal.h"
+#include <string.h>
+
+enum { NAMES_MAX = 64 };
+
+static const char BEARER[] = "Bearer ";
+
+struct rpc__caller {
+    struct rpc_caller known;
+    const char *names[NAMES_MAX];
+    struct buf texts; /* what `known` points into */
+};
+
+/* Offsets, since the buf may move while it grows. */
+static size_t keep(struct rpc__caller *caller, const void *text, size_t size)
+{
+    size_t at = caller->texts.size;
+    buf_append(&caller->texts, text, size);
+    buf_append(&caller->texts, "", 1);
+    return at;
+}
+
+static size_t keep_token(struct rpc__caller *caller, const grpc_metadata_array *metadata)
+{
+    size_t scheme = sizeof(BEARER) - 1;
+    for (size_t i = 0; i < metadata->count; i++) {
+        const grpc_metadata *element = &metadata->metadata[i];
+        const uint8_t *value = GRPC_SLICE_START_PTR(element->value);
+        size_t size = GRPC_SLICE_LENGTH(element->value);
+        if (grpc_slice_str_cmp(element->key, "authorization") == 0) {
+            /* Another scheme is a token that nobody has: it must not be taken for none. */
+            bool bearer = size >= scheme && strncasecmp((const char *)value, BEARER, scheme) == 0;
+            return bearer ? keep(caller, value + scheme, size - scheme) : keep(caller, " ", 1);
+        }
+    }
+    return keep(caller, "", 0);
+}
+
+static struct bytes find_forwarded(const grpc_metadata_array *metadata)
+{
+    for (size_t i = 0; i < metadata->count; i++) {
+        const grpc_metadata *element = &metadata->metadata[i];
+        if (grpc_slice_str_cmp(element->key, RPC__FORWARDED_KEY) == 0) {
+            return bytes_of(GRPC_SLICE_START_PTR(element->value),
+                            GRPC_SLICE_LENGTH(element->value));
+        }
+    }
+    return BYTES_EMPTY;
+}
+
+struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_array *metadata,
+                                       const char *peer)
+{
+    struct rpc__caller *caller = mem_calloc(1, sizeof(*caller));
+    size_t names[NAMES_MAX];
+    size_t peer_at = keep(caller, peer, strlen(peer));
+    size_t token = keep_token(caller, metadata);
+    struct bytes forwarded = find_forwarded(metadata);
+    size_t forwarded_at = keep(caller, forwarded.data, forwarded.size);
+    size_t common_name = keep(caller, "", 0);
+    size_t certificate = common_name;
+    grpc_auth_context *context = grpc_call_auth_context(call);
+    if (context != NULL) {
+        grpc_auth_property_iterator all = grpc_auth_context_property_iterator(context);
+        const grpc_auth_property *property;
+        while ((property = grpc_auth_property_iterator_next(&all)) != NULL) {
+            if (memchr(property->value, '\0', property->value_length) != NULL) {
+                continue; /* a name that would end early is another name */
+            }
+            if (strcmp(property->name, GRPC_X509_CN_PROPERTY_NAME) == 0) {
+                common_name = keep(caller, property->value, property->value_length);
+                caller->known.is_certified = true;
+            } else if (strcmp(property->name, GRPC_X509_PEM_CERT_PROPERTY_NAME) == 0) {
+                certificate = keep(caller, property->value, property->value_length);
+            } else if (strcmp(property->name, GRPC_X509_SAN_PROPERTY_NAME) == 0 &&
+                       caller->known.name_count < NAMES_MAX) {
+                names[caller->known.name_count++] =
+                    keep(caller, property->value, property->value_length);
+                caller->known.is_certified = true;
+            }
+        }
+        grpc_auth_context_release(context);
+    }
+    const char *texts = (const char *)caller->texts.data;
+    for (size_t i = 0; i < caller->known.name_count; i++) {
+        caller->names[i] = texts + names[i];
+    }
+    caller->known.names = caller->names;
+    caller->known.peer = texts + peer_at;
+    caller->known.token = texts + token;
+    caller->known.common_name = texts + common_name;
+    caller->known.certificate = texts + certificate;
+    caller->known.forwarded = bytes_of(texts + forwarded_at, forwarded.size);
+    return caller;
+}
+
+void rpc__caller_destroy(struct rpc__caller *caller)
+{
+    if (caller != NULL) {
+        explicit_bzero(caller->texts.data, caller->texts.size);
+        buf_deinit(&caller->texts);
+        free(caller);
+    }
+}
+
+const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller)
+{
+    return &caller->known;
+}
+
+void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard)
+{
+    ASSERT(!server->started);
+    server->guard = guard;
+}
+
+void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, void *context)
+{
+    size_t count = 0;
+    pthread_mutex_lock(&server->lock);
+    struct rpc_stream **streams = mem_calloc(server->stream_count + 1, sizeof(*streams));
+    for (struct rpc__link *at = server->streams.next; at != &server->streams; at = at->next) {
+        streams[count++] = rpc_stream_ref(RPC_CONTAINER_OF(at, struct rpc_stream, link));
+    }
+    pthread_mutex_unlock(&server->lock);
+    for (size_t i = 0; i < count; i++) {
+        struct rpc_stream *stream = streams[i];
+        char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
+        pthread_mutex_lock(&stream->lock);
+        bool open = stream->started && !stream->finishing; /* the guard has created `caller` */
+        pthread_mutex_unlock(&stream->lock);
+        int error = open ? review(context, stream->method->name, &stream->caller->known, text) : 0;
+        if (error == ERR_CANCELED) {
+            rpc_stream_cancel(stream);
+        } else if (error != 0) {
+            rpc__stream_end_by_server(stream, error, text);
+        }
+        rpc_stream_unref(stream);
+    }
+    free(streams);
+}
+
+void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard)
+{
+    atomic_store(&rpc->server_check, guard);
+}
+
+bool rpc__stream_check_server(struct rpc_stream *stream)
+{
+    struct rpc_channel *channel = stream->channel;
+    struct rpc_guard *guard = atomic_load(&channel->rpc->server_check);
+    uint32_t rules = rpc__guard_rules(guard);
+    if (stream->turned_away || rules == 0 || rules == stream->rules) {
+        return !stream->turned_away;
+    }
+    stream->rules = rules;
+    if (stream->caller == NULL) {
+        stream->caller = rpc__caller_create(stream->call, &(grpc_metadata_array){0}, stream->peer);
+    }
+    stream->turned_away = !guard->accepts_server(guard->context, &stream->caller->known);
+    if (stream->turned_away) {
+        /* The server may have a new certificate by now. An outdated generation forces a handshake. */
+        pthread_mutex_lock(&channel->lock);
+        channel->tls_generation--;
+        pthread_mutex_unlock(&channel->lock);
+        rpc_stream_cancel(stream);
+    }
+    return !stream->turned_away;
+}
+
+bool rpc_stream_has_old_certificate(const struct rpc_stream *stream)
+{
+    return stream->tls_generation != rpc__tls_generation(stream->queue->rpc);
+}
+
+void rpc_server_set_filter(struct rpc_server *server, rpc_filter_fn filter, void *context)
+{
+    server->filter = filter;
+    server->filter_context = context;
+}

@@ -1,0 +1,33 @@
+/* See delegate.h. */
+#include "base/rpc/delegate.h"
+
+#include "base/rpc/rpc_internal.h"
+#include <string.h>
+
+void rpc__add_token(struct rpc *rpc, const char *token)
+{
+    struct buf value = {0};
+    buf_append_bytes(&value, bytes_of_string("Bearer "));
+    buf_append_bytes(&value, bytes_of_string(token));
+    rpc->credentials[rpc->credential_count++] = (grpc_metadata){
+        .key = grpc_slice_from_static_string("authorization"),
+        .value = grpc_slice_from_copied_buffer((const char *)value.data, value.size)};
+    explicit_bzero(value.data, value.size);
+    buf_deinit(&value);
+}
+
+struct rpc *rpc_delegate_create(struct rpc *base, const char *token, struct bytes forwarded)
+{
+    ASSERT(base->base == NULL);
+    ASSERT(token[0] != '\0'); /* without a token, the calls would have the server's permissions */
+    struct rpc *rpc = mem_calloc(1, sizeof(*rpc));
+    rpc->base = base;
+    rpc->timers = base->timers;
+    pthread_mutex_init(&rpc->lock, NULL);
+    pthread_cond_init(&rpc->idle, NULL);
+    rpc__add_token(rpc, token);
+    rpc->credentials[rpc->credential_count++] = (grpc_metadata){
+        .key = grpc_slice_from_static_string(RPC__FORWARDED_KEY),
+        .value = grpc_slice_from_copied_buffer((const char *)forwarded.data, forwarded.size)};
+    return rpc;
+}

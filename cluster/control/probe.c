@@ -1,0 +1,84 @@
+/* See probe.h. */
+#include "cluster/control/probe.h"
+
+#include "client/client_rpc.h"
+#include "cluster/control/json_call.h"
+#include "cluster/placement/topology.h"
+#include "proto/methods.h"
+
+#include <semaphore.h>
+
+struct question {
+    struct probe *probe;
+    struct rpc_channel *channel;
+    sem_t *answered;
+};
+
+static int read_answer(struct probe *probe, struct bytes reply)
+{
+    struct msg_json_response response = {0};
+    if (msg_json_response_decode(reply, &response) != 0 || response.json.size == 0) {
+        return ERR_PROTOCOL;
+    }
+    json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
+    probe->is_member = json_flag(body, "member");
+    probe->run_id = json_uint(body, "run");
+    const json_t *nonces = json_object_get(body, "nonces");
+    for (size_t i = 0; i < PROBE_NONCES; i++) {
+        probe->nonces[i] = (uint64_t)json_integer_value(json_array_get(nonces, i));
+    }
+    int error = topology_parse_address(bytes_of_string(json_text(body, "address")), probe->node);
+    error = error != 0
+                ? error
+                : topology_parse_address(bytes_of_string(json_text(body, "seed")), probe->seed);
+    json_decref(body);
+    return error != 0 ? ERR_PROTOCOL : 0;
+}
+
+void probe_take_result(struct probe *probe, const struct rpc_result *result)
+{
+    probe->error = result->error != 0 ? result->error : read_answer(probe, result->reply);
+    (void)snprintf(probe->text, sizeof(probe->text), "%s",
+                   result->error != 0 && result->text[0] != '\0' ? client__plain_text(result->text)
+                                                                 : err_text(probe->error));
+}
+
+static void answered(void *context, const struct rpc_result *result)
+{
+    struct question *question = context;
+    probe_take_result(question->probe, result);
+    (void)sem_post(question->answered);
+}
+
+void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count)
+{
+    struct question *questions = mem_calloc(count + 1, sizeof(*questions));
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + NS_PER_S;
+    sem_t done;
+    (void)sem_init(&done, 0, 0);
+    for (size_t i = 0; i < count; i++) {
+        struct question *question = &questions[i];
+        struct buf request = {0};
+        char address[ADDRESS_BYTES_MAX];
+        *question = (struct question){.probe = &probes[i], .answered = &done};
+        topology_address(probes[i].address, port_offset, address);
+        int error = rpc_channel_create(rpc, address, &question->channel);
+        error = error != 0 ? error
+                           : rpc_call_start(question->channel, METHOD_NODE_PROBE, &request,
+                                            deadline_ns, answered, question, NULL);
+        if (error != 0) {
+            answered(question, &(struct rpc_result){.error = error, .text = ""});
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        while (sem_wait(&done) != 0) {
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (questions[i].channel != NULL) {
+            rpc_channel_destroy(questions[i].channel);
+        }
+    }
+    (void)sem_destroy(&done);
+    free(questions);
+}

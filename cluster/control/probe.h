@@ -1,0 +1,27 @@
+/* Node.Probe: asks several nodes at once whether they belong to a cluster. */
+#ifndef CONTROL_PROBE_H
+#define CONTROL_PROBE_H
+
+#include "base/rpc/rpc.h"
+#include "proto/limits.h"
+
+enum { PROBE_NONCES = 32 }; /* more heartbeats than a node sends while a probe is in flight */
+
+struct probe {
+    char address[ADDRESS_BYTES_MAX]; /* to ask; set by the caller */
+    /* Results: */
+    int error; /* ERR_UNSUPPORTED: a server answers, but it is not a node */
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    bool is_member;
+    uint64_t run_id;               /* drawn when the node started; 0: a version before 0.4.0 */
+    uint64_t nonces[PROBE_NONCES]; /* of its last heartbeats, in any order; 0: unused */
+    char node[ADDRESS_BYTES_MAX];  /* the node's own address */
+    char seed[ADDRESS_BYTES_MAX];  /* the node that initializes its cluster */
+};
+
+/* Fills in the results, for a caller that makes the call itself. */
+void probe_take_result(struct probe *probe, const struct rpc_result *result);
+/* Blocks for about a second at most. `port_offset` is added to each address. */
+void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count);
+
+#endif

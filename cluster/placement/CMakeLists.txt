@@ -1,0 +1,1 @@
+skv_room(NAME cluster/placement USES base proto)

@@ -1,0 +1,1 @@
+skv_room(NAME cluster/policy USES base proto)

@@ -1,0 +1,58 @@
+/* The tables of commands. Each is defined beside its commands, and ends with an empty entry. */
+#ifndef REDIS_COMMANDS_GROUPS_H
+#define REDIS_COMMANDS_GROUPS_H
+
+#include "gateway/redis/commands/command.h"
+
+/* X(table, title). Neighbors with the same title form one section of the reference page. */
+/* clang-format off */
+#define COMMAND_GROUPS(X) \
+    /* keys and strings */ \
+    X(key_commands, "Keys") \
+    X(expiry_commands, "Keys") \
+    X(scan_commands, "Keys") \
+    X(flush_commands, "Keys") \
+    X(sort_commands, "Keys") \
+    X(string_commands, "Strings") \
+    X(lcs_commands, "Strings") \
+    X(bitfield_commands, "Bitmaps") \
+    X(bitmap_commands, "Bitmaps") \
+    \
+    /* lists */ \
+    X(list_commands, "Lists") \
+    X(list_end_commands, "Lists") \
+    \
+    /* hashes, sets and sorted sets */ \
+    X(hash_commands, "Hashes") \
+    X(set_commands, "Sets") \
+    X(zset_commands, "Sorted sets") \
+    X(zset_range_commands, "Sorted sets") \
+    X(zset_pop_commands, "Sorted sets") \
+    X(zset_algebra_commands, "Sorted sets") \
+    \
+    /* streams and pub/sub */ \
+    X(stream_write_commands, "Streams") \
+    X(stream_read_commands, "Streams") \
+    X(stream_info_commands, "Streams") \
+    X(subscribe_commands, "Pub/sub") \
+    X(publish_commands, "Pub/sub") \
+    \
+    /* scripts */ \
+    X(script_commands, "Scripts") \
+    \
+    /* the connection and the server */ \
+    X(connection_commands, "Connection") \
+    X(client_commands, "Connection") \
+    X(info_commands, "Server") \
+    X(config_commands, "Server") \
+    X(memory_commands, "Server") \
+    X(introspection_commands, "Server") \
+    \
+    /* transactions */ \
+    X(multi_commands, "Transactions")
+/* clang-format on */
+
+#define COMMAND_GROUP_DECLARE(table, title) extern const struct command(table)[];
+COMMAND_GROUPS(COMMAND_GROUP_DECLARE)
+
+#endif

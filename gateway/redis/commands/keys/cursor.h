@@ -1,0 +1,18 @@
+/* SCAN cursors. A position is a key, but clients parse a cursor as an integer, some as a double. So
+ * a cursor is a random number below 2^53 that names a row with a TTL:
+ *
+ *   PREFIX "cursor:" DB ":" CURSOR    the Redis key at which the scan continues
+ *
+ * If the row cannot be written, for example by a read-only user, this gateway keeps the position in
+ * memory instead. */
+#ifndef REDIS_COMMANDS_KEYS_CURSOR_H
+#define REDIS_COMMANDS_KEYS_CURSOR_H
+
+#include "gateway/redis/commands/keys/listing.h"
+
+/* Suspends. Never returns 0. The cursor is valid at once, even if the transaction fails. */
+uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing);
+/* Suspends. Sets the position. False: the listing's database has no such cursor. */
+bool key_cursor_load(struct tx *tx, uint64_t cursor, struct key_listing *listing);
+
+#endif

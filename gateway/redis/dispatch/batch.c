@@ -1,0 +1,211 @@
+/* Runs a batch's commands in one transaction, and delivers the outcome to their sessions. */
+#include "gateway/redis/dispatch/internal.h"
+
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/metrics.h"
+
+METRIC(redis_unknown_outcome_count, COUNTER, "connections closed because an outcome was unknown")
+METRIC_TIMES(redis_command_seconds, "time from the start of a command's transaction to its end")
+
+static void reply_overflows(void *tx)
+{
+    tx_abort(tx, "ERR the reply would exceed %d MiB; read the data in parts",
+             REPLY_BYTES_MAX >> 20);
+}
+
+static void reply_grows(void *tx, size_t size)
+{
+    tx_charge(tx, size);
+}
+
+static struct call call_of(struct tx *tx, struct session_state *state,
+                           const struct request *request)
+{
+    return (struct call){.tx = tx,
+                         .session = &state->session,
+                         .command = request->command,
+                         .argc = request->argc,
+                         .argv = request->argv,
+                         .reply = &state->reply,
+                         .db = state->turn.db,
+                         .block = &state->block};
+}
+
+static void prepare_turn(struct tx *tx, struct session_state *state)
+{
+    buf_clear(&state->reply.buf);
+    state->reply.resp3 = state->session.resp3;
+    state->reply.overflow = reply_overflows;
+    state->reply.grows = reply_grows;
+    state->reply.context = tx;
+    state->turn.done_count = 0;
+    state->turn.db = state->session.db;
+    state->block.requested = false;
+    state->block.woken = false;
+    popped_discard(state->block.popped);
+    state->block.popped = NULL;
+    const struct request *request = state->queue.first;
+    for (size_t i = 0; i < state->turn.request_count; i++, request = request->next) {
+        struct call call = call_of(tx, state, request);
+        command_prefetch(&call);
+    }
+    if (multi_is_exec(state->queue.first)) {
+        multi_prefetch(tx, state);
+    }
+}
+
+static bool starts_with(const struct session_state *state, unsigned flags)
+{
+    return (state->queue.first->command->flags & flags) == flags;
+}
+
+/* No client would receive the element. */
+static bool is_abandoned_pop(const struct session_state *state)
+{
+    return starts_with(state, COMMAND_BLOCKING) &&
+           (state->session.connection == NULL ||
+            (state->session.gave_up && starts_with(state, COMMAND_WRITE)));
+}
+
+/* Requests that do not fit stay in the queue for the next turn. */
+static void run_turn(struct tx *tx, struct batch *batch, struct session_state *state)
+{
+    const struct request *request = state->queue.first;
+    if (is_abandoned_pop(state)) {
+        state->session.quit = true;
+        return;
+    }
+    for (; state->turn.done_count < state->turn.request_count; request = request->next) {
+        if (batch->current != NULL &&
+            (tx_is_full(tx) || state->reply.buf.size > SESSION_UNSENT_BYTES_MAX)) {
+            return;
+        }
+        struct call call = call_of(tx, state, request);
+        batch->current = request;
+        batch->current_state = state;
+        command_run(&call);
+        state->turn.db = call.db;
+        state->turn.done_count++;
+    }
+}
+
+static void notify_changes(void *tx, bool committed)
+{
+    for (size_t i = tx_changed_count(tx); committed && i-- > 0;) {
+        interest_notify(tx_changed_at(tx, i));
+    }
+}
+
+static void run_turns(struct tx *tx, void *context)
+{
+    struct batch *batch = context;
+    batch->current = NULL;
+    if (batch->writes) {
+        tx_cleanup(tx, notify_changes, tx);
+    }
+    struct session_state *first = TAILQ_FIRST(&batch->sessions);
+    bool may_block = false;
+    for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
+        prepare_turn(tx, state);
+        may_block |= starts_with(state, COMMAND_BLOCKING);
+    }
+    /* A pop should wait for an outage in its read, because a commit is costly to undo. */
+    if (batch->writes && !may_block) {
+        tx_expect_writes(tx);
+    }
+    for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
+        run_turn(tx, batch, state);
+        multi_note_reads(tx, &state->multi);
+    }
+    batch->current = NULL;
+    for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
+        if (state->turn.done_count > 0 && is_abandoned_pop(state)) {
+            tx_retry(tx); /* its client left while the batch waited for the cluster */
+        }
+    }
+}
+
+/* One command's failure must not fail the others in its batch, so they run again. */
+static void deliver_failure(const struct batch *batch, struct session_state *state,
+                            const struct tx_result *result)
+{
+    size_t count = state->turn.request_count;
+    buf_clear(&state->reply.buf);
+    if (result->outcome == SKV_UNKNOWN) {
+        /* RESP has no reply for this, and a client would take an error to mean "not done". */
+        metric_add(&redis_unknown_outcome_count, 1);
+        state->session.quit = true;
+    } else if (batch->request_count == 1 || store_is_outage(result->code) ||
+               result->code == SKV_NO_SPACE) {
+        for (size_t i = 0; i < count; i++) {
+            session__refuse(state, result->error);
+        }
+    } else if (result->code != SKV_INVALID || batch->current == NULL) {
+        state->solo_count = count;
+    } else if (state == batch->current_state) {
+        free(state->abort_error);
+        state->abort_error = mem_strdup(result->error);
+        state->aborted = batch->current;
+    }
+    session__complete(state, 0);
+}
+
+/* Sends the replies of blocking pops. Gives the elements that no client will receive. */
+static struct popped *hand_over_pops(struct batch *batch, enum skv_outcome outcome)
+{
+    struct popped *unsent = NULL;
+    for (struct session_state *state = TAILQ_FIRST(&batch->sessions); state != NULL;
+         state = TAILQ_NEXT(state, link)) {
+        struct session *session = &state->session;
+        if (outcome != SKV_DONE || session->connection == NULL) {
+            popped_move(&unsent, &state->block.popped);
+        } else if (state->block.popped != NULL) {
+            session->transport->send_popped(session->connection, buf_view(&state->reply.buf),
+                                            state->block.popped);
+            state->block.popped = NULL;
+            buf_clear(&state->reply.buf);
+        }
+    }
+    return unsent;
+}
+
+void batch_run(void *context)
+{
+    struct batch *batch = context;
+    struct tx_result result;
+    uint64_t started_ns = clock_now_ns(clock_system());
+    tx_run(batch->store, run_turns, batch, &result);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    metric_times_add(&redis_command_seconds, now_ns - started_ns, batch->request_count);
+    static uint64_t logged_ns;
+    if (result.outcome == SKV_UNKNOWN && log_rate_limit(&logged_ns, now_ns, NS_PER_S)) {
+        log_event(LOG_WARN, "redis.unknown_outcome", "reason=\"%s\"", skv_code_text(result.code));
+    }
+    scheduler_release(batch);
+    struct popped *unsent = hand_over_pops(batch, result.outcome);
+    for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
+        struct session_state *state = next;
+        next = TAILQ_NEXT(state, link);
+        state->reply.overflow = NULL;
+        state->reply.grows = NULL;
+        if (result.outcome != SKV_DONE) {
+            deliver_failure(batch, state, &result);
+        } else if (state->block.requested) {
+            block_park(state);
+        } else {
+            state->session.db = state->turn.db;
+            state->session.resp3 = state->reply.resp3;
+            session__complete(state, state->turn.done_count);
+        }
+    }
+    if (result.doubt != NULL) {
+        popped__settle(unsent, batch->store, result.doubt);
+    } else if (result.outcome == SKV_DONE && unsent != NULL) {
+        popped_put_back(unsent);
+    } else {
+        popped_discard(unsent);
+    }
+    store_unref(batch->store);
+    free(batch);
+}

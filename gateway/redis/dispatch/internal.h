@@ -1,0 +1,160 @@
+/* What the files of the dispatcher share.
+ *
+ * A session's turn is the next few requests of its queue. A batch is the turns that run in one
+ * transaction. A session has one turn at a time, which keeps a pipeline in order.
+ *
+ *   IDLE --session.c--> WAITING --scheduler.c--> RUNNING --batch.c--> IDLE
+ *                          ^                        |
+ *                          '---blocking.c--- PARKED <' */
+#ifndef REDIS_DISPATCH_INTERNAL_H
+#define REDIS_DISPATCH_INTERNAL_H
+
+#include "base/containers/array.h"
+#include "gateway/redis/commands/command.h"
+#include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/runtime/loop.h"
+
+#include <sys/queue.h>
+
+enum session_phase { SESSION_IDLE, SESSION_WAITING, SESSION_RUNNING, SESSION_PARKED };
+
+enum { BATCH_REQUESTS_MAX = 896, BATCH_BYTES_MAX = 1024 * 1024 };
+
+struct request_queue {
+    struct request *first;
+    struct request *last;
+    size_t count;
+    size_t bytes;
+};
+
+/* A session's interest in a key, for WATCH or for a blocking command. */
+struct interest {
+    TAILQ_ENTRY(interest) link;
+    struct interest *next; /* of the same session and purpose */
+    struct interesting_key *key;
+    struct session_state *state;
+    struct row_listener *listener; /* NULL for WATCH */
+    uint64_t version;              /* for WATCH */
+};
+
+struct interesting_key {
+    TAILQ_HEAD(interest_list, interest) interests; /* oldest first */
+    size_t blocked_count;
+    uint32_t db;
+    struct bytes name;
+};
+
+struct turn {
+    size_t request_count;
+    size_t bytes;
+    bool writes; /* or reads a key on which clients are blocked, which are served first */
+    bool blind;  /* all its commands write without reading */
+    bool alone;
+    /* The results of the current run. */
+    size_t done_count;
+    uint32_t db;
+};
+
+struct block {
+    bool requested; /* by the current run, with: */
+    uint64_t timeout_ms;
+    struct buf keys;     /* { sized key } */
+    struct buf rewrites; /* { varint index, sized argument } */
+
+    struct popped *popped; /* by the current run, or NULL */
+
+    struct interest *interests; /* not NULL while the session is blocked */
+    struct buf arguments;       /* the rewrites that the request points into */
+    struct event *timer;
+    uint64_t deadline_ms;
+    bool woken;    /* a key may have changed since the current run began */
+    bool canceled; /* it ends with `error`, or with a null reply, unless the current run succeeds */
+    char *error;
+};
+
+struct multi {
+    bool open;
+    bool refused;       /* a command could not be queued */
+    bool watch_touched; /* a watched key that was absent is known to have changed */
+    struct request_queue queue;
+    struct interest *watches;
+};
+
+struct session_state {
+    struct session session; /* first, so that a session's pointer is its state's */
+    enum session_phase phase;
+    struct loop_task advance;
+    struct request_queue queue;
+    struct reply reply;
+    TAILQ_ENTRY(session_state) link; /* in the scheduler's queue, or in a batch */
+    struct turn turn;
+    ARRAY(uint64_t) key_hashes; /* of the turn */
+    size_t solo_count;          /* the next so many requests each get a transaction of their own */
+    const struct request *aborted; /* it has aborted a batch, and its reply is `abort_error` */
+    char *abort_error;
+    size_t interest_bytes;
+    struct multi multi;
+    struct block block;
+};
+
+struct batch {
+    TAILQ_HEAD(, session_state) sessions;
+    struct store *store;
+    size_t request_count;
+    size_t bytes;
+    uint64_t pass; /* of the scheduler; the batch accepts turns only during that pass */
+    bool writes;
+    bool alone;
+    /* The request that is running, if any. */
+    struct session_state *current_state;
+    const struct request *current;
+};
+
+/* ---- session.c ---- */
+extern struct session_totals session__totals;
+void request_queue_push(struct request_queue *queue, struct request *request); /* takes */
+struct request *request_queue_pop(struct request_queue *queue);                /* gives */
+void session__set_phase(struct session_state *state, enum session_phase phase);
+/* Sends state->reply as the replies to the first `count` requests, and makes the session idle. */
+void session__complete(struct session_state *state, size_t count);
+/* Answers the first request, which was not executed, with an error. */
+void session__refuse(struct session_state *state, const char *error);
+
+/* ---- scheduler.c ---- */
+/* Forms the session's turn, and queues it. The first request must be valid. */
+void scheduler_submit(struct session_state *state);
+/* Moves a waiting turn to the front. */
+void scheduler_prioritize(struct session_state *state);
+void scheduler_release(struct batch *batch);
+
+/* ---- batch.c ---- */
+void batch_run(void *context); /* a fiber; takes the batch */
+
+/* ---- interest.c ---- */
+struct interesting_key *interest_find_key(uint32_t db, struct bytes name); /* or NULL */
+/* Adds it to `list`. */
+struct interest *interest_add(struct interest **list, struct session_state *state, uint32_t db,
+                              struct bytes name);
+void interest_remove_all(struct interest **list);
+/* Notifies the sessions that this gateway has committed a change. */
+void interest_notify(const struct object *object);
+
+/* ---- blocking.c ---- */
+/* After a committed run in which the first request called call_block. */
+void block_park(struct session_state *state);
+void block_wake(struct session_state *state);
+void block_clear(struct session_state *state);
+
+/* ---- popped.c ---- */
+/* Suspends. Takes `list` and `doubt`, and puts the elements back if the commit was executed. */
+void popped__settle(struct popped *list, struct store *store, struct tx_doubt *doubt);
+
+/* ---- multi.c ---- */
+bool multi_is_exec(const struct request *request);
+void multi_prefetch(struct tx *tx, const struct session_state *state);
+/* After a turn. If it saw a watched key that was absent, EXEC fails even once that is absent again. */
+void multi_note_reads(const struct tx *tx, struct multi *multi);
+/* Ends MULTI, and forgets the watched keys. */
+void multi_clear(struct session_state *state);
+
+#endif

@@ -1,0 +1,173 @@
+/* MULTI, EXEC and WATCH. The session queues the commands, and clears the queue after EXEC's reply. */
+#include "gateway/redis/dispatch/internal.h"
+
+#include "gateway/redis/commands/groups.h"
+
+static struct session_state *state_of(const struct call *call)
+{
+    return (struct session_state *)call->session;
+}
+
+static void clear_watches(struct multi *multi)
+{
+    interest_remove_all(&multi->watches);
+    multi->watch_touched = false;
+}
+
+void multi_clear(struct session_state *state)
+{
+    clear_watches(&state->multi);
+    while (state->multi.queue.first != NULL) {
+        free(request_queue_pop(&state->multi.queue));
+    }
+    state->multi = (struct multi){0};
+}
+
+int64_t session_multi_count(const struct session *session)
+{
+    const struct multi *multi = &((const struct session_state *)session)->multi;
+    return multi->open ? (int64_t)multi->queue.count : -1;
+}
+
+size_t session_multi_bytes(const struct session *session)
+{
+    const struct session_state *state = (const struct session_state *)session;
+    return state->multi.queue.bytes + state->interest_bytes;
+}
+
+static void run_multi(struct call *call)
+{
+    if (state_of(call)->multi.open) {
+        reply_error(call->reply, "ERR MULTI calls can not be nested");
+        return;
+    }
+    state_of(call)->multi.open = true;
+    reply_ok(call->reply);
+}
+
+static void run_discard(struct call *call)
+{
+    if (!state_of(call)->multi.open) {
+        reply_error(call->reply, "ERR DISCARD without MULTI");
+        return;
+    }
+    multi_clear(state_of(call));
+    reply_ok(call->reply);
+}
+
+static bool is_watching(const struct session_state *state, const struct object *object)
+{
+    const struct interesting_key *key = interest_find_key(object->db, object->key);
+    const struct interest *interest = key != NULL ? TAILQ_FIRST(&key->interests) : NULL;
+    while (interest != NULL && interest->state != state) {
+        interest = TAILQ_NEXT(interest, link);
+    }
+    return interest != NULL;
+}
+
+static void run_watch(struct call *call)
+{
+    struct session_state *state = state_of(call);
+    if (state->multi.open) {
+        reply_error(call->reply, "ERR WATCH inside MULTI is not allowed");
+        return;
+    }
+    for (size_t i = 1; i < call->argc; i++) {
+        struct object *object = tx_get(call->tx, call->db, call->argv[i]);
+        if (!is_watching(state, object)) {
+            interest_add(&state->multi.watches, state, object->db, object->key)->version =
+                object_version(object);
+        }
+    }
+    reply_ok(call->reply);
+}
+
+static void run_unwatch(struct call *call)
+{
+    if (!call->nested) { /* EXEC may run again, and then needs them */
+        clear_watches(&state_of(call)->multi);
+    }
+    reply_ok(call->reply);
+}
+
+static void bind_request(struct call *call, const struct request *request)
+{
+    call->command = request->command;
+    call->argc = request->argc;
+    call->argv = request->argv;
+}
+
+void multi_prefetch(struct tx *tx, const struct session_state *state)
+{
+    for (const struct interest *watch = state->multi.watches; watch != NULL; watch = watch->next) {
+        tx_prefetch(tx, watch->key->db, watch->key->name);
+    }
+    struct call call = {.tx = tx, .db = state->session.db};
+    for (const struct request *request = state->multi.queue.first;
+         request != NULL && strcmp(request->command->name, "select") != 0;
+         request = request->next) {
+        bind_request(&call, request);
+        command_prefetch(&call);
+    }
+}
+
+void multi_note_reads(const struct tx *tx, struct multi *multi)
+{
+    for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
+        multi->watch_touched |=
+            watch->version == 0 && tx_has_found(tx, watch->key->db, watch->key->name);
+    }
+}
+
+static bool watches_hold(struct tx *tx, const struct multi *multi)
+{
+    for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
+        if (object_version(tx_get(tx, watch->key->db, watch->key->name)) != watch->version) {
+            return false;
+        }
+    }
+    return !multi->watch_touched;
+}
+
+static void run_exec(struct call *call)
+{
+    const struct multi *multi = &state_of(call)->multi;
+    if (!multi->open) {
+        reply_error(call->reply, "ERR EXEC without MULTI");
+    } else if (multi->refused) {
+        reply_error(call->reply, "EXECABORT Transaction discarded because of previous errors.");
+    } else if (!watches_hold(call->tx, multi)) {
+        reply_null_array(call->reply);
+    } else {
+        struct call nested = *call;
+        nested.nested = true;
+        nested.block = NULL;
+        reply_array(call->reply, multi->queue.count);
+        for (const struct request *request = multi->queue.first; request; request = request->next) {
+            bind_request(&nested, request);
+            command_run(&nested);
+        }
+        call->db = nested.db;
+    }
+}
+
+bool multi_is_exec(const struct request *request)
+{
+    return request->command != NULL && request->command->run == run_exec;
+}
+
+enum { CONTROL = COMMAND_NO_SCRIPT | COMMAND_NO_QUEUE };
+
+const struct command multi_commands[] = {
+    {"multi", run_multi, 1, .flags = CONTROL | COMMAND_ALONE},
+    {"exec", run_exec, 1, .flags = CONTROL,
+     .difference = "A missing permission, a full quota or an exceeded limit discards the whole "
+                   "transaction at EXEC."},
+    {"discard", run_discard, 1, .flags = CONTROL | COMMAND_ALONE},
+    {"watch", run_watch, -2, CONTROL | COMMAND_ALONE, .keys = {1, -1, 1, 0},
+     .difference = "EXEC still runs if another gateway created a missing key and deleted it again, "
+                   "unless the client read it in between. "
+                   "Under heavy contention, EXEC can fail although the value is unchanged."},
+    {"unwatch", run_unwatch, 1, .flags = COMMAND_NO_SCRIPT | COMMAND_ALONE},
+    {0},
+};

@@ -1,0 +1,241 @@
+/* A session's queue of requests, and the checks that come before a command runs. */
+#include "gateway/redis/dispatch/session.h"
+
+#include "base/assert.h"
+#include "base/metrics.h"
+#include "gateway/redis/dispatch/internal.h"
+#include "gateway/redis/pubsub/pubsub.h"
+
+#include <stdio.h>
+
+enum { IDLE_BUFFER_BYTES_MAX = 16 * 1024, MULTI_BYTES_MAX = 512 * 1024 * 1024 };
+
+METRIC(redis_command_count, COUNTER, "commands that the gateway has answered")
+
+struct session_totals session__totals;
+
+struct session_totals session_totals(void)
+{
+    session__totals.commands = metric_get(&redis_command_count);
+    return session__totals;
+}
+
+void request_queue_push(struct request_queue *queue, struct request *request)
+{
+    request->next = NULL;
+    *(queue->first == NULL ? &queue->first : &queue->last->next) = request;
+    queue->last = request;
+    queue->count++;
+    queue->bytes += request->memory_bytes;
+    session__totals.queued_bytes += request->memory_bytes;
+}
+
+struct request *request_queue_pop(struct request_queue *queue)
+{
+    struct request *request = queue->first;
+    ASSERT(request != NULL);
+    queue->first = request->next;
+    queue->count--;
+    queue->bytes -= request->memory_bytes;
+    session__totals.queued_bytes -= request->memory_bytes;
+    return request;
+}
+
+void session__set_phase(struct session_state *state, enum session_phase phase)
+{
+    session__totals.running -= state->phase == SESSION_WAITING || state->phase == SESSION_RUNNING;
+    session__totals.running += phase == SESSION_WAITING || phase == SESSION_RUNNING;
+    state->phase = phase;
+}
+
+static void retire_first(struct session_state *state)
+{
+    struct request *request = request_queue_pop(&state->queue);
+    if (multi_is_exec(request) && state->multi.open) {
+        multi_clear(state);
+    }
+    if (request == state->aborted) {
+        state->aborted = NULL;
+    }
+    state->solo_count -= state->solo_count > 0;
+    free(request);
+}
+
+void session__complete(struct session_state *state, size_t count)
+{
+    struct session *session = &state->session;
+    if (count > 0 && state->block.interests != NULL) {
+        block_clear(state);
+    }
+    for (size_t i = 0; i < count; i++) {
+        retire_first(state);
+    }
+    metric_add(&redis_command_count, count);
+    session->queued_bytes = state->queue.bytes;
+    session__set_phase(state, SESSION_IDLE);
+    if (session->connection != NULL && state->reply.buf.size > 0) {
+        session->transport->send(session->connection, buf_view(&state->reply.buf));
+        session->transport->progress(session->connection);
+    }
+    if (session->connection != NULL && session->quit) {
+        session->transport->close(session->connection, true);
+    }
+    buf_clear(&state->reply.buf);
+    if (state->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
+        buf_deinit(&state->reply.buf);
+    }
+    if (state->queue.first != NULL || session->connection == NULL) {
+        loop_defer(&state->advance);
+    }
+}
+
+void session__refuse(struct session_state *state, const char *error)
+{
+    if (multi_is_exec(state->queue.first)) {
+        reply_error(&state->reply, "EXECABORT Transaction discarded because of: %s",
+                    strncmp(error, "ERR ", 4) == 0 ? error + 4 : error);
+    } else {
+        reply_error(&state->reply, "%s", error);
+    }
+    state->multi.refused |= state->multi.open;
+    session__complete(state, 1);
+}
+
+static bool must_queue(const struct session_state *state, const struct command *command)
+{
+    return state->multi.open && (command->flags & COMMAND_NO_QUEUE) == 0;
+}
+
+/* Returns why the request may not run, or NULL. The text may be in `text`. */
+static const char *check(struct session_state *state, struct request *request, struct reply *text)
+{
+    const struct command *command = request->command;
+    if (request == state->aborted) {
+        return state->abort_error;
+    }
+    if (command == NULL) {
+        (void)command_lookup(request->argc, request->argv, text, &request->command);
+    } else if (state->session.store == NULL && (command->flags & COMMAND_NO_AUTH) == 0) {
+        return "NOAUTH Authentication required.";
+    } else if (state->multi.open && (command->flags & COMMAND_NO_MULTI) != 0) {
+        return "ERR Command not allowed inside a transaction";
+    } else if (must_queue(state, command) && state->multi.queue.bytes > MULTI_BYTES_MAX) {
+        return "OOM the transaction is larger than 512 MiB; split it";
+    } else if (!state->session.resp3 && (command->flags & COMMAND_SUBSCRIBED) == 0 &&
+               pubsub_is_subscribed(&state->session)) {
+        reply_error(
+            text,
+            "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / "
+            "RESET are allowed in this context",
+            command->name);
+    } else {
+        return NULL;
+    }
+    ASSERT(text->buf.data != NULL);
+    text->buf.data[text->buf.size - 2] = '\0'; /* "-TEXT\r\n" */
+    return (const char *)text->buf.data + 1;
+}
+
+static void start_first(struct session_state *state)
+{
+    struct request *request = state->queue.first;
+    struct reply text = {0};
+    const char *error = check(state, request, &text);
+    state->session.last_command = request->command;
+    if (error != NULL) {
+        session__refuse(state, error);
+        buf_deinit(&text.buf);
+    } else if (must_queue(state, request->command)) {
+        request_queue_push(&state->multi.queue, request_queue_pop(&state->queue));
+        metric_add(&redis_command_count, 1);
+        reply_status(&state->reply, "QUEUED");
+        session__complete(state, 0);
+    } else {
+        scheduler_submit(state);
+    }
+}
+
+static void destroy(struct session_state *state)
+{
+    while (state->queue.first != NULL) {
+        retire_first(state);
+    }
+    block_clear(state);
+    session_reset(&state->session);
+    store_unref(state->session.store);
+    buf_deinit(&state->reply.buf);
+    ARRAY_DEINIT(&state->key_hashes);
+    free(state->abort_error);
+    free(state);
+}
+
+static bool has_work(const struct session_state *state)
+{
+    return state->phase == SESSION_IDLE && state->queue.first != NULL && !state->session.quit;
+}
+
+static bool is_congested(const struct session *session)
+{
+    return session->connection != NULL &&
+           session->transport->unsent_bytes(session->connection) > SESSION_UNSENT_BYTES_MAX;
+}
+
+static void advance(void *context)
+{
+    struct session_state *state = context;
+    if (state->phase == SESSION_WAITING || state->phase == SESSION_RUNNING) {
+        return;
+    }
+    if (state->session.connection == NULL && !has_work(state)) {
+        destroy(state);
+        return;
+    }
+    while (has_work(state) && !is_congested(&state->session)) {
+        start_first(state);
+    }
+}
+
+struct session *session_open(const struct session_transport *transport, void *connection,
+                             struct store *store)
+{
+    struct session_state *state = mem_calloc(1, sizeof(*state));
+    state->session = (struct session){.transport = transport, .connection = connection};
+    state->advance = (struct loop_task){.run = advance, .context = state};
+    session_set_store(&state->session, store);
+    return &state->session;
+}
+
+void session_close(struct session *session)
+{
+    session->connection = NULL;
+    session_resume(session);
+}
+
+void session_submit(struct session *session, struct request *request)
+{
+    struct session_state *state = (struct session_state *)session;
+    if (command_lookup(request->argc, request->argv, NULL, &request->command) != COMMAND_FOUND) {
+        request->command = NULL;
+    }
+    request_queue_push(&state->queue, request);
+    session->queued_bytes = state->queue.bytes;
+    session_resume(session);
+}
+
+void session_resume(struct session *session)
+{
+    loop_defer(&((struct session_state *)session)->advance);
+}
+
+void session_set_store(struct session *session, struct store *store)
+{
+    struct store *previous = session->store;
+    session->store = store != NULL ? store_ref(store) : NULL;
+    store_unref(previous);
+}
+
+void session_reset(struct session *session)
+{
+    multi_clear((struct session_state *)session);
+    pubsub_session_reset(session);
+}

@@ -1,0 +1,214 @@
+/* Writes keys to the target. A value that fits into one chunk is replaced atomically, with its TTL.
+ * A larger one takes many commands, and INCOMPLETE_KEY holds its name meanwhile. After an
+ * interruption, every other key in the target is therefore complete. */
+#include "gateway/redis/import/internal.h"
+
+#include <ctype.h>
+
+#define INCOMPLETE_KEY "shardkv-redis:import:incomplete"
+#define EXEC_ABORTED   "EXECABORT Transaction discarded because of: "
+
+enum { UNSENT_BYTES_MAX = 4 * 1024 * 1024, PENDING_COMMANDS_MAX = 4096 };
+
+struct copier {
+    struct import *import;
+    ARRAY(struct bytes) pending; /* the key of each command whose reply has not been read */
+};
+
+/* ---- replies ---- */
+
+/* Why the target cannot store this value, or NULL. Codes other than ERR, such as OOM and TRYAGAIN,
+ * describe the state of the target. EXEC quotes those codes, and omits ERR. */
+static const char *find_refusal(const redisReply *reply)
+{
+    if (remote_is_error(reply, EXEC_ABORTED)) {
+        const char *reason = reply->str + strlen(EXEC_ABORTED);
+        return isupper((uint8_t)reason[0]) && isupper((uint8_t)reason[1]) ? NULL : reason;
+    }
+    return remote_is_error(reply, "ERR ") ? reply->str + strlen("ERR ") : NULL;
+}
+
+static void check_reply(struct import *import, struct bytes key, const redisReply *reply)
+{
+    const char *refusal = find_refusal(reply);
+    if (refusal != NULL) {
+        import__report_loss(import, key, IMPORT_LOSS_TOTAL, refusal);
+    } else if (reply->type == REDIS_REPLY_ERROR && !import__is_uncopyable(import, key)) {
+        import__report_key(import, key, "the write failed");
+        remote_fail(import->target, "%s", reply->str);
+    }
+}
+
+static void flush(struct copier *copier)
+{
+    for (size_t i = 0; i < copier->pending.count; i++) {
+        const redisReply *reply = remote_read(copier->import->target);
+        check_reply(copier->import, copier->pending.items[i], reply);
+        for (size_t k = 0; k < reply->elements; k++) {
+            check_reply(copier->import, copier->pending.items[i], reply->element[k]);
+        }
+    }
+    copier->pending.count = 0;
+}
+
+/* Attributes the commands since the last call to `key`, and bounds the pipeline. */
+static void track(struct copier *copier, struct bytes key)
+{
+    const struct remote *target = copier->import->target;
+    while (copier->pending.count < remote_pending_count(target)) {
+        ARRAY_PUSH(&copier->pending, key);
+    }
+    if (remote_unsent_bytes(target) >= UNSENT_BYTES_MAX ||
+        copier->pending.count >= PENDING_COMMANDS_MAX) {
+        flush(copier);
+    }
+}
+
+/* ---- commands ---- */
+
+static void write_entry(struct remote *target, const struct value_reader *value,
+                        const redisReply *entry)
+{
+    const redisReply *fields = remote_element(value->remote, entry, 1, REDIS_REPLY_ARRAY);
+    remote_begin(target, "XADD", value->key, 1 + fields->elements);
+    remote_add(target, remote_string_at(value->remote, entry, 0));
+    for (size_t i = 0; i < fields->elements; i++) {
+        remote_add(target, remote_string_at(value->remote, fields, i));
+    }
+}
+
+static void write_chunk(struct remote *target, const struct value_reader *value,
+                        struct value_chunk chunk)
+{
+    static const char *const commands[] = {
+        [VALUE_LIST] = "RPUSH", [VALUE_SET] = "SADD", [VALUE_ZSET] = "ZADD", [VALUE_HASH] = "HSET"};
+    if (chunk.data == NULL) {
+        return;
+    }
+    if (value->kind == VALUE_STRING) {
+        remote_send(target, "APPEND %b %b", BINARY(value->key), chunk.data->str, chunk.count);
+    } else if (value->kind == VALUE_STREAM) {
+        for (size_t i = 0; i < chunk.count; i++) {
+            write_entry(target, value, chunk.data->element[i]);
+        }
+    } else if (chunk.count > 0) {
+        remote_begin(target, commands[value->kind], value->key, chunk.count);
+        for (size_t i = 0; i < chunk.count; i++) {
+            size_t index = value->kind == VALUE_ZSET ? i ^ 1 : i; /* ZADD takes the score first */
+            remote_add(target, remote_string_at(value->remote, chunk.data, index));
+        }
+    }
+}
+
+static void begin_value(struct remote *target, const struct value_reader *value)
+{
+    remote_send(target, "DEL %b", BINARY(value->key));
+    if (value->kind == VALUE_STREAM) { /* a stream exists even without entries */
+        remote_send(target, "XADD %b MAXLEN 0 0-1 field value", BINARY(value->key));
+        remote_send(target, "XSETID %b 0-0 ENTRIESADDED 0", BINARY(value->key));
+    }
+}
+
+static void finish_value(struct remote *target, const struct value_reader *value)
+{
+    const struct entry_id last = value->stream.last_id;
+    const struct entry_id deleted = value->stream.max_deleted_id;
+    if (value->stream.entries_added > 0) {
+        remote_send(target, "XSETID %b %llu-%llu ENTRIESADDED %lld MAXDELETEDID %llu-%llu",
+                    BINARY(value->key), last.ms, last.sequence, value->stream.entries_added,
+                    deleted.ms, deleted.sequence);
+    } else if (value->kind == VALUE_STREAM) {
+        remote_send(target, "XSETID %b %llu-%llu", BINARY(value->key), last.ms, last.sequence);
+    }
+    if (value->expire_at_ms != 0) {
+        remote_send(target, "PEXPIREAT %b %lld", BINARY(value->key),
+                    (long long)value->expire_at_ms);
+    }
+}
+
+static void write_small(struct remote *target, const struct value_reader *value,
+                        struct value_chunk chunk)
+{
+    if (chunk.data == NULL) {
+        remote_send(target, "DEL %b", BINARY(value->key));
+    } else if (value->kind != VALUE_STRING) {
+        remote_send(target, "MULTI");
+        begin_value(target, value);
+        write_chunk(target, value, chunk);
+        finish_value(target, value);
+        remote_send(target, "EXEC");
+    } else if (value->expire_at_ms != 0) {
+        remote_send(target, "SET %b %b PXAT %lld", BINARY(value->key), chunk.data->str, chunk.count,
+                    (long long)value->expire_at_ms);
+    } else {
+        remote_send(target, "SET %b %b", BINARY(value->key), chunk.data->str, chunk.count);
+    }
+}
+
+/* ---- keys ---- */
+
+static void copy_large(struct copier *copier, struct value_reader *value)
+{
+    struct remote *target = copier->import->target;
+    remote_send(target, "SET " INCOMPLETE_KEY " %b", BINARY(value->key));
+    track(copier, value->key);
+    flush(copier); /* a full target refuses the marker, but would still delete the old value */
+    begin_value(target, value);
+    while (!value->is_done && !import__is_uncopyable(copier->import, value->key)) {
+        value_request_chunk(value);
+        write_chunk(target, value, value_receive_chunk(value));
+        track(copier, value->key);
+    }
+    finish_value(target, value);
+    track(copier, value->key);
+    flush(copier); /* the marker must remain if a write has failed */
+    remote_send(target, "DEL " INCOMPLETE_KEY);
+    track(copier, value->key);
+}
+
+void import__copy(struct import *import, const struct key_batch *batch)
+{
+    struct copier copier = {.import = import};
+    struct value_reader values[IMPORT_BATCH_KEYS];
+    const size_t count = batch->count;
+    import__read_headers(import, import->source, batch, values);
+    for (size_t i = 0; i < count; i++) {
+        if (!values[i].is_done) {
+            value_request_chunk(&values[i]);
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        struct value_reader value = values[i]; /* a large value is read again from its start */
+        struct value_chunk chunk =
+            value.is_done ? (struct value_chunk){0} : value_receive_chunk(&value);
+        if (value.is_done) {
+            values[i].is_done = true;
+            write_small(import->target, &value, chunk);
+            track(&copier, value.key);
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (!values[i].is_done) {
+            copy_large(&copier, &values[i]);
+        }
+    }
+    flush(&copier);
+    ARRAY_DEINIT(&copier.pending);
+    for (size_t i = 0; i < count; i++) {
+        if (import__is_uncopyable(import, batch->keys[i])) { /* leave no part of it */
+            remote_send(import->target, "DEL %b", BINARY(batch->keys[i]));
+            remote_read_as(import->target, REDIS_REPLY_INTEGER);
+        }
+    }
+}
+
+void import__discard_incomplete(struct import *import)
+{
+    remote_send(import->target, "GET " INCOMPLETE_KEY);
+    const redisReply *name = remote_read(import->target);
+    if (name->type != REDIS_REPLY_NIL) {
+        remote_expect(import->target, name, REDIS_REPLY_STRING);
+        remote_send(import->target, "DEL %b " INCOMPLETE_KEY, name->str, name->len);
+        remote_read_as(import->target, REDIS_REPLY_INTEGER);
+    }
+}

@@ -1,0 +1,141 @@
+/* See import.h. This file handles the command line. */
+#include "gateway/redis/import/import.h"
+
+#include "base/clock.h"
+#include "gateway/redis/import/internal.h"
+#include "gateway/redis/server/options.h"
+
+#include <signal.h>
+
+static struct endpoint from;
+static struct endpoint to;
+static bool replace;
+static uint64_t passes_max = 5;
+static uint64_t timeout_ns = 120 * NS_PER_S;
+
+static const struct flag flags[] = {
+    {"from", FLAG_STRING, &from.url, 0, 0, true, "SHARDKV_IMPORT_FROM", "URL",
+     "the source, a standalone Redis; it is only read"},
+    {"to", FLAG_STRING, &to.url, 0, 0, true, "SHARDKV_IMPORT_TO", "URL", "the target, a gateway"},
+    {"replace", FLAG_BOOL, &replace, 0, 0, false, NULL, NULL,
+     "overwrite the target's keys that differ, and delete those that the source does not have"},
+    {"passes", FLAG_UINT, &passes_max, 0, 1000, false, NULL, "N",
+     "how many times at most to copy the keys that differ; 0 only compares"},
+    {"timeout", FLAG_DURATION, &timeout_ns, NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
+     "how long to wait for a connection or a reply"},
+    {"from-user", FLAG_STRING, &from.user_option, 0, 0, false, "SHARDKV_IMPORT_FROM_USER", "NAME",
+     "user on the source, unless the URL names one"},
+    {"from-password-file", FLAG_STRING, &from.password_file, 0, 0, false, NULL, "FILE",
+     "file with the source's password; alternatively, set SHARDKV_IMPORT_FROM_PASSWORD"},
+    {"from-tls-ca", FLAG_STRING, &from.tls_ca, 0, 0, false, NULL, "FILE",
+     "PEM CA certificates for verifying the source; defaults to the system's"},
+    {"from-tls-cert", FLAG_STRING, &from.tls_certificate, 0, 0, false, NULL, "FILE",
+     "PEM certificate to present to the source"},
+    {"from-tls-key", FLAG_STRING, &from.tls_key, 0, 0, false, NULL, "FILE",
+     "PEM private key for --from-tls-cert"},
+    {"to-user", FLAG_STRING, &to.user_option, 0, 0, false, "SHARDKV_IMPORT_TO_USER", "NAME",
+     "user on the target; optional, because a token names its user"},
+    {"to-password-file", FLAG_STRING, &to.password_file, 0, 0, false, NULL, "FILE",
+     "file with a shardkv token; alternatively, set SHARDKV_IMPORT_TO_PASSWORD"},
+    {"to-tls-ca", FLAG_STRING, &to.tls_ca, 0, 0, false, NULL, "FILE",
+     "PEM CA certificates for verifying the target; defaults to the system's"},
+    {"to-tls-cert", FLAG_STRING, &to.tls_certificate, 0, 0, false, NULL, "FILE",
+     "PEM certificate to present to the target"},
+    {"to-tls-key", FLAG_STRING, &to.tls_key, 0, 0, false, NULL, "FILE",
+     "PEM private key for --to-tls-cert"},
+};
+
+static const struct flag_set flag_set = {
+    .program = IMPORT_PROGRAM,
+    .summary = "Copy a running Redis into a gateway, and verify the copy.",
+    .usage = "",
+    .details = "A URL is HOST:PORT, redis://[USER:PASSWORD@]HOST[:PORT], or rediss://... for TLS.\n"
+               "All databases are copied, with types and TTLs. The exit code is 0 only if a full\n"
+               "comparison finds no difference and nothing had to be left out.\n\n"
+               "Without --replace, the import starts only if every key of the target equals the\n"
+               "source's, as in an empty target or after an interruption. No other client may\n"
+               "write to the target while the import runs.",
+    .examples = "shardkv-redis import --from redis://127.0.0.1:6380 --to redis://127.0.0.1:6379",
+    .flags = flags,
+    .count = sizeof(flags) / sizeof(flags[0]),
+};
+
+/* Other users can read a process's arguments. */
+static void erase_credentials(int argc, char **argv, const char *url)
+{
+    const char *at = strrchr(url, '@');
+    size_t url_size = strlen(url);
+    for (int i = 1; at != NULL && i < argc; i++) {
+        size_t size = strlen(argv[i]);
+        if (size >= url_size && argv[i] + (size - url_size) == url) {
+            memset(argv[i] + (size - url_size), '*', (size_t)(at - url));
+        }
+    }
+}
+
+static bool parse_endpoint(int argc, char **argv, const char *flag, struct endpoint *endpoint)
+{
+    const char *problem = endpoint_parse(endpoint);
+    if (problem != NULL) {
+        fprintf(stderr, IMPORT_PROGRAM ": %s: %s\n", flag, problem);
+    }
+    erase_credentials(argc, argv, endpoint->url);
+    return problem == NULL;
+}
+
+/* ERR_EXISTS: --help was given. For other errors, the message is printed. */
+static int parse_arguments(int argc, char **argv)
+{
+    char message[1024] = "";
+    int count = 0;
+    char **words = mem_calloc((size_t)argc + 1, sizeof(*words));
+    int error = flags_parse(&flag_set, argc, argv, words, &count, message, sizeof(message));
+    free(words);
+    if (error == ERR_EXISTS) {
+        return error;
+    }
+    if (error != 0 || count > 0) {
+        bool may_show_url =
+            error == 0 || strchr(message, '@') != NULL || strstr(message, "://") != NULL;
+        fprintf(stderr, IMPORT_PROGRAM ": %s\n",
+                may_show_url ? "unexpected argument; use --from URL --to URL" : message);
+        return ERR_INVALID;
+    }
+    from.password_option = getenv("SHARDKV_IMPORT_FROM_PASSWORD");
+    to.password_option = getenv("SHARDKV_IMPORT_TO_PASSWORD");
+    bool valid =
+        parse_endpoint(argc, argv, "--from", &from) && parse_endpoint(argc, argv, "--to", &to);
+    return valid ? 0 : ERR_INVALID;
+}
+
+static int run(void)
+{
+    signal(SIGPIPE, SIG_IGN);
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    struct import import = {0};
+    import.source = remote_open(&from, "source", (int)(timeout_ns / NS_PER_MS));
+    import.target = remote_open(&to, "target", (int)(timeout_ns / NS_PER_MS));
+    import__survey(&import);
+    if (passes_max > 0 && !replace && !import__target_is_subset(&import)) {
+        remote_fail(import.target, "it has data that differs from the source, so nothing was "
+                                   "copied; --replace overwrites or deletes all such keys");
+    }
+    bool is_complete = import__run_passes(&import, passes_max);
+    import__free_losses(&import);
+    remote_close(import.target);
+    remote_close(import.source);
+    return is_complete ? EXIT_SUCCESS : EXIT_FAILURE;
+}
+
+int import_main(int argc, char **argv)
+{
+    int error = parse_arguments(argc, argv);
+    if (error == ERR_EXISTS) {
+        flags_help(&flag_set, stdout);
+        return EXIT_SUCCESS;
+    }
+    int exit_code = error == 0 ? run() : GATEWAY_EXIT_USAGE;
+    endpoint_deinit(&from);
+    endpoint_deinit(&to);
+    return exit_code;
+}

@@ -1,0 +1,153 @@
+/* A pass scans the target for keys that the source lacks, and then compares every key of the
+ * source. It copies the keys that differ, so the first pass is the copy, and a pass that finds no
+ * difference is the verification. No list of keys is kept between batches. */
+#include "gateway/redis/import/internal.h"
+
+#include "base/clock.h"
+
+#include <inttypes.h>
+
+#define PROGRESS_NS (10 * NS_PER_S)
+
+struct pass {
+    struct import *import;
+    bool copies; /* otherwise it reports the differences */
+    bool stops_at_difference;
+    uint64_t equal_count;
+    uint64_t different_count;
+    uint64_t printed_ns;
+};
+
+typedef void (*batch_fn)(struct pass *pass, const struct key_batch *batch);
+
+static void print_progress(struct pass *pass)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (pass->printed_ns == 0) {
+        pass->printed_ns = now_ns;
+    } else if (now_ns - pass->printed_ns >= PROGRESS_NS) {
+        pass->printed_ns = now_ns;
+        printf("  %" PRIu64 " keys so far, now in db %u\n",
+               pass->equal_count + pass->different_count, pass->import->db);
+    }
+}
+
+static void reconcile(struct pass *pass, const struct key_batch *batch)
+{
+    const char *differences[IMPORT_BATCH_KEYS];
+    struct key_batch stale = {0};
+    pass->equal_count += import__compare(pass->import, batch, differences);
+    for (size_t i = 0; i < batch->count; i++) {
+        if (differences[i] == NULL) {
+            continue;
+        }
+        pass->different_count++;
+        if (pass->copies) {
+            stale.keys[stale.count++] = batch->keys[i];
+        } else {
+            import__report_key(pass->import, batch->keys[i], differences[i]);
+        }
+    }
+    import__copy(pass->import, &stale);
+    print_progress(pass);
+}
+
+static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
+{
+    struct value_reader sources[IMPORT_BATCH_KEYS];
+    struct key_batch surplus = {0};
+    import__read_headers(pass->import, pass->import->source, batch, sources);
+    for (size_t i = 0; i < batch->count; i++) {
+        if (sources[i].kind == VALUE_ABSENT) {
+            surplus.keys[surplus.count++] = batch->keys[i];
+        }
+    }
+    if (surplus.count > 0) {
+        reconcile(pass, &surplus);
+    }
+}
+
+static bool admit_key(struct import *import, struct bytes key)
+{
+    if (!layout_key_fits(key)) {
+        import__report_loss(import, key, IMPORT_LOSS_TOTAL, "the key is too long for the gateway");
+    }
+    return !import__is_uncopyable(import, key);
+}
+
+static bool has_stopped(const struct pass *pass)
+{
+    return pass->stops_at_difference && pass->different_count > 0;
+}
+
+static void scan(struct pass *pass, struct remote *remote, batch_fn handle)
+{
+    unsigned long long cursor = 0;
+    do {
+        remote_send(remote, "SCAN %llu COUNT %d", cursor, 4 * IMPORT_BATCH_KEYS);
+        redisReply *page = remote_take(remote);
+        cursor = remote_decimal_at(remote, page, 0);
+        const redisReply *keys = remote_element(remote, page, 1, REDIS_REPLY_ARRAY);
+        for (size_t i = 0; i < keys->elements && !has_stopped(pass);) {
+            struct key_batch batch = {0};
+            for (; i < keys->elements && batch.count < IMPORT_BATCH_KEYS; i++) {
+                struct bytes key = remote_string_at(remote, keys, i);
+                if (admit_key(pass->import, key)) {
+                    batch.keys[batch.count++] = key;
+                }
+            }
+            handle(pass, &batch);
+        }
+        freeReplyObject(page);
+    } while (cursor != 0 && !has_stopped(pass));
+}
+
+bool import__target_is_subset(struct import *import)
+{
+    struct pass pass = {.import = import, .stops_at_difference = true};
+    for (unsigned db = 0; db < LAYOUT_DATABASES && !has_stopped(&pass); db++) {
+        import__select(import, db);
+        import__discard_incomplete(import);
+        scan(&pass, import->target, reconcile);
+    }
+    return pass.different_count == 0;
+}
+
+static struct pass run_pass(struct import *import, bool copies)
+{
+    struct pass pass = {.import = import, .copies = copies};
+    for (unsigned db = 0; db < LAYOUT_DATABASES; db++) {
+        import__select(import, db);
+        scan(&pass, import->target, reconcile_surplus);
+        if (!import->source_lacks_db) {
+            scan(&pass, import->source, reconcile);
+        }
+    }
+    return pass;
+}
+
+bool import__run_passes(struct import *import, uint64_t passes_max)
+{
+    struct pass pass = run_pass(import, passes_max > 0);
+    for (uint64_t number = 1; pass.copies && pass.different_count > 0; number++) {
+        printf("pass %" PRIu64 ": keys copied or deleted: %" PRIu64 ", already equal: %" PRIu64
+               "\n",
+               number, pass.different_count, pass.equal_count);
+        pass = run_pass(import, number < passes_max);
+    }
+    import__recheck_source(import);
+    printf("keys verified: %" PRIu64 "\n", pass.equal_count);
+    if (pass.different_count > 0) {
+        fprintf(stderr,
+                IMPORT_PROGRAM ": keys that still differ: %" PRIu64 "; stop the clients that write "
+                               "to either server, and rerun with --replace\n",
+                pass.different_count);
+    }
+    if (import->loss_count > 0) {
+        fprintf(stderr,
+                IMPORT_PROGRAM ": items that cannot be copied completely: %" PRIu64
+                               " (listed above)\n",
+                import->loss_count);
+    }
+    return pass.different_count == 0 && import->loss_count == 0;
+}

@@ -1,0 +1,203 @@
+/* See directory.h. Each user's directory has a fiber, which writes the rows, and frees the directory
+ * once it is unused. */
+#include "gateway/redis/pubsub/directory.h"
+
+#include "base/codec.h"
+#include "gateway/redis/pubsub/directory_replica.h"
+#include "gateway/redis/pubsub/message.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/layout.h"
+
+#include <inttypes.h>
+
+enum {
+    BUCKETS = 128,
+    ROW_TTL_MS = 10 * 1000,
+    RENEW_MS = 3000,
+    COALESCE_MS = 100,
+    UNUSED_MS = 60 * 1000,
+    DENIED_RETRY_MS = 60 * 1000,
+};
+
+struct directory_bucket {
+    struct topic_table tallies;
+    bool dirty;
+};
+
+struct subscriber_directory {
+    struct store *store;
+    uint64_t number;
+    int64_t subscription_count;
+    uint64_t used_ms;
+    uint64_t change_count;
+    uint64_t written_change_count; /* a failed write counts too; the next renewal repairs it */
+    uint64_t write_at_ms;
+    uint64_t denied_until_ms;
+    struct wait_queue writer;
+    struct wait_queue flushers;
+    struct directory_replica replica;
+    struct directory_bucket buckets[BUCKETS];
+};
+
+static struct hash_table directories;
+static struct topic_table local_tallies;
+
+/* The command points into `memory`. */
+static struct skv_command bucket_command(const struct subscriber_directory *directory, size_t index,
+                                         struct buf *memory)
+{
+    buf_append_bytes(memory, directory_gateway_prefix());
+    buf_printf(memory, ":%" PRIu64 ":%zu", directory->number, index);
+    size_t key_size = memory->size;
+    for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
+        const struct hash_table *tallies = &directory->buckets[index].tallies.of[kind];
+        for (size_t i = 0; i < hash_table_count(tallies); i++) {
+            const struct topic_tally *tally = hash_table_at(tallies, i);
+            put_u8(memory, (uint8_t)kind);
+            put_sized(memory, tally->topic.name);
+            put_u32(memory, (uint32_t)tally->count);
+        }
+    }
+    struct skv_command command = {.op = SKV_DELETE, .key = memory->data, .key_size = key_size};
+    if (memory->size > key_size) {
+        command.op = SKV_PUT_TTL;
+        command.value = memory->data + key_size;
+        command.value_size = memory->size - key_size;
+        command.expected = ROW_TTL_MS;
+    }
+    return command;
+}
+
+static void write_buckets(struct subscriber_directory *directory, bool renew)
+{
+    struct buf memory[BUCKETS] = {0};
+    struct skv_command commands[BUCKETS] = {0};
+    struct skv_result results[BUCKETS];
+    size_t count = 0;
+    for (size_t i = 0; i < BUCKETS; i++) {
+        struct directory_bucket *bucket = &directory->buckets[i];
+        if (bucket->dirty || (renew && topic_table_count(&bucket->tallies) > 0)) {
+            commands[count] = bucket_command(directory, i, &memory[count]);
+            count++;
+        }
+        bucket->dirty = false;
+    }
+    if (store_run(directory->store, commands, count, results) == SKV_DENIED) {
+        directory->denied_until_ms = loop_monotonic_ms() + DENIED_RETRY_MS;
+    }
+    for (size_t i = 0; i < count; i++) {
+        skv_result_free(&results[i]);
+        buf_deinit(&memory[i]);
+    }
+}
+
+static bool is_in_use(const struct subscriber_directory *directory)
+{
+    return directory->subscription_count > 0 || directory->replica.scanning ||
+           !LIST_EMPTY(&directory->replica.waiters.fibers) ||
+           !LIST_EMPTY(&directory->flushers.fibers) ||
+           loop_monotonic_ms() - directory->used_ms < UNUSED_MS;
+}
+
+static void maintain(void *context)
+{
+    struct subscriber_directory *directory = context;
+    uint64_t renew_at_ms = 0;
+    while (is_in_use(directory)) {
+        if (wait_queue_wait(&directory->writer, directory->write_at_ms)) {
+            continue;
+        }
+        uint64_t now_ms = loop_monotonic_ms();
+        uint64_t change_count = directory->change_count;
+        bool renew = now_ms >= renew_at_ms;
+        renew_at_ms = renew ? now_ms + RENEW_MS : renew_at_ms;
+        directory->write_at_ms = renew_at_ms;
+        if (now_ms >= directory->denied_until_ms) {
+            write_buckets(directory, renew);
+        }
+        directory->written_change_count = change_count;
+        wait_queue_wake_all(&directory->flushers);
+    }
+    hash_table_remove(&directories, (uintptr_t)directory->store, directory);
+    directory_replica_reset(&directory->replica);
+    for (size_t i = 0; i < BUCKETS; i++) {
+        topic_table_clear(&directory->buckets[i].tallies);
+    }
+    store_unref(directory->store);
+    free(directory);
+}
+
+static bool has_store(const void *directory, const void *store)
+{
+    return ((const struct subscriber_directory *)directory)->store == store;
+}
+
+static struct subscriber_directory *directory_of(struct store *store)
+{
+    static uint64_t last_number;
+    struct subscriber_directory *directory =
+        hash_table_find(&directories, (uintptr_t)store, has_store, store);
+    if (directory == NULL) {
+        directory = mem_calloc(1, sizeof(*directory));
+        directory->store = store_ref(store);
+        directory->number = ++last_number;
+        directory->replica.store = store;
+        hash_table_add(&directories, (uintptr_t)store, directory);
+        fiber_start(maintain, directory);
+    }
+    directory->used_ms = loop_monotonic_ms();
+    return directory;
+}
+
+static struct directory_bucket *bucket_of(struct subscriber_directory *directory,
+                                          struct topic topic)
+{
+    return &directory->buckets[layout_hash(0, topic.name) % BUCKETS];
+}
+
+static void write_by(struct subscriber_directory *directory, uint64_t deadline_ms)
+{
+    if (deadline_ms < directory->write_at_ms) {
+        directory->write_at_ms = deadline_ms;
+        wait_queue_wake_all(&directory->writer);
+    }
+}
+
+void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta)
+{
+    struct subscriber_directory *directory = directory_of(store);
+    struct directory_bucket *bucket = bucket_of(directory, topic);
+    topic_tally_add(&local_tallies, topic, delta);
+    topic_tally_add(&bucket->tallies, topic, delta);
+    bucket->dirty = true;
+    directory->subscription_count += delta;
+    directory->change_count++;
+    write_by(directory, directory->used_ms + COALESCE_MS);
+}
+
+void subscriber_directory_flush(struct store *store)
+{
+    struct subscriber_directory *directory = directory_of(store);
+    uint64_t change_count = directory->change_count;
+    uint64_t deadline_ms = directory->used_ms + PUBSUB_WAIT_MS;
+    write_by(directory, 0);
+    while (directory->written_change_count < change_count &&
+           wait_queue_wait(&directory->flushers, deadline_ms)) {
+    }
+}
+
+const struct topic_table *subscriber_directory_local(void)
+{
+    return &local_tallies;
+}
+
+const struct topic_table *subscriber_directory_remote(struct store *store)
+{
+    return directory_replica_read(&directory_of(store)->replica);
+}
+
+bool subscriber_directory_has_own(struct store *store, struct topic topic)
+{
+    return topic_tally_get(&bucket_of(directory_of(store), topic)->tallies, topic) > 0;
+}

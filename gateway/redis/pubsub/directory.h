@@ -1,0 +1,29 @@
+/* Counts the subscribers of all gateways, for the replies of PUBLISH and PUBSUB. Delivery does not
+ * depend on it.
+ *
+ * For each user, a gateway lists its topics in rows that expire unless it renews them, and keeps a
+ * replica of the other gateways' rows. Topics are hashed into buckets, so that a change rewrites
+ * only a few of them.
+ *
+ *   key     PREFIX "{channels}#" GATEWAY ":" DIRECTORY ":" BUCKET
+ *   value   for each topic: u8 kind, sized name, u32 subscribers */
+#ifndef REDIS_PUBSUB_DIRECTORY_H
+#define REDIS_PUBSUB_DIRECTORY_H
+
+#include "gateway/redis/pubsub/topic.h"
+#include "gateway/redis/storage/store.h"
+
+/* Records that one of the user's clients has subscribed (1) or unsubscribed (-1). */
+void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta);
+/* Suspends until those changes are written, but for at most PUBSUB_WAIT_MS. */
+void subscriber_directory_flush(struct store *store);
+
+/* These return tables of struct topic_tally, which are valid until the caller suspends. */
+const struct topic_table *subscriber_directory_local(void);
+/* Suspends at the first use. NULL: the user may not read the rows, or they are not loaded yet. */
+const struct topic_table *subscriber_directory_remote(struct store *store);
+
+/* Whether one of the user's clients on this gateway subscribes to the topic. */
+bool subscriber_directory_has_own(struct store *store, struct topic topic);
+
+#endif

@@ -1,0 +1,157 @@
+#include "gateway/redis/pubsub/feed.h"
+
+#include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/pubsub/subscriber.h"
+#include "gateway/redis/storage/layout.h"
+
+/* A feed's subscriptions to one topic. */
+struct audience {
+    struct topic topic;
+    LIST_HEAD(, subscription) subscriptions;
+};
+
+static struct hash_table feeds; /* those that have not failed */
+
+static uint64_t hash_of(const struct channel_feed *feed)
+{
+    return layout_hash(feed->scope.kind, feed->scope.name) ^ (uintptr_t)feed->store;
+}
+
+static bool is_same_feed(const void *item, const void *key)
+{
+    const struct channel_feed *a = item;
+    const struct channel_feed *b = key;
+    return a->store == b->store && a->scope.kind == b->scope.kind &&
+           bytes_equal(a->scope.name, b->scope.name);
+}
+
+static void deliver_to(const struct audience *audience, const struct channel_message *message)
+{
+    for (struct subscription *at = LIST_FIRST(&audience->subscriptions); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        subscription_deliver(at, message);
+    }
+}
+
+static void deliver(void *context, const struct channel_message *message)
+{
+    const struct channel_feed *feed = context;
+    const struct audience *audience = topic_table_find(&feed->audiences, message->channel);
+    if (audience != NULL) {
+        deliver_to(audience, message);
+    }
+    const struct hash_table *patterns = &feed->audiences.of[TOPIC_PATTERN];
+    for (size_t i = 0; message->channel.kind == TOPIC_CHANNEL && i < hash_table_count(patterns);
+         i++) {
+        audience = hash_table_at(patterns, i);
+        if (pattern_matches(audience->topic.name, message->channel.name)) {
+            deliver_to(audience, message);
+        }
+    }
+}
+
+static void disconnect_all(const struct channel_feed *feed, const char *reason)
+{
+    for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
+        for (size_t i = 0; i < hash_table_count(&feed->audiences.of[kind]); i++) {
+            const struct audience *audience = hash_table_at(&feed->audiences.of[kind], i);
+            for (struct subscription *at = LIST_FIRST(&audience->subscriptions); at != NULL;
+                 at = LIST_NEXT(at, link)) {
+                subscriber_disconnect(at->subscriber, reason);
+            }
+        }
+    }
+}
+
+static void on_row_event(void *context, const struct row_event *event)
+{
+    struct channel_feed *feed = context;
+    if (event->kind == ROW_WATCH_OPEN) {
+        feed->open = true;
+    } else if (event->kind == ROW_WATCH_FAILED) {
+        feed->error = mem_strdup(event->error);
+        feed->code = event->code;
+        hash_table_remove(&feeds, hash_of(feed), feed);
+        if (feed->open) {
+            disconnect_all(feed, "access_ended");
+        }
+    } else if (event->change->kind == SKV_CHANGE_LOST) {
+        reorder_clear(&feed->reorder);
+        disconnect_all(feed, "messages_lost");
+    } else if (reorder_take(&feed->reorder, event, feed->prefix_size, deliver, feed)) {
+        feed->version = event->change->version;
+    }
+    wait_queue_wake_all(&feed->waiters);
+}
+
+struct channel_feed *channel_feed_acquire(struct store *store, struct topic scope)
+{
+    struct channel_feed wanted = {.scope = scope, .store = store};
+    struct channel_feed *feed = hash_table_find(&feeds, hash_of(&wanted), is_same_feed, &wanted);
+    if (feed == NULL) {
+        feed = mem_alloc(sizeof(*feed) + scope.name.size);
+        *feed = wanted;
+        feed->scope.name.data =
+            scope.name.size > 0 ? memcpy(feed + 1, scope.name.data, scope.name.size) : NULL;
+        struct buf key = {0};
+        channel_row_key(&key, scope);
+        feed->prefix_size = scope.kind == TOPIC_PATTERN ? key.size : SIZE_MAX;
+        feed->listener = row_watch_add(store_ref(store), buf_view(&key),
+                                       scope.kind == TOPIC_PATTERN, on_row_event, feed);
+        buf_deinit(&key);
+        hash_table_add(&feeds, hash_of(feed), feed);
+    }
+    feed->references++;
+    return feed;
+}
+
+void channel_feed_release(struct channel_feed *feed)
+{
+    if (--feed->references > 0) {
+        return;
+    }
+    if (feed->error == NULL) {
+        hash_table_remove(&feeds, hash_of(feed), feed);
+    }
+    row_watch_remove(feed->listener);
+    topic_table_clear(&feed->audiences);
+    reorder_clear(&feed->reorder);
+    store_unref(feed->store);
+    free(feed->error);
+    free(feed);
+}
+
+bool channel_feed_wait_open(struct channel_feed *feed)
+{
+    while (!feed->open && feed->error == NULL) {
+        wait_queue_wait(&feed->waiters, UINT64_MAX);
+    }
+    return feed->error == NULL;
+}
+
+void channel_feed_wait_version(struct channel_feed *feed, uint64_t version, uint64_t deadline_ms)
+{
+    while (feed->version < version && feed->error == NULL &&
+           wait_queue_wait(&feed->waiters, deadline_ms)) {
+    }
+}
+
+void channel_feed_attach(struct subscription *subscription)
+{
+    struct topic_table *audiences = &subscription->feed->audiences;
+    struct audience *audience = topic_table_find(audiences, subscription->topic);
+    if (audience == NULL) {
+        audience = topic_table_add(audiences, subscription->topic, sizeof(*audience));
+    }
+    LIST_INSERT_HEAD(&audience->subscriptions, subscription, link);
+}
+
+void channel_feed_detach(struct subscription *subscription)
+{
+    struct topic_table *audiences = &subscription->feed->audiences;
+    struct audience *audience = topic_table_find(audiences, subscription->topic);
+    LIST_REMOVE(subscription, link);
+    if (LIST_EMPTY(&audience->subscriptions)) {
+        topic_table_remove(audiences, &audience->topic);
+    }
+}

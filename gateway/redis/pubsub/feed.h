@@ -1,0 +1,39 @@
+/* A feed is one user's watch of message rows. It passes each message to the matching subscriptions.
+ * Normally one feed covers all channels, which preserves the order between them. */
+#ifndef REDIS_PUBSUB_FEED_H
+#define REDIS_PUBSUB_FEED_H
+
+#include "gateway/redis/pubsub/reorder.h"
+#include "gateway/redis/runtime/wait_queue.h"
+
+struct subscription;
+
+/* Read-only outside feed.c. */
+struct channel_feed {
+    struct topic scope;
+    struct store *store;
+    size_t references;
+    struct row_listener *listener;
+    bool open;
+    char *error; /* a Redis error, once it has failed */
+    int code;
+    uint64_t version;   /* of the last change that was delivered */
+    size_t prefix_size; /* of its rows' keys; SIZE_MAX: it has one row */
+    struct reorder reorder;
+    struct wait_queue waiters;
+    struct topic_table audiences;
+};
+
+/* Gives a reference to the feed of the rows that `scope` can match. It may still be opening. */
+struct channel_feed *channel_feed_acquire(struct store *store, struct topic scope);
+void channel_feed_release(struct channel_feed *feed);
+/* Suspends. False: the feed has failed. */
+bool channel_feed_wait_open(struct channel_feed *feed);
+/* Suspends until the feed has delivered the change with this version, or until the deadline. */
+void channel_feed_wait_version(struct channel_feed *feed, uint64_t version, uint64_t deadline_ms);
+
+/* These start and stop the delivery from subscription->feed. */
+void channel_feed_attach(struct subscription *subscription);
+void channel_feed_detach(struct subscription *subscription);
+
+#endif

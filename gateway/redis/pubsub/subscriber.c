@@ -1,0 +1,184 @@
+#include "gateway/redis/pubsub/subscriber.h"
+
+#include "base/metrics.h"
+#include "gateway/redis/pubsub/directory.h"
+#include "gateway/redis/server/warning.h"
+
+enum {
+    BACKLOG_BYTES_MAX = 32 * 1024 * 1024,
+    SUBSCRIBER_BYTES_MAX = 128 * 1024 * 1024,
+    ALL_SUBSCRIBERS_BYTES_MAX = 512 * 1024 * 1024,
+};
+
+METRIC(redis_subscriber_disconnect_count, COUNTER,
+       "subscribers disconnected because they would have missed messages")
+
+static size_t total_memory_bytes;
+
+struct subscriber *subscriber_of(struct session *session)
+{
+    if (session->subscriber == NULL) {
+        session->subscriber = mem_calloc(1, sizeof(*session->subscriber));
+        session->subscriber->session = session;
+    }
+    return session->subscriber;
+}
+
+void subscriber_disconnect(struct subscriber *subscriber, const char *reason)
+{
+    struct session *session = subscriber->session;
+    if (!subscriber->disconnected && session->connection != NULL) {
+        metric_add(&redis_subscriber_disconnect_count, 1);
+        LOG_WARN_LIMITED("redis.subscriber_disconnected", "reason=%s", reason);
+        session->transport->close(session->connection, false);
+    }
+    subscriber->disconnected = true;
+}
+
+/* An estimate. The subscriber, the feed and the directory's two tables each have an item. */
+static size_t memory_bytes_of(struct topic topic)
+{
+    return 4 * (sizeof(struct subscription) + topic.name.size);
+}
+
+struct subscription *subscription_add(struct subscriber *subscriber, struct topic topic)
+{
+    if (subscriber->memory_bytes > SUBSCRIBER_BYTES_MAX ||
+        total_memory_bytes > ALL_SUBSCRIBERS_BYTES_MAX) {
+        return NULL;
+    }
+    subscriber->memory_bytes += memory_bytes_of(topic);
+    total_memory_bytes += memory_bytes_of(topic);
+    struct topic all_channels = {TOPIC_PATTERN, bytes_of_string("*")};
+    struct subscription *subscription =
+        topic_table_add(&subscriber->subscriptions, topic, sizeof(*subscription));
+    subscription->subscriber = subscriber;
+    subscription->start.unix_ns = clock_wall_ns(clock_system());
+    subscription->feed = channel_feed_acquire(subscriber->session->store,
+                                              subscriber->restricted ? topic : all_channels);
+    channel_feed_attach(subscription);
+    return subscription;
+}
+
+void subscription_remove(struct subscription *subscription)
+{
+    struct subscriber *subscriber = subscription->subscriber;
+    subscriber->memory_bytes -= memory_bytes_of(subscription->topic);
+    total_memory_bytes -= memory_bytes_of(subscription->topic);
+    subscription_set_counted(subscription, false);
+    channel_feed_detach(subscription);
+    channel_feed_release(subscription->feed);
+    topic_table_remove(&subscriber->subscriptions, &subscription->topic);
+}
+
+void subscription_set_counted(struct subscription *subscription, bool counted)
+{
+    if (subscription->counted != counted) {
+        subscription->counted = counted;
+        subscriber_directory_add(subscription->feed->store, subscription->topic, counted ? 1 : -1);
+    }
+}
+
+/* ---- delivery ---- */
+
+static bool includes(const struct subscription *subscription, struct message_position position)
+{
+    return position.version > subscription->start.version ||
+           position.unix_ns > subscription->start.unix_ns;
+}
+
+static void encode(struct reply *reply, struct topic topic, const struct channel_message *message)
+{
+    static const char *const words[TOPIC_KINDS] = {"message", "pmessage", "smessage"};
+    reply_push(reply, topic.kind == TOPIC_PATTERN ? 4 : 3);
+    reply_text(reply, words[topic.kind]);
+    if (topic.kind == TOPIC_PATTERN) {
+        reply_bulk(reply, topic.name);
+    }
+    reply_bulk(reply, message->channel.name);
+    reply_bulk(reply, message->payload);
+}
+
+void subscription_deliver(const struct subscription *subscription,
+                          const struct channel_message *message)
+{
+    static struct reply encoded;
+    struct subscriber *subscriber = subscription->subscriber;
+    struct session *session = subscriber->session;
+    if (subscriber->disconnected || session->connection == NULL ||
+        !includes(subscription, message->position)) {
+        return;
+    }
+    if (session->transport->unsent_bytes(session->connection) + subscriber->held_bytes.size >
+        BACKLOG_BYTES_MAX) {
+        subscriber_disconnect(subscriber, "slow_reader");
+        return;
+    }
+    buf_clear(&encoded.buf);
+    encoded.resp3 = session->resp3;
+    encode(&encoded, subscription->topic, message);
+    if (subscription->confirmed && subscriber->held.count == 0) {
+        session->transport->send(session->connection, buf_view(&encoded.buf));
+    } else {
+        ARRAY_PUSH(&subscriber->held,
+                   (struct held_message){subscription, message->position, encoded.buf.size});
+        buf_append_bytes(&subscriber->held_bytes, buf_view(&encoded.buf));
+    }
+}
+
+void subscriber_release_held(struct subscriber *subscriber, struct buf *out)
+{
+    for (size_t i = 0, offset = 0; i < subscriber->held.count; i++) {
+        const struct held_message *held = &subscriber->held.items[i];
+        if (held->subscription->confirmed && includes(held->subscription, held->position)) {
+            buf_append(out, subscriber->held_bytes.data + offset, held->size);
+        }
+        offset += held->size;
+    }
+    ARRAY_DEINIT(&subscriber->held);
+    buf_deinit(&subscriber->held_bytes);
+}
+
+/* ---- pubsub.h ---- */
+
+static struct pubsub_counts counts_of(const struct topic_table *table)
+{
+    return (struct pubsub_counts){.channels = hash_table_count(&table->of[TOPIC_CHANNEL]),
+                                  .patterns = hash_table_count(&table->of[TOPIC_PATTERN]),
+                                  .shard_channels =
+                                      hash_table_count(&table->of[TOPIC_SHARD_CHANNEL])};
+}
+
+struct pubsub_counts pubsub_session_counts(const struct session *session)
+{
+    return session->subscriber != NULL ? counts_of(&session->subscriber->subscriptions)
+                                       : (struct pubsub_counts){0};
+}
+
+struct pubsub_counts pubsub_gateway_counts(void)
+{
+    return counts_of(subscriber_directory_local());
+}
+
+bool pubsub_is_subscribed(const struct session *session)
+{
+    return session->subscriber != NULL &&
+           topic_table_count(&session->subscriber->subscriptions) > 0;
+}
+
+void pubsub_session_reset(struct session *session)
+{
+    struct subscriber *subscriber = session->subscriber;
+    if (subscriber == NULL) {
+        return;
+    }
+    for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
+        const struct hash_table *subscriptions = &subscriber->subscriptions.of[kind];
+        for (size_t i = hash_table_count(subscriptions); i-- > 0;) {
+            subscription_remove(hash_table_at(subscriptions, i));
+        }
+    }
+    topic_table_clear(&subscriber->subscriptions);
+    free(subscriber);
+    session->subscriber = NULL;
+}

@@ -1,0 +1,73 @@
+/* A pool of Lua states, and the limits of the script that runs in one.
+ *
+ * A script may suspend, so each running script has a state to itself. A failed transaction, an
+ * exceeded limit and SCRIPT KILL are not Lua errors. They longjmp past all of Lua's frames, so no
+ * pcall can catch them, and the state is then closed. That happens only where Lua itself could raise
+ * an error: in a C function, a hook or a growing allocation. */
+#ifndef REDIS_SCRIPT_VM_H
+#define REDIS_SCRIPT_VM_H
+
+#include "gateway/redis/commands/command.h"
+
+#include <lauxlib.h>
+#include <lua.h>
+
+struct vm {
+    lua_State *lua;
+    size_t bytes;            /* that Lua has allocated */
+    size_t string_bytes_max; /* no string in the state is longer */
+    struct buf buffer;       /* for a library function that calls no Lua code */
+    bool tainted;            /* a script has changed a setting, so the state must not be reused */
+
+    /* The current script. */
+    struct call call;   /* for its commands; `call.tx` is NULL between scripts */
+    struct reply reply; /* of its latest command */
+    bool read_only;
+    bool killed;
+    bool defer_abort; /* library code holds memory that a longjmp would leak */
+    unsigned short random[3];
+    size_t start_bytes;
+    size_t collect_at_bytes;
+    size_t reply_bytes_charged; /* to the transaction, for `reply` */
+    size_t work;                /* since the latest check of the time */
+    uint64_t used_ns;
+    uint64_t waited_ns; /* in commands */
+    uint64_t checked_ns;
+    uint64_t cpu_origin_ns; /* the thread's CPU time minus `used_ns` at the latest yield, or 0 */
+};
+
+/* Suspends. Runs `body` with a state from the pool, under the limits. */
+void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context);
+struct vm *vm_of(lua_State *lua);
+/* Runs vm->call. Its waits for the cluster count towards the store's timeout instead of the time
+ * limit. */
+void vm_run_command(struct vm *vm);
+/* A loop in C reports its work, in steps or bytes. May suspend, or abort the script. */
+void vm_work(struct vm *vm, size_t amount);
+/* The same after work of unknown size, such as traversing a table with many empty slots. */
+void vm_check_time(struct vm *vm);
+/* Aborts the script unless it may use this much more memory. */
+void vm_require_memory(struct vm *vm, size_t bytes);
+/* Aborts this user's slow scripts. False: there is none. */
+bool vm_kill(const struct store *store);
+
+static inline void vm_push_bytes(lua_State *lua, struct bytes bytes)
+{
+    lua_pushlstring(lua, bytes.size > 0 ? (const char *)bytes.data : "", bytes.size);
+}
+
+/* Raises an error unless the value is a string or a number. The view ends before a NUL. */
+static inline struct bytes vm_check_bytes(lua_State *lua, int index)
+{
+    size_t size = 0;
+    const char *data = luaL_checklstring(lua, index, &size);
+    return bytes_of(data, size);
+}
+
+/* Truncates. A number out of range gives INT64_MIN, as it does in Redis on x86-64. */
+static inline int64_t vm_integer_of(double number)
+{
+    return number >= -0x1p63 && number < 0x1p63 ? (int64_t)number : INT64_MIN;
+}
+
+#endif

@@ -1,0 +1,512 @@
+/* See connection.h. Events and the session's callbacks only move bytes and defer serve(), which
+ * does everything else. A pipeline therefore costs one read and one write.
+ *
+ * A client that sends faster than its commands run is slowed down by not reading from it. But many
+ * clients write a whole pipeline before they read. So while a client accepts no replies, the gateway
+ * keeps reading, and stores the requests unparsed, up to the memory limits. */
+#include "gateway/redis/server/connection.h"
+
+#include "base/assert.h"
+#include "base/containers/hash_table.h"
+#include "gateway/redis/server/options.h"
+#include "gateway/redis/server/warning.h"
+
+#include <event2/event.h>
+#include <unistd.h>
+
+enum {
+    READ_BYTES = 64 * 1024,
+    SMALL_BUFFER_BYTES = 64 * 1024,    /* kept for reuse, and never a reason for eviction */
+    SUBMITTED_BYTES_MAX = 1024 * 1024, /* parsing pauses here */
+    BACKLOG_BYTES_MAX = 128 * 1024,    /* reading pauses here */
+    TURN_BYTES_MAX = 256 * 1024,       /* parsed before the other clients get a turn */
+    UNAUTHENTICATED_BYTES_MAX = 1024 * 1024,
+    STALL_TIMEOUT_MS = 60 * 1000, /* of a TLS handshake, or of the final replies */
+    LINGER_MS = 1000,
+    RECEIPT_POLL_MS = 2,
+    HALF_CLOSE_MS = 250, /* a client that closes its side sooner may still read, as netcat does */
+};
+
+static struct hash_table connections; /* by ID */
+static struct connection_totals totals;
+static bool draining;
+
+/* ---- buffers ---- */
+
+static struct bytes queue_view(const struct byte_queue *queue)
+{
+    size_t size = byte_queue_size(queue);
+    return size > 0 ? bytes_of(queue->buf.data + queue->consumed, size) : BYTES_EMPTY;
+}
+
+static void queue_append(struct byte_queue *queue, struct bytes bytes)
+{
+    buf_append_bytes(&queue->buf, bytes);
+    totals.buffer_bytes += bytes.size;
+}
+
+static void queue_discard(struct byte_queue *queue)
+{
+    totals.buffer_bytes -= byte_queue_size(queue);
+    buf_deinit(&queue->buf);
+    queue->consumed = 0;
+}
+
+static void queue_consume(struct byte_queue *queue, size_t size)
+{
+    totals.buffer_bytes -= size;
+    queue->consumed += size;
+    size_t left = byte_queue_size(queue);
+    if (queue->consumed <= left / 2) {
+        return; /* moving the rest now would take quadratic time overall */
+    }
+    memmove(queue->buf.data, queue->buf.data + queue->consumed, left);
+    queue->buf.size = left;
+    queue->consumed = 0;
+    if (queue->buf.capacity > SMALL_BUFFER_BYTES && left == 0) {
+        buf_deinit(&queue->buf);
+    } else if (queue->buf.capacity > SUBMITTED_BYTES_MAX) {
+        buf_trim(&queue->buf);
+    }
+}
+
+/* ---- closing ---- */
+
+static void advance(struct redis_connection *connection, enum connection_state state)
+{
+    if (connection->state < state) {
+        connection->state = state;
+        connection->active_ms = loop_monotonic_ms();
+        connection->discarded_input |= byte_queue_size(&connection->input) > 0;
+        queue_discard(&connection->input);
+        loop_defer(&connection->task);
+    }
+}
+
+void connection_kill(struct redis_connection *connection)
+{
+    if (connection->session != NULL) {
+        connection->session->quit = true;
+    }
+    queue_discard(&connection->output);
+    advance(connection, CONNECTION_CLOSED);
+}
+
+static void close_session(struct redis_connection *connection)
+{
+    session_close(connection->session);
+    connection->session = NULL;
+    login_release(connection->login);
+    connection->login = NULL;
+    totals.clients--;
+}
+
+static void destroy(struct redis_connection *connection)
+{
+    hash_table_remove(&connections, connection->id, connection);
+    event_free(connection->readable);
+    event_free(connection->writable);
+    event_free(connection->next_turn);
+    receipts_close(&connection->receipts, &connection->socket);
+    client_socket_close(&connection->socket);
+    queue_discard(&connection->output);
+    free(connection->labels.name);
+    free(connection->labels.library);
+    free(connection->labels.library_version);
+    free(connection);
+}
+
+/* ---- memory limits ---- */
+
+size_t connection_memory_bytes(const struct redis_connection *connection)
+{
+    const struct session *session = connection->session;
+    return byte_queue_size(&connection->input) + byte_queue_size(&connection->output) +
+           (session != NULL ? session->queued_bytes + session_multi_bytes(session) : 0);
+}
+
+static void evict(struct redis_connection *connection, const char *limit)
+{
+    log_event(LOG_WARN, "redis.client_evicted", "peer=%s limit=%s bytes=%zu unsent_bytes=%zu",
+              connection->socket.peer, limit, connection_memory_bytes(connection),
+              byte_queue_size(&connection->output));
+    totals.evicted++;
+    connection_kill(connection);
+}
+
+static void evict_largest(void)
+{
+    struct redis_connection *largest = NULL;
+    size_t largest_bytes = SMALL_BUFFER_BYTES;
+    for (size_t i = 0; i < connections_count(); i++) {
+        struct redis_connection *connection = connections_at(i);
+        size_t size = connection_memory_bytes(connection);
+        if (size > largest_bytes && connection->state != CONNECTION_CLOSED) {
+            largest = connection;
+            largest_bytes = size;
+        }
+    }
+    if (largest != NULL) {
+        evict(largest, "total-client-memory");
+    }
+}
+
+/* After the connection's buffers have grown. */
+static void enforce_limits(struct redis_connection *connection)
+{
+    size_t size = connection_memory_bytes(connection);
+    if (size <= SMALL_BUFFER_BYTES) {
+        return;
+    }
+    const struct gateway_options *options = gateway_options();
+    if (!connection->parser.authenticated && size > UNAUTHENTICATED_BYTES_MAX) {
+        evict(connection, "unauthenticated");
+    } else if (size > options->client_bytes_max) {
+        evict(connection, "client-memory");
+    } else if (totals.buffer_bytes + session_totals().queued_bytes >
+               options->all_clients_bytes_max) {
+        evict_largest();
+    }
+}
+
+/* ---- the session's transport ---- */
+
+static void transport_send(void *context, struct bytes bytes)
+{
+    struct redis_connection *connection = context;
+    if (connection->state < CONNECTION_FLUSHING) {
+        queue_append(&connection->output, bytes);
+        enforce_limits(connection);
+        loop_defer(&connection->task);
+    }
+}
+
+static void transport_send_popped(void *context, struct bytes bytes, struct popped *popped)
+{
+    struct redis_connection *connection = context;
+    if (connection->state >= CONNECTION_FLUSHING) {
+        popped_put_back(popped);
+        return;
+    }
+    (void)receipts_poll(&connection->receipts, &connection->socket);
+    receipts_add(&connection->receipts, popped, byte_queue_size(&connection->output) + bytes.size);
+    transport_send(connection, bytes);
+}
+
+static size_t transport_unsent_bytes(void *context)
+{
+    const struct redis_connection *connection = context;
+    return byte_queue_size(&connection->output);
+}
+
+static void transport_close(void *context, bool flush)
+{
+    advance(context, flush ? CONNECTION_FLUSHING : CONNECTION_CLOSED);
+}
+
+static void transport_progress(void *context)
+{
+    struct redis_connection *connection = context;
+    loop_defer(&connection->task);
+}
+
+static const struct session_transport transport = {
+    .send = transport_send,
+    .send_popped = transport_send_popped,
+    .unsent_bytes = transport_unsent_bytes,
+    .close = transport_close,
+    .progress = transport_progress,
+};
+
+/* ---- serving ---- */
+
+static bool may_submit(const struct redis_connection *connection)
+{
+    const struct session *session = connection->session;
+    if (connection->parsed_bytes >= TURN_BYTES_MAX) {
+        return false;
+    }
+    /* The outcome of a pending AUTH decides which limits apply to the next request. */
+    return session->store == NULL ? session->queued_bytes == 0
+                                  : session->queued_bytes < SUBMITTED_BYTES_MAX;
+}
+
+static void submit_requests(struct redis_connection *connection)
+{
+    connection->parser.authenticated = connection->session->store != NULL;
+    struct bytes input = queue_view(&connection->input);
+    enum parser_status status = PARSER_EMPTY;
+    while ((status == PARSER_REQUEST || status == PARSER_EMPTY) && may_submit(connection)) {
+        struct request *request = NULL;
+        size_t before = input.size;
+        status = parser_next(&connection->parser, &input, &request);
+        connection->parsed_bytes += before - input.size;
+        if (status == PARSER_REQUEST) {
+            session_submit(connection->session, request);
+        }
+    }
+    queue_consume(&connection->input, byte_queue_size(&connection->input) - input.size);
+    connection->backlogged = status != PARSER_INCOMPLETE && input.size > 0;
+    if (status == PARSER_HTTP) {
+        LOG_WARN_LIMITED("redis.http_refused", "peer=%s", connection->socket.peer);
+        totals.protocol_errors++;
+        connection_kill(connection);
+    } else if (status == PARSER_ERROR) {
+        totals.protocol_errors++;
+        advance(connection, CONNECTION_FINISHING);
+    } else if (connection->socket.ended && !connection->backlogged) {
+        advance(connection, CONNECTION_FINISHING);
+    }
+}
+
+static void finish_requests(struct redis_connection *connection)
+{
+    if (connection->state == CONNECTION_FINISHING && connection->session->queued_bytes == 0) {
+        if (connection->parser.error[0] != '\0') {
+            char line[sizeof(connection->parser.error) + 32];
+            snprintf(line, sizeof(line), "-ERR Protocol error: %s\r\n", connection->parser.error);
+            transport_send(connection, bytes_of_string(line));
+        }
+        advance(connection, CONNECTION_FLUSHING);
+    } else if ((connection->socket.ended || draining) && session_is_blocked(connection->session)) {
+        /* The client may be gone, so nothing should be popped for it. */
+        advance(connection, CONNECTION_FLUSHING);
+    }
+}
+
+/* More replies of the same pipeline may be ready before the next turn, and can share the write. */
+static bool postpones_write(const struct redis_connection *connection)
+{
+    size_t size = byte_queue_size(&connection->output);
+    return size > 0 && size < SMALL_BUFFER_BYTES && !connection->socket.full &&
+           connection->state == CONNECTION_OPEN && connection->session->queued_bytes > 0;
+}
+
+static void write_replies(struct redis_connection *connection)
+{
+    struct bytes unsent = queue_view(&connection->output);
+    if (unsent.size == 0 || connection->socket.full || connection->state == CONNECTION_CLOSED) {
+        return;
+    }
+    uint64_t wire_offset = connection->socket.wire_bytes;
+    size_t size = client_socket_write(&connection->socket, unsent);
+    if (size == 0) {
+        return;
+    }
+    queue_consume(&connection->output, size);
+    receipts_note_write(&connection->receipts, size, wire_offset);
+    totals.sent_bytes += size;
+    connection->active_ms = loop_monotonic_ms();
+    if (connection->state < CONNECTION_FLUSHING && unsent.size >= SESSION_UNSENT_BYTES_MAX) {
+        session_resume(connection->session);
+    }
+}
+
+static bool should_read(const struct redis_connection *connection)
+{
+    if (connection->socket.ended || connection->socket.read_needs_write) {
+        return false;
+    }
+    /* Only reading reveals that a blocked client has disconnected. */
+    return !connection->backlogged || byte_queue_size(&connection->input) < BACKLOG_BYTES_MAX ||
+           connection->socket.full || session_is_blocked(connection->session);
+}
+
+static void update_events(struct redis_connection *connection)
+{
+    int error = 0;
+    if (connection->reading != should_read(connection)) {
+        connection->reading = !connection->reading;
+        error |= connection->reading ? event_add(connection->readable, NULL)
+                                     : event_del(connection->readable);
+    }
+    if (connection->socket.full || connection->socket.read_needs_write) {
+        error |= event_add(connection->writable, NULL);
+    }
+    if (connection->parsed_bytes >= TURN_BYTES_MAX || postpones_write(connection) ||
+        (connection->reading && connection->socket.has_buffered)) {
+        error |= event_add(connection->next_turn, &(struct timeval){0});
+    } else if (connection->state == CONNECTION_LINGERING && connection->receipts.open.count > 0) {
+        struct timeval delay = loop_timeval(RECEIPT_POLL_MS);
+        error |= event_add(connection->next_turn, &delay);
+    }
+    if (error != 0) {
+        connection_kill(connection);
+    }
+}
+
+static bool is_done(struct redis_connection *connection)
+{
+    bool may_send_more = !connection->socket.ended && (!draining || connection->discarded_input);
+    return connection->socket.failed ||
+           (connection->state == CONNECTION_LINGERING && !may_send_more &&
+            !receipts_poll(&connection->receipts, &connection->socket));
+}
+
+static void serve(void *context)
+{
+    struct redis_connection *connection = context;
+    if (connection->state == CONNECTION_OPEN) {
+        submit_requests(connection);
+    }
+    if (connection->state < CONNECTION_FLUSHING) {
+        finish_requests(connection);
+    }
+    if (!postpones_write(connection)) {
+        write_replies(connection);
+    }
+    if (connection->state == CONNECTION_FLUSHING && byte_queue_size(&connection->output) == 0) {
+        client_socket_shutdown(&connection->socket);
+        advance(connection, CONNECTION_LINGERING);
+    }
+    if (is_done(connection)) {
+        advance(connection, CONNECTION_CLOSED);
+    }
+    if (connection->state >= CONNECTION_FLUSHING && connection->session != NULL) {
+        close_session(connection);
+    }
+    if (connection->state != CONNECTION_CLOSED) {
+        update_events(connection);
+    } else if (!connection->task.queued) {
+        destroy(connection);
+    }
+}
+
+static void read_requests(struct redis_connection *connection)
+{
+    static uint8_t data[READ_BYTES];
+    size_t size = client_socket_read(&connection->socket, data, sizeof(data));
+    totals.received_bytes += size;
+    if (size > 0 && connection->state == CONNECTION_OPEN) {
+        connection->active_ms = loop_monotonic_ms();
+        queue_append(&connection->input, bytes_of(data, size));
+        enforce_limits(connection);
+    } else if (size > 0) {
+        connection->discarded_input = true;
+    } else if (connection->socket.ended && connection->session != NULL) {
+        connection->session->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
+    }
+}
+
+static void on_event(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    struct redis_connection *connection = context;
+    if ((events & EV_WRITE) != 0) {
+        connection->socket.full = false;
+    }
+    if ((events & EV_READ) != 0 || connection->socket.read_needs_write ||
+        (connection->reading && connection->socket.has_buffered)) {
+        read_requests(connection);
+    }
+    write_replies(connection);
+    connection->parsed_bytes = 0;
+    loop_defer(&connection->task);
+}
+
+static struct event *create_event(struct redis_connection *connection, int fd, short events)
+{
+    struct event *event = event_new(loop_base(), fd, events, on_event, connection);
+    ASSERT(event != NULL);
+    return event;
+}
+
+static struct redis_connection *create(int fd)
+{
+    static uint64_t last_id;
+    const struct gateway_options *options = gateway_options();
+    struct redis_connection *connection = mem_calloc(1, sizeof(*connection));
+    connection->id = ++last_id;
+    connection->opened_ms = loop_monotonic_ms();
+    connection->active_ms = connection->opened_ms;
+    connection->parser.request_bytes_max = options->client_bytes_max;
+    connection->task = (struct loop_task){.run = serve, .context = connection};
+    connection->readable = create_event(connection, fd, EV_READ | EV_PERSIST);
+    connection->writable = create_event(connection, fd, EV_WRITE);
+    connection->next_turn = create_event(connection, -1, 0);
+    client_socket_open(&connection->socket, fd, options->listen_tls.key != NULL);
+    hash_table_add(&connections, connection->id, connection);
+    loop_defer(&connection->task);
+    return connection;
+}
+
+void connection_accept(int fd)
+{
+    if (totals.clients < totals.clients_max) {
+        struct redis_connection *connection = create(fd);
+        connection->session = session_open(&transport, connection, login_store(NULL));
+        totals.clients++;
+        totals.accepted++;
+        return;
+    }
+    totals.rejected++;
+    LOG_WARN_LIMITED("redis.too_many_clients", "max_clients=%zu", (size_t)totals.clients_max);
+    if (connections_count() >= totals.clients_max + CONNECTIONS_CLOSING_MAX) {
+        close(fd);
+        return;
+    }
+    struct redis_connection *connection = create(fd);
+    transport_send(connection, bytes_of_string("-ERR max number of clients reached\r\n"));
+    advance(connection, CONNECTION_FLUSHING);
+}
+
+void connection_set_login(struct redis_connection *connection, struct login *login)
+{
+    session_set_store(connection->session, login_store(login));
+    login_release(connection->login);
+    connection->login = login;
+}
+
+/* ---- all connections ---- */
+
+void connections_init(uint64_t clients_max)
+{
+    totals.clients_max = clients_max;
+}
+
+static bool has_timed_out(const struct redis_connection *connection)
+{
+    uint64_t idle_ms = loop_monotonic_ms() - connection->active_ms;
+    if (connection->state == CONNECTION_LINGERING) {
+        return idle_ms >= LINGER_MS;
+    }
+    return idle_ms >= STALL_TIMEOUT_MS && (connection->state == CONNECTION_FLUSHING ||
+                                           client_socket_is_handshaking(&connection->socket));
+}
+
+void connections_tick(void)
+{
+    for (size_t i = 0; i < connections_count(); i++) {
+        struct redis_connection *connection = connections_at(i);
+        (void)receipts_poll(&connection->receipts, &connection->socket);
+        if (has_timed_out(connection) || login_is_revoked(connection->login)) {
+            connection_kill(connection);
+        } else if (connection_memory_bytes(connection) == 0) {
+            queue_discard(&connection->input);
+            queue_discard(&connection->output);
+        }
+    }
+}
+
+void connections_drain(void)
+{
+    draining = true;
+    for (size_t i = 0; i < connections_count(); i++) {
+        advance(connections_at(i), CONNECTION_FINISHING);
+    }
+}
+
+struct connection_totals connections_totals(void)
+{
+    return totals;
+}
+
+size_t connections_count(void)
+{
+    return hash_table_count(&connections);
+}
+
+struct redis_connection *connections_at(size_t index)
+{
+    return hash_table_at(&connections, index);
+}

@@ -1,0 +1,121 @@
+/* See tls.h. */
+#include "gateway/redis/server/tls.h"
+
+#include "base/log.h"
+#include "base/vfs/vfs.h"
+
+#include <openssl/err.h>
+#include <openssl/sha.h>
+#include <openssl/ssl.h>
+#include <string.h>
+
+enum { FILE_COUNT = 3, FILE_BYTES_MAX = 1024 * 1024 };
+
+static const struct rpc_tls_files *paths;
+static SSL_CTX *current;
+static uint8_t digests[FILE_COUNT][SHA256_DIGEST_LENGTH]; /* at the last attempt to load */
+
+const char *listen_tls_take_error(void)
+{
+    unsigned long error = ERR_get_error();
+    ERR_clear_error();
+    const char *text =
+        ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
+    return text != NULL ? text : "unknown error";
+}
+
+/* Returns whether a file has changed. Reading them costs far less than a handshake. */
+static bool update_digests(void)
+{
+    const char *files[FILE_COUNT] = {paths->certificate, paths->key, paths->ca};
+    bool changed = false;
+    for (size_t i = 0; i < FILE_COUNT && files[i] != NULL; i++) {
+        uint8_t digest[SHA256_DIGEST_LENGTH] = {0};
+        struct buf text = {0};
+        if (vfs_read_all(vfs_system(), files[i], FILE_BYTES_MAX, &text) == 0 && text.size > 0) {
+            SHA256(text.data, text.size, digest);
+            explicit_bzero(text.data, text.size);
+        }
+        buf_deinit(&text);
+        changed |= memcmp(digests[i], digest, sizeof(digest)) != 0;
+        memcpy(digests[i], digest, sizeof(digest));
+    }
+    return changed;
+}
+
+static void configure(SSL_CTX *context)
+{
+    static const unsigned char name[] = "shardkv-redis";
+    static char no_password[] = ""; /* OpenSSL would otherwise prompt for one */
+    SSL_CTX_set_default_passwd_cb_userdata(context, no_password);
+    SSL_CTX_set_session_id_context(context, name, sizeof(name) - 1);
+    SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
+    /* Requests are self-delimiting, so truncation is detected without a closing alert. */
+    SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_IGNORE_UNEXPECTED_EOF);
+    SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
+                                  SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_read_ahead(context, 1);
+    if (paths->ca != NULL) {
+        SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+    }
+}
+
+/* Returns the path of an unusable file, or NULL. */
+static const char *use_files(SSL_CTX *context)
+{
+    if (SSL_CTX_use_certificate_chain_file(context, paths->certificate) != 1) {
+        return paths->certificate;
+    }
+    if (SSL_CTX_use_PrivateKey_file(context, paths->key, SSL_FILETYPE_PEM) != 1 ||
+        SSL_CTX_check_private_key(context) != 1) {
+        return paths->key;
+    }
+    if (paths->ca != NULL && SSL_CTX_load_verify_locations(context, paths->ca, NULL) != 1) {
+        return paths->ca;
+    }
+    return NULL;
+}
+
+static bool replace_context(char *why, size_t why_size)
+{
+    const char *unusable = "OpenSSL";
+    SSL_CTX *context = SSL_CTX_new(TLS_server_method());
+    if (context != NULL) {
+        configure(context);
+        unusable = use_files(context);
+    }
+    if (unusable != NULL) {
+        snprintf(why, why_size, "cannot use %s: %s", unusable, listen_tls_take_error());
+        SSL_CTX_free(context);
+        return false;
+    }
+    SSL_CTX_free(current); /* open connections hold their own references */
+    current = context;
+    return true;
+}
+
+bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size)
+{
+    paths = files;
+    update_digests();
+    return replace_context(why, why_size);
+}
+
+SSL *listen_tls_accept(int fd)
+{
+    if (update_digests()) {
+        char why[512];
+        if (replace_context(why, sizeof(why))) {
+            log_event(LOG_INFO, "redis.tls_renewed", "file=%s", paths->certificate);
+        } else {
+            log_event(LOG_WARN, "redis.tls_not_renewed", "why=\"%s\"", why);
+        }
+    }
+    SSL *tls = SSL_new(current);
+    if (tls == NULL || SSL_set_fd(tls, fd) != 1) {
+        SSL_free(tls);
+        return NULL;
+    }
+    SSL_set_accept_state(tls);
+    return tls;
+}

@@ -1,0 +1,17 @@
+/* The credentials for TLS connections from Redis clients. Changed files apply to the next
+ * connection. While they are unusable, the previous ones stay in use. */
+#ifndef REDIS_SERVER_TLS_H
+#define REDIS_SERVER_TLS_H
+
+#include "base/rpc/rpc.h"
+
+#include <openssl/types.h>
+
+/* `files` must stay valid. With a CA, clients need a certificate. */
+bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size);
+/* Gives the server's side of a new connection, or NULL if OpenSSL fails. */
+SSL *listen_tls_accept(int fd);
+/* Describes OpenSSL's oldest queued error, and clears the queue. */
+const char *listen_tls_take_error(void);
+
+#endif

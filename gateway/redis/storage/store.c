@@ -1,0 +1,271 @@
+#include "gateway/redis/storage/store.h"
+
+#include "base/metrics.h"
+#include "client/batching.h"
+#include "client/reason.h"
+#include "client/request_id.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
+#include "proto/access.h"
+#include "proto/command.h"
+
+#include <stdlib.h>
+
+enum {
+    WINDOW_COMMANDS = 2048,
+    INLINE_COMMANDS = 16,
+    COMBINE_LIMIT_MIN = 4,
+    THROTTLE_MEMORY_MS = 5000,
+};
+
+METRIC(redis_row_read_count, COUNTER, "rows that the gateway read from the cluster")
+METRIC(redis_cluster_write_count, COUNTER, "writes and transactions that the gateway sent")
+
+struct store {
+    struct skv_client *client;
+    uint32_t timeout_ms;
+    size_t references;
+    struct loop_task flush; /* holds a reference while it is queued */
+    uint64_t throttled_count;
+    uint64_t throttled_until_ms;
+    uint64_t flushed_ms;
+    size_t admitted_count; /* operations since the store was idle or throttled */
+};
+
+struct window {
+    struct fiber *fiber;
+    atomic_size_t left;
+};
+
+struct operation {
+    struct window *window;
+    struct skv_result *result;
+    uint64_t *reply_id; /* or NULL */
+};
+
+static void flush(void *context)
+{
+    struct store *store = context;
+    client_flush(store->client);
+    uint64_t now_ms = loop_monotonic_ms();
+    uint64_t throttled_count = client_throttled_count(store->client);
+    if (throttled_count != store->throttled_count) {
+        store->throttled_count = throttled_count;
+        store->throttled_until_ms = now_ms + THROTTLE_MEMORY_MS;
+    }
+    if (now_ms < store->throttled_until_ms || now_ms - store->flushed_ms > THROTTLE_MEMORY_MS) {
+        store->admitted_count = 0;
+    }
+    store->flushed_ms = now_ms;
+    store_unref(store);
+}
+
+size_t store_combine_limit(const struct store *store)
+{
+    uint64_t now_ms = loop_monotonic_ms();
+    if (now_ms < store->throttled_until_ms) {
+        return 1;
+    }
+    bool idle = now_ms - store->flushed_ms > THROTTLE_MEMORY_MS;
+    return COMBINE_LIMIT_MIN + (idle ? 0 : 2 * store->admitted_count);
+}
+
+struct store *store_create(struct skv_client *client, uint32_t timeout_ms)
+{
+    struct store *store = mem_alloc(sizeof(*store));
+    *store = (struct store){.client = client,
+                            .timeout_ms = timeout_ms,
+                            .references = 1,
+                            .flush = {.run = flush, .context = store}};
+    return store;
+}
+
+struct store *store_ref(struct store *store)
+{
+    store->references++;
+    return store;
+}
+
+static void close_client(void *client)
+{
+    skv_close(client);
+}
+
+static void destroy(void *context)
+{
+    struct store *store = context;
+    fiber_offload(close_client, store->client);
+    free(store);
+}
+
+void store_unref(struct store *store)
+{
+    if (store != NULL && --store->references == 0) {
+        fiber_start(destroy, store);
+    }
+}
+
+struct skv_client *store_client(const struct store *store)
+{
+    return store->client;
+}
+
+uint32_t store_timeout_ms(const struct store *store)
+{
+    return store->timeout_ms;
+}
+
+/* Any thread. */
+static void on_done(void *context, const struct skv_result *result)
+{
+    const struct operation *operation = context;
+    struct window *window = operation->window;
+    struct skv_result *copy = operation->result;
+    *copy = *result;
+    copy->owner = result->value_size > 0 ? mem_dup(result->value, result->value_size) : NULL;
+    copy->value = copy->owner;
+    if (result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL) {
+        copy->code = STORE_QUOTA_FULL;
+    }
+    if (operation->reply_id != NULL) {
+        *operation->reply_id = client_reply_id();
+    }
+    if (atomic_fetch_sub(&window->left, 1) == 1) {
+        fiber_wake(window->fiber);
+    }
+}
+
+/* Suspends while the client has too many commands in flight. */
+static void start_all(struct store *store, const struct skv_command *commands, uint32_t count,
+                      void *const *contexts)
+{
+    uint64_t deadline_ms = 0;
+    for (uint32_t at = 0, started = 0; at < count; at += started) {
+        int code = client_start_deferred(store->client, commands + at, count - at, on_done,
+                                         contexts + at, &started);
+        if (!store->flush.queued) {
+            loop_defer(&store_ref(store)->flush);
+        }
+        if (code == SKV_BUSY && deadline_ms == 0) {
+            deadline_ms = loop_monotonic_ms() + commands[at].timeout_ms;
+        }
+        if (code == SKV_BUSY && loop_monotonic_ms() < deadline_ms) {
+            fiber_sleep_ms(1);
+        } else if (code != SKV_OK) {
+            on_done(contexts[at], &(struct skv_result){.outcome = SKV_NOT_DONE, .code = code});
+            started = 1;
+        }
+    }
+}
+
+static void run_window(struct store *store, const struct skv_command *commands, uint32_t count,
+                       struct skv_result *results, uint64_t *reply_ids)
+{
+    enum { EACH_BYTES = sizeof(struct skv_command) + sizeof(struct operation) + sizeof(void *) };
+    _Alignas(max_align_t) uint8_t small[INLINE_COMMANDS * EACH_BYTES];
+    void *large = count > INLINE_COMMANDS ? mem_alloc(count * (size_t)EACH_BYTES) : NULL;
+    struct skv_command *copies = large != NULL ? large : small;
+    struct operation *operations = (void *)(copies + count);
+    void **contexts = (void *)(operations + count);
+    /* The extra count keeps the callbacks from waking the fiber while it sleeps in start_all. */
+    struct window window = {.fiber = fiber_current(), .left = count + 1};
+    uint32_t read_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        copies[i] = commands[i];
+        copies[i].timeout_ms = copies[i].timeout_ms != 0 ? copies[i].timeout_ms : store->timeout_ms;
+        operations[i] =
+            (struct operation){&window, &results[i], reply_ids != NULL ? &reply_ids[i] : NULL};
+        contexts[i] = &operations[i];
+        read_count +=
+            copies[i].op == SKV_GET || copies[i].op == SKV_GET_EX || copies[i].op == SKV_TTL;
+    }
+    metric_add(&redis_row_read_count, read_count);
+    metric_add(&redis_cluster_write_count, count - read_count);
+    start_all(store, copies, count, contexts);
+    if (atomic_fetch_sub(&window.left, 1) > 1) {
+        fiber_suspend();
+    }
+    store->admitted_count += count;
+    free(large);
+}
+
+int store_read(struct store *store, const struct skv_command *commands, size_t count,
+               struct skv_result *results, uint64_t *reply_ids)
+{
+    for (size_t at = 0; at < count; at += WINDOW_COMMANDS) {
+        uint32_t size = count - at < WINDOW_COMMANDS ? (uint32_t)(count - at) : WINDOW_COMMANDS;
+        run_window(store, commands + at, size, results + at,
+                   reply_ids != NULL ? reply_ids + at : NULL);
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (results[i].outcome != SKV_DONE) {
+            return results[i].code;
+        }
+    }
+    return SKV_OK;
+}
+
+int store_run(struct store *store, const struct skv_command *commands, size_t count,
+              struct skv_result *results)
+{
+    return store_read(store, commands, count, results, NULL);
+}
+
+static struct skv_result run_request(struct store *store, const struct skv_command *command,
+                                     struct request_id id, bool fences)
+{
+    struct skv_result result;
+    struct window window = {.fiber = fiber_current(), .left = 1};
+    struct operation operation = {&window, &result, NULL};
+    metric_add(&redis_cluster_write_count, 1);
+    int error = fences ? client__start_fence(store->client, command, id, on_done, &operation)
+                       : client__start_once(store->client, command, id, 0, on_done, &operation);
+    if (error != 0) {
+        return (struct skv_result){.outcome = SKV_NOT_DONE, .code = -error};
+    }
+    if (!store->flush.queued) {
+        loop_defer(&store_ref(store)->flush); /* it also notices throttling */
+    }
+    fiber_suspend();
+    store->admitted_count++;
+    return result;
+}
+
+struct skv_result store_run_once(struct store *store, struct skv_command command,
+                                 struct request_id id)
+{
+    return run_request(store, &command, id, false);
+}
+
+struct skv_result store_settle(struct store *store, struct skv_command command,
+                               struct request_id id)
+{
+    struct skv_result result = run_request(store, &command, id, true);
+    bool has_record = result.code == SKV_INVALID && result.version == RESULT_ID_REUSED;
+    return has_record ? store_run_once(store, command, id) : result;
+}
+
+bool store_is_outage(int code)
+{
+    return code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || code == SKV_BUSY;
+}
+
+void store_error_text(const struct store *store, int code, char text[STORE_ERROR_BYTES])
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    client__reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
+    if (code == SKV_UNSUPPORTED) {
+        (void)snprintf(why, sizeof(why),
+                       "it is too large for the cluster's version; upgrade all servers, and run "
+                       "'shardctl upgrade finish'");
+    }
+    const char *start = "ERR the command was not executed:";
+    if (code == SKV_DENIED) {
+        start = "NOPERM";
+    } else if (code == STORE_QUOTA_FULL || code == SKV_NO_SPACE) {
+        start = "OOM";
+    } else if (store_is_outage(code) || code == SKV_SLOW_DOWN) {
+        start = "TRYAGAIN the command was not executed:";
+    }
+    (void)snprintf(text, STORE_ERROR_BYTES, "%s %s", start, why);
+}

@@ -1,0 +1,42 @@
+/* The parts of the sweeper. passes.c and tracked_keys.c decide when to look for garbage, sweep.c
+ * finds it, and deletions.c deletes it. */
+#ifndef REDIS_STORAGE_SWEEPER_INTERNAL_H
+#define REDIS_STORAGE_SWEEPER_INTERNAL_H
+
+#include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/sweeper.h"
+
+/* A reader that takes longer may miss a page, and then runs again. */
+enum { SWEEPER_GRACE_MS = 2000 };
+
+struct sweep {
+    struct store *store;
+    bool throttled;
+
+    /* Results; zero them first. */
+    int code; /* of the latest failure */
+    uint64_t garbage_count;
+    bool has_leased_pages;
+    bool has_live_pages;
+    int64_t expire_at_ms; /* of the last key that had pages */
+};
+/* Suspends. Sweeps the rows with this prefix. Returns whether it has listed all of them. */
+bool sweeper__sweep(struct sweep *sweep, struct bytes prefix);
+void sweeper__report_failure(int code);
+
+/* Suspends while the queue of deletions is long, and then works as sweeper_delete_row. */
+void sweeper__delete_patiently(struct store *store, struct bytes row_key);
+bool sweeper__has_deletions(void);
+void sweeper__skip_grace_period(void);
+
+bool sweeper__is_offered(const struct store *store);
+
+/* Schedules the tracked keys, except in the databases whose bits are set. */
+void sweeper__check_tracked_keys(uint32_t swept_databases);
+/* Keeps only the store's keys that are about to be swept. */
+void sweeper__forget_keys(const struct store *store);
+/* Starts the sweeps that are due within the grace period. */
+void sweeper__hasten_keys(void);
+bool sweeper__is_sweeping_keys(void);
+
+#endif

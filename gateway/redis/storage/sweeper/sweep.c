@@ -1,0 +1,206 @@
+/* Scans a prefix, resolves its intents, and finds its unreachable pages. sweeper.h explains why the
+ * order of the reads makes this safe. */
+#include "gateway/redis/storage/sweeper/internal.h"
+
+#include "base/codec.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/sweeper/candidates.h"
+
+enum {
+    CHUNK_ROWS = 1024,
+    SCAN_BUFFER_BYTES = 4 * 1024 * 1024,
+    CANDIDATES_MAX = 256 * 1024, /* a key with more pages is checked in parts */
+    LEASE_WINDOW = 256,
+    PAUSE_FACTOR = 4, /* a throttled sweep pauses this many times as long as it works */
+    PAUSE_MS_MAX = 1000,
+    WARNING_INTERVAL_MS = 10000,
+};
+
+METRIC(redis_sweep_failures_count, COUNTER, "failed scans, checks and deletions of the sweeper")
+METRIC(redis_sweep_scanned_rows_count, COUNTER, "row keys that the sweeper listed")
+
+struct chunk {
+    struct skv_scan *scan;
+    uint32_t timeout_ms;
+    int code;        /* SKV_NOT_FOUND: it is the last one */
+    struct buf rows; /* for each row: sized key, varint TTL */
+};
+
+void sweeper__report_failure(int code)
+{
+    static uint64_t logged_ms;
+    metric_add(&redis_sweep_failures_count, 1);
+    if (log_rate_limit(&logged_ms, loop_monotonic_ms(), WARNING_INTERVAL_MS)) {
+        log_event(LOG_WARN, "redis.sweep_failed", "why=\"%s\"", skv_code_text(code));
+    }
+}
+
+static bool succeeded(struct sweep *sweep, int code)
+{
+    if (code != SKV_OK) {
+        sweep->code = code;
+        sweeper__report_failure(code);
+    }
+    return code == SKV_OK;
+}
+
+static bool drop_reachable_pages(struct sweep *sweep, struct candidates *key)
+{
+    bool read = succeeded(sweep, candidates_drop_reachable(key, sweep->store));
+    sweep->has_live_pages |= key->head_has_pages;
+    sweep->expire_at_ms = key->expire_at_ms;
+    return read;
+}
+
+/* Keeps those of the pages whose commit has a lease. 0 < count <= LEASE_WINDOW. */
+static bool read_lease_window(struct sweep *sweep, struct candidates *key, struct candidate *pages,
+                              size_t count)
+{
+    struct buf rows = {0};
+    size_t lease_of_page[LEASE_WINDOW];
+    size_t lease_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (i == 0 || pages[i].id.commit != pages[i - 1].id.commit) {
+            layout_auxiliary(&rows, buf_view(&key->head), ROW_LEASE,
+                             (struct page_id){.commit = pages[i].id.commit});
+            lease_count++;
+        }
+        lease_of_page[i] = lease_count - 1;
+    }
+    struct skv_command gets[LEASE_WINDOW] = {0};
+    struct skv_result results[LEASE_WINDOW];
+    for (size_t i = 0; i < lease_count; i++) {
+        size_t size = rows.size / lease_count; /* a key's auxiliary rows have equal sizes */
+        gets[i] =
+            (struct skv_command){.op = SKV_GET, .key = rows.data + i * size, .key_size = size};
+    }
+    int code = store_run(sweep->store, gets, lease_count, results);
+    for (size_t i = 0; i < count; i++) {
+        pages[i].keep = results[lease_of_page[i]].code != SKV_NOT_FOUND;
+        sweep->has_leased_pages |= results[lease_of_page[i]].code == SKV_OK;
+    }
+    for (size_t i = 0; i < lease_count; i++) {
+        skv_result_free(&results[i]);
+    }
+    buf_deinit(&rows);
+    return succeeded(sweep, code);
+}
+
+static bool read_leases(struct sweep *sweep, struct candidates *key)
+{
+    for (size_t at = 0; at < key->pages.count; at += LEASE_WINDOW) {
+        size_t count = key->pages.count - at < LEASE_WINDOW ? key->pages.count - at : LEASE_WINDOW;
+        if (!read_lease_window(sweep, key, key->pages.items + at, count)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* This read of the head proves nothing, but saves reading the leases of the many pages in use. The
+ * read that matters comes with the deletion. */
+static bool find_garbage(struct sweep *sweep, struct candidates *key)
+{
+    if (key->pages.count == 0 || !drop_reachable_pages(sweep, key) || !read_leases(sweep, key)) {
+        return false;
+    }
+    candidates_drop_kept(key);
+    return true;
+}
+
+static void check_pages(struct sweep *sweep, struct candidates *key)
+{
+    size_t count = find_garbage(sweep, key) ? key->pages.count : 0;
+    struct buf row = {0};
+    for (size_t i = 0; i < count; i++) {
+        buf_clear(&row);
+        layout_auxiliary(&row, buf_view(&key->head), ROW_PAGE, key->pages.items[i].id);
+        sweeper__delete_patiently(sweep->store, buf_view(&row));
+    }
+    buf_deinit(&row);
+    sweep->garbage_count += count;
+    key->pages.count = 0;
+}
+
+static void move_to_key(struct sweep *sweep, struct candidates *key, const struct row_name *name)
+{
+    if (bytes_equal(buf_view(&key->head), name->head) && key->pages.count < CANDIDATES_MAX) {
+        return;
+    }
+    check_pages(sweep, key);
+    candidates_reset(key, name);
+}
+
+static void visit_row(struct sweep *sweep, struct candidates *key, struct bytes row_key,
+                      uint64_t ttl_ms)
+{
+    struct row_name name;
+    if (!layout_parse(row_key, &name)) {
+        return;
+    }
+    if (name.kind == ROW_PAGE) {
+        move_to_key(sweep, key, &name);
+        candidates_add(key, name.id);
+    } else if (name.kind == ROW_HEAD && layout_is_intent(ttl_ms)) {
+        move_to_key(sweep, key, &name);
+        (void)drop_reachable_pages(sweep, key); /* reading the head resolves it */
+    }
+}
+
+/* Runs on a pool thread. */
+static void read_chunk(void *context)
+{
+    struct chunk *chunk = context;
+    buf_clear(&chunk->rows);
+    for (size_t i = 0; i < CHUNK_ROWS; i++) {
+        const struct skv_row *row = skv_scan_next(chunk->scan, chunk->timeout_ms);
+        chunk->code = row->code;
+        if (row->code != SKV_OK) {
+            return;
+        }
+        put_sized(&chunk->rows, bytes_of(row->key, row->key_size));
+        put_varint(&chunk->rows, row->ttl_ms);
+        metric_add(&redis_sweep_scanned_rows_count, 1);
+    }
+}
+
+static void sweep_chunk(struct sweep *sweep, struct candidates *key, struct chunk *chunk)
+{
+    uint64_t started_ms = loop_monotonic_ms();
+    fiber_offload(read_chunk, chunk);
+    for (struct reader rows = reader_of(buf_view(&chunk->rows)); reader_left(&rows) > 0;) {
+        struct bytes row_key = get_sized(&rows, SIZE_MAX);
+        visit_row(sweep, key, row_key, get_varint(&rows));
+    }
+    if (sweep->throttled && chunk->code == SKV_OK) {
+        uint64_t pause_ms = (loop_monotonic_ms() - started_ms + 1) * PAUSE_FACTOR;
+        fiber_sleep_ms(pause_ms < PAUSE_MS_MAX ? pause_ms : PAUSE_MS_MAX);
+    }
+}
+
+bool sweeper__sweep(struct sweep *sweep, struct bytes prefix)
+{
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = prefix.data,
+                                             .prefix_size = prefix.size,
+                                             .bytes_max = SCAN_BUFFER_BYTES,
+                                             .keys_only = 1};
+    struct candidates key = {0};
+    struct chunk chunk = {.timeout_ms = store_timeout_ms(sweep->store)};
+    char why[SKV_ERROR_TEXT_BYTES];
+    chunk.code = skv_scan_open(store_client(sweep->store), &options, &chunk.scan, why, sizeof(why));
+    while (chunk.code == SKV_OK) {
+        sweep_chunk(sweep, &key, &chunk);
+    }
+    skv_scan_close(chunk.scan);
+    bool complete = succeeded(sweep, chunk.code == SKV_NOT_FOUND ? SKV_OK : chunk.code);
+    if (complete) {
+        check_pages(sweep, &key);
+    }
+    buf_deinit(&chunk.rows);
+    candidates_deinit(&key);
+    return complete;
+}

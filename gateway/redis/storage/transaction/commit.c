@@ -1,0 +1,196 @@
+/* Commits a run as one cluster transaction: its pages, its other rows and its heads, conditional on the
+ * versions that it read. */
+#include "gateway/redis/storage/transaction/internal.h"
+
+#include "base/metrics.h"
+#include "client/batching.h"
+#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/sweeper.h"
+
+enum {
+    STEP_OVERHEAD_BYTES = 24,
+    /* A large transaction gets time beyond the timeout, for these rates. */
+    STEPS_PER_MS = 2,
+    BYTES_PER_MS = 2048,
+};
+
+METRIC(redis_large_commit_count, COUNTER, "commits that need a large transaction")
+
+/* If the command is an SKV_TXN, its value is a view of `packed`. */
+static struct skv_command make_command(const struct txn_step *steps, size_t count,
+                                       struct skv_update *update, struct buf *packed)
+{
+    const struct txn_step *last = &steps[count - 1];
+    bool puts =
+        last->kind == TXN_PUT || last->kind == TXN_PUT_TTL || last->kind == TXN_PUT_KEEP_TTL;
+    bool is_cas = count == 2 && steps->kind == TXN_IF_VERSION && bytes_equal(steps->key, last->key);
+    struct skv_command command = tx__command(SKV_TXN, steps->key);
+    if (puts && (count == 1 || is_cas)) {
+        *update = (struct skv_update){.value = last->value.data,
+                                      .value_size = last->value.size,
+                                      .ttl = {last->ttl_ms, last->kind == TXN_PUT_KEEP_TTL}};
+        command.op = is_cas ? SKV_CAS_EX : SKV_PUT_EX;
+        command.expected = is_cas ? steps->version : 0;
+        command.value = update;
+        command.value_size = sizeof(*update);
+        return command;
+    }
+    txn_put(packed, steps, (uint32_t)count);
+    command.value = packed->data;
+    command.value_size = packed->size;
+    return command;
+}
+
+struct skv_command tx__pack(struct tx *tx, const struct txn_step *steps, size_t count)
+{
+    struct skv_update *update = tx_alloc(tx, sizeof(*update));
+    struct skv_command command = make_command(steps, count, update, tx__buffer());
+    if (command.op == SKV_TXN) {
+        command.value = tx_copy(tx, bytes_of(command.value, command.value_size)).data;
+    }
+    return command;
+}
+
+struct txn_step tx__head_step(const struct tx_entry *entry, struct bytes value, int64_t ttl_ms)
+{
+    struct txn_step step = {.kind = TXN_PUT, .key = entry->row_key, .value = value};
+    if (value.size == 0) {
+        step.kind = TXN_DELETE;
+    } else if (ttl_ms > 0 && ttl_ms <= LAYOUT_TTL_MS_MAX) {
+        step.kind = TXN_PUT_TTL;
+        step.ttl_ms = (uint64_t)ttl_ms;
+    }
+    return step;
+}
+
+struct plan {
+    struct txn_step *steps;
+    size_t count;
+    size_t bytes;
+};
+
+static void add_step(struct plan *plan, struct txn_step step)
+{
+    plan->steps[plan->count++] = step;
+    plan->bytes += step.key.size + step.value.size + STEP_OVERHEAD_BYTES;
+}
+
+/* The first steps match tx->reads. The last one is a head, so that the result has its version. */
+static struct plan make_plan(struct tx *tx)
+{
+    size_t count = tx->reads.count + tx->pages.count + tx->rows.count + tx->changes.count;
+    if (count > SKV_TXN_STEPS_MAX) {
+        tx_abort(tx,
+                 "ERR the command reads and writes %zu rows, but one transaction is limited to %d; "
+                 "process the data in parts",
+                 count, SKV_TXN_STEPS_MAX);
+    }
+    struct plan plan = {.steps = tx_alloc(tx, count * sizeof(*plan.steps))};
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        add_step(&plan, tx__version_step(tx->reads.items[i]));
+    }
+    for (size_t i = 0; i < tx->pages.count; i++) {
+        add_step(&plan, *(struct txn_step *)tx->pages.items[i]);
+    }
+    for (size_t i = 0; i < tx->rows.count; i++) {
+        add_step(&plan, *(struct txn_step *)tx->rows.items[i]);
+    }
+    for (size_t i = 0; i < tx->changes.count; i++) {
+        const struct tx_entry *entry = tx->changes.items[i];
+        struct txn_step step =
+            tx__head_step(entry, entry->encoded, entry->ttl_set ? entry->ttl_ms : 0);
+        if (step.kind == TXN_PUT && !entry->ttl_set && entry->object.expire_at_ms != 0) {
+            step.kind = TXN_PUT_KEEP_TTL;
+        }
+        add_step(&plan, step);
+    }
+    return plan;
+}
+
+/* It may also be true for a plan that is just below the library's limits. */
+static bool is_large(const struct tx *tx, struct plan plan)
+{
+    bool may_have_many_shards = plan.count - tx->rows.count >= TXN_SHARDS_MAX &&
+                                client_shard_count(store_client(tx->store)) > TXN_SHARDS_MAX;
+    return plan.count > SKV_STEPS_MAX || plan.bytes > SKV_VALUE_BYTES_MAX || may_have_many_shards;
+}
+
+static struct skv_result run_plan(struct tx *tx, struct plan plan)
+{
+    uint64_t timeout_ms = store_timeout_ms(tx->store);
+    if (is_large(tx, plan)) {
+        tx_charge(tx, 2 * plan.bytes); /* `packed`, and the library's copy */
+        metric_add(&redis_large_commit_count, 1);
+        timeout_ms += plan.count / STEPS_PER_MS + plan.bytes / BYTES_PER_MS;
+    }
+    struct skv_update update;
+    struct buf packed = {0}; /* nothing may abort until it is freed */
+    struct skv_command command = make_command(plan.steps, plan.count, &update, &packed);
+    command.timeout_ms = timeout_ms < UINT32_MAX ? (uint32_t)timeout_ms : UINT32_MAX;
+    struct skv_result result;
+    if (tx->tracks_outcome) {
+        result = tx__write_tracked(tx, command);
+    } else {
+        (void)store_run(tx->store, &command, 1, &result);
+    }
+    buf_deinit(&packed);
+    if (command.op == SKV_CAS_EX && result.code == SKV_VERSION_MISMATCH) {
+        result.version = 0; /* the failed step, as for a transaction */
+    }
+    return result;
+}
+
+static void after_commit(struct tx *tx, uint64_t last_version)
+{
+    for (size_t i = 0; i < tx->pages.count; i++) {
+        const struct txn_step *page = tx->pages.items[i];
+        page_cache_put(page->key, page->value);
+    }
+    for (size_t i = 0; i < tx->garbage.count; i++) {
+        sweeper_delete_row(tx->store, ((struct txn_step *)tx->garbage.items[i])->key);
+    }
+    for (size_t i = 0; i < tx->changes.count; i++) {
+        const struct tx_entry *entry = tx->changes.items[i];
+        bool has_version = i + 1 == tx->changes.count && entry->encoded.size > 0;
+        head_cache_put(entry, has_version && entry->read ? last_version : 0);
+        if (entry->needs_sweep) {
+            sweeper_sweep_key(tx->store, entry->row_key);
+        } else if (!entry->read) {
+            sweeper_key_replaced(tx->store, entry->row_key);
+        }
+        if (entry->head.has_pages) {
+            int64_t left_ms = entry->head.expire_at_ms - tx_now_ms(tx);
+            sweeper_track_key(tx->store, entry->row_key,
+                              left_ms > 0 ? (uint64_t)left_ms : entry->head.expire_at_ms != 0);
+        }
+    }
+}
+
+void tx__commit(struct tx *tx)
+{
+    if (tx->changes.count == 0 && tx->rows.count == 0) {
+        tx__validate(tx);
+        return;
+    }
+    tx__respect_claims(tx);
+    for (size_t i = 0; i < tx->changes.count; i++) {
+        tx__encode(tx->changes.items[i]);
+    }
+    struct plan plan = make_plan(tx);
+    if (is_large(tx, plan) && tx__enclose_rows(tx)) {
+        plan = make_plan(tx);
+    }
+    struct skv_result result = run_plan(tx, plan);
+    if (result.outcome == SKV_DONE) {
+        after_commit(tx, result.version);
+        return;
+    }
+    if (result.outcome == SKV_NOT_DONE && result.code == SKV_VERSION_MISMATCH) {
+        tx__conflict(tx, result.version < tx->reads.count ? tx->reads.items[result.version] : NULL);
+    }
+    if (result.outcome == SKV_NOT_DONE && result.code == SKV_BUSY &&
+        loop_monotonic_ms() < tx->retries->deadline_ms) {
+        tx_retry(tx); /* the client had no capacity for a later phase */
+    }
+    tx_fail(tx, result.outcome, result.code);
+}

@@ -1,0 +1,57 @@
+#include "gateway/redis/storage/transaction/head.h"
+
+#include "base/codec.h"
+
+enum { TAG_INTENT = 0x0f, TAG_EXPIRES = 0x10, TAG_ROOTS = 0x20, TAG_PAGES = 0x40 };
+
+void head_encode(struct buf *out, const struct head *head)
+{
+    if (head->type == OBJECT_NONE) {
+        return;
+    }
+    bool has_roots = head->roots[0].size > 0 || head->roots[1].size > 0;
+    put_u8(out, (uint8_t)((int)head->type | (head->expire_at_ms != 0 ? TAG_EXPIRES : 0) |
+                          (has_roots ? TAG_ROOTS : 0) | (head->has_pages ? TAG_PAGES : 0)));
+    if (head->expire_at_ms != 0) {
+        put_u64(out, (uint64_t)head->expire_at_ms);
+    }
+    put_sized(out, head->data);
+    for (size_t i = 0; has_roots && i < HEAD_TREES; i++) {
+        put_sized(out, head->roots[i]);
+    }
+}
+
+bool head_decode(struct bytes value, struct head *out)
+{
+    *out = (struct head){0};
+    if (value.size == 0) {
+        return true;
+    }
+    struct reader reader = reader_of(value);
+    uint8_t tag = get_u8(&reader);
+    out->type = (enum object_type)(tag & ~(TAG_EXPIRES | TAG_ROOTS | TAG_PAGES));
+    out->has_pages = (tag & TAG_PAGES) != 0;
+    out->expire_at_ms = (tag & TAG_EXPIRES) != 0 ? (int64_t)get_u64(&reader) : 0;
+    out->data = get_sized(&reader, OBJECT_DATA_BYTES_MAX);
+    for (size_t i = 0; (tag & TAG_ROOTS) != 0 && i < HEAD_TREES; i++) {
+        out->roots[i] = get_sized(&reader, TREE_ROOT_BYTES_MAX);
+    }
+    out->claims = get_bytes(&reader, reader_left(&reader));
+    return !reader.failed && out->type != OBJECT_NONE && out->type <= OBJECT_STREAM &&
+           out->expire_at_ms >= 0 && out->claims.size % HEAD_CLAIM_BYTES == 0;
+}
+
+bool intent_decode(struct bytes value, struct intent *out)
+{
+    if (value.size == 0 || value.data[0] != TAG_INTENT) {
+        return false;
+    }
+    struct reader reader = reader_of(bytes_of(value.data + 1, value.size - 1));
+    out->decision_key = get_sized(&reader, SKV_KEY_BYTES_MAX);
+    out->before.object = get_sized(&reader, value.size);
+    out->before.ttl_ms = (int64_t)get_u64(&reader);
+    out->after.object = get_sized(&reader, value.size);
+    out->after.ttl_ms = (int64_t)get_u64(&reader);
+    return !reader.failed && out->decision_key.size > 0 && out->before.ttl_ms >= 0 &&
+           out->after.ttl_ms >= 0;
+}

@@ -1,0 +1,149 @@
+/* Resolves the intents that a gateway of version 0.3 writes in its own two-phase commit.
+ *
+ * That gateway creates a decision row that says "pending" and expires, and replaces each head with an
+ * intent, which holds the old and the new value. It commits by changing the decision to "committed",
+ * replaces the intents with their new values, and deletes the decision.
+ *
+ * A reader of an intent waits while the decision is pending. It then writes the new value, or the old
+ * one if there is no decision. That write is conditional on the intent and on the decision.
+ *
+ * `restore` resolves intents itself, but `load` and older versions of shardctl copy them, before or after
+ * their decision. So no decision is ever deleted here. */
+#include "gateway/redis/storage/transaction/internal.h"
+
+#include "gateway/redis/runtime/loop.h"
+
+#define PENDING   bytes_of_string("pending")
+#define COMMITTED bytes_of_string("committed")
+
+/* These keep a write within an ordinary transaction, which needs no upgrade. */
+enum { WINDOW_INTENTS = TXN_SHARDS_MAX - 1, WINDOW_BYTES = 4 * 1024 * 1024 };
+
+struct decision {
+    struct bytes key;
+    uint64_t version; /* 0: there is none */
+    bool committed;
+};
+
+static struct intent intent_of(const struct tx_entry *entry)
+{
+    struct intent intent = {0};
+    (void)intent_decode(entry->stored, &intent);
+    return intent;
+}
+
+/* A user who may not read the decision can only wait until the intent is gone. */
+static struct decision await_decision(struct tx_entry *entry)
+{
+    struct tx *tx = entry->tx;
+    struct bytes key = intent_of(entry).decision_key;
+    struct skv_command get = tx__command(SKV_GET, key);
+    for (uint64_t since_ms = loop_monotonic_ms();; tx__wait(tx, since_ms)) {
+        struct skv_result result;
+        int code = store_run(tx->store, &get, 1, &result);
+        tx__adopt(tx, &result, 1);
+        struct bytes value = bytes_of(result.value, result.value_size);
+        if (code == SKV_OK && !bytes_equal(value, PENDING)) {
+            return (struct decision){key, result.version, bytes_equal(value, COMMITTED)};
+        }
+        if (code != SKV_OK && code != SKV_DENIED) {
+            tx_fail(tx, SKV_NOT_DONE, code);
+        }
+        if (code == SKV_DENIED && tx__is_stale(entry)) {
+            tx_retry(tx);
+        }
+    }
+}
+
+/* An intent's own TTL, `left_ms`, gives its age by the cluster's clock. */
+static struct intent_value outcome_of(const struct tx_entry *entry, bool committed, int64_t left_ms)
+{
+    struct intent intent = intent_of(entry);
+    struct intent_value value = committed ? intent.after : intent.before;
+    if (value.ttl_ms == 0) {
+        return value;
+    }
+    value.ttl_ms -= left_ms > LAYOUT_TTL_MS_MAX ? SKV_TTL_MS_MAX - left_ms : 0;
+    return value.ttl_ms > 0 ? value : (struct intent_value){BYTES_EMPTY, 0};
+}
+
+/* The first of the entries, and the following ones that share its decision and fit into one write. */
+static struct tx_list take_window(struct tx_list *entries)
+{
+    struct tx_list window = {.items = entries->items};
+    struct bytes decision_key = intent_of(entries->items[0]).decision_key;
+    for (size_t bytes = 0;
+         window.count < entries->count && window.count < WINDOW_INTENTS && bytes < WINDOW_BYTES;
+         window.count++) {
+        const struct tx_entry *entry = entries->items[window.count];
+        if (!bytes_equal(intent_of(entry).decision_key, decision_key)) {
+            break;
+        }
+        bytes += entry->stored.size + 2 * entry->row_key.size;
+    }
+    entries->items += window.count;
+    entries->count -= window.count;
+    return window;
+}
+
+/* Writes the outcomes if *may_write, and clears that after a refusal. The entries then keep the
+ * outcomes only in memory: the user may not write, or the disk is full. */
+static void resolve_window(struct tx *tx, const struct tx_list *window, bool *may_write)
+{
+    struct decision decision = await_decision(window->items[0]);
+    const struct skv_result *ttls = tx__read_heads(tx, window, SKV_TTL, NULL);
+    struct intent_value outcomes[WINDOW_INTENTS];
+    struct txn_step steps[1 + 2 * WINDOW_INTENTS];
+    steps[0] =
+        (struct txn_step){.kind = TXN_IF_VERSION, .key = decision.key, .version = decision.version};
+    uint64_t versions[WINDOW_INTENTS];
+    size_t count = window->count;
+    for (size_t i = 0; i < count; i++) {
+        const struct tx_entry *entry = window->items[i];
+        versions[i] = entry->version;
+        outcomes[i] = outcome_of(entry, decision.committed, skv_result_ttl_ms(&ttls[i]));
+        steps[1 + 2 * i] = tx__version_step(entry);
+        steps[2 + 2 * i] = tx__head_step(entry, outcomes[i].object, outcomes[i].ttl_ms);
+    }
+    if (*may_write) {
+        struct skv_command command = tx__pack(tx, steps, 1 + 2 * count);
+        struct skv_result result;
+        command.timeout_ms = TX_REPAIR_TIMEOUT_MS;
+        int code = store_run(tx->store, &command, 1, &result);
+        *may_write = code == SKV_OK || code == SKV_VERSION_MISMATCH;
+        if (!*may_write && tx->reads_as_stored) {
+            tx_fail(tx, SKV_NOT_DONE, code);
+        }
+    }
+    tx__fetch(tx, window);
+    for (size_t i = 0; i < count && !*may_write; i++) {
+        struct tx_entry *entry = window->items[i];
+        if (entry->version == versions[i]) {
+            entry->is_intent = true;
+            entry->stored = outcomes[i].object;
+            entry->intent_ttl_ms = outcomes[i].ttl_ms;
+        }
+    }
+}
+
+void tx__resolve_intents(struct tx *tx, const struct tx_list *entries)
+{
+    for (bool may_write = true;;) {
+        struct tx_list intents = {0};
+        for (size_t i = 0; i < entries->count; i++) {
+            struct tx_entry *entry = entries->items[i];
+            struct intent intent;
+            if (!entry->is_intent && intent_decode(entry->stored, &intent)) {
+                tx__push(tx, &intents, entry);
+            }
+        }
+        if (intents.count == 0) {
+            return;
+        }
+        tx__wait(tx, loop_monotonic_ms());
+        while (intents.count > 0) {
+            struct tx_list window = take_window(&intents);
+            resolve_window(tx, &window, &may_write);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+/* What the files of a transaction share. Most functions may suspend or abort, as in tx.h. */
+#ifndef REDIS_STORAGE_TRANSACTION_INTERNAL_H
+#define REDIS_STORAGE_TRANSACTION_INTERNAL_H
+
+#include "base/containers/hash_table.h"
+#include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/transaction/head.h"
+#include "proto/transaction.h"
+
+#include <setjmp.h>
+
+/* A growable array of pointers in the run's memory. */
+struct tx_list {
+    void **items;
+    size_t count;
+    size_t capacity;
+};
+
+/* A key that the run has used or prefetched. */
+struct tx_entry {
+    struct object object; /* first, so that an object's pointer is its entry's */
+    struct tx *tx;
+    struct bytes row_key;
+    uint64_t hash;
+
+    bool wanted;  /* it is or was in tx->wanted */
+    bool loaded;  /* the next group of fields is valid */
+    bool opened;  /* `object` is valid */
+    bool read;    /* it is in tx->reads */
+    bool changed; /* it is in tx->changes */
+    bool watched; /* the body has compared its version, which a claim would change */
+
+    struct bytes stored;
+    uint64_t version;
+    uint64_t reply_id;     /* equal for entries of one linearizable read; 0: from the cache */
+    uint64_t read_ms;      /* of a cached head: when the cluster last authorized a read of it */
+    bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
+    int64_t intent_ttl_ms; /* 0: none */
+
+    struct head head; /* what `stored` holds, until object_reset */
+    struct tree *trees[HEAD_TREES];
+    struct bytes claims;
+    bool ttl_set;     /* the commit sets or removes the TTL instead of keeping it */
+    int64_t ttl_ms;   /* if ttl_set; 0: none */
+    bool needs_sweep; /* it has dropped pages without listing them */
+
+    struct bytes encoded; /* the new head; empty: delete it */
+    bool has_new_pages;
+};
+
+/* What lasts from one run of the body to the next. */
+struct tx_retries {
+    uint64_t deadline_ms;
+    uint32_t runs;
+    uint32_t conflicts;
+    bool wants_snapshot;  /* a read-only run has failed its validation */
+    bool lacks_snapshots; /* the cluster has refused one of this size */
+    struct buf reads;     /* of the previous run: { varint db, sized key } */
+    uint64_t ticket;      /* its position among claims; 0: none yet */
+    uint64_t awaited_ticket;
+    uint64_t awaited_since_ms;
+};
+
+/* For the writes with which a reader replaces an intent or deletes an overdue head. */
+enum { TX_REPAIR_TIMEOUT_MS = 2000 };
+
+enum { TX_INLINE_BYTES = 16 * 1024 }; /* enough for a pipeline of 16 small reads */
+
+/* One run of a body. */
+struct tx {
+    struct store *store;
+    struct tx_result *result;
+    struct tx_retries *retries;
+    jmp_buf *catcher;
+    bool retry; /* the reason of the abort is a conflict */
+    bool expects_writes;
+    bool reads_as_stored;
+    bool tracks_outcome;
+    uint64_t started_ms;
+    int64_t now_ms;
+
+    struct tx_list entries; /* these four hold struct tx_entry */
+    struct tx_list wanted;
+    struct tx_list reads;
+    struct tx_list changes;
+    struct hash_table index; /* of `entries`, once there are many */
+    struct tx_list pages;    /* these three hold struct txn_step */
+    struct tx_list garbage;
+    struct tx_list rows;
+    tx_enclose_fn enclose;
+    uint64_t commit_id;
+
+    struct tx_cleanup *cleanups;
+    struct tx_block *blocks;
+    struct tx_block *scratch;
+    size_t scratch_count;
+    size_t memory_bytes;
+    size_t loaded_bytes; /* the part of it that holds fetched heads */
+    size_t charged_bytes;
+    uint8_t *free_at;
+    size_t free_bytes;
+};
+
+/* ---- memory.c ---- */
+void tx__push(struct tx *tx, struct tx_list *list, void *item);
+/* An empty buffer that all transactions share. Copy its contents before suspending. */
+struct buf *tx__buffer(void);
+/* Moves the results' values into the run's memory. */
+void tx__adopt(struct tx *tx, struct skv_result *results, size_t count);
+/* Runs the cleanups, and frees everything. */
+void tx__release(struct tx *tx, bool committed);
+
+/* ---- run.c ---- */
+_Noreturn void tx__corrupt(struct tx_entry *entry);
+/* Sleeps for a time that grows with the time since `since_ms`. Aborts at the deadline. */
+void tx__wait(struct tx *tx, uint64_t since_ms);
+
+/* ---- read.c ---- */
+static inline struct skv_command tx__command(enum skv_op op, struct bytes key)
+{
+    return (struct skv_command){.op = op, .key = key.data, .key_size = key.size};
+}
+/* Runs reads, and aborts unless all are done. `reply_ids` may be NULL. */
+struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
+                            uint64_t *reply_ids);
+struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
+                                  uint64_t *reply_ids);
+/* A reply ID that no other read has. */
+uint64_t tx__new_reply_id(void);
+/* Reads the entries' rows as they are, including intents and overdue heads. */
+void tx__fetch(struct tx *tx, const struct tx_list *entries);
+void tx__load_wanted(struct tx *tx);
+/* Whether its version has changed. */
+bool tx__is_stale(struct tx_entry *entry);
+/* For a run that changed nothing: retries unless its reads were all current at one instant. */
+void tx__validate(struct tx *tx);
+
+/* ---- rows.c ---- */
+/* For a large commit. Returns whether it has added to tx->rows. */
+bool tx__enclose_rows(struct tx *tx);
+
+/* ---- overdue.c ---- */
+bool tx__is_overdue(const struct tx_entry *entry);
+/* Makes the overdue ones among freshly fetched entries absent. Returns those to fetch again. */
+struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries);
+
+/* ---- object.c ---- */
+struct tx_entry *tx__mark_changed(struct object *object);
+/* Sets entry->encoded, and adds its new pages to tx->pages. */
+void tx__encode(struct tx_entry *entry);
+struct txn_step *tx__step(struct tx *tx, enum txn_step_kind kind, struct bytes key,
+                          struct bytes value, uint64_t number);
+
+/* ---- pager.c ---- */
+extern const struct tree_pager tx__pager; /* its context is an entry */
+
+/* ---- cache.c ---- */
+void page_cache_put(struct bytes row_key, struct bytes page);
+struct bytes page_cache_get(struct bytes row_key); /* valid until the next put; empty: a miss */
+/* Remembers entry->encoded as this version, or with 0 forgets the key. */
+void head_cache_put(const struct tx_entry *entry, uint64_t version);
+bool head_cache_load(struct tx_entry *entry);
+
+/* ---- commit.c ---- */
+void tx__commit(struct tx *tx);
+/* The cheapest command that runs these steps atomically. */
+struct skv_command tx__pack(struct tx *tx, const struct txn_step *steps, size_t count);
+/* Puts a head with this TTL (0: none), or deletes it if `value` is empty. */
+struct txn_step tx__head_step(const struct tx_entry *entry, struct bytes value, int64_t ttl_ms);
+static inline struct txn_step tx__version_step(const struct tx_entry *entry)
+{
+    return (struct txn_step){
+        .kind = TXN_IF_VERSION, .key = entry->row_key, .version = entry->version};
+}
+
+/* ---- doubt.c ---- */
+/* Runs the commit's command, and sets tx->result->doubt if its outcome is unknown. */
+struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command);
+
+/* ---- intents.c ---- */
+/* Replaces the intents among freshly fetched entries with their outcomes. */
+void tx__resolve_intents(struct tx *tx, const struct tx_list *entries);
+
+/* ---- contention.c ---- */
+/* Before a commit: retries later if another transaction has the next turn on a changed key. */
+void tx__respect_claims(struct tx *tx);
+/* After a commit, through tx_try: removes its claims from the heads that it did not write. */
+void tx__drop_claims(struct tx *tx, void *context);
+/* Retries because this entry has changed. It may be NULL. */
+_Noreturn void tx__conflict(struct tx *tx, struct tx_entry *entry);
+
+#endif

@@ -1,0 +1,270 @@
+/* The keys of a run, and their values in memory. */
+#include "gateway/redis/storage/transaction/internal.h"
+
+#include "base/assert.h"
+
+enum {
+    UNINDEXED_ENTRIES_MAX = 32,
+    FULL_STEPS = SKV_STEPS_MAX * 7 / 8,
+    FULL_MEMORY_BYTES = 4 * 1024 * 1024,
+};
+
+static bool has_key(const void *item, const void *key)
+{
+    const struct object *a = item;
+    const struct object *b = key;
+    return a->db == b->db && bytes_equal(a->key, b->key);
+}
+
+static struct tx_entry *find_entry(const struct tx *tx, uint64_t hash, const struct object *name)
+{
+    if (tx->entries.count > UNINDEXED_ENTRIES_MAX) {
+        return hash_table_find(&tx->index, hash, has_key, name);
+    }
+    for (size_t i = 0; i < tx->entries.count; i++) {
+        struct tx_entry *entry = tx->entries.items[i];
+        if (entry->hash == hash && has_key(entry, name)) {
+            return entry;
+        }
+    }
+    return NULL;
+}
+
+static struct tx_entry *entry_of(struct tx *tx, uint32_t db, struct bytes key)
+{
+    uint64_t hash = layout_hash(db, key);
+    struct tx_entry *entry = find_entry(tx, hash, &(struct object){.db = db, .key = key});
+    if (entry != NULL) {
+        return entry;
+    }
+    if (!layout_key_fits(key)) {
+        tx_abort(tx, "ERR the key is too long: the limit is %d bytes", LAYOUT_KEY_BYTES_MAX);
+    }
+    struct buf *row_key = tx__buffer();
+    layout_head(row_key, db, key);
+    entry = tx_alloc(tx, sizeof(*entry));
+    *entry = (struct tx_entry){.object.db = db, .tx = tx, .hash = hash};
+    entry->object.key = tx_copy(tx, key);
+    entry->row_key = tx_copy(tx, buf_view(row_key));
+    tx__push(tx, &tx->entries, entry);
+    while (tx->entries.count > UNINDEXED_ENTRIES_MAX &&
+           hash_table_count(&tx->index) < tx->entries.count) {
+        struct tx_entry *next = tx->entries.items[hash_table_count(&tx->index)];
+        hash_table_add(&tx->index, next->hash, next);
+    }
+    return entry;
+}
+
+bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
+{
+    const struct tx_entry *entry =
+        find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
+    return entry != NULL && entry->reply_id != 0 && entry->stored.size > 0;
+}
+
+static void want(struct tx_entry *entry)
+{
+    if (!entry->wanted && !entry->opened) {
+        entry->wanted = true;
+        tx__push(entry->tx, &entry->tx->wanted, entry);
+    }
+}
+
+void tx_prefetch(struct tx *tx, uint32_t db, struct bytes key)
+{
+    if (layout_key_fits(key)) {
+        want(entry_of(tx, db, key));
+    }
+}
+
+bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key)
+{
+    struct tx_entry *entry = entry_of(tx, db, key);
+    ASSERT(!entry->changed);
+    if (!entry->loaded) {
+        want(entry);
+        tx__load_wanted(tx);
+    }
+    return entry->stored.size > 0;
+}
+
+struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
+{
+    struct tx_entry *entry = entry_of(tx, db, key);
+    if (entry->opened) {
+        return &entry->object;
+    }
+    if (!entry->loaded) {
+        want(entry);
+        tx__load_wanted(tx);
+    }
+    if (!head_decode(entry->stored, &entry->head)) {
+        tx__corrupt(entry);
+    }
+    entry->object.type = entry->head.type;
+    entry->object.expire_at_ms = entry->head.expire_at_ms;
+    entry->object.data = entry->head.data;
+    entry->claims = entry->head.claims;
+    entry->ttl_set = entry->is_intent; /* the row's own TTL is only the marker of an intent */
+    entry->ttl_ms = entry->intent_ttl_ms;
+    entry->opened = true;
+    entry->read = true;
+    tx__push(tx, &tx->reads, entry);
+    return &entry->object;
+}
+
+struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum object_type type)
+{
+    struct tx_entry *entry = entry_of(tx, db, key);
+    entry->opened = true;
+    object_reset(&entry->object, type);
+    return &entry->object;
+}
+
+size_t tx_changed_count(const struct tx *tx)
+{
+    return tx->changes.count;
+}
+
+struct object *tx_changed_at(const struct tx *tx, size_t index)
+{
+    return tx->changes.items[index];
+}
+
+bool tx_is_full(const struct tx *tx)
+{
+    return tx->reads.count + tx->changes.count + tx->rows.count + tx->garbage.count >= FULL_STEPS ||
+           tx->memory_bytes - tx->loaded_bytes >= FULL_MEMORY_BYTES;
+}
+
+struct txn_step *tx__step(struct tx *tx, enum txn_step_kind kind, struct bytes key,
+                          struct bytes value, uint64_t number)
+{
+    struct txn_step *step = tx_alloc(tx, sizeof(*step));
+    *step = (struct txn_step){.kind = kind, .key = key, .value = value, .version = number};
+    return step;
+}
+
+uint64_t object_version(struct object *object)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    entry->watched = true;
+    if (entry->changed) {
+        return UINT64_MAX;
+    }
+    return entry->stored.size > 0 || entry->tx->reads_as_stored ? entry->version : 0;
+}
+
+static struct tree *open_tree(struct object *object, size_t index)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    if (entry->trees[index] == NULL) {
+        entry->trees[index] = tree_open(&tx__pager, entry, entry->head.roots[index]);
+    }
+    return entry->trees[index];
+}
+
+struct tree *object_tree(struct object *object)
+{
+    return open_tree(object, 0);
+}
+
+struct tree *object_index(struct object *object)
+{
+    return open_tree(object, 1);
+}
+
+struct tx_entry *tx__mark_changed(struct object *object)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    if (!entry->changed) {
+        entry->changed = true;
+        tx__push(entry->tx, &entry->tx->changes, entry);
+    }
+    return entry;
+}
+
+static void set_expiry(struct object *object, int64_t expire_at_ms, int64_t ttl_ms)
+{
+    struct tx_entry *entry = tx__mark_changed(object);
+    object->expire_at_ms = expire_at_ms;
+    entry->ttl_set = true;
+    entry->ttl_ms = ttl_ms;
+}
+
+void object_reset(struct object *object, enum object_type type)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    entry->needs_sweep |= entry->head.has_pages;
+    entry->head = (struct head){0};
+    memset(entry->trees, 0, sizeof(entry->trees));
+    *object = (struct object){.db = object->db, .key = object->key, .type = type};
+    object_persist(object);
+}
+
+void object_changed(struct object *object)
+{
+    tx__mark_changed(object);
+    if (object->type != OBJECT_STRING && object->type != OBJECT_STREAM &&
+        tree_count(object_tree(object)) == 0) {
+        object_reset(object, OBJECT_NONE);
+    }
+}
+
+void object_copy(struct object *to, struct object *from)
+{
+    ASSERT(to != from);
+    object_reset(to, from->type);
+    to->data = tx_copy(((struct tx_entry *)to)->tx, from->data);
+    for (size_t i = 0; i < HEAD_TREES; i++) {
+        tree_copy(open_tree(to, i), open_tree(from, i));
+    }
+    if (from->expire_at_ms != 0) {
+        set_expiry(to, from->expire_at_ms, object_ttl_ms(from));
+    }
+}
+
+void object_expire_at(struct object *object, int64_t unix_ms)
+{
+    int64_t now_ms = tx_now_ms(((struct tx_entry *)object)->tx);
+    if (unix_ms <= now_ms) {
+        object_reset(object, OBJECT_NONE);
+    } else {
+        set_expiry(object, unix_ms, unix_ms - now_ms);
+    }
+}
+
+void object_persist(struct object *object)
+{
+    set_expiry(object, 0, 0);
+}
+
+int64_t object_ttl_ms(struct object *object)
+{
+    struct tx_entry *entry = (struct tx_entry *)object;
+    if (object->expire_at_ms == 0) {
+        return -1;
+    }
+    int64_t left_ms = object->expire_at_ms - tx_now_ms(entry->tx);
+    return left_ms > 0 ? left_ms : 1;
+}
+
+void tx__encode(struct tx_entry *entry)
+{
+    struct head *head = &entry->head;
+    ASSERT_CMP(entry->object.data.size, <=, OBJECT_DATA_BYTES_MAX);
+    head->type = entry->object.type;
+    head->expire_at_ms = entry->object.expire_at_ms;
+    head->data = entry->object.data;
+    if (head->type != OBJECT_NONE && (entry->trees[0] != NULL || entry->trees[1] != NULL)) {
+        head->has_pages = false;
+        for (size_t i = 0; i < HEAD_TREES; i++) {
+            struct tree *tree = open_tree(&entry->object, i);
+            head->roots[i] = tree_save(tree);
+            head->has_pages |= entry->has_new_pages || tree_has_pages(tree);
+        }
+    }
+    struct buf *value = tx__buffer();
+    head_encode(value, head);
+    entry->encoded = tx_copy(entry->tx, buf_view(value));
+}

@@ -1,0 +1,195 @@
+/* Reads heads, and checks that a read-only run saw one state of the cluster. */
+#include "gateway/redis/storage/transaction/internal.h"
+
+#include "client/client_internal.h"
+#include "gateway/redis/runtime/fiber.h"
+
+enum {
+    READ_WINDOW = 2048,
+    SNAPSHOT_KEYS_PER_MS = 8, /* a snapshot gets time beyond the timeout, for this rate */
+};
+
+uint64_t tx__new_reply_id(void)
+{
+    static uint64_t last_id; /* the library's IDs count upward */
+    return --last_id;
+}
+
+struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
+                            uint64_t *reply_ids)
+{
+    struct skv_result *results = tx_alloc(tx, count * sizeof(*results));
+    for (size_t at = 0; at < count; at += READ_WINDOW) {
+        size_t size = count - at < READ_WINDOW ? count - at : READ_WINDOW;
+        int code = store_read(tx->store, commands + at, size, results + at,
+                              reply_ids != NULL ? reply_ids + at : NULL);
+        tx__adopt(tx, results + at, size);
+        if (code != SKV_OK) {
+            tx_fail(tx, SKV_NOT_DONE, code);
+        }
+    }
+    return results;
+}
+
+struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
+                                  uint64_t *reply_ids)
+{
+    struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
+    for (size_t i = 0; i < entries->count; i++) {
+        commands[i] = tx__command(op, ((struct tx_entry *)entries->items[i])->row_key);
+    }
+    return tx__read(tx, commands, entries->count, reply_ids);
+}
+
+struct snapshot_call {
+    struct skv_client *client;
+    struct skv_key *keys;
+    size_t count;
+    uint32_t timeout_ms;
+    struct skv_result *results;
+    int code;
+};
+
+static void call_snapshot(void *context)
+{
+    struct snapshot_call *call = context;
+    call->code = client__snapshot(call->client, call->keys, call->count, call->timeout_ms,
+                                  call->results, TX_MEMORY_BYTES_MAX);
+}
+
+/* NULL: it is too large for the cluster or its version, and not `required`. */
+static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *entries, bool required)
+{
+    struct snapshot_call call = {.client = store_client(tx->store),
+                                 .count = entries->count,
+                                 .timeout_ms = store_timeout_ms(tx->store)};
+    call.timeout_ms += (uint32_t)(call.count / SNAPSHOT_KEYS_PER_MS);
+    call.keys = tx_alloc(tx, call.count * sizeof(*call.keys));
+    call.results = tx_alloc(tx, call.count * sizeof(*call.results));
+    for (size_t i = 0; i < call.count; i++) {
+        const struct tx_entry *entry = entries->items[i];
+        call.keys[i] = (struct skv_key){entry->row_key.data, entry->row_key.size};
+    }
+    fiber_offload(call_snapshot, &call);
+    tx__adopt(tx, call.results, call.count);
+    if (!required && (call.code == SKV_UNSUPPORTED || call.code == SKV_TOO_LARGE)) {
+        tx->retries->lacks_snapshots = true;
+        return NULL;
+    }
+    if (call.code != SKV_OK) {
+        tx_fail(tx, SKV_NOT_DONE, call.code);
+    }
+    return call.results;
+}
+
+/* Gets are cheaper, but a run that only reads must then validate them. That reads many keys twice, and
+ * rarely succeeds while they are being written. */
+static bool prefers_snapshot(const struct tx *tx, const struct tx_list *entries)
+{
+    bool reads_many = entries->count > SKV_STEPS_MAX && !tx->expects_writes;
+    return (tx->retries->wants_snapshot || reads_many) && !tx->retries->lacks_snapshots;
+}
+
+void tx__fetch(struct tx *tx, const struct tx_list *entries)
+{
+    size_t memory_bytes = tx->memory_bytes;
+    const struct skv_result *results =
+        prefers_snapshot(tx, entries) ? read_snapshot(tx, entries, false) : NULL;
+    tx->retries->wants_snapshot = false;
+    uint64_t *reply_ids = NULL;
+    if (results == NULL) {
+        reply_ids = tx_alloc(tx, entries->count * sizeof(*reply_ids));
+        results = tx__read_heads(tx, entries, SKV_GET, reply_ids);
+    }
+    uint64_t snapshot_id = tx__new_reply_id();
+    tx->loaded_bytes += tx->memory_bytes - memory_bytes;
+    for (size_t i = 0; i < entries->count; i++) {
+        struct tx_entry *entry = entries->items[i];
+        entry->loaded = true;
+        entry->is_intent = false;
+        entry->stored = bytes_of(results[i].value, results[i].value_size);
+        entry->version = results[i].version;
+        entry->reply_id = reply_ids != NULL ? reply_ids[i] : snapshot_id;
+        entry->read_ms = tx->started_ms;
+    }
+}
+
+void tx__load_wanted(struct tx *tx)
+{
+    struct tx_list entries = tx->wanted;
+    tx->wanted = (struct tx_list){0};
+    if (entries.count == 1 && tx->expects_writes && tx->retries->runs == 0 &&
+        head_cache_load(entries.items[0]) && !tx__is_overdue(entries.items[0])) {
+        return;
+    }
+    while (entries.count > 0) {
+        tx__fetch(tx, &entries);
+        tx__resolve_intents(tx, &entries);
+        entries = tx__delete_overdue(tx, &entries);
+    }
+}
+
+static struct tx_entry *compare(const struct tx_list *entries, const struct skv_result *results)
+{
+    for (size_t i = 0; i < entries->count; i++) {
+        struct tx_entry *entry = entries->items[i];
+        if (entry->version != results[i].version) {
+            return entry;
+        }
+    }
+    return NULL;
+}
+
+static struct tx_entry *find_stale(struct tx *tx, const struct tx_list *entries)
+{
+    return compare(entries, tx__read_heads(tx, entries, SKV_GET, NULL));
+}
+
+bool tx__is_stale(struct tx_entry *entry)
+{
+    void *item = entry;
+    return find_stale(entry->tx, &(struct tx_list){.items = &item, .count = 1}) != NULL;
+}
+
+static bool is_one_read(const struct tx_list *entries)
+{
+    for (size_t i = 0; i < entries->count; i++) {
+        const struct tx_entry *first = entries->items[0];
+        const struct tx_entry *entry = entries->items[i];
+        if (entry->reply_id == 0 || entry->reply_id != first->reply_id) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A key with the same version in two reads had it all the time in between. That does not hold for an
+ * absent key. So the absent keys are read at one instant, between two reads of the others. */
+void tx__validate(struct tx *tx)
+{
+    if (is_one_read(&tx->reads)) {
+        return;
+    }
+    struct tx_list absent = {0};
+    struct tx_list present = {0};
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        struct tx_entry *entry = tx->reads.items[i];
+        tx__push(tx, entry->version == 0 ? &absent : &present, entry);
+    }
+    uint64_t *reply_ids = tx_alloc(tx, absent.count * sizeof(*reply_ids));
+    struct tx_entry *stale = compare(&absent, tx__read_heads(tx, &absent, SKV_GET, reply_ids));
+    for (size_t i = 0; i < absent.count; i++) {
+        ((struct tx_entry *)absent.items[i])->reply_id = reply_ids[i];
+    }
+    if (stale == NULL && !is_one_read(&absent)) {
+        stale = compare(&absent, read_snapshot(tx, &absent, true));
+    }
+    stale = stale != NULL ? stale : find_stale(tx, &present);
+    if (stale != NULL && tx->retries->lacks_snapshots) {
+        tx__conflict(tx, stale);
+    } else if (stale != NULL) {
+        head_cache_put(stale, 0);
+        tx->retries->wants_snapshot = tx->retries->runs > 0;
+        tx_retry(tx);
+    }
+}

@@ -1,0 +1,108 @@
+/* The nodes of a tree in memory. node.c describes how they are stored.
+ *
+ * Invariants between operations:
+ * 1. All leaves have height 0, and only the root can be empty.
+ * 2. A node weighs at most NODE_WEIGHT_MAX, except for a leaf with one entry. The weight is an upper
+ *    bound of the slots' encoded size.
+ * 3. A node has a page ID only if it is unchanged, as are all nodes below it. The root has none.
+ * 4. In a branch, a slot's key is a separator: it is above the keys of the earlier children, and not
+ *    above those of its own child. The first slot's key is empty.
+ * 5. As an exception, a separator of SEPARATOR_BYTES_MAX may be truncated, so keys that start with it
+ *    can be on both sides. They are compared with the child's first key instead. */
+#ifndef REDIS_STORAGE_TREE_INTERNAL_H
+#define REDIS_STORAGE_TREE_INTERNAL_H
+
+#include "gateway/redis/storage/tree.h"
+
+/* Stored nodes are validated against the weights and limits, so these are part of the format. */
+enum {
+    NODE_WEIGHT_MAX = 4096,
+    ENTRY_WEIGHT = 8,
+    /* More than a child's encoding needs, because every commit rewrites a branch at each level. */
+    CHILD_WEIGHT = 32,
+    SEPARATOR_BYTES_MAX = 512,
+    TREE_LEVELS_MAX = 32,
+};
+
+enum { SLOT_ARRAY_ORDERS = 11, LOAD_BATCH_NODES = 512 };
+
+struct tree_slot {
+    const uint8_t *data; /* the key, followed by the value */
+    uint32_t key_size;
+    uint32_t value_size;
+    union {
+        struct tree_node *child; /* NULL in a leaf */
+        struct tree_slot *next_free;
+    };
+};
+
+struct tree_node {
+    struct page_id id; /* `number` is 0 if it has none */
+    uint64_t entry_count;
+    union {
+        struct tree_slot *slots; /* NULL until it is loaded */
+        struct tree_node *next_free;
+    };
+    uint32_t slot_count;
+    uint32_t weight;
+    uint8_t order; /* the capacity of `slots` is 2^order */
+    uint8_t height;
+    bool queued; /* in a batch of loads */
+};
+
+struct tree {
+    const struct tree_pager *pager;
+    void *context;
+    struct tree_node *root;
+    struct bytes stored_root;      /* empty after a change */
+    struct tree_node *recent_leaf; /* of tree_at; NULL after a change */
+    uint64_t recent_rank;          /* of its first entry */
+    /* The pager cannot free memory, so repeated splits and merges reuse it. */
+    struct tree_node *free_nodes;
+    struct tree_slot *free_slots[SLOT_ARRAY_ORDERS];
+};
+
+/* A position in the tree. The arrays are indexed by height. */
+struct tree_path {
+    struct tree_node *nodes[TREE_LEVELS_MAX];
+    uint32_t indexes[TREE_LEVELS_MAX];
+};
+
+static inline struct bytes slot_key(const struct tree_slot *slot)
+{
+    return bytes_of(slot->data, slot->key_size);
+}
+
+static inline struct bytes slot_value(const struct tree_slot *slot)
+{
+    return bytes_of(slot->data + slot->key_size, slot->value_size);
+}
+
+static inline uint32_t slot_weight(const struct tree_slot *slot)
+{
+    return slot->key_size + slot->value_size + (slot->child != NULL ? CHILD_WEIGHT : ENTRY_WEIGHT);
+}
+
+/* ---- node.c ---- */
+
+_Noreturn void tree__fail(const struct tree *tree, enum tree_failure failure);
+struct tree_node *tree__create_node(struct tree *tree, uint8_t height);
+void tree__recycle_node(struct tree *tree, struct tree_node *node); /* a loaded one */
+/* These two maintain the node's weight, but not its entry count. */
+void tree__insert_slots(struct tree *tree, struct tree_node *node, uint32_t index,
+                        const struct tree_slot *slots, uint32_t count);
+void tree__remove_slots(struct tree_node *node, uint32_t index, uint32_t count);
+/* 0 < count <= LOAD_BATCH_NODES. */
+void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count);
+/* Loads the child if necessary. */
+struct tree_node *tree__child(struct tree *tree, const struct tree_node *node, uint32_t index);
+
+/* ---- search.c ---- */
+
+/* rank <= count. */
+void tree__seek_rank(struct tree *tree, uint64_t rank, struct tree_path *path);
+/* Finds the key (true), or the position where it belongs. */
+bool tree__seek_key(struct tree *tree, struct bytes key, struct tree_path *path);
+uint64_t tree__rank_of(const struct tree *tree, const struct tree_path *path);
+
+#endif

@@ -1,0 +1,238 @@
+/* Finds entries by rank and by key, and loads pages in batches. */
+#include "gateway/redis/storage/tree/internal.h"
+
+#include "base/assert.h"
+
+/* Makes `rank` relative to the child. The position after the last entry belongs to the last child. */
+static uint32_t child_of_rank(const struct tree_node *node, uint64_t *rank)
+{
+    uint32_t last = node->slot_count - 1;
+    uint64_t last_rank = node->entry_count - node->slots[last].child->entry_count;
+    if (*rank >= last_rank) {
+        *rank -= last_rank;
+        return last;
+    }
+    uint32_t index = 0;
+    for (; *rank >= node->slots[index].child->entry_count; index++) {
+        *rank -= node->slots[index].child->entry_count;
+    }
+    return index;
+}
+
+static bool is_before_slot(struct tree *tree, const struct tree_node *node, uint32_t index,
+                           struct bytes key)
+{
+    struct bytes bound = slot_key(&node->slots[index]);
+    if (bound.size == SEPARATOR_BYTES_MAX && bytes_has_prefix(key, bound)) {
+        for (; node->height > 0; index = 0) {
+            node = tree__child(tree, node, index);
+        }
+        bound = slot_key(&node->slots[index]);
+    }
+    return bytes_compare(key, bound) < 0;
+}
+
+/* The index of the first slot that is above the key. In a branch, it is at least 1. */
+static uint32_t upper_bound(struct tree *tree, const struct tree_node *node, struct bytes key)
+{
+    uint32_t low = node->height > 0;
+    for (uint32_t high = node->slot_count; low < high;) {
+        uint32_t middle = (low + high) / 2;
+        if (is_before_slot(tree, node, middle, key)) {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    return low;
+}
+
+static struct tree_node *descend(struct tree *tree, struct tree_path *path, struct tree_node *node,
+                                 uint32_t index)
+{
+    path->nodes[node->height] = node;
+    path->indexes[node->height] = index;
+    return tree__child(tree, node, index);
+}
+
+void tree__seek_rank(struct tree *tree, uint64_t rank, struct tree_path *path)
+{
+    ASSERT_CMP(rank, <=, tree_count(tree));
+    struct tree_node *node = tree->root;
+    while (node->height > 0) {
+        node = descend(tree, path, node, child_of_rank(node, &rank));
+    }
+    path->nodes[0] = node;
+    path->indexes[0] = (uint32_t)rank;
+}
+
+bool tree__seek_key(struct tree *tree, struct bytes key, struct tree_path *path)
+{
+    struct tree_node *node = tree->root;
+    while (node->height > 0) {
+        node = descend(tree, path, node, upper_bound(tree, node, key) - 1);
+    }
+    uint32_t index = upper_bound(tree, node, key);
+    bool found = index > 0 && bytes_equal(slot_key(&node->slots[index - 1]), key);
+    path->nodes[0] = node;
+    path->indexes[0] = index - found;
+    return found;
+}
+
+uint64_t tree__rank_of(const struct tree *tree, const struct tree_path *path)
+{
+    uint64_t rank = path->indexes[0];
+    for (unsigned height = tree->root->height; height > 0; height--) {
+        for (uint32_t i = 0; i < path->indexes[height]; i++) {
+            rank += path->nodes[height]->slots[i].child->entry_count;
+        }
+    }
+    return rank;
+}
+
+uint64_t tree_count(const struct tree *tree)
+{
+    return tree->root->entry_count;
+}
+
+bool tree_has_pages(const struct tree *tree)
+{
+    return tree->root->height > 0;
+}
+
+struct tree_entry tree_at(struct tree *tree, uint64_t rank)
+{
+    ASSERT_CMP(rank, <, tree_count(tree));
+    if (tree->recent_leaf == NULL || rank < tree->recent_rank ||
+        rank - tree->recent_rank >= tree->recent_leaf->slot_count) {
+        struct tree_path path;
+        tree__seek_rank(tree, rank, &path);
+        tree->recent_leaf = path.nodes[0];
+        tree->recent_rank = rank - path.indexes[0];
+    }
+    const struct tree_slot *slot = &tree->recent_leaf->slots[rank - tree->recent_rank];
+    return (struct tree_entry){slot_key(slot), slot_value(slot)};
+}
+
+uint64_t tree_lower_bound(struct tree *tree, struct bytes key)
+{
+    struct tree_path path = {0};
+    (void)tree__seek_key(tree, key, &path);
+    return tree__rank_of(tree, &path);
+}
+
+bool tree_get(struct tree *tree, struct bytes key, struct bytes *value)
+{
+    struct tree_path path;
+    bool found = tree__seek_key(tree, key, &path);
+    if (found && value != NULL) {
+        *value = slot_value(&path.nodes[0]->slots[path.indexes[0]]);
+    }
+    return found;
+}
+
+/* ---- batches ---- */
+
+struct load_batch {
+    size_t count;
+    struct tree_node *nodes[LOAD_BATCH_NODES];
+};
+
+static void batch_flush(struct tree *tree, struct load_batch *batch)
+{
+    /* The comparison with a truncated separator may have loaded a queued node. */
+    size_t count = 0;
+    for (size_t i = 0; i < batch->count; i++) {
+        if (batch->nodes[i]->slots == NULL) {
+            batch->nodes[count++] = batch->nodes[i];
+        }
+    }
+    if (count > 0) {
+        tree__load(tree, batch->nodes, count);
+    }
+    batch->count = 0;
+}
+
+static void batch_add(struct tree *tree, struct load_batch *batch, struct tree_node *node)
+{
+    if (node->slots == NULL && !node->queued) {
+        node->queued = true;
+        batch->nodes[batch->count++] = node;
+        if (batch->count == LOAD_BATCH_NODES) {
+            batch_flush(tree, batch);
+        }
+    }
+}
+
+/* Returns the node at this height that contains `rank`, and advances `rank` to the next such node.
+ * Its ancestors must be loaded. */
+static struct tree_node *next_node(const struct tree *tree, unsigned height, uint64_t *rank)
+{
+    uint64_t offset = *rank;
+    struct tree_node *node = tree->root;
+    while (node->height > height) {
+        node = node->slots[child_of_rank(node, &offset)].child;
+    }
+    *rank += node->entry_count - offset;
+    return node;
+}
+
+static void load_level(struct tree *tree, unsigned height, uint64_t first, uint64_t count)
+{
+    struct load_batch batch;
+    batch.count = 0;
+    for (uint64_t rank = first; rank - first < count && rank < tree_count(tree);) {
+        batch_add(tree, &batch, next_node(tree, height, &rank));
+    }
+    batch_flush(tree, &batch);
+}
+
+void tree_prefetch_range(struct tree *tree, uint64_t rank, uint64_t count)
+{
+    for (unsigned height = tree->root->height; height-- > 0;) {
+        load_level(tree, height, rank, count);
+    }
+}
+
+void tree_prefetch_ranks(struct tree *tree, const uint64_t *ranks, size_t count)
+{
+    struct load_batch batch;
+    batch.count = 0;
+    for (unsigned height = tree->root->height; height-- > 0;) {
+        for (size_t i = 0; i < count; i++) {
+            uint64_t rank = ranks[i];
+            batch_add(tree, &batch, next_node(tree, height, &rank));
+        }
+        batch_flush(tree, &batch);
+    }
+}
+
+void tree_prefetch_keys(struct tree *tree, const struct bytes *keys, size_t count)
+{
+    struct load_batch batch;
+    batch.count = 0;
+    for (unsigned height = tree->root->height; height-- > 0;) {
+        for (size_t i = 0; i < count; i++) {
+            struct tree_node *node = tree->root;
+            while (node->height > height) {
+                node = node->slots[upper_bound(tree, node, keys[i]) - 1].child;
+            }
+            batch_add(tree, &batch, node);
+        }
+        batch_flush(tree, &batch);
+    }
+}
+
+void tree_visit_pages(struct tree *tree, void (*visit)(void *context, struct page_id id),
+                      void *context)
+{
+    for (unsigned height = tree->root->height; height > 0; height--) {
+        load_level(tree, height, 0, tree_count(tree));
+        for (uint64_t rank = 0; rank < tree_count(tree);) {
+            const struct tree_node *branch = next_node(tree, height, &rank);
+            for (uint32_t i = 0; i < branch->slot_count; i++) {
+                visit(context, branch->slots[i].child->id);
+            }
+        }
+    }
+}

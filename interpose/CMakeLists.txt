@@ -1,2 +1,0 @@
-skv_room(NAME interpose USES base)
-set_source_files_properties(server_abseil.c PROPERTIES COMPILE_DEFINITIONS ABSEIL_NAMESPACE="${ABSEIL_NAMESPACE}")

@@ -1,4 +1,0 @@
-# The only module that includes libmicrohttpd. It needs no server code, so clients can use it too.
-skv_room(NAME monitor/http
-    USES base rpc
-    LIBRARIES PkgConfig::MICROHTTPD PkgConfig::GNUTLS)

@@ -1,0 +1,105 @@
+/* This node's key and certificate, in a cluster with the built-in CA. The key never leaves the node. */
+#include "node/agent_internal.h"
+
+#include "cluster/control/issuer.h"
+#include "server/auth/certificate.h"
+
+enum { PEM_BYTES_MAX = 64 * 1024 };
+
+static uint64_t wall_ms(void)
+{
+    return clock_wall_ns(clock_system()) / NS_PER_MS;
+}
+
+uint64_t agent__certificate_left_ms(const struct agent *agent)
+{
+    struct certificate certificate;
+    uint64_t now_ms = wall_ms();
+    bool is_valid = certificate_read(agent->tls.certificate, &certificate) == 0 &&
+                    certificate.expires_ms > now_ms;
+    return is_valid ? certificate.expires_ms - now_ms : 0;
+}
+
+static int save(const struct agent *agent, const char *name, struct bytes pem)
+{
+    char dir[VFS_PATH_BYTES_MAX];
+    int error = vfs_path(dir, agent->dir, "tls");
+    error = error != 0 ? error : vfs_make_dirs(vfs_system(), dir);
+    return error != 0 ? error : issuer_save(dir, name, pem);
+}
+
+json_t *agent__public_key(struct agent *agent)
+{
+    struct buf key = {0};
+    struct buf public_key = {0};
+    int error = vfs_read_all(vfs_system(), agent->tls.key, PEM_BYTES_MAX, &key);
+    if (error == ERR_NOT_FOUND) {
+        issuer_create_key(&key);
+        error = save(agent, "node.key", buf_view(&key));
+    }
+    error = error != 0 ? error : issuer_public_key(buf_view(&key), &public_key);
+    json_t *json = error == 0 ? json_of_buf(&public_key) : NULL;
+    if (error != 0) {
+        agent__fail(agent, SERVER_EXIT_DISK, "cannot use %s: %s", agent->tls.key, err_text(error));
+    }
+    buf_deinit(&key);
+    buf_deinit(&public_key);
+    return json;
+}
+
+int agent__save_certificate(struct agent *agent, const json_t *object)
+{
+    int error = save(agent, "ca.pem", bytes_of_string(json_text(object, "ca")));
+    return error != 0 ? error
+                      : save(agent, "node.pem", bytes_of_string(json_text(object, "certificate")));
+}
+
+void agent__create_ca(const struct agent *agent, json_t *bootstrap)
+{
+    struct buf certificate = {0};
+    struct buf key = {0};
+    char token_key[2 * JOIN_KEY_BYTES + 1];
+    char host[ADDRESS_BYTES_MAX];
+    issuer_create_ca(wall_ms(), &certificate, &key);
+    join_key_format(&agent->settings.token_key, token_key);
+    topology_host(agent->address, host);
+    uint64_t token_ttl_ms = json_uint(bootstrap, "token_ttl_ms");
+    (void)json_object_update_new(
+        bootstrap, json_pack("{s:o, s:o, s:s, s:I, s:s, s:[s]}", "ca", json_of_buf(&certificate),
+                             "ca_key", json_of_buf(&key), "token_key", token_key, "token_ttl_ms",
+                             (json_int_t)(token_ttl_ms != 0 ? token_ttl_ms : ISSUER_DAY_MS),
+                             "admin", ISSUER_ADMIN, "hosts", host));
+    buf_deinit(&certificate);
+    buf_deinit(&key);
+}
+
+bool agent__certify_self(struct agent *agent, const json_t *bootstrap)
+{
+    json_t *public_key = agent__public_key(agent);
+    if (public_key == NULL) {
+        return false;
+    }
+    char host[ADDRESS_BYTES_MAX];
+    struct buf certificate = {0};
+    struct topology defaults;
+    topology_init(&defaults);
+    topology_host(agent->address, host);
+    const struct issuer issuer = {bytes_of_string(json_text(bootstrap, "ca")),
+                                  bytes_of_string(json_text(bootstrap, "ca_key"))};
+    const struct issuer_subject subject = {.host = host,
+                                           .public_key =
+                                               bytes_of_string(json_string_value(public_key)),
+                                           .ttl_ms = defaults.settings.certificate_ttl_ms};
+    int error = issuer_sign(&issuer, &subject, wall_ms(), &certificate);
+    json_t *files = json_pack("{s:s, s:o}", "ca", json_text(bootstrap, "ca"), "certificate",
+                              json_of_buf(&certificate));
+    error = error != 0 ? error : agent__save_certificate(agent, files);
+    if (error != 0) {
+        agent__fail(agent, SERVER_EXIT_DISK, "cannot write %s: %s", agent->tls.certificate,
+                    err_text(error));
+    }
+    json_decref(files);
+    json_decref(public_key);
+    buf_deinit(&certificate);
+    return error == 0;
+}

@@ -1,0 +1,352 @@
+/* See child.h. */
+#include "node/child.h"
+
+#include "base/log_stderr.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdarg.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum { SETTINGS_BYTES_MAX = 128 * 1024, EXIT_NOT_STARTED = 127 };
+
+/* The flags that the node sets. Neither a settings file nor the environment may. */
+static const char *const reserved[] = {
+    "cluster",      "id",         "listen",   "peers",   "data",          "group",
+    "controllers",  "new-group",  "shards",   "memory",  "snapshot-rate", "metrics",
+    "metrics-tls",  "tls-ca",     "tls-cert", "tls-key", "log-level",     "log-format",
+    "cpu-priority", "join-token", NULL,
+};
+
+/* The gateway has the node's certificate, so its clients must never act as its own user. */
+static const char *const anonymous_flags[] = {"allow-anonymous", NULL};
+static const char *const listen_tls_flags[] = {"listen-tls-cert", "listen-tls-key", NULL};
+
+/* Heartbeats are most of an idle replica's work, and a node has several replicas, so it sends them
+ * less often than a lone server. It leaves the timing alone if the operator sets any part of it. That
+ * includes leases, which must not outlast the election timeout of a replica that is run by hand. */
+#define TIMING "heartbeat = 250ms\nelection-timeout = 750ms\n"
+static const char *const timing_flags[] = {"tick", "heartbeat", "election-timeout", "lease-reads",
+                                           NULL};
+
+/* `name` is a flag, or an environment variable without its prefix. */
+static bool is_among(const char *const *flags, const char *name, size_t size)
+{
+    for (; *flags != NULL; flags++) {
+        size_t k = 0;
+        while (k < size && (name[k] == '_' ? '-' : name[k] | 0x20) == (*flags)[k]) {
+            k++;
+        }
+        if (k == size && (*flags)[k] == '\0') {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns the first of `flags` that a settings file names, or empty bytes. A NUL follows the text. */
+static struct bytes find_setting(const struct buf *text, const char *const *flags)
+{
+    const char *line = text->size > 0 ? (const char *)text->data : "";
+    for (; *line != '\0'; line += *line == '\n') {
+        line += strspn(line, " \t\r\xef\xbb\xbf");
+        size_t size = strcspn(line, " \t=\r\n");
+        if (is_among(flags, line, size)) {
+            return bytes_of(line, size);
+        }
+        line += strcspn(line, "\n");
+    }
+    return (struct bytes){0};
+}
+
+/* ---- processes ---- */
+
+struct words {
+    ARRAY(char *) list;
+};
+
+__attribute__((format(printf, 2, 3))) static void add(struct words *words, const char *format, ...)
+{
+    char word[2 * VFS_PATH_BYTES_MAX];
+    va_list arguments;
+    va_start(arguments, format);
+    (void)vsnprintf(word, sizeof(word), format, arguments);
+    va_end(arguments);
+    ARRAY_PUSH(&words->list, mem_strdup(word));
+}
+
+static bool is_inherited(const char *variable)
+{
+    size_t size = strcspn(variable, "=");
+    if (strncmp(variable, "SHARDKV_", 8) == 0) {
+        return !is_among(reserved, variable + 8, size - 8);
+    }
+    return strncmp(variable, "NOTIFY_SOCKET=", 14) != 0 && strncmp(variable, "WATCHDOG_", 9) != 0;
+}
+
+/* Runs between fork and exec, so it calls only async-signal-safe functions. SIGHUP stays blocked,
+ * so that an early reload does not kill the server. */
+static void become_child(pid_t parent, int log_fd, char **arguments, char **environment)
+{
+    sigset_t blocked;
+    (void)sigemptyset(&blocked);
+    (void)sigaddset(&blocked, SIGHUP);
+    (void)sigprocmask(SIG_SETMASK, &blocked, NULL);
+    (void)setsid(); /* Ctrl-C goes to the node alone, which then stops its replicas */
+    int null = open("/dev/null", O_RDWR | O_CLOEXEC);
+    if (prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && getppid() == parent && null >= 0 &&
+        dup2(log_fd, STDERR_FILENO) >= 0 && dup2(null, STDIN_FILENO) >= 0 &&
+        dup2(null, STDOUT_FILENO) >= 0) {
+        closefrom(STDERR_FILENO + 1);
+        (void)execve(arguments[0], arguments, environment);
+    }
+    _exit(EXIT_NOT_STARTED);
+}
+
+/* takes the words */
+static pid_t spawn(struct words *arguments)
+{
+    static char supervised[] = "SHARDKV_SUPERVISED=1";
+    ARRAY(char *) environment = {0};
+    for (char **variable = environ; *variable != NULL; variable++) {
+        if (is_inherited(*variable)) {
+            ARRAY_PUSH(&environment, *variable);
+        }
+    }
+    ARRAY_PUSH(&environment, supervised);
+    ARRAY_PUSH(&environment, NULL);
+    ARRAY_PUSH(&arguments->list, NULL);
+    pid_t parent = getpid();
+    int log_fd = log_stderr_fd();
+    pid_t pid = _Fork(); /* without the fork handlers of gRPC and the client library */
+    if (pid == 0) {
+        become_child(parent, log_fd, arguments->list.items, environment.items);
+    }
+    int fork_errno = errno;
+    for (size_t i = 0; i < arguments->list.count; i++) {
+        free(arguments->list.items[i]);
+    }
+    ARRAY_DEINIT(&arguments->list);
+    ARRAY_DEINIT(&environment);
+    errno = fork_errno;
+    return pid;
+}
+
+void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
+                char out[VFS_PATH_BYTES_MAX])
+{
+    if (child_kind_of(name) == CHILD_GATEWAY) {
+        (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/gateway%s", common->options.dir, suffix);
+        return;
+    }
+    (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/replicas/%" PRIu64 "-%" PRIu64 "%s",
+                   common->options.dir, name.group_id, name.id, suffix);
+}
+
+static void add_replica_arguments(const struct child_common *common,
+                                  const struct replica_spec *spec, struct words *words)
+{
+    const struct supervisor_options *options = &common->options;
+    bool is_controller = spec->name.group_id == 0;
+    char text[VFS_PATH_BYTES_MAX];
+    if (!is_controller) {
+        add(words, "--group=%" PRIu64, spec->name.group_id);
+    }
+    add(words, "--id=%" PRIu64, spec->name.id);
+    add(words, "--cluster=%s", common->cluster != NULL ? common->cluster : "none");
+    agent_listen_address(options->address, spec->port_offset, text);
+    add(words, "--listen=%s", text);
+    child_path(common, spec->name, "", text);
+    add(words, "--data=%s", text);
+    add(words, "--cpu-priority=%" PRIu64, options->settings->cpu_priority);
+    if (spec->peers != NULL) {
+        add(words, "--peers=%s", spec->peers);
+    }
+    if (spec->peers != NULL && is_controller) {
+        add(words, "--new-group");
+        add(words, "--shards=%u", spec->shard_count);
+    }
+    /* A cluster that has just been secured must not accept plaintext, even briefly. */
+    if (options->tls->ca != NULL && options->settings->tls.ca == NULL) {
+        add(words, "--tls-mode=required");
+    }
+}
+
+static void add_gateway_arguments(const struct supervisor_options *options, const struct buf *extra,
+                                  struct words *words)
+{
+    add(words, "--listen=%s", options->settings->redis_listen);
+    if (options->tls->ca != NULL && find_setting(extra, listen_tls_flags).size == 0) {
+        add(words, "--listen-tls-cert=%s", options->tls->certificate);
+        add(words, "--listen-tls-key=%s", options->tls->key);
+    }
+}
+
+/* `extra` is the text of the operator's settings file. */
+static void add_arguments(const struct child_common *common, const struct replica_spec *spec,
+                          const struct buf *extra, struct words *words)
+{
+    const struct supervisor_options *options = &common->options;
+    const struct agent_settings *settings = options->settings;
+    enum child_kind kind = child_kind_of(spec->name);
+    add(words, "%s", common->programs[kind]);
+    if (kind == CHILD_GATEWAY) {
+        add_gateway_arguments(options, extra, words);
+    } else {
+        add_replica_arguments(common, spec, words);
+    }
+    if (kind != CHILD_CONTROLLER) {
+        /* The node knows the controllers, wherever they move. */
+        add(words, "--controllers=%s", options->address);
+    }
+    add(words, "--log-level=%s", settings->log_level);
+    add(words, "--log-format=%s", settings->log_format);
+    if (settings->metrics != NULL) {
+        char address[ADDRESS_BYTES_MAX];
+        topology_address(options->address, spec->port_offset + TOPOLOGY_PORT_METRICS, address);
+        add(words, "--metrics=127.0.0.1%s", strrchr(address, ':'));
+    }
+    if (options->tls->ca != NULL) {
+        add(words, "--tls-ca=%s", options->tls->ca);
+        add(words, "--tls-cert=%s", options->tls->certificate);
+        add(words, "--tls-key=%s", options->tls->key);
+    }
+}
+
+pid_t child_start(const struct child_common *common, const struct replica_spec *spec)
+{
+    struct words words = {0};
+    char path[VFS_PATH_BYTES_MAX];
+    add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
+    child_path(common, spec->name, ".conf", path);
+    add(&words, "--config=%s", path);
+    return spawn(&words);
+}
+
+/* ---- settings ---- */
+
+static bool find_sibling(const char *self, const char *name, char out[VFS_PATH_BYTES_MAX])
+{
+    const char *slash = strrchr(self, '/');
+    (void)snprintf(out, VFS_PATH_BYTES_MAX, "%.*s/%s", slash != NULL ? (int)(slash - self) : 0,
+                   self, name);
+    if (access(out, X_OK) != 0) {
+        server_main_complain("cannot run %s: %s; install %s in the directory of shardkv", out,
+                             strerror(errno), name);
+        return false;
+    }
+    return true;
+}
+
+bool child_find_programs(struct child_common *common)
+{
+    char self[VFS_PATH_BYTES_MAX - sizeof("/shardkv-redis")];
+    ssize_t size = readlink("/proc/self/exe", self, sizeof(self) - 1);
+    self[size > 0 ? size : 0] = '\0';
+    memcpy(common->programs[CHILD_SERVER], self, strlen(self) + 1);
+    return find_sibling(self, "shardctrler", common->programs[CHILD_CONTROLLER]) &&
+           (common->options.settings->redis_listen == NULL ||
+            find_sibling(self, "shardkv-redis", common->programs[CHILD_GATEWAY]));
+}
+
+static bool program_accepts(const struct child_common *common, enum child_kind kind,
+                            const char *path, const struct buf *text)
+{
+    struct words words = {0};
+    const struct replica_spec spec = {.name = {kind == CHILD_SERVER, kind != CHILD_GATEWAY},
+                                      .port_offset = TOPOLOGY_PORT_FIRST};
+    add_arguments(common, &spec, text, &words);
+    add(&words, "--config=%s", path);
+    add(&words, "--check");
+    int status = 0;
+    pid_t pid = spawn(&words);
+    return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
+}
+
+static bool read_settings(const struct child_common *common, enum child_kind kind, struct buf *out)
+{
+    const struct agent_settings *settings = common->options.settings;
+    const char *path = kind == CHILD_GATEWAY      ? settings->redis_config
+                       : kind == CHILD_CONTROLLER ? settings->controller_config
+                                                  : settings->server_config;
+    if (path == NULL) {
+        return true;
+    }
+    int error = vfs_read_all(vfs_system(), path, SETTINGS_BYTES_MAX, out);
+    if (error != 0) {
+        server_main_complain("cannot read %s: %s", path, err_text(error));
+        return false;
+    }
+    *buf_reserve(out, 1) = '\0';
+    struct bytes name = find_setting(out, reserved);
+    if (name.size > 0) {
+        server_main_complain("%s: the node sets '%.*s' itself; remove that line", path,
+                             (int)name.size, (const char *)name.data);
+        return false;
+    }
+    if (kind == CHILD_GATEWAY && find_setting(out, anonymous_flags).size > 0) {
+        server_main_complain("%s: with 'allow-anonymous', clients would act as this node; run "
+                             "shardkv-redis separately, with a user of its own",
+                             path);
+        return false;
+    }
+    return program_accepts(common, kind, path, out);
+}
+
+bool child_read_settings(struct child_common *common)
+{
+    struct buf texts[CHILD_KIND_COUNT] = {0};
+    bool valid = true;
+    for (enum child_kind kind = 0; kind < CHILD_KIND_COUNT && valid; kind++) {
+        valid = read_settings(common, kind, &texts[kind]);
+    }
+    for (size_t i = 0; i < CHILD_KIND_COUNT; i++) {
+        buf_deinit(valid ? &common->extra_settings[i] : &texts[i]);
+        common->extra_settings[i] = valid ? texts[i] : common->extra_settings[i];
+    }
+    return valid;
+}
+
+int child_write_settings(const struct child_common *common, struct replica_name name)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    struct buf text = {0};
+    struct buf present = {0};
+    enum child_kind kind = child_kind_of(name);
+    const struct buf *extra = &common->extra_settings[kind];
+    buf_append_bytes(&text, buf_view(extra));
+    buf_printf(&text, "\n# This file is generated by shardkv node.\n");
+    if (kind != CHILD_GATEWAY) {
+        buf_printf(&text, "snapshot-rate = %" PRIu64 "\n", common->snapshot_bytes_per_s);
+    }
+    if (kind != CHILD_GATEWAY && find_setting(extra, timing_flags).size == 0) {
+        buf_append_bytes(&text, bytes_of_string(TIMING));
+    }
+    if (kind == CHILD_SERVER) {
+        buf_printf(&text, "memory = %" PRIu64 "\n", common->memory_bytes);
+    }
+    child_path(common, name, ".conf", path);
+    int error = 0;
+    /* A replica must be able to restart on a full disk. */
+    if (vfs_read_all(vfs_system(), path, 2 * SETTINGS_BYTES_MAX, &present) != 0 ||
+        !bytes_equal(buf_view(&present), buf_view(&text))) {
+        char *slash = strrchr(path, '/');
+        *slash = '\0';
+        error = vfs_write_atomic(vfs_system(), path, slash + 1, buf_view(&text));
+    }
+    buf_deinit(&text);
+    buf_deinit(&present);
+    return error;
+}
+
+void child_common_deinit(struct child_common *common)
+{
+    for (size_t i = 0; i < CHILD_KIND_COUNT; i++) {
+        buf_deinit(&common->extra_settings[i]);
+    }
+    free(common->cluster);
+}

@@ -1,0 +1,41 @@
+/* The command line, environment and settings file of a replica or the Redis gateway. Main thread. */
+#ifndef AGENT_CHILD_H
+#define AGENT_CHILD_H
+
+#include "node/supervisor.h"
+
+#include <sys/types.h>
+
+enum child_kind { CHILD_SERVER, CHILD_CONTROLLER, CHILD_GATEWAY, CHILD_KIND_COUNT };
+
+/* No replica has the ID 0, so the zeroed name stands for the gateway. */
+static inline enum child_kind child_kind_of(struct replica_name name)
+{
+    return name.id == 0 ? CHILD_GATEWAY : name.group_id == 0 ? CHILD_CONTROLLER : CHILD_SERVER;
+}
+
+/* What the processes of a node have in common. */
+struct child_common {
+    struct supervisor_options options;
+    char programs[CHILD_KIND_COUNT][VFS_PATH_BYTES_MAX];
+    struct buf extra_settings[CHILD_KIND_COUNT]; /* from --server-config and the like */
+    char *cluster;
+    uint64_t snapshot_bytes_per_s;
+    uint64_t memory_bytes; /* of each data replica */
+};
+
+/* Finds the programs beside this one. False: the message is printed. */
+bool child_find_programs(struct child_common *common) MUST_USE;
+/* Reads the operator's files, and has the programs validate them. False: the message is printed, and
+ * the former settings stay. */
+bool child_read_settings(struct child_common *common) MUST_USE;
+void child_common_deinit(struct child_common *common);
+
+/* DIR/replicas/GROUP-ID or DIR/gateway, followed by `suffix`. */
+void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
+                char out[VFS_PATH_BYTES_MAX]);
+int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;
+/* Returns the process ID, or -1 with errno. */
+pid_t child_start(const struct child_common *common, const struct replica_spec *spec);
+
+#endif

@@ -1,0 +1,307 @@
+/* The node's side of Controller.Heartbeat. A node runs every replica that it stores, also without
+ * contact, and deletes one only when the controllers name it. */
+#include "node/agent_internal.h"
+
+#include "base/log.h"
+#include "base/rng.h"
+#include "proto/methods.h"
+#include "server/server_room.h"
+
+#include <inttypes.h>
+#include <sys/statvfs.h>
+
+#define HEARTBEAT_NS    (2 * NS_PER_S)
+#define RETRY_NS        (200 * NS_PER_MS)
+#define REFUSED_NS      (2 * NS_PER_S)
+#define INTERVAL_MAX_NS NS_PER_S
+#define DISK_RESERVE    ((uint64_t)2 << 30)
+enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
+
+static json_t *replicas_json(struct agent *agent, bool with_bytes)
+{
+    struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
+    size_t count = supervisor_list(agent->supervisor, replicas);
+    json_t *array = json_array();
+    for (size_t i = 0; i < count; i++) {
+        const struct replica_status *replica = &replicas[i];
+        (void)json_array_append_new(
+            array,
+            json_pack("{s:I, s:I, s:i, s:o*}", "group", (json_int_t)replica->name.group_id, "id",
+                      (json_int_t)replica->name.id, "port", (int)replica->port_offset, "bytes",
+                      with_bytes ? json_integer((json_int_t)replica->disk_bytes) : NULL));
+    }
+    return array;
+}
+
+json_t *agent__describe(struct agent *agent)
+{
+    const struct agent_settings *settings = &agent->settings;
+    struct statvfs disk = {0};
+    (void)statvfs(agent->dir, &disk); /* a disk that fails counts as full */
+    uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+    uint64_t reserve = server_room_reserve(DISK_RESERVE, (uint64_t)disk.f_blocks * disk.f_frsize);
+    return json_pack(
+        "{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o}", "id", (json_int_t)agent->id,
+        "run", (json_int_t)agent->run_id, "address", agent->address, "zone",
+        settings->zone != NULL ? settings->zone : "", "cores", (int)agent->cores, "memory_bytes",
+        (json_int_t)settings->memory_bytes, "version", SHARDKV_VERSION, "disk_free_bytes",
+        (json_int_t)(free_bytes & INT64_MAX), "disk_full", free_bytes <= reserve, "cluster_uid",
+        (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas", replicas_json(agent, true));
+}
+
+/* ---- finding the controllers ---- */
+
+struct addresses {
+    struct buf text;
+    size_t count;
+};
+
+static void add_address(const struct agent *agent, struct addresses *list, const char *address)
+{
+    if (address != NULL && list->count < ADDRESSES_MAX && strcmp(address, agent->address) != 0) {
+        buf_printf(&list->text, "%s%s", list->count++ > 0 ? "," : "", address);
+    }
+}
+
+bool agent__connect(struct agent *agent)
+{
+    struct addresses list = {0};
+    const json_t *replicas = json_object_get(agent->state, "replicas");
+    const json_t *controllers = json_object_get(agent->state, "controllers");
+    const json_t *neighbors = json_object_get(agent->state, "neighbors");
+    for (size_t i = 0; i < json_array_size(replicas); i++) {
+        const json_t *replica = json_array_get(replicas, i);
+        char address[ADDRESS_BYTES_MAX];
+        topology_address(agent->address, (uint32_t)json_uint(replica, "port"), address);
+        add_address(agent, &list, json_uint(replica, "group") == 0 ? address : NULL);
+    }
+    /* Until a bootstrap is complete, the only controller is this node's. */
+    if (json_object_get(agent->state, "bootstrap") == NULL) {
+        for (size_t i = 0; i < json_array_size(controllers); i++) {
+            add_address(agent, &list, json_text(json_array_get(controllers, i), "address"));
+        }
+        for (size_t i = 0; i < json_array_size(neighbors); i++) {
+            add_address(agent, &list, json_string_value(json_array_get(neighbors, i)));
+        }
+        for (uint32_t i = 0; i < agent->settings.join_count; i++) {
+            add_address(agent, &list, agent->settings.join[i]);
+        }
+    }
+    buf_append(&list.text, "", 1);
+    char why[512] = "";
+    struct controller_client *client = NULL;
+    int error = controller_client_create(agent->rpc, clock_system(), (const char *)list.text.data,
+                                         0, rng_seed_from_system(), &client, why, sizeof(why));
+    buf_deinit(&list.text);
+    if (error != 0) {
+        agent__fail(agent, SERVER_EXIT_USAGE, "no other node is known; list some in --join (%s)",
+                    why);
+        return false;
+    }
+    pthread_mutex_lock(&agent->mutex);
+    agent->controllers = client;
+    pthread_mutex_unlock(&agent->mutex);
+    return true;
+}
+
+/* ---- replicas ---- */
+
+static struct replica_name name_of(const json_t *replica)
+{
+    return (struct replica_name){json_uint(replica, "group"), json_uint(replica, "id")};
+}
+
+static void assign(struct agent *agent, const json_t *replicas)
+{
+    const json_t *bootstrap = json_object_get(agent->state, "bootstrap");
+    bool is_first = bootstrap != NULL && json_uint(agent->state, "cluster_uid") == 0;
+    char peers[ADDRESS_BYTES_MAX + 2] = "1=";
+    topology_address(agent->address, TOPOLOGY_PORT_FIRST, peers + 2);
+    supervisor_configure(agent->supervisor, json_text(agent->state, "cluster"),
+                         json_uint(agent->state, "repair_bytes_per_s"));
+    for (size_t i = 0; i < json_array_size(replicas); i++) {
+        const json_t *replica = json_array_get(replicas, i);
+        uint64_t port = json_uint(replica, "port");
+        const struct replica_spec spec = {
+            .name = name_of(replica),
+            .port_offset = (uint32_t)port,
+            .peers = is_first ? peers : json_string_value(json_object_get(replica, "peers")),
+            .shard_count = (uint32_t)json_uint(bootstrap, "shards"),
+        };
+        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS && spec.name.id != 0) {
+            supervisor_assign(agent->supervisor, &spec);
+        }
+    }
+}
+
+void agent__resume_replicas(struct agent *agent)
+{
+    assign(agent, json_object_get(agent->state, "replicas"));
+}
+
+/* A replica is in node.json before its process first starts. */
+static void follow(struct agent *agent, const json_t *reply)
+{
+    static const char *const kept[] = {"cluster", "cluster_uid", "controllers", "neighbors",
+                                       "repair_bytes_per_s"};
+    for (size_t i = 0; i < sizeof(kept) / sizeof(kept[0]); i++) {
+        (void)json_object_set_new(agent->state, kept[i],
+                                  json_deep_copy(json_object_get(reply, kept[i])));
+    }
+    (void)json_object_del(agent->state, "bootstrap");
+    assign(agent, json_object_get(reply, "replicas"));
+    const json_t *deletions = json_object_get(reply, "delete");
+    for (size_t i = 0; i < json_array_size(deletions); i++) {
+        supervisor_delete(agent->supervisor, name_of(json_array_get(deletions, i)));
+    }
+    (void)json_object_set_new(agent->state, "replicas", replicas_json(agent, false));
+}
+
+/* ---- certificates ---- */
+
+/* Renewal begins after a third of the lifetime, so a node may be off for two thirds of it. */
+static void request_renewal(struct agent *agent, json_t *body)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    uint64_t ttl_ms = agent->certificate_ttl_ms;
+    if (agent->security != AGENT_BUILTIN_CA || now_ns < agent->certificate_due_ns) {
+        return;
+    }
+    uint64_t left_ms = agent__certificate_left_ms(agent);
+    uint64_t pause_ms = ttl_ms / 10 < 60000 ? ttl_ms / 10 : 60000;
+    if (left_ms == 0) {
+        agent__fail(agent, SERVER_EXIT_FAILURE,
+                    "this node's certificate is missing or has expired; restart the node with a "
+                    "token from 'shardctl node token'");
+    } else if (ttl_ms != 0 && (left_ms < ttl_ms / 3 * 2 || left_ms > ttl_ms + CLOCK_SKEW_MS)) {
+        (void)json_object_set_new(body, "public_key", agent__public_key(agent));
+    }
+    agent->certificate_due_ns = now_ns + pause_ms * NS_PER_MS;
+}
+
+static void take_certificate(struct agent *agent, const json_t *reply)
+{
+    if (agent->certificate_ttl_ms != json_uint(reply, "certificate_ttl_ms")) {
+        agent->certificate_ttl_ms = json_uint(reply, "certificate_ttl_ms");
+        agent->certificate_due_ns = 0;
+    }
+    const char *problem = json_text(reply, "renewal_error");
+    if (json_object_get(reply, "certificate") != NULL) {
+        int error = agent__save_certificate(agent, reply);
+        problem = error != 0 ? err_text(error) : "";
+        rpc_reload_tls(agent->rpc);
+        supervisor_reload(agent->supervisor);
+    }
+    if (problem[0] != '\0') {
+        log_event(LOG_ERROR, "node.certificate_not_renewed", "text=\"%s\"", problem);
+    }
+}
+
+/* ---- heartbeats ---- */
+
+static void report_condition(struct agent *agent, const json_t *reply)
+{
+    struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
+    size_t count = supervisor_list(agent->supervisor, replicas);
+    for (size_t i = 0; i < count; i++) {
+        if (!replicas[i].is_running && replicas[i].exit_code != 0) {
+            agent__set_problem(
+                agent, NULL, "replica %" PRIu64 " of group %" PRIu64 " exited with code %d",
+                replicas[i].name.id, replicas[i].name.group_id, replicas[i].exit_code);
+            return;
+        }
+    }
+    agent__set_problem(agent, NULL, "%s", json_text(reply, "attention"));
+}
+
+static uint64_t take_failure(struct agent *agent, int error, const char *text)
+{
+    bool is_refused = error == ERR_DENIED || error == ERR_NOT_FOUND || error == ERR_WRONG_CLUSTER;
+    pthread_mutex_lock(&agent->mutex);
+    agent->is_refused = is_refused;
+    pthread_mutex_unlock(&agent->mutex);
+    agent->was_in_contact = false;
+    if (!is_refused) {
+        agent__set_problem(agent, "node.no_contact", "no contact with the controllers: %s", text);
+    } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
+        agent__set_problem(agent, "node.refused",
+                           "the cluster refuses this node. If it was removed or is a copy, stop "
+                           "it. The reason: %s",
+                           text);
+    } else {
+        agent__set_problem(agent, "node.refused",
+                           "the cluster refuses this node; with your own CA, run 'shardctl user "
+                           "add HOST --role=node'. The reason: %s",
+                           text);
+    }
+    return is_refused && json_uint(agent->state, "cluster_uid") != 0 ? REFUSED_NS : RETRY_NS;
+}
+
+/* After `recover`, the old controllers may return with a majority of their own. They would replace
+ * and delete the recovered replicas, so a node never returns to controllers that it has left. */
+static int check_instance(struct agent *agent, struct json_call *call)
+{
+    json_t *instance = json_object_get(call->reply, "instance_id");
+    if (!json_is_array(json_object_get(agent->state, "instances"))) {
+        (void)json_object_set_new(agent->state, "instances", json_array());
+    }
+    json_t *seen = json_object_get(agent->state, "instances");
+    size_t count = json_array_size(seen);
+    size_t index = 0;
+    while (index < count && !json_equal(json_array_get(seen, index), instance)) {
+        index++;
+    }
+    if (index == count && json_integer_value(instance) != 0) {
+        (void)json_array_append_new(seen, json_copy(instance));
+    }
+    if (index + 1 >= count) {
+        return 0;
+    }
+    json_decref(call->reply);
+    (void)snprintf(call->text, sizeof(call->text),
+                   "the controllers from before a recovery answer; switch off their machines");
+    return ERR_UNAVAILABLE;
+}
+
+/* Identifies one heartbeat in the answer to Node.Probe. A clone may draw the same random numbers, but
+ * not in the same nanosecond. */
+static json_t *next_nonce(struct agent *agent)
+{
+    uint64_t nonce = (rng_seed_from_system() + clock_now_ns(clock_system())) & INT64_MAX;
+    pthread_mutex_lock(&agent->mutex);
+    agent->nonces[agent->heartbeat_count++ % PROBE_NONCES] = nonce;
+    pthread_mutex_unlock(&agent->mutex);
+    return json_integer((json_int_t)nonce);
+}
+
+uint64_t agent__heartbeat(struct agent *agent)
+{
+    supervisor_measure(agent->supervisor);
+    struct json_call call = {.method = METHOD_CONTROLLER_HEARTBEAT,
+                             .body = agent__describe(agent),
+                             .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
+    (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
+    (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
+    request_renewal(agent, call.body);
+    int error = json_call(agent->controllers, &call);
+    error = error != 0 ? error : check_instance(agent, &call);
+    if (error != 0) {
+        return take_failure(agent, error, call.text);
+    }
+    if (!agent->was_in_contact) {
+        log_event(LOG_INFO, "node.ready", "address=%s cluster=%s", agent->address,
+                  json_text(call.reply, "cluster"));
+    }
+    agent->was_in_contact = true;
+    follow(agent, call.reply);
+    take_certificate(agent, call.reply);
+    report_condition(agent, call.reply);
+    (void)!agent__save_state(agent);
+    uint64_t interval_ns = json_uint(call.reply, "interval_ms") * NS_PER_MS;
+    pthread_mutex_lock(&agent->mutex);
+    json_decref(agent->contact);
+    agent->contact = call.reply;
+    agent->is_refused = false;
+    pthread_mutex_unlock(&agent->mutex);
+    return interval_ns < INTERVAL_MAX_NS ? interval_ns : INTERVAL_MAX_NS;
+}

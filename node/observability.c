@@ -1,0 +1,85 @@
+/* Connects the status page and the metrics endpoint to the node. The callbacks run on their threads. */
+#include "node/agent_internal.h"
+
+#include "node/web/metrics.h"
+#include "node/web/web.h"
+#include "proto/methods.h"
+#include "server/monitor/http/exporter.h"
+
+#define REPORT_NS (2 * NS_PER_S)
+
+struct observability {
+    struct web *web;
+    struct exporter *exporter;
+    struct exporter_tls exporter_tls;
+};
+
+static void fetch_report(void *context, struct buf *json)
+{
+    struct agent *agent = context;
+    struct json_call call = {.method = METHOD_CONTROLLER_REPORT,
+                             .deadline_ns = clock_now_ns(clock_system()) + REPORT_NS};
+    pthread_mutex_lock(&agent->mutex);
+    struct controller_client *controllers = agent->controllers;
+    memcpy(call.text, agent->problem, sizeof(agent->problem));
+    pthread_mutex_unlock(&agent->mutex);
+    if (controllers == NULL || json_call(controllers, &call) != 0) {
+        json_t *reasons = json_pack("[s]", "this node gets no report from the controllers");
+        (void)json_array_append_new(reasons, json_string(call.text));
+        call.reply = json_pack("{s:s, s:o}", "health", "unavailable", "reasons", reasons);
+    }
+    json_append(call.reply, json);
+    json_decref(call.reply);
+}
+
+static void merge_metrics(void *context, struct buf *out)
+{
+    const struct agent *agent = context;
+    struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
+    struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + 1];
+    size_t count = supervisor_list(agent->supervisor, replicas);
+    unsigned long base = strtoul(strrchr(agent->address, ':') + 1, NULL, 10);
+    for (size_t i = 0; i < count; i++) {
+        sources[i] = (struct metrics_source){
+            replicas[i].name.group_id, replicas[i].name.id,
+            (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS)};
+    }
+    if (agent->settings.redis_listen != NULL) {
+        sources[count++] =
+            (struct metrics_source){.port = (uint16_t)(base + TOPOLOGY_PORT_METRICS)};
+    }
+    metrics_merge(sources, count, out);
+}
+
+bool agent__open_observability(struct agent *agent)
+{
+    const struct agent_settings *settings = &agent->settings;
+    struct observability *observability = mem_calloc(1, sizeof(*observability));
+    agent->observability = observability;
+    const struct web_options web = {.address = settings->web,
+                                    .tls = agent->tls.ca != NULL ? &agent->tls : NULL,
+                                    .auth = agent__auth(agent),
+                                    .report = fetch_report,
+                                    .context = agent};
+    if (settings->web != NULL &&
+        !agent__check_listening(agent, settings->web, web_open(&web, &observability->web))) {
+        return false;
+    }
+    observability->exporter_tls = (struct exporter_tls){agent->tls.certificate, agent->tls.key};
+    return settings->metrics == NULL ||
+           agent__check_listening(
+               agent, settings->metrics,
+               exporter_open(settings->metrics,
+                             settings->metrics_tls ? &observability->exporter_tls : NULL,
+                             merge_metrics, agent, &observability->exporter));
+}
+
+void agent__close_observability(struct agent *agent)
+{
+    if (agent->observability != NULL) {
+        web_close(agent->observability->web);
+        exporter_close(agent->observability->exporter);
+        free(agent->observability);
+        agent->observability = NULL;
+    }
+}

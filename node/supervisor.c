@@ -1,0 +1,439 @@
+/* See supervisor.h. */
+#include "node/supervisor.h"
+
+#include "base/log.h"
+#include "base/rng.h"
+#include "base/threads/thread.h"
+#include "base/threads/worker.h"
+#include "node/child.h"
+
+#include <errno.h>
+#include <fts.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+
+#define RESTART_MIN_NS (100 * NS_PER_MS)
+#define RESTART_MAX_NS (10 * NS_PER_S)
+#define STABLE_NS      (60 * NS_PER_S) /* a process that ran so long restarts without delay */
+#define STOP_NS        (60 * NS_PER_S)
+#define MEASURE_NS     (2 * NS_PER_S)
+enum { MEASURE_REST_TIMES = 1000, SIGNAL_EXIT_BASE = 128 };
+
+struct child {
+    struct replica_status status;
+    char *peers;
+    uint32_t shard_count;
+    pid_t pid; /* 0: not running */
+    bool runs_with_peers;
+    bool is_deleted;
+    uint64_t started_ns;
+    uint64_t restart_delay_ns;
+    uint64_t due_ns;     /* for the next start */
+    uint64_t stopped_ns; /* when it got SIGTERM; 0: it has not */
+};
+
+struct supervisor {
+    struct child_common common;
+    bool must_reload;
+    uint64_t measure_due_ns;
+    struct worker *deleter;
+    pthread_mutex_t mutex; /* held while the main thread changes the array or a status */
+    ARRAY(struct child) children;
+    struct child gateway; /* not among `children`, because the controllers do not assign it */
+};
+
+static struct child *find(struct supervisor *supervisor, struct replica_name name)
+{
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        struct child *child = &supervisor->children.items[i];
+        if (child->status.name.group_id == name.group_id && child->status.name.id == name.id) {
+            return child;
+        }
+    }
+    return NULL;
+}
+
+static bool is_gateway(const struct child *child)
+{
+    return child_kind_of(child->status.name) == CHILD_GATEWAY;
+}
+
+static void log_child(enum log_level level, const char *event, const struct child *child,
+                      const char *more)
+{
+    if (is_gateway(child)) {
+        log_event(level, event, "program=shardkv-redis%s", more);
+        return;
+    }
+    log_event(level, event, "group=%" PRIu64 " replica=%" PRIu64 "%s", child->status.name.group_id,
+              child->status.name.id, more);
+}
+
+/* ---- processes ---- */
+
+static void request_stop(struct child *child, uint64_t now_ns)
+{
+    if (child->pid != 0 && child->stopped_ns == 0) {
+        child->stopped_ns = now_ns;
+        (void)kill(child->pid, SIGTERM);
+    } else if (child->pid != 0 && now_ns - child->stopped_ns >= STOP_NS) {
+        (void)kill(child->pid, SIGKILL);
+    }
+}
+
+static void delay_restart(struct child *child, uint64_t now_ns)
+{
+    uint64_t delay_ns = now_ns - child->started_ns >= STABLE_NS ? 0 : 2 * child->restart_delay_ns;
+    child->restart_delay_ns = delay_ns < RESTART_MIN_NS   ? RESTART_MIN_NS
+                              : delay_ns > RESTART_MAX_NS ? RESTART_MAX_NS
+                                                          : delay_ns;
+    child->due_ns = now_ns + child->restart_delay_ns;
+}
+
+static void reap(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
+{
+    int status = 0;
+    if (child->pid == 0 || waitpid(child->pid, &status, WNOHANG) != child->pid) {
+        return;
+    }
+    pthread_mutex_lock(&supervisor->mutex);
+    child->status.is_running = false;
+    child->status.exit_code =
+        WIFEXITED(status) ? WEXITSTATUS(status) : SIGNAL_EXIT_BASE + WTERMSIG(status);
+    pthread_mutex_unlock(&supervisor->mutex);
+    if (child->stopped_ns == 0) {
+        char more[64];
+        delay_restart(child, now_ns);
+        (void)snprintf(more, sizeof(more), " exit_code=%d restart_in_ms=%" PRIu64,
+                       child->status.exit_code, (uint64_t)(child->restart_delay_ns / NS_PER_MS));
+        log_child(LOG_WARN, is_gateway(child) ? "node.gateway_exited" : "node.replica_exited",
+                  child, more);
+    }
+    child->pid = 0;
+    child->stopped_ns = 0;
+}
+
+static void start(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
+{
+    const struct replica_spec spec = {child->status.name, child->status.port_offset, child->peers,
+                                      child->shard_count};
+    char more[160];
+    /* With a settings file from before, it may start all the same. */
+    int error = child_write_settings(&supervisor->common, spec.name);
+    if (error != 0) {
+        (void)snprintf(more, sizeof(more), " error=%s", err_name(error));
+        log_child(LOG_ERROR, "node.settings_not_written", child, more);
+    }
+    pid_t pid = child_start(&supervisor->common, &spec);
+    child->started_ns = now_ns;
+    if (pid < 0) {
+        (void)snprintf(more, sizeof(more), " error=\"%s\"", strerror(errno));
+        log_child(LOG_ERROR,
+                  is_gateway(child) ? "node.gateway_not_started" : "node.replica_not_started",
+                  child, more);
+        delay_restart(child, now_ns);
+        return;
+    }
+    child->pid = pid;
+    child->runs_with_peers = child->peers != NULL;
+    pthread_mutex_lock(&supervisor->mutex);
+    child->status.is_running = true;
+    pthread_mutex_unlock(&supervisor->mutex);
+    (void)snprintf(more, sizeof(more), " pid=%d", (int)pid);
+    log_child(LOG_INFO, is_gateway(child) ? "node.gateway_started" : "node.replica_started", child,
+              more);
+}
+
+/* Returns `wait_ns`, or the time until the child is due if that is shorter. */
+static uint64_t start_if_due(struct supervisor *supervisor, struct child *child, uint64_t now_ns,
+                             uint64_t wait_ns)
+{
+    if (child->pid == 0 && !child->is_deleted && now_ns >= child->due_ns) {
+        start(supervisor, child, now_ns);
+    }
+    bool is_sooner = child->pid == 0 && child->due_ns > now_ns && child->due_ns - now_ns < wait_ns;
+    return is_sooner ? child->due_ns - now_ns : wait_ns;
+}
+
+static void stop_and_wait(struct supervisor *supervisor, struct child *children, size_t count)
+{
+    for (bool is_running = true; is_running;) {
+        uint64_t now_ns = clock_now_ns(clock_system());
+        is_running = false;
+        for (size_t i = 0; i < count; i++) {
+            struct child *child = &children[i];
+            request_stop(child, now_ns);
+            reap(supervisor, child, now_ns);
+            is_running |= child->pid != 0;
+        }
+        thread_rest(is_running ? 20 * NS_PER_MS : 0, 20 * NS_PER_MS);
+    }
+}
+
+/* ---- deletion ---- */
+
+static void trash_path(const struct supervisor *supervisor, char out[VFS_PATH_BYTES_MAX])
+{
+    (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/trash", supervisor->common.options.dir);
+}
+
+/* vfs.list's callback; the context is the trash directory */
+static void remove_entry(void *context, const char *name)
+{
+    const struct vfs *vfs = vfs_system();
+    char path[VFS_PATH_BYTES_MAX];
+    if (vfs_path(path, context, name) != 0 || vfs->remove_tree(vfs->context, path) != 0) {
+        log_event(LOG_WARN, "node.not_deleted", "path=%s/%s", (const char *)context, name);
+    }
+}
+
+/* worker_job_fn. What a shutdown leaves is deleted after the next start. */
+static bool empty_trash(void *context, bool stopping)
+{
+    const struct vfs *vfs = vfs_system();
+    char path[VFS_PATH_BYTES_MAX];
+    bool exists = false;
+    trash_path(context, path);
+    if (!stopping && vfs->exists(vfs->context, path, &exists) == 0 && exists) {
+        (void)vfs->list(vfs->context, path, remove_entry, path);
+    }
+    return true;
+}
+
+/* A rename is atomic, so a crash never leaves half of a replica to be started. */
+static bool move_to_trash(struct supervisor *supervisor, const struct child *child)
+{
+    const struct vfs *vfs = vfs_system();
+    char from[VFS_PATH_BYTES_MAX];
+    char trash[VFS_PATH_BYTES_MAX];
+    char to[VFS_PATH_BYTES_MAX];
+    trash_path(supervisor, trash);
+    (void)snprintf(to, sizeof(to), "%.4000s/%016" PRIx64, trash, rng_seed_from_system());
+    child_path(&supervisor->common, child->status.name, "", from);
+    int error = vfs_make_dirs(vfs, trash);
+    error = error != 0 ? error : vfs->rename(vfs->context, from, to);
+    if (error != 0 && error != ERR_NOT_FOUND) {
+        return false;
+    }
+    child_path(&supervisor->common, child->status.name, ".conf", from);
+    (void)vfs->remove(vfs->context, from);
+    (void)!worker_add(supervisor->deleter, empty_trash, supervisor); /* else one is queued */
+    log_child(LOG_INFO, "node.replica_deleted", child, "");
+    return true;
+}
+
+/* ---- the set of replicas ---- */
+
+void supervisor_configure(struct supervisor *supervisor, const char *cluster,
+                          uint64_t snapshot_bytes_per_s)
+{
+    struct child_common *common = &supervisor->common;
+    free(common->cluster);
+    common->cluster = mem_strdup(cluster);
+    supervisor->must_reload |= snapshot_bytes_per_s != common->snapshot_bytes_per_s;
+    common->snapshot_bytes_per_s = snapshot_bytes_per_s;
+}
+
+void supervisor_assign(struct supervisor *supervisor, const struct replica_spec *spec)
+{
+    if (find(supervisor, spec->name) == NULL &&
+        supervisor->children.count < TOPOLOGY_NODE_REPLICAS_MAX) {
+        pthread_mutex_lock(&supervisor->mutex);
+        ARRAY_PUSH(
+            &supervisor->children,
+            (struct child){.status = {.name = spec->name, .port_offset = spec->port_offset}});
+        pthread_mutex_unlock(&supervisor->mutex);
+    }
+    struct child *child = find(supervisor, spec->name);
+    if (child != NULL) {
+        free(child->peers);
+        child->peers = spec->peers != NULL ? mem_strdup(spec->peers) : NULL;
+        child->shard_count = spec->shard_count;
+        child->is_deleted = false;
+    }
+}
+
+void supervisor_delete(struct supervisor *supervisor, struct replica_name name)
+{
+    struct child *child = find(supervisor, name);
+    if (child != NULL) {
+        child->is_deleted = true;
+    }
+}
+
+void supervisor_reload(struct supervisor *supervisor)
+{
+    const struct buf *gateway_settings = &supervisor->common.extra_settings[CHILD_GATEWAY];
+    struct blob *former = blob_copy(buf_view(gateway_settings));
+    if (!child_read_settings(&supervisor->common)) {
+        log_event(LOG_ERROR, "reload.refused", "why=\"a settings file is invalid\"");
+    }
+    /* The gateway notices renewed certificates by itself, but reads its settings only once. */
+    if (!bytes_equal(blob_view(former), buf_view(gateway_settings))) {
+        request_stop(&supervisor->gateway, clock_now_ns(clock_system()));
+    }
+    blob_unref(former);
+    supervisor->must_reload = true;
+}
+
+static void divide_memory(struct supervisor *supervisor)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        count += supervisor->children.items[i].status.name.group_id != 0;
+    }
+    uint64_t budget = supervisor->common.options.settings->memory_bytes;
+    uint64_t share = (budget - TOPOLOGY_NODE_OVERHEAD_BYTES) / (count > 0 ? count : 1);
+    share = share > TOPOLOGY_REPLICA_BYTES_MIN ? share : TOPOLOGY_REPLICA_BYTES_MIN;
+    supervisor->must_reload |= share != supervisor->common.memory_bytes;
+    supervisor->common.memory_bytes = share;
+}
+
+static void reload_children(struct supervisor *supervisor)
+{
+    supervisor->must_reload = false;
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        const struct child *child = &supervisor->children.items[i];
+        if (child->pid != 0 && child->stopped_ns == 0) {
+            /* On a full disk, the next call tries again. */
+            bool is_written = child_write_settings(&supervisor->common, child->status.name) == 0;
+            supervisor->must_reload |= !is_written;
+            (void)kill(child->pid, is_written ? SIGHUP : 0);
+        }
+    }
+}
+
+/* The gateway starts once the node has joined a cluster, and so has its certificate. */
+static uint64_t tend_gateway(struct supervisor *supervisor, uint64_t now_ns, uint64_t wait_ns)
+{
+    struct child *gateway = &supervisor->gateway;
+    if (supervisor->common.options.settings->redis_listen == NULL ||
+        supervisor->common.cluster == NULL) {
+        return wait_ns;
+    }
+    reap(supervisor, gateway, now_ns);
+    if (gateway->stopped_ns != 0) {
+        request_stop(gateway, now_ns);
+    }
+    return start_if_due(supervisor, gateway, now_ns, wait_ns);
+}
+
+uint64_t supervisor_tend(struct supervisor *supervisor)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    uint64_t wait_ns = RESTART_MAX_NS;
+    for (size_t i = supervisor->children.count; i-- > 0;) {
+        struct child *child = &supervisor->children.items[i];
+        reap(supervisor, child, now_ns);
+        if (child->is_deleted || (child->peers != NULL && !child->runs_with_peers)) {
+            request_stop(child, now_ns);
+        }
+        if (child->is_deleted && child->pid == 0 && move_to_trash(supervisor, child)) {
+            free(child->peers);
+            pthread_mutex_lock(&supervisor->mutex);
+            ARRAY_REMOVE(&supervisor->children, i);
+            pthread_mutex_unlock(&supervisor->mutex);
+        }
+    }
+    divide_memory(supervisor);
+    if (supervisor->must_reload) {
+        reload_children(supervisor);
+    }
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        wait_ns = start_if_due(supervisor, &supervisor->children.items[i], now_ns, wait_ns);
+    }
+    return tend_gateway(supervisor, now_ns, wait_ns);
+}
+
+/* Snapshots are hard links to the store's files, so each link counts its share. */
+static uint64_t directory_bytes(char *path)
+{
+    uint64_t bytes = 0;
+    FTS *tree = fts_open((char *[]){path, NULL}, FTS_PHYSICAL | FTS_NOCHDIR | FTS_COMFOLLOW, NULL);
+    for (const FTSENT *entry; tree != NULL && (entry = fts_read(tree)) != NULL;) {
+        if (entry->fts_info == FTS_F && entry->fts_statp->st_nlink > 0) {
+            bytes += (uint64_t)entry->fts_statp->st_size / entry->fts_statp->st_nlink;
+        }
+    }
+    if (tree != NULL) {
+        (void)fts_close(tree);
+    }
+    return bytes;
+}
+
+void supervisor_measure(struct supervisor *supervisor)
+{
+    uint64_t began_ns = clock_now_ns(clock_system());
+    if (began_ns < supervisor->measure_due_ns) {
+        return;
+    }
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        struct replica_status *status = &supervisor->children.items[i].status;
+        char path[VFS_PATH_BYTES_MAX];
+        child_path(&supervisor->common, status->name, "", path);
+        uint64_t bytes = directory_bytes(path);
+        pthread_mutex_lock(&supervisor->mutex);
+        status->disk_bytes = bytes;
+        pthread_mutex_unlock(&supervisor->mutex);
+    }
+    uint64_t rest_ns = MEASURE_REST_TIMES * (clock_now_ns(clock_system()) - began_ns);
+    supervisor->measure_due_ns = began_ns + (rest_ns < MEASURE_NS        ? MEASURE_NS
+                                             : rest_ns > 15 * MEASURE_NS ? 15 * MEASURE_NS
+                                                                         : rest_ns);
+}
+
+size_t supervisor_list(struct supervisor *supervisor,
+                       struct replica_status out[TOPOLOGY_NODE_REPLICAS_MAX])
+{
+    pthread_mutex_lock(&supervisor->mutex);
+    size_t count = supervisor->children.count;
+    for (size_t i = 0; i < count; i++) {
+        out[i] = supervisor->children.items[i].status;
+    }
+    pthread_mutex_unlock(&supervisor->mutex);
+    return count;
+}
+
+bool supervisor_create(const struct supervisor_options *options, struct supervisor **out)
+{
+    struct supervisor *supervisor = mem_calloc(1, sizeof(*supervisor));
+    supervisor->common.options = *options;
+    pthread_mutex_init(&supervisor->mutex, NULL);
+    bool usable =
+        child_find_programs(&supervisor->common) && child_read_settings(&supervisor->common);
+    if (usable && worker_create(&supervisor->deleter) != 0) {
+        server_main_complain("cannot start a thread; check the limit on processes");
+        usable = false;
+    }
+    if (!usable) {
+        supervisor_destroy(supervisor);
+        return false;
+    }
+    if (!options->settings->config.check) {
+        (void)!worker_add(supervisor->deleter, empty_trash, supervisor);
+    }
+    *out = supervisor;
+    return true;
+}
+
+void supervisor_destroy(struct supervisor *supervisor)
+{
+    if (supervisor == NULL) {
+        return;
+    }
+    /* The gateway's commands in flight may need this node's replicas. */
+    stop_and_wait(supervisor, &supervisor->gateway, 1);
+    stop_and_wait(supervisor, supervisor->children.items, supervisor->children.count);
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        free(supervisor->children.items[i].peers);
+    }
+    if (supervisor->deleter != NULL) {
+        worker_destroy(supervisor->deleter);
+    }
+    ARRAY_DEINIT(&supervisor->children);
+    child_common_deinit(&supervisor->common);
+    pthread_mutex_destroy(&supervisor->mutex);
+    free(supervisor);
+}

@@ -1,0 +1,63 @@
+/* Runs a node's replicas and its Redis gateway as child processes, and restarts those that exit.
+ * The children stop when the node's process dies. All functions but supervisor_list are for the
+ * main thread. */
+#ifndef AGENT_SUPERVISOR_H
+#define AGENT_SUPERVISOR_H
+
+#include "node/settings.h"
+
+struct supervisor;
+
+struct supervisor_options { /* everything is borrowed */
+    const struct agent_settings *settings;
+    const char *dir;
+    const char *address;
+    const struct rpc_tls_files *tls;
+};
+
+struct replica_name {
+    uint64_t group_id; /* 0: a controller */
+    uint64_t id;
+};
+
+struct replica_spec {
+    struct replica_name name;
+    uint32_t port_offset;
+    const char *peers;    /* bootstraps a new group with these members; NULL: it never does */
+    uint32_t shard_count; /* with `peers`, for a controller */
+};
+
+struct replica_status {
+    struct replica_name name;
+    uint32_t port_offset;
+    bool is_running;
+    int exit_code; /* of its last process, or 128 plus the signal */
+    uint64_t disk_bytes;
+};
+
+/* gives *out. False: the message is printed, because a program or a settings file is unusable. */
+bool supervisor_create(const struct supervisor_options *options, struct supervisor **out) MUST_USE;
+/* Stops the gateway and then all replicas, and waits for them. NULL is fine. */
+void supervisor_destroy(struct supervisor *supervisor);
+
+/* What all replicas share. Before the first supervisor_tend. */
+void supervisor_configure(struct supervisor *supervisor, const char *cluster,
+                          uint64_t snapshot_bytes_per_s);
+/* Adds a replica, or updates its `peers`. Copies. */
+void supervisor_assign(struct supervisor *supervisor, const struct replica_spec *spec);
+/* Stops a replica and then deletes its data. It is listed until its directory is gone. */
+void supervisor_delete(struct supervisor *supervisor, struct replica_name name);
+/* Makes the replicas read their TLS files and the operator's settings again. Restarts the gateway
+ * if its settings have changed. */
+void supervisor_reload(struct supervisor *supervisor);
+
+/* Reaps, starts and reconfigures processes. Returns the time until it must be called again, unless
+ * SIGCHLD comes first. */
+uint64_t supervisor_tend(struct supervisor *supervisor);
+/* Updates disk_bytes, if that has not been done lately. */
+void supervisor_measure(struct supervisor *supervisor);
+/* Returns the number of replicas. Any thread. */
+size_t supervisor_list(struct supervisor *supervisor,
+                       struct replica_status out[TOPOLOGY_NODE_REPLICAS_MAX]);
+
+#endif

@@ -1,0 +1,239 @@
+/* See web.h. Each connection has a thread, so neither a slow client nor a slow report delays the
+ * other requests. Every request is authorized again, because a page keeps its connection open. */
+#include "node/web/web.h"
+
+#include "node/web/static_files.h"
+#include "proto/methods.h"
+#include "server/monitor/http/http.h"
+
+#include <arpa/inet.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    CONNECTIONS_MAX = 256,
+    CONNECTIONS_PER_CLIENT_MAX = 64, /* so that one machine cannot occupy all of them */
+    IDLE_TIMEOUT_S = 10,
+    HOST_BYTES_MAX = 256,
+};
+#define REPORT_LIFETIME_NS NS_PER_S
+
+struct web {
+    struct web_options options;
+    struct http_server *server;
+
+    pthread_mutex_t mutex;
+    pthread_cond_t refreshed;
+    bool is_refreshing;
+    uint64_t refresh_count;
+    struct blob *report; /* NULL: none yet */
+    uint64_t report_at_ns;
+};
+
+static const struct http_header HEADERS[] = {
+    {"Content-Security-Policy",
+     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "
+     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+     "require-trusted-types-for 'script'"},
+    {"X-Content-Type-Options", "nosniff"},
+    {"Cache-Control", "no-store"},
+    {"Referrer-Policy", "no-referrer"},
+    {"Cross-Origin-Resource-Policy", "same-origin"},
+    {NULL, NULL},
+};
+
+static const struct {
+    const char *path;
+    const char *content_type;
+    const struct bytes *contents;
+} FILES[] = {
+    {"/", "text/html; charset=utf-8", &web__index_html},
+    {"/style.css", "text/css; charset=utf-8", &web__style_css},
+    {"/app.js", "text/javascript; charset=utf-8", &web__app_js},
+};
+
+/* ---- authorization ---- */
+
+/* Extracts the host from "host", "host:port" or "[host]:port". */
+static void host_of(const char *authority, char out[HOST_BYTES_MAX])
+{
+    bool bracketed = authority[0] == '[';
+    const char *host = authority + (bracketed ? 1 : 0);
+    (void)snprintf(out, HOST_BYTES_MAX, "%.*s", (int)strcspn(host, bracketed ? "]" : ":"), host);
+}
+
+/* A foreign site can point its own name at 127.0.0.1, and then read this server as same-origin.
+ * Its requests carry that name. Any port is allowed, for SSH tunnels. */
+static bool is_own_host(const struct web *web, const char *header)
+{
+    if (header == NULL) { /* browsers always send it */
+        return true;
+    }
+    char host[HOST_BYTES_MAX];
+    char own[HOST_BYTES_MAX];
+    struct in6_addr address;
+    host_of(header, host);
+    host_of(web->options.address, own);
+    return strcasecmp(host, "localhost") == 0 || strcasecmp(host, own) == 0 ||
+           inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
+}
+
+static void read_enabled(void *enabled, const struct roles *roles)
+{
+    *(bool *)enabled = roles->enabled;
+}
+
+static enum http_status authorize(struct auth *auth, const struct http_request *request)
+{
+    /* auth_still_admits would allow the status of a server that has neither rules nor members. */
+    if (auth != NULL && !auth_is_confirmed(auth)) {
+        return HTTP_UNAVAILABLE;
+    }
+    const struct http_certificate *certificate = &request->certificate;
+    if (certificate->state == HTTP_CERTIFICATE_INVALID ||
+        (request->token != NULL && request->token[0] == '\0')) {
+        return HTTP_UNAUTHORIZED;
+    }
+    const struct rpc_caller caller = {
+        .peer = "",
+        .is_certified = true, /* otherwise auth ignores the token */
+        .common_name = certificate->common_name != NULL ? certificate->common_name : "",
+        .names = (const char *const *)certificate->names,
+        .name_count = certificate->name_count,
+        .token = request->token != NULL ? request->token : "",
+        .certificate = certificate->pem != NULL ? certificate->pem : "",
+    };
+    char user[ROLES_NAME_BYTES_MAX];
+    auth_user_of(auth, &caller, user);
+    if (certificate->state == HTTP_CERTIFICATE_NONE) {
+        /* With authorization disabled, auth admits every caller, because it relies on the
+         * handshake to require a certificate. This server's handshake does not. */
+        bool enabled = false;
+        if (user[0] != '\0') {
+            auth_read_roles(auth, read_enabled, &enabled);
+        }
+        if (!enabled) {
+            return HTTP_UNAUTHORIZED;
+        }
+    }
+    if (auth_still_admits(auth, METHOD_ADMIN_STATUS, &caller)) {
+        return HTTP_OK;
+    }
+    return user[0] != '\0' ? HTTP_FORBIDDEN : HTTP_UNAUTHORIZED;
+}
+
+static struct http_response refuse(enum http_status status)
+{
+    if (status == HTTP_UNAVAILABLE) {
+        return http_text(status, "This node has not received the access rules yet. Try again.\n");
+    }
+    if (status == HTTP_FORBIDDEN) {
+        return http_text(status, "This user has no permissions. Grant it a role.\n");
+    }
+    struct http_response response =
+        http_text(status, "Present a valid client certificate. If authorization is enabled, you "
+                          "can instead enter a user's token as the password.\n");
+    response.header =
+        (struct http_header){"WWW-Authenticate", "Basic realm=\"shardkv\", charset=\"UTF-8\""};
+    return response;
+}
+
+/* ---- content ---- */
+
+/* gives. Requests that arrive during a refresh share its result. */
+static struct blob *current_report(struct web *web)
+{
+    pthread_mutex_lock(&web->mutex);
+    if (web->is_refreshing) {
+        for (uint64_t seen = web->refresh_count; web->refresh_count == seen;) {
+            pthread_cond_wait(&web->refreshed, &web->mutex);
+        }
+    } else if (web->report == NULL ||
+               clock_now_ns(clock_system()) - web->report_at_ns >= REPORT_LIFETIME_NS) {
+        web->is_refreshing = true;
+        pthread_mutex_unlock(&web->mutex);
+        struct buf json = {0};
+        web->options.report(web->options.context, &json);
+        pthread_mutex_lock(&web->mutex);
+        blob_unref(web->report);
+        web->report = blob_take_buf(&json);
+        web->report_at_ns = clock_now_ns(clock_system());
+        web->refresh_count++;
+        web->is_refreshing = false;
+        pthread_cond_broadcast(&web->refreshed);
+    }
+    struct blob *report = blob_ref(web->report);
+    pthread_mutex_unlock(&web->mutex);
+    return report;
+}
+
+static struct http_response handle(void *context, const struct http_request *request)
+{
+    struct web *web = context;
+    if (web->options.tls != NULL) {
+        enum http_status status = authorize(web->options.auth, request);
+        if (status != HTTP_OK) {
+            return refuse(status);
+        }
+    } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
+        return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
+    }
+    if (strcmp(request->path, "/report.json") == 0) {
+        return (struct http_response){
+            .status = HTTP_OK, .content_type = "application/json", .body = current_report(web)};
+    }
+    for (size_t i = 0; i < sizeof(FILES) / sizeof(FILES[0]); i++) {
+        if (strcmp(request->path, FILES[i].path) == 0) {
+            return (struct http_response){.status = HTTP_OK,
+                                          .content_type = FILES[i].content_type,
+                                          .body = blob_copy(*FILES[i].contents)};
+        }
+    }
+    return http_text(HTTP_NOT_FOUND, "The status page is at /.\n");
+}
+
+/* ---- lifecycle ---- */
+
+int web_open(const struct web_options *options, struct web **out)
+{
+    if (options->tls != NULL && options->tls->ca == NULL) {
+        return ERR_UNSUPPORTED;
+    }
+    struct web *web = mem_calloc(1, sizeof(*web));
+    web->options = *options;
+    pthread_mutex_init(&web->mutex, NULL);
+    pthread_cond_init(&web->refreshed, NULL);
+    const struct http_options http = {
+        .address = options->address,
+        .tls = options->tls,
+        .thread_per_connection = true,
+        .connections_max = CONNECTIONS_MAX,
+        .connections_per_client_max = CONNECTIONS_PER_CLIENT_MAX,
+        .idle_timeout_s = IDLE_TIMEOUT_S,
+        .headers = HEADERS,
+        .usage = "The status page is read-only. Use GET or HEAD.\n",
+        .handle = handle,
+        .context = web,
+    };
+    int error = http_open(&http, &web->server);
+    if (error != 0) {
+        web_close(web);
+        return error;
+    }
+    *out = web;
+    return 0;
+}
+
+void web_close(struct web *web)
+{
+    if (web == NULL) {
+        return;
+    }
+    http_close(web->server);
+    blob_unref(web->report);
+    pthread_cond_destroy(&web->refreshed);
+    pthread_mutex_destroy(&web->mutex);
+    free(web);
+}

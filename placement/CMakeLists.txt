@@ -1,1 +1,0 @@
-skv_room(NAME placement USES base proto)

@@ -1,1 +1,0 @@
-skv_room(NAME policy USES base proto)

@@ -1,0 +1,207 @@
+/* Passes frames from peers to the replica, if they come from the process that counts as their sender
+ * (claims.h). All functions need the turn. */
+#include "raft/runtime/node_internal.h"
+
+#include "base/log.h"
+#include "base/metrics.h"
+#include "proto/messages/messages.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+METRIC(peer_frames_unconfirmed_count, COUNTER,
+       "Raft frames dropped because their sender had not been reached at its registered address")
+
+#define REFUSAL_LOG_INTERVAL_NS (30 * NS_PER_S)
+#define BACKLOG_GAP_NS          (60 * NS_PER_S) /* between two frames of data on a slow link, at most */
+
+static struct buf greeting_for(struct node *node, uint64_t peer)
+{
+    struct buf frame = {0};
+    replica_greeting(node->replica, peer, &frame);
+    if (node->hooks.sending != NULL) {
+        node->hooks.sending(node->hooks.context, peer, &frame);
+    }
+    return frame;
+}
+
+/* Gives the sender's ID, or 0 if the frame was refused. */
+static uint64_t deliver(struct node *node, struct blob *bytes)
+{
+    bool is_dropped = node->hooks.received != NULL &&
+                      !node->hooks.received(node->hooks.context, blob_view(bytes));
+    return is_dropped ? 0 : replica_receive(node->replica, bytes);
+}
+
+static bool is_meant(const struct node *node, const struct msg_frame *frame)
+{
+    const struct node_options *self = &node->options;
+    return frame->cluster_id == self->cluster_id && frame->group_id == self->group_id &&
+           frame->to == self->replica_id;
+}
+
+static bool admit(struct node *node, const struct msg_frame *frame,
+                  const struct transport_origin *origin, size_t frame_bytes)
+{
+    const struct claim_arrival arrival = {
+        .route = origin->peer == frame->from ? origin->route : CLAIM_UNVERIFIED,
+        .stream = origin->serial,
+        .source = origin->stream != NULL ? rpc_stream_peer(origin->stream) : "",
+        .ticket = tickets_current(&node->tickets),
+        .now_ns = clock_now_ns(node->options.clock),
+        .frame_bytes = frame_bytes,
+    };
+    bool counts = frame->from == 0 || frame->from == node->options.replica_id ||
+                  claims_admit(&node->claims, frame, &arrival);
+    if (arrival.route == CLAIM_AT_FLAG && counts) {
+        transport_accept(node->transport, origin);
+    } else if (arrival.route == CLAIM_AT_FLAG) {
+        transport_hang_up(node->transport, frame->from);
+    }
+    return counts;
+}
+
+static struct blob *take_withheld(struct node *node, uint32_t index)
+{
+    struct withheld_frame *frame = &node->withheld[index];
+    struct blob *bytes = frame->bytes;
+    node->withheld_count--;
+    node->withheld_bytes -= blob_view(bytes).size;
+    memmove(frame, frame + 1, (node->withheld_count - index) * sizeof(*frame));
+    return bytes;
+}
+
+static void drop_withheld(struct node *node, uint32_t index)
+{
+    blob_unref(take_withheld(node, index));
+    metric_add(&peer_frames_unconfirmed_count, 1);
+}
+
+/* The first frames after a reconnect wait for a round trip. To drop a vote would cost an election.
+ * If the echo is queued behind data, the stream's frames wait for as long as that data keeps arriving. */
+static void withhold(struct node *node, struct blob *bytes, uint64_t stream)
+{
+    size_t size = blob_view(bytes).size;
+    while (node->withheld_count == NODE_WITHHELD_MAX ||
+           (node->withheld_count > 0 && node->withheld_bytes + size > NODE_WITHHELD_BYTES_MAX)) {
+        drop_withheld(node, 0);
+    }
+    bool is_data = size > CLAIM_SMALL_FRAME_BYTES_MAX;
+    uint64_t expires_ns = clock_now_ns(node->options.clock) + node->claims.election_ns +
+                          (is_data ? BACKLOG_GAP_NS : 0);
+    for (uint32_t i = 0; i < node->withheld_count; i++) {
+        struct withheld_frame *earlier = &node->withheld[i];
+        if (earlier->stream == stream && is_data) {
+            earlier->expires_ns = expires_ns;
+        } else if (earlier->stream == stream && earlier->expires_ns > expires_ns) {
+            expires_ns = earlier->expires_ns;
+        }
+    }
+    node->withheld_bytes += size;
+    node->withheld[node->withheld_count++] = (struct withheld_frame){
+        .bytes = blob_ref(bytes), .stream = stream, .expires_ns = expires_ns};
+}
+
+/* `frame` counts, so the earlier ones on its stream do too. The exception is a sender that has noticed
+ * lost entries meanwhile: it wrote those frames without knowing. */
+static void release_withheld(struct node *node, const struct msg_frame *frame, uint64_t stream)
+{
+    uint32_t index = 0;
+    while (index < node->withheld_count) {
+        if (node->withheld[index].stream != stream) {
+            index++;
+            continue;
+        }
+        struct blob *bytes = take_withheld(node, index);
+        if (frame->loss_id == 0) {
+            (void)deliver(node, bytes);
+        }
+        blob_unref(bytes);
+    }
+}
+
+/* A new ticket is echoed at once, because the peer may be withholding frames from this replica. */
+static void answer(struct node *node, const struct msg_frame *frame, struct rpc_stream *stream,
+                   bool counts)
+{
+    if (frame->ticket != 0 && tickets_note(&node->tickets, frame->from, frame->ticket, counts)) {
+        struct buf greeting = greeting_for(node, frame->from);
+        transport_greet(node->transport, frame->from, &greeting);
+    }
+    if (frame->message_count == 0) {
+        struct buf greeting = greeting_for(node, frame->from);
+        transport_answer(node->transport, frame->from, stream, &greeting);
+    }
+}
+
+uint64_t node__frame_receive(struct node *node, struct blob *bytes,
+                             const struct transport_origin *origin)
+{
+    struct msg_frame frame;
+    if (msg_frame_decode(blob_view(bytes), &frame) != 0 || !is_meant(node, &frame)) {
+        (void)deliver(node, bytes); /* which refuses it, and logs why */
+        if (origin->stream != NULL) {
+            rpc_stream_finish(origin->stream); /* so that the sender looks elsewhere */
+        }
+        return 0;
+    }
+    bool counts = admit(node, &frame, origin, blob_view(bytes).size);
+    uint64_t from = 0;
+    if (counts) {
+        release_withheld(node, &frame, origin->serial);
+        from = deliver(node, bytes);
+    } else {
+        withhold(node, bytes, origin->serial);
+    }
+    if (from != 0 && origin->stream != NULL) {
+        transport_learn(node->transport, from, origin->stream);
+    }
+    /* Also for a sender that is not confirmed: otherwise two peers would wait for each other. */
+    if (origin->stream != NULL && frame.uses_tickets && !node->replica_stopped) {
+        answer(node, &frame, origin->stream, counts);
+    }
+    return from;
+}
+
+void node__claims_verify(struct node *node)
+{
+    uint64_t now_ns = clock_now_ns(node->options.clock);
+    for (uint32_t i = node->withheld_count; i > 0; i--) {
+        if (now_ns > node->withheld[i - 1].expires_ns) {
+            drop_withheld(node, i - 1);
+        }
+    }
+    const struct claim *claim = NULL;
+    while ((claim = claims_next_to_verify(&node->claims, now_ns)) != NULL) {
+        if (claim->newer_address[0] != '\0') {
+            transport_suggest(node->transport, claim->id, claim->newer_address);
+        }
+        struct buf greeting = greeting_for(node, claim->id);
+        transport_greet(node->transport, claim->id, &greeting);
+    }
+}
+
+void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX])
+{
+    uint64_t now_ns = clock_now_ns(node->options.clock);
+    const struct claim *claim = claims_refused(&node->claims, now_ns);
+    out[0] = '\0';
+    if (claim == NULL) {
+        return;
+    }
+    const char *address = raft_membership_find(&node->claims.members, claim->id)->address;
+    if (snprintf(out, TEXT_BYTES_MAX,
+                 "refuses a second process, at %s, that claims to be replica %" PRIu64 " (%s). "
+                 "Stop it if it runs on a copied disk; if the replica has moved, run 'shardctl "
+                 "member set-address'",
+                 claim->source, claim->id, address) < 0) {
+        out[0] = '\0';
+    }
+    if (log_rate_limit(&node->claim_logged_ns, now_ns, REFUSAL_LOG_INTERVAL_NS)) {
+        log_event(LOG_WARN, "peer.duplicate",
+                  "group=%" PRIu64 " replica=%" PRIu64 " peer=%" PRIu64 " registered=%s source=%s",
+                  node->options.group_id, node->options.replica_id, claim->id, address,
+                  claim->source);
+    }
+}

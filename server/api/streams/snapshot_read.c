@@ -1,0 +1,199 @@
+/* KeyValue.SnapshotRead and KeyValue.SnapshotStream, as tasks (task.h). Each step is one attempt,
+ * so that reads of an unavailable shard neither keep the threads nor delay a shutdown until their
+ * deadlines. */
+#include "base/containers/array.h"
+#include "client/snapshot/key_view.h"
+#include "proto/messages/messages_api_streams.h"
+#include "proto/messages/messages_snapshot.h"
+#include "server/api/streams/task.h"
+
+#include <stdlib.h>
+
+enum {
+    ATTEMPT_MS = 4000,
+    KEYS_PER_EXTRA_MS = 20, /* of an attempt */
+    RETRY_NS = 20 * NS_PER_MS,
+    VALUES_BYTES_MAX = 16 * 1024 * 1024,
+};
+
+struct snapshot_task {
+    struct task task;
+    uint32_t key_count;
+    ARRAY(struct skv_key) keys; /* filled once the task has its slot */
+    bool counted;
+    bool admitted;
+    int last_code;
+    /* Of a stream: */
+    struct key_view *view;
+    uint32_t sent_count;
+    bool has_row; /* `row` did not fit into the previous response */
+    struct key_view_row row;
+};
+
+/* ---- the request ---- */
+
+static int count_key(void *context, struct bytes key)
+{
+    struct snapshot_task *self = context;
+    bool valid = key.size > 0 && key.size <= SKV_KEY_BYTES_MAX;
+    return valid && ++self->key_count <= SNAPSHOT_KEYS_MAX ? 0 : ERR_INVALID;
+}
+
+static int take_key(void *context, struct bytes key)
+{
+    struct snapshot_task *self = context;
+    ARRAY_PUSH(&self->keys, (struct skv_key){.key = key.data, .size = key.size});
+    return 0;
+}
+
+/* Checks the keys, and waits for a slot if the snapshot is large. */
+static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
+{
+    struct task *task = &self->task;
+    if (!self->counted && msg_api_snapshot_decode(task->request, count_key, self) != 0) {
+        return task_fail(
+            task, SKV_INVALID,
+            "expected a SnapshotReadRequest with at most 4,194,304 keys of 1 to 4,096 bytes");
+    }
+    self->counted = true;
+    if (task->stream != NULL || self->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {
+        if (!task_take_slot(task, SLOT_LARGE_SNAPSHOT)) {
+            return task_may_wait(task, SKV_BUSY, now_ns)
+                       ? now_ns + RETRY_NS
+                       : task_fail(task, SKV_BUSY,
+                                   "this server is running too many large snapshot reads; try "
+                                   "again or use another server");
+        }
+    }
+    if (msg_api_snapshot_decode(task->request, take_key, self) != 0) {
+        return task_fail(task, SKV_INVALID, NULL);
+    }
+    self->admitted = true;
+    self->last_code = SKV_TIMEOUT;
+    return TASK_AGAIN;
+}
+
+/* ---- attempts ---- */
+
+static uint32_t attempt_ms(const struct snapshot_task *self, uint64_t now_ns)
+{
+    uint64_t left_ms = (self->task.give_up_ns - now_ns) / NS_PER_MS + 1;
+    uint32_t limit_ms = ATTEMPT_MS + self->key_count / KEYS_PER_EXTRA_MS;
+    return left_ms < limit_ms ? (uint32_t)left_ms : limit_ms;
+}
+
+static uint64_t retry_or_fail(struct snapshot_task *self)
+{
+    uint64_t retry_ns = clock_now_ns(clock_system()) + RETRY_NS;
+    if (task_may_wait(&self->task, self->last_code, retry_ns)) {
+        return retry_ns;
+    }
+    return task_fail(&self->task, self->last_code,
+                     self->last_code == SKV_TOO_LARGE
+                         ? "the values exceed 16 MiB; read fewer keys, or use SnapshotStream"
+                     : self->last_code == SKV_UNSUPPORTED
+                         ? "a large snapshot needs version 0.4 on all servers; finish the upgrade"
+                         : NULL);
+}
+
+static void add_entry(struct snapshot_task *self, size_t index, struct key_view_row row)
+{
+    const struct skv_key *key = &self->keys.items[index];
+    const struct msg_api_entry entry = {
+        .key = bytes_of(key->key, key->size), .value = row.value, .version = row.version};
+    msg_api_add_entry(&entry, &self->task.response);
+}
+
+/* ---- SnapshotRead ---- */
+
+static int read_all(struct snapshot_task *self, uint32_t timeout_ms)
+{
+    struct skv_result *rows = mem_calloc(self->keys.count + 1, sizeof(*rows));
+    int code = client__snapshot(api_client_library(self->task.client), self->keys.items,
+                                self->keys.count, timeout_ms, rows, VALUES_BYTES_MAX);
+    for (size_t i = 0; i < self->keys.count && code == SKV_OK; i++) {
+        struct bytes value = bytes_of(rows[i].value, rows[i].value_size);
+        add_entry(self, i, (struct key_view_row){rows[i].version, value});
+        skv_result_free(&rows[i]);
+    }
+    free(rows);
+    return self->task.response.size > RPC_MESSAGE_BYTES_MAX ? SKV_TOO_LARGE : code;
+}
+
+static uint64_t step_read(struct task *task, uint64_t now_ns)
+{
+    struct snapshot_task *self = (struct snapshot_task *)task;
+    if (!self->admitted) {
+        return admit(self, now_ns);
+    }
+    if (task_may_wait(task, self->last_code, now_ns)) {
+        self->last_code = read_all(self, attempt_ms(self, now_ns));
+    }
+    task->complete = self->last_code == SKV_OK;
+    return task->complete ? TASK_AGAIN : retry_or_fail(self);
+}
+
+/* ---- SnapshotStream ---- */
+
+static int open_view(struct snapshot_task *self, uint64_t deadline_ns)
+{
+    const struct key_view_options options = {
+        .keys = self->keys.items, .key_count = self->key_count, .deadline_ns = deadline_ns};
+    return key_view_open(api_client_library(self->task.client), &options, &self->view);
+}
+
+static int fill_response(struct snapshot_task *self, uint64_t deadline_ns)
+{
+    const struct buf *response = &self->task.response;
+    while (self->sent_count < self->key_count) {
+        int error = self->has_row ? 0 : key_view_next(self->view, deadline_ns, &self->row);
+        if (error != 0) {
+            return error;
+        }
+        size_t bytes = self->keys.items[self->sent_count].size + self->row.value.size;
+        self->has_row = response->size > 0 && response->size + bytes > TASK_RESPONSE_BYTES;
+        if (self->has_row) {
+            break;
+        }
+        add_entry(self, self->sent_count++, self->row);
+    }
+    return 0;
+}
+
+static uint64_t step_stream(struct task *task, uint64_t now_ns)
+{
+    struct snapshot_task *self = (struct snapshot_task *)task;
+    if (!self->admitted) {
+        return admit(self, now_ns);
+    }
+    if (!task_may_wait(task, self->last_code, now_ns)) {
+        return retry_or_fail(self);
+    }
+    uint64_t deadline_ns = now_ns + attempt_ms(self, now_ns) * NS_PER_MS;
+    int error = self->view == NULL && self->key_count > 0 ? open_view(self, deadline_ns) : 0;
+    error = error != 0 ? error : fill_response(self, deadline_ns);
+    task->complete = self->sent_count == self->key_count;
+    if (task->response.size > 0 || task->complete) { /* an error shows again in the next step */
+        task->give_up_ns = 0;
+        self->last_code = SKV_TIMEOUT;
+        return TASK_AGAIN;
+    }
+    self->last_code = error == ERR_NOT_FOUND ? SKV_SNAPSHOT_LOST : client__code(error);
+    return retry_or_fail(self);
+}
+
+static void close_snapshot(struct task *task)
+{
+    struct snapshot_task *self = (struct snapshot_task *)task;
+    key_view_close(self->view);
+    ARRAY_DEINIT(&self->keys);
+}
+
+const struct task_kind API_SNAPSHOT_READ_TASK = {.size = sizeof(struct snapshot_task),
+                                                 .blocks = true,
+                                                 .step = step_read,
+                                                 .close = close_snapshot};
+const struct task_kind API_SNAPSHOT_STREAM_TASK = {.size = sizeof(struct snapshot_task),
+                                                   .blocks = true,
+                                                   .step = step_stream,
+                                                   .close = close_snapshot};

@@ -1,0 +1,387 @@
+/* Schedules tasks: see task.h. No other lock is taken under streams->mutex. */
+#include "server/api/streams/task.h"
+
+#include "base/assert.h"
+#include "base/threads/thread.h"
+#include "client/reason.h"
+#include "server/api/status.h"
+
+#include <stdlib.h>
+
+enum {
+    QUICK_THREADS_MAX = 2,
+    BLOCKING_THREADS_MAX = 32,
+    REQUEST_BYTES_MAX = 64 * 1024 * 1024, /* of all tasks together */
+    PARK_AFTER_NS = 500 * NS_PER_MS,
+};
+
+static const uint32_t SLOTS_MAX[SLOT_KINDS] = {
+    [SLOT_SCAN] = 16,
+    [SLOT_CONSISTENT_SCAN] = 64, /* each has a thread that renews its snapshot */
+    [SLOT_DELETION] = 16,        /* half of the blocking threads */
+    [SLOT_SNAPSHOT_READ] =
+        768, /* with server/api/budget.h, below the RPC server's limit on calls */
+    [SLOT_LARGE_SNAPSHOT] = 16, /* each pins a view, and may have a million keys */
+};
+
+TAILQ_HEAD(task_list, task);
+
+struct pool {
+    struct api_streams *streams;
+    pthread_cond_t work;
+    struct task_list queue;
+    uint32_t load; /* tasks that are queued or running */
+    uint32_t thread_count;
+    uint32_t threads_max;
+    pthread_t threads[BLOCKING_THREADS_MAX];
+};
+
+struct api_streams {
+    struct api_clients *clients;
+    struct api_compression *compression;
+    atomic_bool stopping;
+    atomic_uint slots_taken[SLOT_KINDS];
+
+    pthread_mutex_t mutex; /* guards the rest */
+    struct task_list all;
+    size_t request_bytes;
+    struct pool pools[2]; /* indexed by task.on_blocking_pool */
+};
+
+/* ---- steps ---- */
+
+bool task_take_slot(struct task *task, enum task_slot slot)
+{
+    atomic_uint *taken = &task->streams->slots_taken[slot];
+    for (unsigned count = atomic_load(taken); count < SLOTS_MAX[slot];) {
+        if (atomic_compare_exchange_weak(taken, &count, count + 1)) {
+            task_release_slot(task);
+            task->slot = slot;
+            return true;
+        }
+    }
+    return false;
+}
+
+void task_release_slot(struct task *task)
+{
+    if (task->slot != SLOT_NONE) {
+        atomic_fetch_sub(&task->streams->slots_taken[task->slot], 1);
+        task->slot = SLOT_NONE;
+    }
+}
+
+uint64_t task_fail(struct task *task, int code, const char *text)
+{
+    char reason[SKV_ERROR_TEXT_BYTES];
+    char partial[RPC_ERROR_TEXT_BYTES_MAX];
+    client__reason(api_client_library(task->client), code, reason, sizeof(reason));
+    if (task->has_written) {
+        (void)snprintf(partial, sizeof(partial),
+                       "the range may be partly deleted; repeat the call: %.190s",
+                       code == SKV_SHUTDOWN ? "the server is shutting down" : reason);
+        text = partial;
+    } else if (text == NULL && (code == SKV_DENIED || code == SKV_SLOW_DOWN)) {
+        text = reason;
+    }
+    if (task->stream != NULL) {
+        api_stream_fail(task->stream, code, task->has_written ? SKV_UNKNOWN : SKV_NOT_DONE, text);
+    } else {
+        api_call_fail(task->call, code, SKV_NOT_DONE, text);
+    }
+    task->ended = true;
+    return TASK_AGAIN;
+}
+
+static void start_waiting(struct task *task, uint64_t now_ns)
+{
+    task->give_up_ns = now_ns + api_timeout_ms(task->deadline_ns, now_ns) * NS_PER_MS;
+}
+
+bool task_may_wait(struct task *task, int code, uint64_t now_ns)
+{
+    if (task->give_up_ns == 0) {
+        start_waiting(task, now_ns);
+    }
+    return now_ns < task->give_up_ns && (code == SKV_TIMEOUT || code == SKV_UNAVAILABLE ||
+                                         code == SKV_BUSY || code == SKV_SLOW_DOWN);
+}
+
+/* False: the stream is full. Its `writable` event will wake the task. */
+static bool flush(struct task *task)
+{
+    if (task->ended) {
+        return true;
+    }
+    if (task->stream != NULL && task->response.size > 0) {
+        int error = rpc_stream_send(task->stream, &task->response);
+        if (error == ERR_BUSY) {
+            return false;
+        }
+        if (error != 0) {
+            (void)task_fail(task, SKV_UNAVAILABLE, NULL);
+            return true;
+        }
+        task->park_ns = 0;
+    }
+    if (task->complete && task->stream != NULL) {
+        rpc_stream_finish(task->stream);
+    } else if (task->complete) {
+        api_compression_reply(task->streams->compression, task->call, &task->response);
+    }
+    task->ended = task->complete;
+    return true;
+}
+
+static uint64_t await_reader(struct task *task, uint64_t now_ns)
+{
+    bool slot_is_wanted =
+        task->slot != SLOT_NONE &&
+        atomic_load(&task->streams->slots_taken[task->slot]) == SLOTS_MAX[task->slot];
+    task->park_ns = task->park_ns != 0 ? task->park_ns : now_ns + PARK_AFTER_NS;
+    if (now_ns < task->park_ns && !slot_is_wanted) {
+        return task->park_ns;
+    }
+    if (task->kind->park != NULL) {
+        task->kind->park(task);
+    }
+    return UINT64_MAX;
+}
+
+/* Returns when to run the task again. */
+static uint64_t advance(struct task *task)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    task->ended = task->ended || atomic_load(&task->cancelled);
+    if (!task->ended && atomic_load(&task->streams->stopping)) {
+        return task_fail(task, SKV_SHUTDOWN, NULL);
+    }
+    if (!flush(task)) {
+        return await_reader(task, now_ns);
+    }
+    uint64_t wake_ns = task->ended ? TASK_AGAIN : task->kind->step(task, now_ns);
+    return flush(task) ? wake_ns : await_reader(task, now_ns);
+}
+
+/* ---- scheduling ---- */
+
+static void unref(struct task *task)
+{
+    if (atomic_fetch_sub(&task->references, 1) == 1) {
+        free(task);
+    }
+}
+
+static void close_task(struct task *task)
+{
+    task->kind->close(task);
+    task_release_slot(task);
+    rpc_timer_destroy(task->timer);
+    buf_deinit(&task->response);
+    blob_unref(task->owner);
+    if (task->stream != NULL) {
+        rpc_stream_unref(task->stream);
+    }
+    api_client_release(task->client);
+}
+
+static void *pool_main(void *context);
+
+/* Mutex held, as for the next three. False: the pool has no thread, and cannot start one. */
+static bool staff(struct pool *pool)
+{
+    if (pool->load >= pool->thread_count && pool->thread_count < pool->threads_max &&
+        thread_start(&pool->threads[pool->thread_count], "api-streams", pool_main, pool) == 0) {
+        pool->thread_count++;
+    }
+    return pool->thread_count > 0;
+}
+
+static void enqueue(struct task *task)
+{
+    struct pool *pool = &task->streams->pools[task->on_blocking_pool];
+    if (!staff(pool)) {
+        pool = &task->streams->pools[task->kind->blocks]; /* task_start has staffed this one */
+    }
+    task->scheduled = true;
+    TAILQ_INSERT_TAIL(&pool->queue, task, queue_link);
+    pool->load++;
+    pthread_cond_signal(&pool->work);
+}
+
+static void wake(struct task *task)
+{
+    task->woken = true;
+    if (!task->scheduled) {
+        enqueue(task);
+    }
+}
+
+static bool is_drained(struct api_streams *streams)
+{
+    return atomic_load(&streams->stopping) && TAILQ_EMPTY(&streams->all);
+}
+
+/* Mutex held, but released while the task runs. */
+static void run_first(struct pool *pool)
+{
+    struct api_streams *streams = pool->streams;
+    struct task *task = TAILQ_FIRST(&pool->queue);
+    TAILQ_REMOVE(&pool->queue, task, queue_link);
+    task->woken = false;
+    pthread_mutex_unlock(&streams->mutex);
+    uint64_t wake_ns = advance(task);
+    bool closes = task->ended && (task->on_blocking_pool || !task->close_blocks);
+    if (closes) {
+        close_task(task);
+    } else if (wake_ns != TASK_AGAIN) {
+        rpc_timer_set(task->timer, wake_ns);
+    }
+    pthread_mutex_lock(&streams->mutex);
+    pool->load--;
+    if (closes) {
+        TAILQ_REMOVE(&streams->all, task, all_link);
+        streams->request_bytes -= task->request.size;
+        unref(task);
+    } else if (task->ended || task->woken || wake_ns == TASK_AGAIN) {
+        task->on_blocking_pool = task->on_blocking_pool || task->ended;
+        enqueue(task);
+    } else {
+        task->scheduled = false;
+    }
+}
+
+static void wake_threads(struct api_streams *streams)
+{
+    pthread_cond_broadcast(&streams->pools[0].work);
+    pthread_cond_broadcast(&streams->pools[1].work);
+}
+
+static void *pool_main(void *context)
+{
+    struct pool *pool = context;
+    struct api_streams *streams = pool->streams;
+    pthread_mutex_lock(&streams->mutex);
+    while (!is_drained(streams)) {
+        if (TAILQ_EMPTY(&pool->queue)) {
+            pthread_cond_wait(&pool->work, &streams->mutex);
+        } else {
+            run_first(pool);
+        }
+    }
+    wake_threads(streams);
+    pthread_mutex_unlock(&streams->mutex);
+    return NULL;
+}
+
+void task_wake(void *context)
+{
+    struct task *task = context;
+    struct api_streams *streams = task->streams;
+    pthread_mutex_lock(&streams->mutex);
+    wake(task);
+    pthread_mutex_unlock(&streams->mutex);
+}
+
+void task_cancel(struct task *task)
+{
+    atomic_store(&task->cancelled, true);
+    task_wake(task);
+    unref(task);
+}
+
+/* Mutex held. Returns an skv_code. */
+static int admit(struct api_streams *streams, struct task *task)
+{
+    if (atomic_load(&streams->stopping)) {
+        return SKV_SHUTDOWN;
+    }
+    if (task->request.size > REQUEST_BYTES_MAX - streams->request_bytes ||
+        (task->call != NULL && !task_take_slot(task, SLOT_SNAPSHOT_READ)) ||
+        !staff(&streams->pools[task->kind->blocks])) {
+        return SKV_BUSY;
+    }
+    streams->request_bytes += task->request.size;
+    TAILQ_INSERT_TAIL(&streams->all, task, all_link);
+    enqueue(task);
+    return SKV_OK;
+}
+
+void task_start(const struct task *model)
+{
+    struct api_streams *streams = model->streams;
+    struct task *task = mem_calloc(1, model->kind->size);
+    *task = *model;
+    task->owner = blob_ref(model->owner);
+    task->on_blocking_pool = task->kind->blocks;
+    task->timer = rpc_timer_create(api_clients_rpc(streams->clients), task_wake, task);
+    task->scheduled = true;
+    atomic_init(&task->references, task->stream != NULL ? 2 : 1);
+    if (task->stream != NULL) {
+        rpc_stream_set_user(rpc_stream_ref(task->stream), task);
+    }
+    start_waiting(task, clock_now_ns(clock_system()));
+    pthread_mutex_lock(&streams->mutex);
+    int code = admit(streams, task);
+    pthread_mutex_unlock(&streams->mutex);
+    if (code != SKV_OK) {
+        (void)task_fail(task, code, NULL);
+        close_task(task);
+        unref(task);
+    }
+}
+
+/* ---- lifecycle ---- */
+
+struct api_streams *api_streams_create(struct api_clients *clients,
+                                       struct api_compression *compression)
+{
+    struct api_streams *streams = mem_calloc(1, sizeof(*streams));
+    streams->clients = clients;
+    streams->compression = compression;
+    pthread_mutex_init(&streams->mutex, NULL);
+    TAILQ_INIT(&streams->all);
+    for (size_t i = 0; i < 2; i++) {
+        struct pool *pool = &streams->pools[i];
+        pool->streams = streams;
+        pool->threads_max = i == 0 ? QUICK_THREADS_MAX : BLOCKING_THREADS_MAX;
+        pthread_cond_init(&pool->work, NULL);
+        TAILQ_INIT(&pool->queue);
+    }
+    return streams;
+}
+
+struct api_clients *api_streams_clients(const struct api_streams *streams)
+{
+    return streams->clients;
+}
+
+void api_streams_stop(struct api_streams *streams)
+{
+    pthread_mutex_lock(&streams->mutex);
+    atomic_store(&streams->stopping, true);
+    for (struct task *at = TAILQ_FIRST(&streams->all); at != NULL; at = TAILQ_NEXT(at, all_link)) {
+        wake(at);
+    }
+    wake_threads(streams);
+    pthread_mutex_unlock(&streams->mutex);
+}
+
+void api_streams_destroy(struct api_streams *streams)
+{
+    api_streams_stop(streams);
+    pthread_mutex_lock(&streams->mutex); /* a pool can grow until the last task has closed */
+    for (size_t i = 0; i < 2; i++) {
+        for (uint32_t k = 0; k < streams->pools[i].thread_count; k++) {
+            pthread_mutex_unlock(&streams->mutex);
+            pthread_join(streams->pools[i].threads[k], NULL);
+            pthread_mutex_lock(&streams->mutex);
+        }
+    }
+    ASSERT(TAILQ_EMPTY(&streams->all));
+    pthread_mutex_unlock(&streams->mutex);
+    pthread_cond_destroy(&streams->pools[0].work);
+    pthread_cond_destroy(&streams->pools[1].work);
+    pthread_mutex_destroy(&streams->mutex);
+    free(streams);
+}

@@ -1,0 +1,99 @@
+/* A task serves one call in short steps, and occupies no thread between them. Its steps never
+ * overlap. Tasks whose steps wait for the network have a separate pool of threads, so they cannot
+ * delay scans and watches.
+ *
+ * Flow control: a step produces at most one response, and the next step runs only after the stream
+ * has accepted it. A task whose reader stalls is parked: it frees its read-ahead buffers and later
+ * resumes from its cursor or token. */
+#ifndef API_STREAMS_TASK_H
+#define API_STREAMS_TASK_H
+
+#include "server/api/streams/streams.h"
+
+#include <stdatomic.h>
+#include <sys/queue.h>
+
+enum { TASK_RESPONSE_BYTES = 128 * 1024 }; /* a larger row or change is sent alone */
+#define TASK_AGAIN UINT64_C(0)
+
+struct task;
+
+struct task_kind {
+    size_t size; /* of the struct whose first member is the task */
+    bool blocks;
+    /* Returns the time of the next step, which task_wake may bring forward. */
+    uint64_t (*step)(struct task *task, uint64_t now_ns);
+    void (*park)(struct task *task); /* may be NULL */
+    /* Called once, even if no step has run. The library must not call task_wake afterwards. */
+    void (*close)(struct task *task);
+};
+extern const struct task_kind API_SCAN_TASK, API_WATCH_TASK, API_DELETE_RANGE_TASK,
+    API_SNAPSHOT_READ_TASK, API_SNAPSHOT_STREAM_TASK;
+
+/* Costly activities, each with its own limit. */
+enum task_slot {
+    SLOT_NONE,
+    SLOT_SCAN,
+    SLOT_CONSISTENT_SCAN,
+    SLOT_DELETION,
+    SLOT_SNAPSHOT_READ,
+    SLOT_LARGE_SNAPSHOT,
+    SLOT_KINDS
+};
+
+struct task {
+    const struct task_kind *kind;
+    struct api_streams *streams;
+    struct api_client *client;
+    struct rpc_stream *stream; /* one of these two is set */
+    struct rpc_call *call;
+    struct blob *owner; /* of `request` */
+    struct bytes request;
+    uint64_t deadline_ns;
+
+    /* Set by steps. */
+    struct buf response;
+    bool complete;    /* the call succeeds once `response` is sent */
+    bool has_written; /* so a failure is not reported as "not executed" */
+    bool close_blocks;
+    uint64_t give_up_ns; /* of task_may_wait; a step that makes progress clears it */
+
+    /* Private to task.c. */
+    enum task_slot slot;
+    bool ended;
+    bool on_blocking_pool;
+    uint64_t park_ns; /* 0: the reader is keeping up */
+    struct rpc_timer *timer;
+    atomic_uint references;
+    atomic_bool cancelled;
+    bool scheduled; /* queued, running or closed; this and the rest are under the mutex */
+    bool woken;
+    TAILQ_ENTRY(task) all_link;
+    TAILQ_ENTRY(task) queue_link;
+};
+
+/* Starts a task with the first eight fields of `model`, and takes its client. A stream's task becomes
+ * the stream's user pointer, until task_cancel. Fails the call if the server is busy or stopping. */
+void task_start(const struct task *model);
+void task_cancel(struct task *task);
+/* Any thread. `context` is the task. */
+void task_wake(void *context);
+
+/* The rest is for steps. */
+/* Ends the call with an skv_code, and returns TASK_AGAIN. `text` may be NULL. */
+uint64_t task_fail(struct task *task, int code, const char *text);
+/* Whether the failure `code` is temporary, and the caller's deadline allows more waiting. */
+bool task_may_wait(struct task *task, int code, uint64_t now_ns);
+/* Replaces the task's slot. False: all of that kind are taken. Closing a task releases its slot. */
+bool task_take_slot(struct task *task, enum task_slot slot);
+void task_release_slot(struct task *task);
+
+struct api_clients *api_streams_clients(const struct api_streams *streams);
+
+/* The library expects NULL for an option that is not set. */
+static inline const void *task_option(struct bytes field)
+{
+    return field.size > 0 ? field.data : NULL;
+}
+
+#endif

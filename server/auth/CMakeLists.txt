@@ -1,0 +1,3 @@
+skv_room(NAME server/auth
+    USES base proto cluster/policy base/rpc
+    LIBRARIES PkgConfig::CRYPTO)

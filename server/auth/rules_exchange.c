@@ -1,0 +1,214 @@
+/* See rules_exchange.h. */
+#include "server/auth/rules_exchange.h"
+
+#include "server/auth/auth_internal.h"
+
+enum { WIRE_VARINT = 0, WIRE_FIXED64 = 1, WIRE_SIZED = 2, WIRE_FIXED32 = 5, WIRE_TYPE_BITS = 3 };
+/* Of Frame in proto/peer.proto. */
+enum {
+    FIELD_CLUSTER = 2,
+    FIELD_GROUP = 3,
+    FIELD_FROM = 4,
+    FIELD_INSTANCE = 8,
+    FIELD_STAMP = 70,
+    FIELD_RULES = 71
+};
+enum {
+    PEERS_MAX = 2 * GROUP_REPLICAS_MAX,
+    /* Larger rules are not repeated in every frame, but at this rate. */
+    SMALL_RULES_BYTES = 16 * 1024,
+    REPEAT_BYTES_PER_S = 512 * 1024,
+};
+
+struct peer {
+    uint64_t id;
+    bool sends_no_stamps; /* an older release, or a server without TLS */
+    struct rules_stamp stamp;
+    uint64_t sent_version;
+    uint64_t repeat_ns;
+};
+
+struct rules_exchange {
+    struct auth *auth;
+    uint64_t cluster_id;
+    struct peer peers[PEERS_MAX];
+    size_t added_count;
+};
+
+struct fields {
+    uint64_t numbers[FIELD_INSTANCE + 1];
+    bool has_stamp;
+    struct rules_stamp stamp;
+    struct bytes rules;
+};
+
+static void put_field(struct buf *message, uint64_t field, struct buf *value /* takes */)
+{
+    put_varint(message, field << WIRE_TYPE_BITS | WIRE_SIZED);
+    put_sized(message, buf_view(value));
+    buf_deinit(value);
+}
+
+static void put_stamp(struct buf *message, const struct rules_stamp *stamp)
+{
+    struct buf value = {0};
+    put_u8(&value, stamp->confirmed);
+    put_u8(&value, stamp->provisional);
+    put_u8(&value, stamp->enabled);
+    put_varint(&value, stamp->version);
+    put_u64(&value, stamp->foundation);
+    put_varint(&value, stamp->inherited_version);
+    put_u64(&value, stamp->secret_hash);
+    put_field(message, FIELD_STAMP, &value);
+}
+
+static bool get_stamp(struct bytes value, struct rules_stamp *out)
+{
+    struct reader reader = reader_of(value);
+    out->confirmed = get_u8(&reader) != 0;
+    out->provisional = get_u8(&reader) != 0;
+    out->enabled = get_u8(&reader) != 0;
+    out->version = get_varint(&reader);
+    out->foundation = get_u64(&reader);
+    out->inherited_version = get_varint(&reader);
+    out->secret_hash = get_u64(&reader);
+    return !reader.failed;
+}
+
+static bool get_fields(struct bytes message, struct fields *out)
+{
+    struct reader reader = reader_of(message);
+    *out = (struct fields){0};
+    while (reader_left(&reader) > 0) {
+        uint64_t tag = get_varint(&reader);
+        uint64_t field = tag >> WIRE_TYPE_BITS;
+        uint64_t number = 0;
+        struct bytes value = BYTES_EMPTY;
+        switch (tag & ((1U << WIRE_TYPE_BITS) - 1)) {
+        case WIRE_VARINT:
+            number = get_varint(&reader);
+            break;
+        case WIRE_FIXED64:
+            number = get_u64(&reader);
+            break;
+        case WIRE_FIXED32:
+            number = get_u32(&reader);
+            break;
+        case WIRE_SIZED:
+            value = get_sized(&reader, message.size);
+            break;
+        default:
+            return false;
+        }
+        if (field <= FIELD_INSTANCE) {
+            out->numbers[field] = number;
+        } else if (field == FIELD_STAMP) {
+            out->has_stamp = get_stamp(value, &out->stamp);
+        } else if (field == FIELD_RULES) {
+            out->rules = value;
+        }
+    }
+    return !reader.failed;
+}
+
+struct rules_exchange *rules_exchange_create(struct auth *auth, uint64_t cluster_id)
+{
+    struct rules_exchange *exchange = mem_calloc(1, sizeof(*exchange));
+    exchange->auth = auth;
+    exchange->cluster_id = cluster_id;
+    return exchange;
+}
+
+void rules_exchange_destroy(struct rules_exchange *exchange)
+{
+    free(exchange);
+}
+
+/* A peer that is new, or was evicted, is assumed to have no rules. */
+static struct peer *find_peer(struct rules_exchange *exchange, uint64_t id)
+{
+    for (size_t i = 0; i < PEERS_MAX; i++) {
+        if (exchange->peers[i].id == id) {
+            return &exchange->peers[i];
+        }
+    }
+    struct peer *peer = &exchange->peers[exchange->added_count++ % PEERS_MAX];
+    *peer = (struct peer){.id = id};
+    return peer;
+}
+
+void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, struct buf *frame)
+{
+    struct auth *auth = exchange->auth;
+    struct peer *peer = find_peer(exchange, peer_id);
+    struct rules *rules = rules_ref(auth);
+    const struct rules_stamp stamp = auth__stamp(rules);
+    put_stamp(frame, &stamp);
+    if (!peer->sends_no_stamps && auth__needs(auth, &peer->stamp, &stamp) &&
+        (peer->sent_version != stamp.version || clock_now_ns(auth->clock) >= peer->repeat_ns)) {
+        struct buf value = {0};
+        roles_encode(&rules->roles, &value);
+        peer->sent_version = stamp.version;
+        peer->repeat_ns =
+            value.size <= SMALL_RULES_BYTES
+                ? 0
+                : clock_now_ns(auth->clock) + value.size * NS_PER_S / REPEAT_BYTES_PER_S;
+        put_field(frame, FIELD_RULES, &value);
+    }
+    rules_unref(rules);
+}
+
+bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_id,
+                            struct bytes frame)
+{
+    struct auth *auth = exchange->auth;
+    struct fields fields;
+    if (!get_fields(frame, &fields) || fields.numbers[FIELD_CLUSTER] != exchange->cluster_id ||
+        fields.numbers[FIELD_GROUP] != auth->group_id) {
+        return true; /* the replica refuses it and logs why */
+    }
+    struct peer *peer = find_peer(exchange, fields.numbers[FIELD_FROM]);
+    peer->sends_no_stamps = !fields.has_stamp;
+    peer->stamp = fields.stamp;
+
+    struct rules *rules = rules_ref(auth);
+    const struct rules_stamp own = auth__stamp(rules);
+    /* Outside a group, only a sender that the guard has recognized may supply the first rules. */
+    bool trusted =
+        instance_id != 0 || rules->has_members
+            ? fields.numbers[FIELD_INSTANCE] == instance_id
+            : !rules->confirmed && !rules->awaits_leader && fields.numbers[FIELD_INSTANCE] != 0;
+    rules_unref(rules);
+    if (!trusted || !fields.has_stamp) {
+        return true;
+    }
+    if (!auth__needs(auth, &own, &fields.stamp)) {
+        if (own.provisional && fields.stamp.confirmed && fields.stamp.version == own.version) {
+            atomic_store(&auth->provisional, false);
+        }
+        return true;
+    }
+    if (fields.rules.size > 0) {
+        auth__take_from_peer(auth, fields.rules);
+    }
+    return fields.rules.size > 0;
+}
+
+void rules_exchange_stamp(struct auth *auth, struct buf *request)
+{
+    struct rules *rules = rules_ref(auth);
+    const struct rules_stamp stamp = auth__stamp(rules);
+    put_stamp(request, &stamp);
+    rules_unref(rules);
+}
+
+bool auth__sender_lacks_rules(const struct rules *rules, struct bytes request)
+{
+    const struct rules_stamp own = auth__stamp(rules);
+    struct fields fields;
+    if (!get_fields(request, &fields) || !fields.has_stamp) {
+        return false;
+    }
+    fields.stamp.provisional = true; /* newer rules count only if they follow ours */
+    return auth__needs(rules->auth, &fields.stamp, &own);
+}

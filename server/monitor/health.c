@@ -1,0 +1,219 @@
+/* See health.h. The state is looked at when somebody asks, and every HEALTH_LOOK_NS while
+ * somebody watches. */
+#include "server/monitor/health.h"
+
+#include "base/assert.h"
+#include "server/monitor/services.h"
+#include "proto/messages/messages_standard.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+
+struct watcher {
+    struct watcher *next;
+    struct rpc_stream *stream;
+    bool asked; /* its request came */
+    bool is_known;
+    bool needs_leader;       /* of the service it asked for */
+    enum health_status told; /* last; 0: nothing yet */
+};
+
+struct health {
+    struct node *node;
+    struct served_service services[SERVICES_MAX];
+    size_t service_count;
+    struct rpc_timer *look;
+
+    pthread_mutex_t mutex; /* guards what follows */
+    struct watcher *watchers;
+    bool stopping;
+};
+
+/* ---- what is so ---- */
+
+static bool replica_serves(struct node *node)
+{
+    struct node_status status;
+    node_status(node, &status);
+    return status.attention == NODE_SOUND && status.role != NODE_LEARNER &&
+           status.leader_address[0] != '\0';
+}
+
+/* False: there is no such service. */
+static bool find_service(const struct health *health, struct bytes name, bool *needs_leader)
+{
+    *needs_leader = true;
+    for (size_t i = 0; i < health->service_count; i++) {
+        if (bytes_equal(health->services[i].name, name)) {
+            *needs_leader = health->services[i].needs_leader;
+            return true;
+        }
+    }
+    return name.size == 0;
+}
+
+/* With the mutex held. */
+static enum health_status status_of(const struct health *health, bool needs_leader)
+{
+    bool serves = !health->stopping && (!needs_leader || replica_serves(health->node));
+    return serves ? HEALTH_SERVING : HEALTH_NOT_SERVING;
+}
+
+/* ---- Check ---- */
+
+static void handle_health_check(void *context, struct rpc_call *call, struct bytes request,
+                                struct blob *owner)
+{
+    (void)owner;
+    struct health *health = context;
+    struct bytes name;
+    bool needs_leader = false;
+    int error = msg_health_request_decode(request, &name);
+    if (error != 0 || !find_service(health, name, &needs_leader)) {
+        rpc_call_fail(call, error != 0 ? error : ERR_NOT_FOUND,
+                      error != 0 ? NULL : "this server has no such service");
+        return;
+    }
+    pthread_mutex_lock(&health->mutex);
+    enum health_status status = status_of(health, needs_leader);
+    pthread_mutex_unlock(&health->mutex);
+    struct buf reply = {0};
+    msg_health_response_encode(status, &reply);
+    rpc_call_reply(call, &reply);
+    buf_deinit(&reply);
+}
+
+/* ---- Watch ---- */
+
+/* With the mutex held. Who does not read hears of the state there is when he does. */
+static void tell(const struct health *health, struct watcher *watcher)
+{
+    enum health_status status =
+        watcher->is_known ? status_of(health, watcher->needs_leader) : HEALTH_SERVICE_UNKNOWN;
+    if (!watcher->asked || status == watcher->told) {
+        return;
+    }
+    struct buf message = {0};
+    msg_health_response_encode(status, &message);
+    if (rpc_stream_send(watcher->stream, &message) == 0) {
+        watcher->told = status;
+    }
+    buf_deinit(&message);
+}
+
+static void look(void *context)
+{
+    struct health *health = context;
+    pthread_mutex_lock(&health->mutex);
+    for (struct watcher *watcher = health->watchers; watcher != NULL; watcher = watcher->next) {
+        tell(health, watcher);
+    }
+    if (health->watchers != NULL) {
+        rpc_timer_set(health->look, clock_now_ns(clock_system()) + HEALTH_LOOK_NS);
+    }
+    pthread_mutex_unlock(&health->mutex);
+}
+
+static int watch_opened(void *context, struct rpc_stream *stream)
+{
+    struct health *health = context;
+    struct watcher *watcher = mem_calloc(1, sizeof(*watcher));
+    watcher->stream = stream;
+    rpc_stream_set_user(stream, watcher);
+    pthread_mutex_lock(&health->mutex);
+    watcher->next = health->watchers;
+    health->watchers = watcher;
+    pthread_mutex_unlock(&health->mutex);
+    return 0;
+}
+
+static bool watch_message(void *context, struct rpc_stream *stream, struct bytes message,
+                          struct blob *owner)
+{
+    (void)owner;
+    struct health *health = context;
+    struct watcher *watcher = rpc_stream_user(stream);
+    struct bytes name;
+    if (msg_health_request_decode(message, &name) != 0) {
+        rpc_stream_cancel(stream);
+        return true;
+    }
+    pthread_mutex_lock(&health->mutex);
+    watcher->is_known = find_service(health, name, &watcher->needs_leader);
+    watcher->asked = true;
+    pthread_mutex_unlock(&health->mutex);
+    look(health);
+    return true;
+}
+
+/* A client that has asked only listens from now on. */
+static void watch_finished(void *context, struct rpc_stream *stream)
+{
+    struct health *health = context;
+    const struct watcher *watcher = rpc_stream_user(stream);
+    pthread_mutex_lock(&health->mutex);
+    if (!watcher->asked) {
+        rpc_stream_finish(stream);
+    }
+    pthread_mutex_unlock(&health->mutex);
+}
+
+static void watch_closed(void *context, struct rpc_stream *stream, int error, const char *text)
+{
+    (void)error;
+    (void)text;
+    struct health *health = context;
+    struct watcher *watcher = rpc_stream_user(stream);
+    pthread_mutex_lock(&health->mutex);
+    struct watcher **link = &health->watchers;
+    while (*link != watcher) {
+        link = &(*link)->next;
+    }
+    *link = watcher->next;
+    pthread_mutex_unlock(&health->mutex);
+    free(watcher);
+}
+
+/* ---- life ---- */
+
+int health_create(struct rpc *rpc, struct rpc_server *server, struct node *node,
+                  enum method_server kind, struct health **out)
+{
+    const struct rpc_stream_events health_watch_events = {.opened = watch_opened,
+                                                          .message = watch_message,
+                                                          .closed = watch_closed,
+                                                          .finished = watch_finished};
+    struct health *health = mem_calloc(1, sizeof(*health));
+    health->node = node;
+    health->service_count = services_list(kind, health->services);
+    pthread_mutex_init(&health->mutex, NULL);
+    health->look = rpc_timer_create(rpc, look, health);
+    int error = rpc_server_add_unary(server, METHOD_HEALTH_CHECK, handle_health_check, health);
+    error = error != 0
+                ? error
+                : rpc_server_add_stream(server, METHOD_HEALTH_WATCH, &health_watch_events, health);
+    if (error != 0) {
+        health_destroy(health);
+        return error;
+    }
+    *out = health;
+    return 0;
+}
+
+void health_stop(struct health *health)
+{
+    pthread_mutex_lock(&health->mutex);
+    health->stopping = true;
+    pthread_mutex_unlock(&health->mutex);
+    look(health);
+}
+
+void health_destroy(struct health *health)
+{
+    if (health != NULL) {
+        rpc_timer_destroy(health->look);
+        ASSERT(health->watchers == NULL);
+        pthread_mutex_destroy(&health->mutex);
+        free(health);
+    }
+}

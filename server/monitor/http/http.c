@@ -1,0 +1,312 @@
+/* See http.h. This file creates the listener, because libmicrohttpd does not report why it cannot
+ * bind an address. */
+#include "server/monitor/http/http.h"
+
+#include "server/monitor/http/http_tls.h"
+
+#include <errno.h>
+#include <gnutls/abstract.h>
+#include <microhttpd.h>
+#include <netdb.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+enum {
+    HOST_BYTES_MAX = 256,
+    LISTEN_BACKLOG = 64,
+};
+
+struct http_server {
+    struct http_options options; /* `address` and `tls` are valid only during http_open */
+    struct MHD_Daemon *daemon;
+    struct http_tls *tls; /* NULL: plaintext */
+    bool listens_on_loopback;
+};
+
+/* ---- responses ---- */
+
+struct http_response http_text(enum http_status status, const char *text)
+{
+    return (struct http_response){.status = status,
+                                  .content_type = "text/plain; charset=utf-8",
+                                  .body = blob_copy(bytes_of_string(text))};
+}
+
+static void release_body(void *body)
+{
+    blob_unref(body);
+}
+
+static bool add_header(struct MHD_Response *response, struct http_header header)
+{
+    return header.name == NULL ||
+           MHD_add_response_header(response, header.name, header.value) == MHD_YES;
+}
+
+static enum MHD_Result respond(const struct http_server *server, struct MHD_Connection *connection,
+                               struct http_response answer)
+{
+    struct bytes body = blob_view(answer.body);
+    struct MHD_Response *response = MHD_create_response_from_buffer_with_free_callback_cls(
+        body.size, (void *)body.data, release_body, answer.body);
+    if (response == NULL) {
+        blob_unref(answer.body);
+        return MHD_NO;
+    }
+    bool ok = add_header(response, (struct http_header){"Content-Type", answer.content_type}) &&
+              add_header(response, answer.header);
+    for (const struct http_header *at = server->options.headers; at && at->name != NULL; at++) {
+        ok = ok && add_header(response, *at);
+    }
+    enum MHD_Result result = ok ? MHD_queue_response(connection, answer.status, response) : MHD_NO;
+    MHD_destroy_response(response); /* the connection has its own reference */
+    return result;
+}
+
+/* ---- requests ---- */
+
+/* gives; see http_request.token */
+static char *read_token(struct MHD_Connection *connection)
+{
+    static const char BEARER[] = "Bearer ";
+    const char *header = MHD_lookup_connection_value(connection, MHD_HEADER_KIND, "Authorization");
+    if (header == NULL) {
+        return NULL;
+    }
+    if (strncasecmp(header, BEARER, strlen(BEARER)) == 0) {
+        return mem_strdup(header + strlen(BEARER));
+    }
+    char *password = NULL;
+    char *user = MHD_basic_auth_get_username_password(connection, &password);
+    char *token = mem_strdup(password != NULL ? password : "");
+    if (password != NULL) {
+        explicit_bzero(password, strlen(password));
+        MHD_free(password);
+    }
+    MHD_free(user);
+    return token;
+}
+
+static gnutls_session_t session_of(struct MHD_Connection *connection)
+{
+    return MHD_get_connection_info(connection, MHD_CONNECTION_INFO_GNUTLS_SESSION)->tls_session;
+}
+
+static struct http_response call_handler(const struct http_server *server,
+                                         struct MHD_Connection *connection, const char *path)
+{
+    char *token = read_token(connection);
+    struct http_request request = {
+        .path = path,
+        .host = MHD_lookup_connection_value(connection, MHD_HEADER_KIND, "Host"),
+        .token = token,
+        .listens_on_loopback = server->listens_on_loopback,
+    };
+    if (server->tls != NULL) {
+        http_tls_identify(session_of(connection), &request.certificate);
+    }
+    struct http_response response = server->options.handle(server->options.context, &request);
+    http_tls_forget(&request.certificate);
+    if (token != NULL) {
+        explicit_bzero(token, strlen(token));
+        free(token);
+    }
+    return response;
+}
+
+/* Called after the request's headers, for each chunk of its body, and at its end. */
+static enum MHD_Result on_request(void *context, struct MHD_Connection *connection, const char *url,
+                                  const char *method, const char *version, const char *body,
+                                  size_t *body_size, void **state)
+{
+    (void)version;
+    (void)body;
+    const struct http_server *server = context;
+    static char seen;
+    if (*state == NULL) {
+        *state = &seen;
+        return MHD_YES;
+    }
+    if (*body_size > 0) { /* discards it */
+        *body_size = 0;
+        return MHD_YES;
+    }
+    if (strcmp(method, MHD_HTTP_METHOD_GET) != 0 && strcmp(method, MHD_HTTP_METHOD_HEAD) != 0) {
+        struct http_response refusal = http_text(HTTP_METHOD_NOT_ALLOWED, server->options.usage);
+        refusal.header = (struct http_header){"Allow", "GET, HEAD"};
+        return respond(server, connection, refusal);
+    }
+    return respond(server, connection, call_handler(server, connection, url));
+}
+
+/* A new connection is announced on the accepting thread, before its handshake. */
+static void on_connection(void *context, struct MHD_Connection *connection, void **state,
+                          enum MHD_ConnectionNotificationCode event)
+{
+    (void)state;
+    struct http_server *server = context;
+    if (event == MHD_CONNECTION_NOTIFY_STARTED && server->tls != NULL) {
+        http_tls_prepare(server->tls, session_of(connection));
+    }
+}
+
+/* libmicrohttpd needs a certificate or this callback to start. The callback has no context, so
+ * on_connection replaces the credentials of each session instead. */
+static int no_certificate(gnutls_session_t session, const gnutls_datum_t *authorities,
+                          int authority_count, const gnutls_pk_algorithm_t *algorithms,
+                          int algorithm_count, gnutls_pcert_st **chain, unsigned *chain_count,
+                          gnutls_privkey_t *key)
+{
+    (void)session;
+    (void)authorities;
+    (void)authority_count;
+    (void)algorithms;
+    (void)algorithm_count;
+    *chain = NULL;
+    *chain_count = 0;
+    *key = NULL;
+    return -1;
+}
+
+/* ---- lifecycle ---- */
+
+static int error_of_listening(int number)
+{
+    return number == EADDRINUSE ? ERR_EXISTS : number == EADDRNOTAVAIL ? ERR_INVALID : ERR_IO;
+}
+
+static int listen_on(const struct addrinfo *at, int *out)
+{
+    const int one = 1;
+    int listener = socket(at->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (listener < 0) {
+        return ERR_IO;
+    }
+    if (setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
+        bind(listener, at->ai_addr, at->ai_addrlen) != 0 || listen(listener, LISTEN_BACKLOG) != 0) {
+        int error = error_of_listening(errno);
+        (void)close(listener);
+        return error;
+    }
+    *out = listener;
+    return 0;
+}
+
+/* gives *out */
+static int listen_at(const char *address, int *out)
+{
+    char host[HOST_BYTES_MAX];
+    const char *colon = strrchr(address, ':');
+    if (colon == NULL || (size_t)(colon - address) >= sizeof(host)) {
+        return ERR_INVALID;
+    }
+    bool bracketed = address[0] == '[';
+    (void)snprintf(host, sizeof(host), "%.*s", (int)(colon - address) - (bracketed ? 2 : 0),
+                   address + (bracketed ? 1 : 0));
+    const struct addrinfo hints = {.ai_flags = AI_PASSIVE | AI_NUMERICSERV,
+                                   .ai_socktype = SOCK_STREAM};
+    struct addrinfo *found = NULL;
+    if (getaddrinfo(host, colon + 1, &hints, &found) != 0) {
+        return ERR_INVALID;
+    }
+    int error = listen_on(found, out);
+    freeaddrinfo(found);
+    return error;
+}
+
+static bool is_loopback(int listener)
+{
+    union {
+        struct sockaddr any;
+        struct sockaddr_in v4;
+        struct sockaddr_in6 v6;
+    } address = {.v6 = {0}};
+    socklen_t size = sizeof(address);
+    if (getsockname(listener, &address.any, &size) != 0) {
+        return false;
+    }
+    return address.any.sa_family == AF_INET6
+               ? IN6_IS_ADDR_LOOPBACK(&address.v6.sin6_addr)
+               : ntohl(address.v4.sin_addr.s_addr) >> IN_CLASSA_NSHIFT == IN_LOOPBACKNET;
+}
+
+/* takes `listener` */
+static struct MHD_Daemon *start(struct http_server *server, int listener)
+{
+    const struct http_options *options = &server->options;
+    const union {
+        gnutls_certificate_retrieve_function2 *function;
+        void *pointer;
+    } callback = {no_certificate};
+    const struct MHD_OptionItem tls[] = {
+        {server->tls != NULL ? MHD_OPTION_HTTPS_CERT_CALLBACK : MHD_OPTION_END, 0,
+         callback.pointer},
+        {MHD_OPTION_END, 0, NULL},
+    };
+    unsigned flags = MHD_USE_AUTO | MHD_USE_INTERNAL_POLLING_THREAD;
+    flags |= server->tls != NULL ? (unsigned)MHD_USE_TLS : 0;
+    flags |= options->thread_per_connection ? (unsigned)MHD_USE_THREAD_PER_CONNECTION : 0;
+
+    /* The new threads inherit the mask, and must leave signals to the main thread. */
+    sigset_t all;
+    sigset_t previous;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &previous);
+    struct MHD_Daemon *daemon = MHD_start_daemon(
+        flags, 0, NULL, NULL, on_request, server, MHD_OPTION_LISTEN_SOCKET, listener,
+        MHD_OPTION_NOTIFY_CONNECTION, on_connection, server, MHD_OPTION_CONNECTION_LIMIT,
+        options->connections_max, MHD_OPTION_PER_IP_CONNECTION_LIMIT,
+        options->connections_per_client_max, MHD_OPTION_CONNECTION_TIMEOUT, options->idle_timeout_s,
+        MHD_OPTION_ARRAY, tls, MHD_OPTION_END);
+    pthread_sigmask(SIG_SETMASK, &previous, NULL);
+    return daemon;
+}
+
+int http_open(const struct http_options *options, struct http_server **out)
+{
+    int listener = -1;
+    int error = listen_at(options->address, &listener);
+    if (error != 0) {
+        return error;
+    }
+    struct http_server *server = mem_calloc(1, sizeof(*server));
+    server->options = *options;
+    server->listens_on_loopback = is_loopback(listener);
+    if (options->tls != NULL &&
+        (MHD_is_feature_supported(MHD_FEATURE_HTTPS_CERT_CALLBACK) != MHD_YES ||
+         http_tls_open(options->tls, &server->tls) != 0)) {
+        (void)close(listener);
+        http_close(server);
+        return ERR_UNSUPPORTED;
+    }
+    server->daemon = start(server, listener);
+    if (server->daemon == NULL) {
+        http_close(server);
+        return ERR_IO;
+    }
+    *out = server;
+    return 0;
+}
+
+uint16_t http_port(const struct http_server *server)
+{
+    const union MHD_DaemonInfo *info =
+        MHD_get_daemon_info(server->daemon, MHD_DAEMON_INFO_BIND_PORT);
+    return info == NULL ? 0 : info->port;
+}
+
+void http_close(struct http_server *server)
+{
+    if (server == NULL) {
+        return;
+    }
+    if (server->daemon != NULL) {
+        MHD_stop_daemon(server->daemon);
+    }
+    http_tls_close(server->tls);
+    free(server);
+}

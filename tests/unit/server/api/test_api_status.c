@@ -1,0 +1,95 @@
+/* The status table, the deadline margin, the budget and the limits of decompression. */
+#include "base/clock.h"
+#include "server/api/compression.h"
+#include "server/api/status.h"
+#include "support/base_test.h"
+
+#include <stdlib.h>
+#include <zlib.h>
+
+static void test_status_code_separates_unknown_from_not_executed(void **state)
+{
+    (void)state;
+#define ROW(name, number, outcome, text) number,
+    static const int codes[] = {ERROR_TABLE(ROW)};
+    for (size_t i = 0; i < sizeof(codes) / sizeof(codes[0]); i++) {
+        for (int unknown = 0; unknown <= 1; unknown++) {
+            struct rpc_status status;
+            api_status_of(codes[i], unknown ? SKV_UNKNOWN : SKV_NOT_DONE, NULL, &status);
+            assert_int_equal(status.code == RPC_STATUS_UNKNOWN ||
+                                 status.code == RPC_STATUS_DEADLINE_EXCEEDED,
+                             unknown);
+            assert_string_equal(status.trailers[0].value, unknown ? "unknown" : "not-executed");
+        }
+    }
+}
+
+static void test_status_text_with_binary_key_is_valid_utf8(void **state)
+{
+    (void)state;
+    struct rpc_status status;
+    api_status_of(SKV_DENIED, SKV_NOT_DONE, "key '\xc3\xa9'", &status);
+    assert_string_equal(status.text, "key '\xc3\xa9'");
+    api_status_of(SKV_DENIED, SKV_NOT_DONE, "key '\xc3'", &status);
+    assert_string_equal(status.text, "key '?'");
+}
+
+static void test_timeout_ends_before_the_deadline(void **state)
+{
+    (void)state;
+    const uint64_t now_ns = NS_PER_S;
+    assert_int_equal(api_timeout_ms(now_ns - 1, now_ns), 0);
+    assert_int_equal(api_timeout_ms(now_ns + 80 * NS_PER_MS, now_ns), 70);
+    assert_int_equal(api_timeout_ms(now_ns + 30 * NS_PER_S, now_ns), 29500);
+    assert_int_equal(api_timeout_ms(UINT64_MAX - 1, now_ns), 60000);
+    assert_int_equal(api_timeout_ms(UINT64_MAX, now_ns), 10000);
+}
+
+static void test_budget_refusal_reserves_nothing(void **state)
+{
+    (void)state;
+    struct api_budget budget = {0};
+    assert_true(api_budget_reserve(&budget, 1, API_BYTES_MAX - 1));
+    assert_false(api_budget_reserve(&budget, 1, 2));
+    assert_false(api_budget_reserve(&budget, API_CALLS_MAX, 1));
+    assert_true(api_budget_reserve(&budget, API_CALLS_MAX - 1, 1));
+}
+
+/* Compresses `size` zeros, removes the last `cut` bytes, and decompresses the rest. */
+static int round_trip(size_t size, size_t cut)
+{
+    uint8_t packed[4096];
+    uLongf packed_size = sizeof(packed);
+    uint8_t *zeros = mem_calloc(size + 1, 1);
+    struct buf out = {0};
+    assert_int_equal(compress(packed, &packed_size, zeros, size), Z_OK);
+    int error = api_compression_stream_request(bytes_of(packed, packed_size - cut), &out);
+    assert_true(error != 0 || bytes_equal(buf_view(&out), bytes_of(zeros, size)));
+    assert_in_range(out.size, 0, 600000);
+    buf_deinit(&out);
+    free(zeros);
+    return error;
+}
+
+static void test_decompression_refuses_truncated_and_oversized_input(void **state)
+{
+    (void)state;
+    const size_t limit = (size_t)512 * 1024;
+    assert_int_equal(round_trip(0, 0), 0);
+    assert_int_equal(round_trip(limit, 0), 0);
+    assert_int_equal(round_trip(limit, 1), ERR_PROTOCOL);
+    assert_int_equal(round_trip(limit + 1, 0), ERR_TOO_LARGE);
+    assert_int_equal(round_trip(4 * limit, 0), ERR_TOO_LARGE);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_status_code_separates_unknown_from_not_executed),
+        cmocka_unit_test(test_status_text_with_binary_key_is_valid_utf8),
+        cmocka_unit_test(test_timeout_ends_before_the_deadline),
+        cmocka_unit_test(test_budget_refusal_reserves_nothing),
+        cmocka_unit_test(test_decompression_refuses_truncated_and_oversized_input),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

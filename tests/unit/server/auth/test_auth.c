@@ -1,0 +1,244 @@
+/* Who is let in, by the guard that stands before every handler: tokens, names of certificates,
+ * servers, and what a restart goes by. Each method of the tables with each right:
+ * tests/integration/cluster/auth_probe.c. */
+#include "support/keywords.h"
+#include "support/base_test.h"
+
+#include "server/auth/auth.h"
+#include "server/auth/token.h"
+#include "proto/command.h"
+#include "proto/messages/messages.h"
+#include "proto/methods.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+struct fixture {
+    struct auth *auth;
+    struct roles roles;
+    char dir[64];
+    char token[TOKEN_TEXT_BYTES_MAX];
+};
+
+static void tell(struct fixture *fixture, enum roles_change_kind kind, const char *user,
+                 const char *role)
+{
+    struct roles_change change = {.kind = kind, .rights = RIGHT_READ, .by = "root"};
+    uint8_t stored[ROLES_TOKEN_BYTES];
+    struct buf bytes = {0};
+    char why[256] = "";
+    snprintf(change.user, sizeof(change.user), "%s", user);
+    snprintf(change.role, sizeof(change.role), "%s", role);
+    if (kind == ROLES_USER_TOKEN) {
+        token_make(user, fixture->token, stored);
+        change.token = bytes_of(stored, sizeof(stored));
+    } else if (kind == ROLES_ROLE_GRANT) {
+        change.prefix = bytes_of_string("k/");
+    }
+    if (roles_change(&fixture->roles, &change, why, sizeof(why)) != 0) {
+        fail_msg("%s", why);
+    }
+    roles_encode(&fixture->roles, &bytes);
+    auth_take_roles(fixture->auth, buf_view(&bytes));
+    buf_deinit(&bytes);
+}
+
+static void open_auth(struct fixture *fixture)
+{
+    char why[256] = "";
+    const struct auth_options options = {.vfs = vfs_system(), .dir = fixture->dir};
+    if (auth_create(&options, &fixture->auth, why, sizeof(why)) != 0) {
+        fail_msg("%s", why);
+    }
+}
+
+static int setup(void **state)
+{
+    struct fixture *fixture = mem_calloc(1, sizeof(*fixture));
+    snprintf(fixture->dir, sizeof(fixture->dir), "/tmp/shardkv-auth-XXXXXX");
+    assert_non_null(mkdtemp(fixture->dir));
+    roles_init(&fixture->roles);
+    open_auth(fixture);
+    assert_false(auth_is_on(auth_guard(fixture->auth)));
+    tell(fixture, ROLES_USER_ADD, "root", "");
+    tell(fixture, ROLES_USER_GRANT, "root", ROLES_ADMIN);
+    tell(fixture, ROLES_ROLE_ADD, "", "r");
+    tell(fixture, ROLES_ROLE_GRANT, "", "r");
+    tell(fixture, ROLES_USER_ADD, "bob", "");
+    tell(fixture, ROLES_USER_GRANT, "bob", "r");
+    assert_false(auth_is_on(auth_guard(fixture->auth)));
+    tell(fixture, ROLES_ENABLE, "", "");
+    assert_true(auth_is_on(auth_guard(fixture->auth)));
+    *state = fixture;
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    struct fixture *fixture = *state;
+    auth_destroy(fixture->auth);
+    roles_deinit(&fixture->roles);
+    assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, fixture->dir), 0);
+    free(fixture);
+    return 0;
+}
+
+static struct rpc_caller named(const char *name, const char *token)
+{
+    return (struct rpc_caller){
+        .peer = "ipv4:127.0.0.1:1", .is_certified = true, .common_name = name, .token = token};
+}
+
+static int ask(struct fixture *fixture, const char *method, struct rpc_caller caller,
+               const char *key, char *text)
+{
+    struct rpc_guard *guard = auth_guard(fixture->auth);
+    char unused[RPC_ERROR_TEXT_BYTES_MAX];
+    struct buf request = {0};
+    void *note = NULL;
+    if (key != NULL) {
+        msg_get_request_encode(&(struct msg_get_request){.key = bytes_of_string(key)}, &request);
+    }
+    int error = guard->admit(guard->context, method, &caller, buf_view(&request), &note,
+                             text != NULL ? text : unused);
+    if (note != NULL) {
+        guard->answered(guard->context, note, 0);
+    }
+    buf_deinit(&request);
+    return error;
+}
+
+static void test_refusals_name_user_right_and_key(void **state)
+{
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    assert_int_equal(ask(*state, METHOD_KV_GET, named("bob", ""), "k/1", NULL), 0);
+    assert_int_equal(ask(*state, METHOD_KV_PUT, named("bob", ""), "k/1", text), ERR_DENIED);
+    assert_keywords(text, "'bob' & write & 'k/1'");
+    assert_int_equal(ask(*state, METHOD_CONTROLLER_LEAVE, named("bob", ""), NULL, text),
+                     ERR_DENIED);
+    assert_keywords(text, "'bob' & admin & /shardkv.v1.Controller/Leave");
+    assert_int_equal(ask(*state, METHOD_KV_GET, named("eve", ""), "k/1", text), ERR_DENIED);
+    assert_keywords(text, "no user & 'eve' & read & 'k/1'");
+}
+
+static void test_a_token_says_who_comes_whatever_the_certificate(void **state)
+{
+    struct fixture *fixture = *state;
+    tell(fixture, ROLES_USER_TOKEN, "bob", "");
+    char former[TOKEN_TEXT_BYTES_MAX];
+    memcpy(former, fixture->token, sizeof(former));
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("eve", former), "k/1", NULL), 0);
+    assert_int_equal(ask(fixture, METHOD_CONTROLLER_LEAVE, named("root", former), NULL, NULL),
+                     ERR_DENIED);
+    /* One that is not right is nobody's, however good the certificate. */
+    assert_int_equal(ask(fixture, METHOD_CONTROLLER_LEAVE, named("root", "x"), NULL, NULL),
+                     ERR_DENIED);
+    for (size_t i = 0; former[i] != '\0'; i++) {
+        char wrong[TOKEN_TEXT_BYTES_MAX];
+        memcpy(wrong, former, sizeof(wrong));
+        wrong[i] = wrong[i] == '0' ? '1' : '0';
+        assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", wrong), "k/1", NULL), ERR_DENIED);
+    }
+    tell(fixture, ROLES_USER_TOKEN, "bob", "");
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", former), "k/1", NULL), ERR_DENIED);
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", fixture->token), "k/1", NULL), 0);
+    struct rpc_caller plain = named("", fixture->token);
+    plain.is_certified = false; /* in the clear */
+    assert_int_equal(ask(fixture, METHOD_KV_GET, plain, "k/1", NULL), ERR_DENIED);
+}
+
+static void test_servers_are_known_by_the_hosts_of_their_certificates(void **state)
+{
+    struct fixture *fixture = *state;
+    static const char *const members[] = {"db1.example:7000", "[::1]:7000", "10.0.0.3:7000"};
+    auth_know_servers(fixture->auth, AUTH_FROM_MEMBERS, members, 3);
+    const struct {
+        const char *common_name, *name;
+        bool is_server;
+    } cases[] = {
+        {"x", "db1.example", true},     {"x", "DB1.example", true},  {"x", "db2.example", false},
+        {"x", "*.example", true},       {"x", "*.xample", false},    {"x", "*", false},
+        {"x", "0:0:0:0:0:0:0:1", true}, {"x", "10.0.0.3", true},     {"x", "10.0.0.30", false},
+        {"db1.example", "x", false},    {"db1.example", NULL, true}, {"", "example", false},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        struct rpc_caller caller = named(cases[i].common_name, "");
+        caller.names = &cases[i].name;
+        caller.name_count = cases[i].name != NULL ? 1 : 0;
+        int error = ask(fixture, METHOD_PEER_MESSAGES, caller, NULL, NULL);
+        if ((error == 0) != cases[i].is_server) {
+            fail_msg("common name '%s', name '%s'", cases[i].common_name, cases[i].name);
+        }
+        /* A server is no administrator, and reads no keys. */
+        assert_int_equal(ask(fixture, METHOD_CONTROLLER_LEAVE, caller, NULL, NULL), ERR_DENIED);
+        assert_int_equal(ask(fixture, METHOD_KV_GET, caller, "k/1", NULL), ERR_DENIED);
+    }
+}
+
+static void test_rules_survive_a_restart_and_older_ones_change_nothing(void **state)
+{
+    struct fixture *fixture = *state;
+    struct buf old = {0};
+    roles_encode(&fixture->roles, &old);
+    tell(fixture, ROLES_USER_DELETE, "bob", "");
+    auth_take_roles(fixture->auth, buf_view(&old));
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", ""), "k/1", NULL), ERR_DENIED);
+    auth_take_roles(fixture->auth, bytes_of("\x01garbage", 8));
+    auth_destroy(fixture->auth);
+    open_auth(fixture);
+    assert_true(auth_is_on(auth_guard(fixture->auth)));
+    assert_int_equal(auth_roles_version(fixture->auth), fixture->roles.version);
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", ""), "k/1", NULL), ERR_DENIED);
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("root", ""), "k/1", NULL), 0);
+    tell(fixture, ROLES_DISABLE, "", "");
+    assert_false(auth_is_on(auth_guard(fixture->auth)));
+    buf_deinit(&old);
+}
+
+static void test_a_block_is_judged_by_operation(void **state)
+{
+    struct fixture *fixture = *state;
+    static const char *const keys[] = {"k/1", "other", "k/2"};
+    struct rpc_caller bob = named("bob", "");
+    bool refused[3] = {false};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    struct buf block = {0};
+    block_put_header(&block, &(struct block_header){.count = 3});
+    for (size_t i = 0; i < 3; i++) {
+        block_put_op(&block, &(struct op){.kind = OP_GET, .key = bytes_of_string(keys[i])});
+    }
+    assert_int_equal(auth_judge_block(fixture->auth, &bob, buf_view(&block), refused, text), 1);
+    assert_true(!refused[0] && refused[1] && !refused[2]);
+    assert_keywords(text, "'bob' & read & 'other'");
+    assert_int_equal(auth_judge_block(fixture->auth, NULL, buf_view(&block), refused, text), 3);
+    buf_deinit(&block);
+}
+
+static void test_who_reads_all_keys_is_told_apart(void **state)
+{
+    struct fixture *fixture = *state;
+    struct rpc_caller root = named("root", "");
+    struct rpc_caller bob = named("bob", "");
+    struct rpc_caller eve = named("eve", "");
+    assert_true(auth_reads_all(NULL, &eve));
+    assert_true(auth_reads_all(fixture->auth, &root));
+    assert_false(auth_reads_all(fixture->auth, &bob)); /* some of them */
+    assert_false(auth_reads_all(fixture->auth, &eve));
+    tell(fixture, ROLES_DISABLE, "", "");
+    assert_true(auth_reads_all(fixture->auth, &eve));
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_refusals_name_user_right_and_key),
+        TEST(test_a_token_says_who_comes_whatever_the_certificate),
+        TEST(test_servers_are_known_by_the_hosts_of_their_certificates),
+        TEST(test_rules_survive_a_restart_and_older_ones_change_nothing),
+        TEST(test_a_block_is_judged_by_operation),
+        TEST(test_who_reads_all_keys_is_told_apart),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,152 @@
+/* Access rules between replicas, and between the two groups of a migration. */
+#include "support/base_test.h"
+
+#include "proto/messages/messages.h"
+#include "proto/methods.h"
+#include "server/auth/rules_exchange.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { CLUSTER = 7, GROUP = 1, INSTANCE = 99, REPLICAS = 2 };
+
+struct replica {
+    uint64_t id;
+    char dir[64];
+    struct auth *auth;
+    struct rules_exchange *exchange;
+};
+
+static const struct roles ENABLED = {.version = 100, .foundation = 1, .enabled = true, .secret = 5};
+
+static void give(struct replica *replica, struct roles roles)
+{
+    struct buf bytes = {0};
+    hosts_add_address(&roles.hosts, "db:1", GROUP);
+    roles_encode(&roles, &bytes);
+    auth_take_roles(replica->auth, buf_view(&bytes));
+    auth_confirm(replica->auth, AUTH_OWN_CONTROLLERS);
+    buf_deinit(&bytes);
+    roles_deinit(&roles);
+}
+
+/* The first replica has the rules ENABLED, the second none. */
+static int setup(void **state)
+{
+    struct replica *replicas = mem_calloc(REPLICAS, sizeof(*replicas));
+    for (size_t i = 0; i < REPLICAS; i++) {
+        struct replica *replica = &replicas[i];
+        char why[256];
+        replica->id = i + 1;
+        (void)snprintf(replica->dir, sizeof(replica->dir), "/tmp/shardkv-rules-XXXXXX");
+        assert_non_null(mkdtemp(replica->dir));
+        const struct auth_options options = {
+            .vfs = vfs_system(), .dir = replica->dir, .uses_tls = true, .group_id = GROUP};
+        assert_int_equal(auth_create(&options, &replica->auth, why, sizeof(why)), 0);
+        replica->exchange = rules_exchange_create(replica->auth, CLUSTER);
+    }
+    give(replicas, ENABLED);
+    *state = replicas;
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    struct replica *replicas = *state;
+    for (size_t i = 0; i < REPLICAS; i++) {
+        rules_exchange_destroy(replicas[i].exchange);
+        auth_destroy(replicas[i].auth);
+        assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, replicas[i].dir), 0);
+    }
+    free(replicas);
+    return 0;
+}
+
+/* Returns whether the frame is accepted. */
+static bool deliver(struct replica *from, struct replica *to, uint64_t instance_id)
+{
+    struct msg_frame message = {
+        .cluster_id = CLUSTER, .group_id = GROUP, .from = from->id, .foundation = instance_id};
+    struct buf frame = {0};
+    msg_frame_encode(&message, &frame);
+    rules_exchange_send(from->exchange, to->id, &frame);
+    assert_int_equal(msg_frame_decode(buf_view(&frame), &message), 0);
+    bool accepted = rules_exchange_receive(to->exchange, INSTANCE, buf_view(&frame));
+    auth_save(to->auth);
+    buf_deinit(&frame);
+    return accepted;
+}
+
+static int pull(struct replica *source, struct replica *destination)
+{
+    const struct rpc_caller server = {
+        .peer = "", .is_certified = true, .common_name = "db", .token = ""};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    struct buf request = {0};
+    rules_exchange_stamp(destination->auth, &request);
+    int error =
+        auth_guard(source->auth)
+            ->admit(source->auth, METHOD_SHARD_MOVE_READ, &server, buf_view(&request), NULL, text);
+    buf_deinit(&request);
+    return error;
+}
+
+static void test_frame_without_needed_rules_is_dropped(void **state)
+{
+    struct replica *leader = *state;
+    struct replica *emptied = leader + 1;
+    struct replica before = *leader; /* the second replica, before it lost its rules */
+    before.id = emptied->id;
+    assert_true(deliver(&before, leader, INSTANCE));
+    assert_false(deliver(leader, emptied, INSTANCE));
+    assert_true(deliver(emptied, leader, INSTANCE));
+    assert_true(deliver(leader, emptied, INSTANCE));
+    assert_int_equal(auth_roles_version(emptied->auth), ENABLED.version);
+}
+
+static void test_rules_of_another_group_are_ignored(void **state)
+{
+    struct replica *replicas = *state;
+    assert_true(deliver(&replicas[0], &replicas[1], INSTANCE + 1));
+    assert_false(auth_is_confirmed(replicas[1].auth));
+}
+
+static void test_migration_waits_for_the_rules_of_the_source(void **state)
+{
+    struct replica *source = *state;
+    struct replica *destination = source + 1;
+    assert_int_equal(pull(source, destination), ERR_SHUTDOWN);
+    give(destination, (struct roles){.version = 99, .foundation = 1});
+    assert_int_equal(pull(source, destination), ERR_SHUTDOWN);
+    give(destination, ENABLED);
+    assert_int_equal(pull(source, destination), 0);
+}
+
+static void test_new_controllers_without_the_secret_are_overruled(void **state)
+{
+    struct replica *member = *state;
+    struct replica *emptied = member + 1;
+    struct roles restored = {
+        .version = 200, .foundation = 2, .inherited_version = 150, .secret = 6};
+    give(member, restored);
+    give(emptied, restored);
+    assert_int_equal(pull(member, emptied), ERR_SHUTDOWN);
+    assert_true(deliver(emptied, member, INSTANCE));
+    assert_true(deliver(member, emptied, INSTANCE));
+    assert_int_equal(auth_roles_version(member->auth), ENABLED.version);
+    assert_int_equal(auth_roles_version(emptied->auth), ENABLED.version);
+    restored.secret = ENABLED.secret;
+    give(member, restored);
+    assert_int_equal(auth_roles_version(member->auth), restored.version);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_frame_without_needed_rules_is_dropped),
+        TEST(test_rules_of_another_group_are_ignored),
+        TEST(test_migration_waits_for_the_rules_of_the_source),
+        TEST(test_new_controllers_without_the_secret_are_overruled),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
