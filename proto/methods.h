@@ -125,7 +125,7 @@ enum method_for {
 #define METHODS_WATCH(METHOD)                                                                      \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)
-/* raft/node: <word>_call */
+/* raft/runtime: <word>_call */
 #define METHODS_MEMBERSHIP(METHOD)                                                                 \
     METHOD(ADMIN_TRANSFER, transfer, "/shardkv.v1.Admin/Transfer",                                 \
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                                   \
@@ -137,7 +137,7 @@ enum method_for {
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                                    \
     METHOD(ADMIN_FINISH_UPGRADE, finish_upgrade, "/shardkv.v1.Admin/FinishUpgrade",                \
            METHOD_BY_ALL, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)
-/* raft/node: peer_message, peer_closed */
+/* raft/runtime: peer_message, peer_closed */
 #define METHODS_PEER(METHOD)                                                                       \
     METHOD(PEER_MESSAGES, peer, "/shardkv.peer.v1.Peer/Messages",                                  \
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_NODE)

@@ -33,7 +33,7 @@ void rpc_destroy(struct rpc *rpc)
     free(rpc);
 }
 
-/* Of raft/node's driver with threads only, which is linked but not run here: sim_node.c is. */
+/* Of raft/runtime's driver with threads only, which is linked but not run here: sim_node.c is. */
 void rpc_set_turn_end(struct rpc *rpc, void (*turn_end)(void *context), void *context);
 void rpc_set_turn_end(struct rpc *rpc, void (*turn_end)(void *context), void *context)
 {

@@ -1,4 +1,4 @@
-/* The small formats of raft/node on disk and in the log: command entries, the identity file, the
+/* The small formats of raft/replica on disk and in the log: command entries, the identity file, the
  * header of a snapshot's stream. Round trips, every truncation, every flipped bit. */
 #include "support/fake_vfs.h"
 #include "support/keywords.h"
