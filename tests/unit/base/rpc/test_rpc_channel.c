@@ -59,8 +59,10 @@ static void test_name_unresolvable_is_unavailable_and_not_sent(void **state)
     struct rpc_channel *channel = NULL;
     struct outcome outcome;
     outcome_init(&outcome);
-    /* RFC 2606: .invalid never resolves. */
-    assert_int_equal(rpc_channel_create(world->client_rpc, "no.such.invalid:80", &channel), 0);
+    /* A label of 64 bytes fits no DNS query (RFC 1035), so the resolver fails without sending one. */
+    const char *address =
+        "a123456789b123456789c123456789d123456789e123456789f123456789g123.invalid:80";
+    assert_int_equal(rpc_channel_create(world->client_rpc, address, &channel), 0);
     call_unsendable(channel, &outcome, 1);
     rpc_channel_destroy(channel);
     outcome_deinit(&outcome);
