@@ -48,6 +48,12 @@ class Report(unittest.TestCase):
             self.assertEqual(code, 1)
             self.assertIn("1 passed, 1 failed, 0 skipped", output)
 
+    def test_the_ten_slowest_are_listed(self):
+        output = report({f"t{number}": "true" for number in range(12)})[1]
+        seconds = [float(line.split()[0]) for line in output.splitlines() if " s  t" in line]
+        self.assertEqual(len(seconds), 10)
+        self.assertEqual(seconds, sorted(seconds, reverse=True))
+
     def test_run_without_tests_fails(self):
         self.assertEqual(report({})[0], 1)
 

@@ -1,4 +1,4 @@
-"""Summarizes ctest's JUnit files: the failed tests, the skipped tests with their reasons, and the totals.
+"""Summarizes ctest's JUnit files: the slowest tests, the failed tests, the skipped tests with their reasons, and the totals.
 
 A test skips by exit code 77, and a test that omits only some checks passes. Both print `SKIP: <reason>`.
 The exit code is 1 if a test failed, if none ran, or if --expected is given and a skip is not listed there.
@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
+SLOWEST_SHOWN = 10
+
 
 @dataclass
 class Result:
@@ -18,6 +20,7 @@ class Result:
     name: str
     outcome: str  # passed, failed or skipped
     skip_reasons: list[str]
+    seconds: float
 
 
 def results_of(path: Path) -> list[Result]:
@@ -32,7 +35,8 @@ def results_of(path: Path) -> list[Result]:
         if skipped is not None and skipped.get("message", "").startswith("SKIP_RETURN_CODE"):
             outcome = "skipped"
             reasons = reasons or ["the test gave no reason"]
-        results.append(Result(path.parent.name, case.attrib["name"], outcome, list(dict.fromkeys(reasons))))
+        results.append(Result(path.parent.name, case.attrib["name"], outcome, list(dict.fromkeys(reasons)),
+                              float(case.get("time", 0))))
     return results
 
 
@@ -43,6 +47,10 @@ def main() -> int:
     arguments = parser.parse_args()
     results = [result for path in arguments.junit for result in results_of(path)]
     expected = re.sub(r"#.*", "", arguments.expected.read_text()).split() if arguments.expected else None
+
+    print("The slowest tests:")
+    for result in sorted(results, key=lambda result: -result.seconds)[:SLOWEST_SHOWN]:
+        print(f"  {result.seconds:6.1f} s  {result.name} ({result.build})")
 
     is_ok = True
     for result in results:
