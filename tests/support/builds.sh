@@ -1,12 +1,12 @@
 # shellcheck shell=bash
 # The builds and tools of tests/run.sh and .ci/run. Source it in the project's root.
 
-# configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants), tsan (clang)
-# or current (as release, with the libraries in SHARDKV_DEPS_PREFIX).
+# configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants), tsan (clang),
+# current (as release, with the libraries in SHARDKV_DEPS_PREFIX) or lint (as release, for clang-tidy).
 configure() {
     local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release")
     case $1 in
-    release) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
+    release | lint) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
     asan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON) ;;
     tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=thread) ;;
     current) # --fresh, because the cache would keep the libraries of an earlier prefix
