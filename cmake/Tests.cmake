@@ -10,8 +10,25 @@ set(tests ${PROJECT_SOURCE_DIR}/tests)
 
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
-add_dependencies(default_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin shardkv-redis-bin libshardkv-shared
-    application-wc)
+add_custom_target(programs)
+add_dependencies(programs shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin shardkv-redis-bin application-wc)
+add_dependencies(default_tests programs libshardkv-shared)
+
+# Each test also gets the label part:NAME, for its part of the full tier.
+set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${tests}/parts.txt)
+file(STRINGS ${tests}/parts.txt part_rows REGEX "^[a-z0-9-]+ +[^ ]")
+function(skv__part_of name out)
+    foreach(row ${part_rows})
+        string(REGEX MATCHALL "[^ ]+" patterns "${row}")
+        list(POP_FRONT patterns part)
+        list(JOIN patterns "|" pattern)
+        if(name MATCHES "${pattern}")
+            set(${out} ${part} PARENT_SCOPE)
+            return()
+        endif()
+    endforeach()
+    message(FATAL_ERROR "${name} matches no part in tests/parts.txt")
+endfunction()
 
 # These tests also get the label `dependencies`: they run against current gRPC, RocksDB and libcurl as well.
 set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|store|write_buffer|backup_s3|install)"
@@ -26,18 +43,24 @@ add_dependencies(dependency_tests shardkv-bin shardctrler-bin shardctl-bin shard
 include(CheckLinkerFlag)
 check_linker_flag(C -fuse-ld=gold SHARDKV_HAS_GOLD)
 
-# skv_test(NAME TIER [TIMEOUT s] [NO_SANITIZER] [THREADED] [ENV name=value...] [PROPERTIES ...] COMMAND ...)
+# skv_test(NAME TIER [TIMEOUT s] [NO_SANITIZER] [THREADED] [LABELS ...] [ENV name=value...] [PROPERTIES ...] COMMAND ...)
 #   If the command is a target, it is built for the tier. TIMEOUT only ends a test that hangs. Exit code 77 skips the test.
 #   THREADED: it also runs under the thread sanitizer.
+#   LABELS normal-priority: its servers do not raise their CPU priority, so it runs only beside other such tests.
+#   LABELS sanitized-cluster: the integration tier runs it in the address sanitizer's build.
 function(skv_test name tier)
-    cmake_parse_arguments(T "NO_SANITIZER;THREADED" "TIMEOUT" "ENV;PROPERTIES;COMMAND" ${ARGN})
+    cmake_parse_arguments(T "NO_SANITIZER;THREADED" "TIMEOUT" "LABELS;ENV;PROPERTIES;COMMAND" ${ARGN})
     if(NOT tier MATCHES "^(default|long|integration|full)$" OR T_UNPARSED_ARGUMENTS)
         message(FATAL_ERROR "${name}: expected a label (default, long, integration or full) and options, got '${tier}' '${T_UNPARSED_ARGUMENTS}'")
     endif()
     if(SHARDKV_SANITIZE AND T_NO_SANITIZER)
         return()
     endif()
-    set(labels ${tier})
+    skv__part_of(${name} part)
+    set(labels ${tier} part:${part} ${T_LABELS})
+    if(T_NO_SANITIZER)
+        list(APPEND labels no-sanitizer)
+    endif()
     list(GET T_COMMAND 0 program)
     if(tier STREQUAL "default" AND TARGET ${program})
         add_dependencies(default_tests ${program})

@@ -2,35 +2,55 @@
 # Installs missing packages, builds, and runs the tests. docs/development/testing.md describes the tiers.
 #
 #   tests/run.sh                  the default tier: deterministic, one build, a few minutes
-#   tests/run.sh --integration    also long searches, the thread sanitizer, real processes, faults and compatibility
-#   tests/run.sh --full           everything: also the address sanitizer, long runs, mutants, packages and containers
-#   tests/run.sh --dependencies   one stage of --full: conda-forge's gRPC, RocksDB and libcurl, or those in SHARDKV_DEPS_PREFIX
+#   tests/run.sh --integration    also long searches, the sanitizers, real processes, faults and compatibility
+#   tests/run.sh --full           everything, in parts; it omits the parts that have passed on the current sources
+#   tests/run.sh --full=PART,...  only these parts, even if they have passed
+#   tests/run.sh --outstanding    show which parts have passed on the current sources; exits with 1 unless all have
+#   tests/run.sh --dependencies   the last part: conda-forge's gRPC, RocksDB and libcurl, or those in SHARDKV_DEPS_PREFIX
 #
 #   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
-#   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'
+#   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'. Such a run does not count as a pass of a part.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
 # shellcheck source-path=SCRIPTDIR source=support/builds.sh
 . tests/support/builds.sh
+# shellcheck source-path=SCRIPTDIR source=support/parts.sh
+. tests/support/parts.sh
 
 tier=default
+parts=()
 report_options=()
 ctest_options=()
 for argument; do
     case $argument in
     -h | --help)
-        sed -n '2,10s/^# \{0,1\}//p' "$0"
+        sed -n '2,12s/^# \{0,1\}//p' "$0"
+        exit 0
+        ;;
+    --outstanding)
+        show_parts
         exit 0
         ;;
     --integration | --full | --dependencies) tier=${argument#--} ;;
+    --full=*)
+        tier=full
+        IFS=, read -ra parts <<<"${argument#--full=}"
+        for part in "${parts[@]:-}"; do
+            if ! grep -qxF -e "$part" <<<"$(all_parts)"; then
+                echo "error: unknown part '$part'; choose from: $(all_parts | xargs)" >&2
+                exit 2
+            fi
+        done
+        ;;
     --strict-skips) report_options=(--expected tests/expected_skips.txt) ;;
     *) ctest_options+=("$argument") ;;
     esac
 done
 
+cores=$(nproc)
 results=()
-status=0
+failures=0
 # run_tests BUILD JOBS CTEST_SELECTION...: a failure does not stop the later stages.
 run_tests() {
     local result=$root/build/$1/results-${#results[@]}.xml
@@ -38,19 +58,40 @@ run_tests() {
     rm -f "$result"
     results+=("$result")
     ctest --test-dir "build/$1" --output-on-failure --output-junit "$result" --test-output-size-passed 4000000 \
-        -j "$2" "${@:3}" "${ctest_options[@]}" || status=1
+        -j "$2" "${@:3}" "${ctest_options[@]}" || failures=$((failures + 1))
+}
+
+test_default() {
+    build release default_tests
+    # Some tests wait for the disk or for timers, so more tests than cores run at once.
+    run_tests release $((cores + 1)) -L default
+}
+
+# As root, real servers raise their CPU priority and starve other processes. So the long tests and the threaded tests, whose
+# fake servers must meet the client's deadlines, never run beside them.
+test_long_and_threaded() {
+    build release all
+    run_tests release $((cores + 1)) -L long
+    build tsan threaded_tests
+    run_tests tsan $((cores + 1)) -L threaded
+}
+
+# test_processes BUILD CTEST_SELECTION...: nodes keep the normal priority, so they too run only beside each other.
+test_processes() {
+    run_tests "$1" $((cores * 2)) "${@:2}" -LE 'threaded|normal-priority'
+    run_tests "$1" $((cores + 1)) "${@:2}" -L normal-priority
 }
 
 test_dependencies() {
     if ! fetch_dependencies; then
         echo "error: '$SHARDKV_DEPS_PREFIX' has no gRPC, RocksDB or libcurl to test;" \
             "install micromamba, or set SHARDKV_DEPS_PREFIX to a prefix that has them" >&2
-        status=1
+        failures=$((failures + 1))
         return
     fi
     build release shardkv-bin # for cluster.RocksDbVersions
     if ! build current dependency_tests; then
-        status=1
+        failures=$((failures + 1))
         return
     fi
     grep '^-- Using' build/current.configure.log
@@ -58,48 +99,79 @@ test_dependencies() {
     run_tests current "$cores" -L dependencies -LE 'default|long|threaded'
 }
 
-summarize() {
-    echo "== summary ($SECONDS s)"
-    python3 tests/support/report.py "${report_options[@]}" "${results[@]}" || status=1
-    exit $status
+test_part() {
+    case $1 in
+    release)
+        test_default
+        test_long_and_threaded
+        test_processes release -L no-sanitizer -L 'integration|full'
+        ;;
+    dependencies) test_dependencies ;;
+    *)
+        run_tests asan $((cores + 1)) -L "^part:$1\$" -L 'default|long|threaded'
+        test_processes asan -L "^part:$1\$" -L 'integration|full'
+        ;;
+    esac
+}
+
+test_parts() {
+    local digest part began first_result failures_before
+    digest=$(source_digest)
+    if printf '%s\n' "$@" | grep -vx -e release -e dependencies >/dev/null; then
+        build release all
+        build asan all
+    fi
+    for part; do
+        echo "== part $part ($SECONDS s)"
+        began=$SECONDS first_result=${#results[@]} failures_before=$failures
+        [ ${#ctest_options[@]} -gt 0 ] || forget_part "$part"
+        test_part "$part"
+        # An unexpected skip leaves the part outstanding, even where it does not fail the run.
+        if [ ${#ctest_options[@]} = 0 ] && [ $failures = "$failures_before" ] &&
+            python3 tests/support/report.py --expected tests/expected_skips.txt "${results[@]:first_result}" >/dev/null; then
+            remember_part "$part" "$digest" $((SECONDS - began))
+        fi
+    done
 }
 
 case $tier in
-dependencies) deploy/install-packages.sh build test ;;
-default) deploy/install-packages.sh build unit ;;
-integration) deploy/install-packages.sh build test apps lint ;;
-full) deploy/install-packages.sh build test apps lint package ;;
-esac
-
-cores=$(nproc)
-if [ $tier = dependencies ]; then
-    fetch_minio
-    test_dependencies
-    [ ${#results[@]} -gt 0 ] || exit 1
-    summarize
-fi
-
-build release default_tests
-# Some tests wait for the disk or for timers, so more tests than cores run at once.
-run_tests release $((cores + 1)) -L default
-
-# As root, real servers raise their CPU priority and starve other processes. So the long tests and the threaded tests, whose
-# fake servers must meet the client's deadlines, never run beside them.
-if [ $tier != default ]; then
+default)
+    deploy/install-packages.sh build unit
+    test_default
+    ;;
+integration)
+    deploy/install-packages.sh build test apps lint
     fetch_promtool
     fetch_grpcurl
-    build release all
-    run_tests release $((cores + 1)) -L long
-    build tsan threaded_tests
-    run_tests tsan $((cores + 1)) -L threaded
-fi
-if [ $tier = integration ]; then
-    run_tests release $((cores * 2)) -L integration -LE threaded
-elif [ $tier = full ]; then
+    test_default
+    test_long_and_threaded
+    test_processes release -L integration
+    build asan programs
+    run_tests asan 1 -L sanitized-cluster
+    ;;
+dependencies)
+    deploy/install-packages.sh build test
     fetch_minio
-    build asan all
-    run_tests asan $((cores + 1)) -L 'default|long|threaded'
-    run_tests asan $((cores * 2)) -L 'integration|full' -LE threaded
     test_dependencies
-fi
-summarize
+    ;;
+full)
+    if [ ${#parts[@]} = 0 ] && [ ${#ctest_options[@]} -gt 0 ]; then
+        mapfile -t parts < <(all_parts)
+    elif [ ${#parts[@]} = 0 ]; then
+        mapfile -t parts < <(outstanding_parts)
+    fi
+    if [ ${#parts[@]} = 0 ]; then
+        show_parts
+        exit 0
+    fi
+    deploy/install-packages.sh build test apps lint package
+    fetch_promtool
+    fetch_grpcurl
+    fetch_minio
+    test_parts "${parts[@]}"
+    show_parts || true
+    ;;
+esac
+
+echo "== summary ($SECONDS s)"
+[ ${#results[@]} -gt 0 ] && python3 tests/support/report.py "${report_options[@]}" "${results[@]}" && [ $failures = 0 ]

@@ -22,7 +22,7 @@ skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_librar
 skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedNode integration COMMAND ${here}/released_node_test.sh ${bin} ${PROJECT_SOURCE_DIR})
-skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 ${with_0_3} RUN_SERIAL TRUE
+skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${SHARDKV_RELEASE_DIR})
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1
     SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis PROPERTIES FIXTURES_REQUIRED v0_3
@@ -37,7 +37,7 @@ skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED 
     COMMAND ${here}/../integration/shardctl/counters_test.sh ${bin} ${v0_2}/bin)
 foreach(name Secure Plaintext)
     skv_test(nodes.Adoption${name} integration TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin
-        PROPERTIES FIXTURES_REQUIRED v0_2 RUN_SERIAL TRUE
+        LABELS normal-priority PROPERTIES FIXTURES_REQUIRED v0_2
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_adoption.py ${SHARDKV_RELEASE_DIR} Adoption.test_${name})
 endforeach()
 

@@ -29,4 +29,5 @@ skv_suite(abuse SOURCES abuse/*.c USES raft-runtime
     FULL SlowBodies UnreadAnswers Floods Resets ConnectionChurn TenThousandConnections MoreConnectionsThanFiles)
 
 skv_test_program(store_stress SOURCES store/*.c USES shardkv RocksDB::rocksdb-shared)
+skv_test(store.StressShort integration COMMAND store_stress --seeds 1)
 skv_test(store.Stress full TIMEOUT 600 COMMAND store_stress --seeds 12)

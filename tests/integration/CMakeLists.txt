@@ -4,9 +4,9 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 # ---- Every feature at once, under faults
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --quick)
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
-skv_test(mixed.Short integration TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --skip ca-rotation)
-skv_test(mixed.Nodes integration TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+skv_test(mixed.Nodes full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --nodes)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --faults ca-rotation)
@@ -86,10 +86,10 @@ skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin}
 skv_test(cluster.Monitor integration COMMAND ${here}/monitor/monitor_test.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJECT_SOURCE_DIR})
 
-# ---- Clusters of nodes. Each runs up to 30 servers, whose heartbeats have deadlines of seconds, so they run alone.
+# ---- Clusters of nodes. Each has loopback addresses of its own, and up to 30 servers with deadlines of seconds.
 function(nodes_tests tier file class)
     foreach(name ${ARGN})
-        skv_test(nodes.${name} ${tier} TIMEOUT 600 PROPERTIES RUN_SERIAL TRUE
+        skv_test(nodes.${name} ${tier} TIMEOUT 600 LABELS normal-priority
             COMMAND ${PYTHON3} ${here}/nodes/${file} ${SHARDKV_RELEASE_DIR} ${class}.test_${name})
     endforeach()
 endfunction()
