@@ -1,6 +1,8 @@
 /* See thread.h. A new thread inherits the mask of the one that starts it. */
 #include "base/threads/thread.h"
 
+#include "base/clock.h"
+
 #include <signal.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -50,10 +52,15 @@ void thread_let_others_in(void)
     }
 }
 
-void thread_rest(uint64_t wanted_ns, uint64_t max_ns)
+void thread_sleep_ns(uint64_t duration_ns)
 {
-    const struct timespec span = {.tv_nsec = (long)(wanted_ns < max_ns ? wanted_ns : max_ns)};
-    if (span.tv_nsec > 0) {
+    const struct timespec span = {(time_t)(duration_ns / NS_PER_S), (long)(duration_ns % NS_PER_S)};
+    if (duration_ns > 0) {
         (void)nanosleep(&span, NULL);
     }
+}
+
+void thread_rest(uint64_t wanted_ns, uint64_t max_ns)
+{
+    thread_sleep_ns(wanted_ns < max_ns ? wanted_ns : max_ns);
 }

@@ -19,7 +19,10 @@ void thread_give_way(void);
  * core stays. Part of thread_give_way. Before Linux 6.12 nothing changes. */
 void thread_let_others_in(void);
 
-/* The calling thread sleeps for `wanted_ns`, or for `max_ns` (under a second) if that is less. A machine whose cores or
+/* Sleeps for `duration_ns`. A signal handler ends the sleep early, so that the caller can check for a stop request. */
+void thread_sleep_ns(uint64_t duration_ns);
+
+/* The calling thread sleeps for `wanted_ns`, or for `max_ns` if that is less. A machine whose cores or
  * disks are busy makes everybody wait, however low the priority of some is. */
 void thread_rest(uint64_t wanted_ns, uint64_t max_ns);
 
