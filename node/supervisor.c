@@ -1,6 +1,7 @@
 /* See supervisor.h. */
 #include "node/supervisor.h"
 
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
@@ -85,10 +86,9 @@ static void request_stop(struct child *child, uint64_t now_ns)
 
 static void delay_restart(struct child *child, uint64_t now_ns)
 {
-    uint64_t delay_ns = now_ns - child->started_ns >= STABLE_NS ? 0 : 2 * child->restart_delay_ns;
-    child->restart_delay_ns = delay_ns < RESTART_MIN_NS   ? RESTART_MIN_NS
-                              : delay_ns > RESTART_MAX_NS ? RESTART_MAX_NS
-                                                          : delay_ns;
+    bool starts_over = child->restart_delay_ns == 0 || now_ns - child->started_ns >= STABLE_NS;
+    child->restart_delay_ns =
+        starts_over ? RESTART_MIN_NS : backoff_delay(child->restart_delay_ns, RESTART_MAX_NS, 1);
     child->due_ns = now_ns + child->restart_delay_ns;
 }
 

@@ -3,14 +3,15 @@
 
 #include "backup/storage/s3_xml.h"
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/clock.h"
+#include "base/threads/thread.h"
 #include <curl/curl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <time.h>
 
 enum {
     ATTEMPTS_MAX = 8,
@@ -236,10 +237,7 @@ enum s3_result s3_http_send(struct s3_http *http, const struct s3_http_request *
 bool s3_http_back_off(uint32_t attempt)
 {
     if (attempt > 0 && attempt < ATTEMPTS_MAX) {
-        uint64_t pause_ns = PAUSE_MIN_NS << (attempt - 1);
-        const struct timespec pause = {.tv_sec = (time_t)(pause_ns / NS_PER_S),
-                                       .tv_nsec = (long)(pause_ns % NS_PER_S)};
-        (void)nanosleep(&pause, NULL);
+        thread_sleep_ns(backoff_delay(PAUSE_MIN_NS, UINT64_MAX, attempt - 1));
     }
     return attempt < ATTEMPTS_MAX;
 }

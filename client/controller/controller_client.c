@@ -15,6 +15,7 @@
 #include "client/controller/controller_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "client/client_rpc.h"
@@ -190,11 +191,8 @@ bool controller__redirect(struct controller_client *client, uint32_t from, const
 
 uint64_t controller__backoff_ns(struct controller_client *client, uint32_t count)
 {
-    uint64_t limit = CONTROLLER_BACKOFF_MIN_NS << (count > 5 ? 5 : count);
-    if (limit > CONTROLLER_BACKOFF_MAX_NS) {
-        limit = CONTROLLER_BACKOFF_MAX_NS;
-    }
-    return limit / 2 + rng_below(&client->rng, limit / 2 + 1);
+    uint64_t limit = backoff_delay(CONTROLLER_BACKOFF_MIN_NS, CONTROLLER_BACKOFF_MAX_NS, count);
+    return backoff_jitter(&client->rng, limit);
 }
 
 /* ---- one call ---- */

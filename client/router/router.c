@@ -2,6 +2,7 @@
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
@@ -318,7 +319,7 @@ static void expire(struct router *router, struct command *command)
 
 uint32_t router__jitter(struct router *router)
 {
-    return (uint32_t)rng_between(&router->rng, 512, 1024);
+    return (uint32_t)backoff_jitter(&router->rng, 1024);
 }
 
 void router__hold(struct router *router, struct command *command, uint32_t jitter, uint64_t now_ns)
@@ -326,10 +327,7 @@ void router__hold(struct router *router, struct command *command, uint32_t jitte
     /* A shard on the move is served again after some tens of milliseconds, so who waits for it looks more often. */
     bool moving = command->last_error == ERR_SHARD_MOVING || command->last_error == ERR_WRONG_GROUP;
     uint32_t doublings = moving ? command->holds / 2 : command->holds;
-    uint64_t limit_ns = (2 * ROUTER_HOLD_MIN_NS) << (doublings > 5 ? 5 : doublings);
-    if (limit_ns > ROUTER_BACKOFF_MAX_NS) {
-        limit_ns = ROUTER_BACKOFF_MAX_NS;
-    }
+    uint64_t limit_ns = backoff_delay(2 * ROUTER_HOLD_MIN_NS, ROUTER_BACKOFF_MAX_NS, doublings);
     command->holds++;
     router__hold_for(router, command, limit_ns * jitter / 1024, now_ns);
 }

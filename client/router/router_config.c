@@ -2,6 +2,7 @@
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
@@ -18,10 +19,7 @@ bool router_wants_config(struct router *router, uint64_t now_ns)
     }
     router->wants_config = false;
     router->query_after_ns = now_ns + router->query_delay_ns;
-    router->query_delay_ns *= 2;
-    if (router->query_delay_ns > ROUTER_QUERY_MAX_NS) {
-        router->query_delay_ns = ROUTER_QUERY_MAX_NS;
-    }
+    router->query_delay_ns = backoff_delay(router->query_delay_ns, ROUTER_QUERY_MAX_NS, 1);
     return true;
 }
 

@@ -12,6 +12,7 @@
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
@@ -154,10 +155,7 @@ void router__group_addresses(struct router *router, struct group *group, uint64_
 
 void router__group_rest(struct router *router, struct group *group, uint64_t now_ns)
 {
-    uint64_t limit_ns = (2 * ROUTER_HOLD_MIN_NS) << (group->rests > 5 ? 5 : group->rests);
-    if (limit_ns > ROUTER_BACKOFF_MAX_NS) {
-        limit_ns = ROUTER_BACKOFF_MAX_NS;
-    }
+    uint64_t limit_ns = backoff_delay(2 * ROUTER_HOLD_MIN_NS, ROUTER_BACKOFF_MAX_NS, group->rests);
     if (group->rests >= 3) {
         router__want_config(router); /* perhaps it has left, or moved to other machines */
     }

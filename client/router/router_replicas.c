@@ -6,13 +6,14 @@
  * batch is avoided for a growing time. */
 #include "client/router/router_internal.h"
 
+#include "base/backoff.h"
 #include <string.h>
 
 #define FALLBACK_MIN_NS (50 * NS_PER_MS)
 #define AVOID_MIN_NS    (250 * NS_PER_MS)
+#define AVOID_MAX_NS    (16 * NS_PER_S)
 
 enum {
-    AVOID_DOUBLINGS_MAX = 6,
     /* The first batch may have to wait for a connection and a read index. */
     PROBE_BATCHES = 2,
     PROBE_INTERVAL_BATCHES = 512,
@@ -146,8 +147,8 @@ void router__replica_failed(struct router *router, struct batch *batch, uint64_t
 {
     struct read_replica *replica = batch->replica;
     if (now_ns >= replica->avoid_until_ns) {
-        replica->avoid_until_ns = now_ns + (AVOID_MIN_NS << replica->failure_count);
-        replica->failure_count += replica->failure_count < AVOID_DOUBLINGS_MAX;
+        replica->avoid_until_ns =
+            now_ns + backoff_delay(AVOID_MIN_NS, AVOID_MAX_NS, replica->failure_count++);
     }
     for (uint32_t i = batch->count; i > 0; i--) {
         if (batch->commands[i - 1] != NULL) {

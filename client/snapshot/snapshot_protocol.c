@@ -14,6 +14,7 @@
 #include "client/snapshot/snapshot_protocol.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/containers/array.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
@@ -641,13 +642,13 @@ static int take(struct run *run)
         }
         note_failure(run, outcome);
         /* The writes that were paused get their turn. */
-        uint64_t backoff_ns = failures == 0 ? 0 : NS_PER_MS << (failures < 8 ? failures : 8);
-        backoff_ns = backoff_ns < BACKOFF_MAX_NS ? backoff_ns : BACKOFF_MAX_NS;
+        uint64_t backoff_ns =
+            failures == 0 ? 0 : backoff_delay(NS_PER_MS, BACKOFF_MAX_NS, failures);
         if (is_final(run->error) ||
             clock_now_ns(run->client->clock) + backoff_ns >= run->wanted->deadline_ns) {
             return run->error;
         }
-        thread_rest(backoff_ns, BACKOFF_MAX_NS);
+        thread_sleep_ns(backoff_ns);
     }
 }
 

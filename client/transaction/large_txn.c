@@ -14,6 +14,7 @@
  * Each transaction has a thread of its own. Only `mutex` and the results of calls are shared. */
 #include "client/client_internal.h"
 
+#include "base/backoff.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "client/transaction/txn_plan.h"
@@ -384,9 +385,9 @@ static enum step_end wait_for(struct large_txn *txn, uint32_t place)
     patience_ms = patience_ms < PATIENCE_MS_MAX ? patience_ms : PATIENCE_MS_MAX;
     uint64_t until_ns = now_ns(txn) + patience_ms * NS_PER_MS;
     uint32_t busy = place;
-    for (uint32_t backoff_ms = 2; now_ns(txn) + backoff_ms * NS_PER_MS < until_ns;) {
+    for (uint64_t backoff_ms = 2; now_ns(txn) + backoff_ms * NS_PER_MS < until_ns;) {
         pause_ms(txn, backoff_ms);
-        backoff_ms = backoff_ms < BACKOFF_MS_MAX ? backoff_ms * 2 : backoff_ms;
+        backoff_ms = backoff_delay(backoff_ms, BACKOFF_MS_MAX, 1);
         add_prepare(txn, place);
         enum step_end end = run_prepares(txn, CLIENT_GIVES_WAY, &busy);
         if (end != GO_ON || busy != place) {

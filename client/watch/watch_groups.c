@@ -4,6 +4,7 @@
 #include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/mutant.h"
 #include "proto/methods.h"
@@ -15,7 +16,7 @@
 
 #define SEND_BYTES_MAX    (64ull * 1024 * 1024)
 #define BACKOFF_MIN_NS    (5 * NS_PER_MS)
-#define BACKOFF_DOUBLINGS 7
+#define BACKOFF_MAX_NS    (640 * NS_PER_MS)
 /* A stream that says nothing for so long is asked, and ended after as long again: a host that is gone, or a leader that
  * stands still, breaks no connection. */
 #define SILENCE_NS (3 * NS_PER_S)
@@ -29,8 +30,7 @@ enum {
 
 uint64_t watch__backoff_ns(uint32_t failures)
 {
-    uint32_t doublings = failures < BACKOFF_DOUBLINGS ? failures : BACKOFF_DOUBLINGS;
-    return BACKOFF_MIN_NS << doublings;
+    return backoff_delay(BACKOFF_MIN_NS, BACKOFF_MAX_NS, failures);
 }
 
 /* ---- streams --------------------------------------------------------------------------------- */

@@ -1,6 +1,7 @@
 /* See slot.h: a slot's life, and what becomes of a task when its process has ended. */
 #include "mapreduce/worker/slot.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "mapreduce/job_snapshot.h"
@@ -229,9 +230,9 @@ static bool run_task(struct worker *worker, struct claim *claim)
  * again, until the job has failed; so it waits longer each time, and others get them. */
 static void hold_back(const struct worker *worker, int failures)
 {
-    enum { STEP_MS = 100, DOUBLINGS_MAX = 7 };
-    int steps = 1 << (failures < DOUBLINGS_MAX ? failures : DOUBLINGS_MAX);
-    for (int i = 0; i < steps && !atomic_load(&worker->stopping); i++) {
+    enum { STEP_MS = 100, STEPS_MAX = 128 };
+    uint64_t steps = backoff_delay(1, STEPS_MAX, (uint64_t)failures);
+    for (uint64_t i = 0; i < steps && !atomic_load(&worker->stopping); i++) {
         (void)poll(NULL, 0, STEP_MS);
     }
 }

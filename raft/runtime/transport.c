@@ -9,6 +9,7 @@
 #include "raft/runtime/transport.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/rng.h"
@@ -410,14 +411,8 @@ static void set_back_off_locked(struct peer *peer)
     if (peer->opened_at_ns != 0 && now_ns - peer->opened_at_ns > STEADY_MS * NS_PER_MS) {
         peer->failures = 0;
     }
-    uint64_t delay_ms = BACKOFF_MAX_MS;
-    if (peer->failures < 6) {
-        delay_ms = (uint64_t)BACKOFF_FIRST_MS << peer->failures;
-        peer->failures++;
-    }
-    delay_ms = delay_ms < BACKOFF_MAX_MS ? delay_ms : BACKOFF_MAX_MS;
-    uint64_t delay_ns = delay_ms * NS_PER_MS;
-    peer->retry_at_ns = now_ns + rng_between(&transport->rng, delay_ns / 2, delay_ns);
+    uint64_t delay_ms = backoff_delay(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, peer->failures++);
+    peer->retry_at_ns = now_ns + backoff_jitter(&transport->rng, delay_ms * NS_PER_MS);
 }
 
 static void open_locked(struct peer *peer)

@@ -5,6 +5,7 @@
  * next. It ends when the table shows nothing more to do for it, or when its source group does not
  * answer. */
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/mutant.h"
 #include "shardkv/move/mover_internal.h"
 
@@ -97,12 +98,9 @@ struct mover_action *mover__propose(struct mover *mover, struct task *task,
 
 uint64_t mover__backoff_ns(struct mover *mover, uint32_t failures)
 {
-    uint64_t span = mover->options.backoff_min_ns;
-    for (uint32_t i = 1; i < failures && span < mover->options.backoff_max_ns; i++) {
-        span *= 2;
-    }
-    span = span < mover->options.backoff_max_ns ? span : mover->options.backoff_max_ns;
-    return rng_between(&mover->rng, span / 2, span);
+    uint64_t span = backoff_delay(mover->options.backoff_min_ns, mover->options.backoff_max_ns,
+                                  failures > 0 ? failures - 1 : 0);
+    return backoff_jitter(&mover->rng, span);
 }
 
 void mover__task_back_off(struct mover *mover, struct task *task, uint64_t now_ns)

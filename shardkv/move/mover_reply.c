@@ -1,6 +1,7 @@
 /* The driver's inputs: answers to what it proposed, asked and fetched. An answer whose task is gone
  * is ignored: what it would have led to stands in the table, or will be done again. */
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "base/metrics.h"
@@ -501,7 +502,8 @@ void mover_replied(struct mover *mover, uint64_t id, const struct mover_reply *r
         }
         mover__task_back_off(mover, task, now_ns);
         if (task->times.frozen_ns != 0 && task->failures <= FROZEN_AGAIN_TIMES) {
-            task->not_before_ns = now_ns + (FROZEN_AGAIN_NS << task->failures);
+            task->not_before_ns =
+                now_ns + backoff_delay(FROZEN_AGAIN_NS, UINT64_MAX, task->failures);
         }
         task->hand_over_failures = task->verb == MOVER_HAND_OVER ? task->failures : 0;
         if (reply->error != ERR_BUSY) {

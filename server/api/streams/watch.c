@@ -1,4 +1,5 @@
 /* KeyValue.Watch, as a task (task.h). */
+#include "base/backoff.h"
 #include "client/watch/watch_polling.h"
 #include "proto/messages/messages_api_streams.h"
 #include "server/api/streams/task.h"
@@ -81,7 +82,7 @@ static uint64_t establish(struct watch_task *self, uint64_t now_ns)
     if (code != SKV_UNAVAILABLE || !task_may_wait(task, code, now_ns)) {
         return task_fail(task, code, code == SKV_UNAVAILABLE ? OUTAGE_TEXT : why);
     }
-    self->poll_ns = self->poll_ns < POLL_MAX_NS / 2 ? 2 * self->poll_ns : POLL_MAX_NS;
+    self->poll_ns = backoff_delay(self->poll_ns, POLL_MAX_NS, 1);
     return now_ns + self->poll_ns < task->give_up_ns ? now_ns + self->poll_ns : task->give_up_ns;
 }
 

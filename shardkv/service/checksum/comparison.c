@@ -10,6 +10,7 @@
 #include "shardkv/service/checksum/comparison.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/mutant.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -376,7 +377,7 @@ static bool let_rest(struct question *question, uint64_t rest_ns)
 static void ask_later(struct question *question)
 {
     uint64_t rest_ns = question->rest_ns;
-    question->rest_ns = 2 * rest_ns < AGAIN_MAX_NS ? 2 * rest_ns : AGAIN_MAX_NS;
+    question->rest_ns = backoff_delay(rest_ns, AGAIN_MAX_NS, 1);
     if (!let_rest(question, rest_ns)) {
         question_end(question);
     }

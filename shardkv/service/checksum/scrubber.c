@@ -3,6 +3,7 @@
 #include "shardkv/service/checksum/scrubber.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/threads/thread.h"
 #include "shardkv/machine/checksum/kv_sample.h"
@@ -199,8 +200,7 @@ static void judge(struct scrubber *scrubber, const struct scrub_state *state,
     switch (scrub_judge(&group, state, own, patience, &judgement)) {
     case SCRUB_WAIT:
         scrubber->act_from_ns = now_ns + scrubber->retry_ns;
-        scrubber->retry_ns =
-            scrubber->retry_ns < RETRY_MAX_NS / 2 ? scrubber->retry_ns * 2 : RETRY_MAX_NS;
+        scrubber->retry_ns = backoff_delay(scrubber->retry_ns, RETRY_MAX_NS, 1);
         return;
     case SCRUB_AGAIN:
         propose_mark(scrubber, state, state->mark_shard, now_ns);

@@ -3,6 +3,8 @@
  * compactions do most of the work. */
 #include "shardkv/service/space/reclaim_policy.h"
 
+#include "base/backoff.h"
+
 enum {
     GARBAGE_BYTES_MIN = 4 * 1024 * 1024,
     QUIET_SHARE = 10, /* of the store */
@@ -36,9 +38,8 @@ uint64_t reclaim_threshold_bytes(const struct reclaim_state *state)
 static uint64_t pause_ms(const struct reclaim_state *state)
 {
     if (reclaim_is_urgent(&state->space) || state->space.backlogged) {
-        uint32_t doublings =
-            state->failures < BACKOFF_DOUBLINGS_MAX ? state->failures : BACKOFF_DOUBLINGS_MAX;
-        return larger(URGENT_PAUSE_MS, state->last_pass_ms) << doublings;
+        uint64_t first_ms = larger(URGENT_PAUSE_MS, state->last_pass_ms);
+        return backoff_delay(first_ms, first_ms << BACKOFF_DOUBLINGS_MAX, state->failures);
     }
     return state->is_quiet && state->failures == 0
                ? larger(QUIET_PAUSE_MS, state->last_pass_ms)
