@@ -7,7 +7,6 @@
 
 #include <errno.h>
 #include <limits.h>
-#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -39,11 +38,6 @@ struct log_queue {
 
 static struct activity all_queues;
 
-static void sleep_ms(int duration_ms)
-{
-    (void)poll(NULL, 0, duration_ms);
-}
-
 static bool is_empty(const struct batch *batch)
 {
     return batch->size == 0 && batch->dropped_count == 0;
@@ -66,7 +60,7 @@ static void write_lines(struct log_queue *queue, struct bytes lines)
         ssize_t written = queue->options.write(queue->options.context,
                                                bytes_of(lines.data, next_write_size(lines)));
         if (written <= 0) {
-            sleep_ms(errno == EAGAIN ? RETRY_FULL_MS : RETRY_FAILED_MS);
+            thread_sleep_ns((errno == EAGAIN ? RETRY_FULL_MS : RETRY_FAILED_MS) * NS_PER_MS);
             continue;
         }
         lines = bytes_of(lines.data + written, lines.size - (size_t)written);
@@ -159,7 +153,7 @@ static bool flush(const struct activity *activity)
             now_ns - start_ns > FLUSH_TOTAL_MS * NS_PER_MS) {
             return false;
         }
-        sleep_ms(1);
+        thread_sleep_ns(NS_PER_MS);
     }
     return true;
 }

@@ -9,6 +9,7 @@
 
 #include "base/assert.h"
 #include "base/rng.h"
+#include "base/threads/condition.h"
 #include "client/batching.h"
 #include "client/client_rpc.h"
 #include "client/request_id.h"
@@ -325,10 +326,8 @@ static int submit_waiting(struct skv_client *client, const struct router_command
         if (error != ERR_BUSY || !wait || now_ns >= command->deadline_ns) {
             return error;
         }
-        struct timespec until = {.tv_sec = (time_t)(command->deadline_ns / NS_PER_S),
-                                 .tv_nsec = (long)(command->deadline_ns % NS_PER_S)};
         client->room_waiters++;
-        (void)pthread_cond_timedwait(&client->changed, &client->mutex, &until);
+        (void)condition_wait_until(&client->changed, &client->mutex, command->deadline_ns);
         client->room_waiters--;
         if (client->closing) {
             pthread_cond_broadcast(&client->changed);
@@ -654,7 +653,6 @@ static void destroy(struct skv_client *client)
 static struct skv_client *make_client(const struct skv_options *options)
 {
     struct skv_client *client = mem_calloc(1, sizeof(*client));
-    pthread_condattr_t attributes;
     client->clock = clock_system();
     client->fork_depth = client__fork_depth();
     client->asleep_ns = clock_asleep_ns();
@@ -662,10 +660,7 @@ static struct skv_client *make_client(const struct skv_options *options)
     client->idle_check_ns = clock_now_ns(client->clock) + CLIENT_IDLE_CHECK_NS;
     client->cluster_id = options->cluster != NULL ? cluster_id_of_name(options->cluster) : 0;
     ASSERT(pthread_mutex_init(&client->mutex, NULL) == 0);
-    ASSERT(pthread_condattr_init(&attributes) == 0);
-    ASSERT(pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC) == 0);
-    ASSERT(pthread_cond_init(&client->changed, &attributes) == 0);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&client->changed);
     return client;
 }
 

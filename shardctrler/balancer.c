@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "cluster/placement/topology.h"
 #include "proto/messages/messages.h"
@@ -400,12 +401,9 @@ static void take_look(struct balancer *balancer)
 /* Until then, or the end. */
 static bool sleep_until(struct balancer *balancer, uint64_t until_ns)
 {
-    struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
-                             .tv_nsec = (long)(until_ns % NS_PER_S)};
     pthread_mutex_lock(&balancer->mutex);
-    int error = 0;
-    while (!balancer->stopping && error == 0) {
-        error = pthread_cond_timedwait(&balancer->changed, &balancer->mutex, &until);
+    while (!balancer->stopping &&
+           condition_wait_until(&balancer->changed, &balancer->mutex, until_ns)) {
     }
     bool goes_on = !balancer->stopping;
     pthread_mutex_unlock(&balancer->mutex);
@@ -428,11 +426,7 @@ int balancer_create(const struct balancer_options *options, struct balancer **ou
     balancer->options = *options;
     balancer->hot = UINT32_MAX;
     pthread_mutex_init(&balancer->mutex, NULL);
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC); /* as options->clock */
-    pthread_cond_init(&balancer->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&balancer->changed);
     int error = thread_start(&balancer->thread, "balancer", run, balancer);
     if (error != 0) {
         pthread_cond_destroy(&balancer->changed);

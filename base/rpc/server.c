@@ -11,6 +11,7 @@
  * is told -> streams are ended after what they have queued -> grace -> the rest is cancelled ->
  * live == 0. */
 #include "base/rpc/rpc_internal.h"
+#include "base/threads/condition.h"
 #include <errno.h>
 #include <netdb.h>
 #include <stdio.h>
@@ -120,11 +121,7 @@ int rpc_server_create(struct rpc *rpc, const struct rpc_server_options *options,
     server->address = mem_strdup(options->address);
     server->options.address = server->address;
     pthread_mutex_init(&server->lock, NULL);
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&server->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    condition_init(&server->changed);
     rpc__list_init(&server->streams);
     rpc__list_init(&server->replies);
     rpc__list_init(&server->waits);
@@ -374,11 +371,7 @@ static void wait_grace_locked(struct rpc_server *server, uint64_t grace_ns)
 {
     uint64_t now = clock_now_ns(clock_system());
     uint64_t until = grace_ns > UINT64_MAX / 2 - now ? UINT64_MAX / 2 : now + grace_ns;
-    struct timespec time;
-    time.tv_sec = (time_t)(until / NS_PER_S);
-    time.tv_nsec = (long)(until % NS_PER_S);
-    while (!server->shutdown_done &&
-           pthread_cond_timedwait(&server->changed, &server->lock, &time) != ETIMEDOUT) {
+    while (!server->shutdown_done && condition_wait_until(&server->changed, &server->lock, until)) {
     }
 }
 

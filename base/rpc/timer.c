@@ -5,6 +5,7 @@
  * `running` is the timer whose `fire` is being called (without the lock), and only the thread sets
  * or clears it. A timer being destroyed is closing: it never enters the heap again. */
 #include "base/containers/heap.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "base/rpc/rpc_internal.h"
 
@@ -41,14 +42,6 @@ static void set_index(void *timer, size_t index)
     ((struct rpc_timer *)timer)->at = index;
 }
 
-static void wait_until(struct rpc__timers *timers, uint64_t deadline_ns)
-{
-    struct timespec time;
-    time.tv_sec = (time_t)(deadline_ns / NS_PER_S);
-    time.tv_nsec = (long)(deadline_ns % NS_PER_S);
-    pthread_cond_timedwait(&timers->changed, &timers->lock, &time);
-}
-
 static void fire_locked(struct rpc__timers *timers, struct rpc_timer *timer)
 {
     heap_remove(&timers->heap, timer->at);
@@ -74,7 +67,7 @@ static void *timers_main(void *argument)
             continue;
         }
         if (first->deadline_ns > clock_now_ns(clock_system())) {
-            wait_until(timers, first->deadline_ns);
+            (void)condition_wait_until(&timers->changed, &timers->lock, first->deadline_ns);
             continue;
         }
         fire_locked(timers, first);
@@ -87,13 +80,9 @@ struct rpc__timers *rpc__timers_create(void)
 {
     struct rpc__timers *timers = mem_calloc(1, sizeof(*timers));
     heap_init(&timers->heap, is_earlier, set_index);
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_mutex_init(&timers->lock, NULL);
-    pthread_cond_init(&timers->changed, &monotonic);
+    condition_init(&timers->changed);
     pthread_cond_init(&timers->finished, NULL);
-    pthread_condattr_destroy(&monotonic);
     int error = thread_start(&timers->thread, "rpc-timers", timers_main, timers);
     ASSERT_CMP(error, ==, 0); /* as rpc_create's */
     return timers;

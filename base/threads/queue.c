@@ -11,11 +11,10 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/threads/condition.h"
 
-#include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
-#include <time.h>
 
 #define QUEUE_CAPACITY_MIN 16
 static_assert((QUEUE_CAPACITY_MIN & (QUEUE_CAPACITY_MIN - 1)) == 0,
@@ -48,18 +47,9 @@ struct queue *queue_create(struct queue_limits limits)
     queue->capacity = QUEUE_CAPACITY_MIN;
     queue->slots = mem_calloc(queue->capacity, sizeof(queue->slots[0]));
 
-    /* Deadlines are of the monotonic clock: a step of the wall clock must not wake or hold a
-     * waiter. */
-    pthread_condattr_t attributes;
-    int failed = pthread_condattr_init(&attributes);
+    condition_init(&queue->not_empty);
+    int failed = pthread_mutex_init(&queue->lock, NULL);
     ASSERT(failed == 0);
-    failed = pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    ASSERT(failed == 0);
-    failed = pthread_cond_init(&queue->not_empty, &attributes);
-    ASSERT(failed == 0);
-    failed = pthread_mutex_init(&queue->lock, NULL);
-    ASSERT(failed == 0);
-    pthread_condattr_destroy(&attributes);
     return queue;
 }
 
@@ -147,15 +137,9 @@ static void queue_wait(struct queue *queue, uint64_t deadline_ns)
     if (deadline_ns == 0) {
         return;
     }
-    struct timespec deadline = {.tv_sec = (time_t)(deadline_ns / NS_PER_S),
-                                .tv_nsec = (long)(deadline_ns % NS_PER_S)};
-    int failed = 0;
     queue->waiter_count++;
-    while (queue->count == 0 && !queue->closed && failed != ETIMEDOUT) {
-        failed = deadline_ns == UINT64_MAX
-                     ? pthread_cond_wait(&queue->not_empty, &queue->lock)
-                     : pthread_cond_timedwait(&queue->not_empty, &queue->lock, &deadline);
-        ASSERT(failed == 0 || failed == ETIMEDOUT);
+    while (queue->count == 0 && !queue->closed &&
+           condition_wait_until(&queue->not_empty, &queue->lock, deadline_ns)) {
     }
     queue->waiter_count--;
 }

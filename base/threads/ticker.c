@@ -3,9 +3,9 @@
 
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include <stdlib.h>
-#include <time.h>
 
 struct ticker {
     uint64_t interval_ns;
@@ -21,11 +21,8 @@ struct ticker {
 static bool wait_interval(struct ticker *ticker)
 {
     uint64_t until_ns = clock_now_ns(clock_system()) + ticker->interval_ns;
-    const struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
-                                   .tv_nsec = (long)(until_ns % NS_PER_S)};
     pthread_mutex_lock(&ticker->mutex);
-    while (!ticker->stopping &&
-           pthread_cond_timedwait(&ticker->stopped, &ticker->mutex, &until) == 0) {
+    while (!ticker->stopping && condition_wait_until(&ticker->stopped, &ticker->mutex, until_ns)) {
     }
     bool running = !ticker->stopping;
     pthread_mutex_unlock(&ticker->mutex);
@@ -53,11 +50,7 @@ int ticker_create(const char *name, uint64_t interval_ns, void (*tick)(void *con
 {
     struct ticker *ticker = mem_alloc(sizeof(*ticker));
     *ticker = (struct ticker){.interval_ns = interval_ns, .tick = tick, .context = context};
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&ticker->stopped, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&ticker->stopped);
     pthread_mutex_init(&ticker->mutex, NULL);
     int error = thread_start(&ticker->thread, name, run, ticker);
     if (error != 0) {

@@ -16,6 +16,7 @@
 
 #include "base/backoff.h"
 #include "base/rng.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "client/transaction/txn_plan.h"
 
@@ -175,12 +176,10 @@ static void await(struct large_txn *txn, uint32_t answers, uint64_t until_ns)
         uint64_t wake_ns = txn->renew_ns < now + NS_PER_S ? txn->renew_ns : now + NS_PER_S;
         wake_ns = now < until_ns && until_ns < wake_ns ? until_ns : wake_ns;
         wake_ns = now < txn->deadline_ns && txn->deadline_ns < wake_ns ? txn->deadline_ns : wake_ns;
-        const struct timespec wake = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
-                                      .tv_nsec = (long)(wake_ns % NS_PER_S)};
         pthread_mutex_lock(&txn->mutex);
         ready = txn->answered >= answers && now >= until_ns;
         if (!ready) {
-            (void)pthread_cond_timedwait(&txn->changed, &txn->mutex, &wake);
+            (void)condition_wait_until(&txn->changed, &txn->mutex, wake_ns);
         }
         pthread_mutex_unlock(&txn->mutex);
     }
@@ -635,11 +634,7 @@ static int txn_create(struct skv_client *client, struct large_txn **out)
     txn->result.outcome = SKV_NOT_DONE;
     txn->lease_ms = TXN_LEASE_MS;
     txn->renew_ns = UINT64_MAX;
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&txn->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&txn->changed);
     pthread_mutex_init(&txn->mutex, NULL);
     *out = txn;
     return 0;

@@ -2,6 +2,7 @@
 #include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
+#include "base/threads/condition.h"
 #include "client/watch/watch_polling.h"
 #include "proto/shard_hash.h"
 
@@ -13,15 +14,6 @@
 
 /* ---- the room -------------------------------------------------------------------------------- */
 
-static void init_condition(pthread_cond_t *condition)
-{
-    pthread_condattr_t attributes;
-    ASSERT(pthread_condattr_init(&attributes) == 0);
-    ASSERT(pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC) == 0);
-    ASSERT(pthread_cond_init(condition, &attributes) == 0);
-    pthread_condattr_destroy(&attributes);
-}
-
 /* The client's, made with its first watch. */
 static struct watch_room *room_of(struct skv_client *client)
 {
@@ -32,7 +24,7 @@ static struct watch_room *room_of(struct skv_client *client)
         room->client = client;
         room->timer_ns = UINT64_MAX;
         ASSERT(pthread_mutex_init(&room->mutex, NULL) == 0);
-        init_condition(&room->idle);
+        condition_init(&room->idle);
         room->timer = rpc_timer_create(client->rpc, watch__timer_fired, room);
         client->watches = room;
     }
@@ -184,9 +176,7 @@ static bool is_final(int error)
 
 static bool wait_until(struct skv_watch *watch, uint64_t deadline_ns)
 {
-    const struct timespec until = {.tv_sec = (time_t)(deadline_ns / NS_PER_S),
-                                   .tv_nsec = (long)(deadline_ns % NS_PER_S)};
-    (void)pthread_cond_timedwait(&watch->changed, &watch->room->mutex, &until);
+    (void)condition_wait_until(&watch->changed, &watch->room->mutex, deadline_ns);
     return clock_now_ns(watch->room->client->clock) < deadline_ns;
 }
 
@@ -229,7 +219,7 @@ int watch_start(struct skv_client *client, const struct skv_watch_options *given
     struct watch_room *room = room_of(client);
     watch->room = room;
     watch->end = &watch->first;
-    init_condition(&watch->changed);
+    condition_init(&watch->changed);
     pthread_mutex_lock(&client->mutex);
     watch->shard_count = router_shard_count(client->router);
     struct router_identity cluster = router_identity(client->router);

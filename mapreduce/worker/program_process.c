@@ -3,6 +3,7 @@
 #include "mapreduce/worker/program.h"
 
 #include "base/clock.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "mapreduce/executable.h"
 
@@ -16,7 +17,6 @@
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
-#include <time.h>
 #include <unistd.h>
 
 enum { PIPE_BYTES = 1024 * 1024, READ_BYTES = 256 * 1024 };
@@ -229,10 +229,8 @@ static void *watch(void *context)
         since_ns = moved || atomic_load(&task->page->waits) ? now_ns : since_ns;
         seen = progress;
         running->hung = now_ns - since_ns >= task->timeout_ns;
-        const struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
-                                       .tv_nsec = (long)(until_ns % NS_PER_S)};
         if (!running->hung) {
-            (void)pthread_cond_timedwait(&running->changed, &running->mutex, &until);
+            (void)condition_wait_until(&running->changed, &running->mutex, until_ns);
         }
     }
     bool hung = running->hung && !running->ended;
@@ -284,13 +282,9 @@ bool program_process_run(const struct program_process *process, char why[PROGRAM
 {
     struct running running = {.process = process};
     pthread_t reader, watcher;
-    pthread_condattr_t attributes;
     bool watched = process->task->timeout_ns > 0;
     (void)pthread_mutex_init(&running.mutex, NULL);
-    (void)pthread_condattr_init(&attributes);
-    (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&running.changed, &attributes);
-    (void)pthread_condattr_destroy(&attributes);
+    condition_init(&running.changed);
     start(&running);
     if (thread_start(&reader, "program-output", read_output, &running) != 0 ||
         (watched && thread_start(&watcher, "program-watch", watch, &running) != 0)) {

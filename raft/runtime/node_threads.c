@@ -20,6 +20,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 
 #include <inttypes.h>
@@ -596,14 +597,9 @@ static void turn_end(void *context)
 
 static void sleep_until(struct node *node, uint64_t deadline_ns)
 {
-    struct timespec deadline = {.tv_sec = (time_t)(deadline_ns / NS_PER_S),
-                                .tv_nsec = (long)(deadline_ns % NS_PER_S)};
     pthread_mutex_lock(&node->sleep_lock);
-    int waited = 0;
-    while (!node->woken && waited == 0) {
-        waited = deadline_ns == UINT64_MAX
-                     ? pthread_cond_wait(&node->woken_changed, &node->sleep_lock)
-                     : pthread_cond_timedwait(&node->woken_changed, &node->sleep_lock, &deadline);
+    while (!node->woken &&
+           condition_wait_until(&node->woken_changed, &node->sleep_lock, deadline_ns)) {
     }
     node->woken = false;
     pthread_mutex_unlock(&node->sleep_lock);
@@ -674,11 +670,7 @@ void node__locks_init(struct node *node)
     pthread_mutex_init(&node->turn, NULL);
     pthread_mutex_init(&node->sleep_lock, NULL);
     /* Deadlines are of the monotonic clock: a step of the wall clock must not hold the loop. */
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&node->woken_changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&node->woken_changed);
     node->submitted_end = &node->submitted;
     for (uint32_t i = 0; i < REPLICA_WORKER_COUNT; i++) {
         node->in_passing[i].behind_end = &node->in_passing[i].behind;

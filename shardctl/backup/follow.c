@@ -16,6 +16,7 @@
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
 #include "base/rng.h"
+#include "base/threads/condition.h"
 #include "shardctl/backup/policy_fetch.h"
 #include <inttypes.h>
 #include <pthread.h>
@@ -400,11 +401,9 @@ static void *take_marks(void *context)
         while (follower->has_mark) {
             pthread_cond_wait(&follower->changed, &follower->mutex);
         }
-        struct timespec until;
-        (void)clock_gettime(CLOCK_MONOTONIC, &until);
-        until.tv_sec++;
+        uint64_t until_ns = clock_now_ns(clock_system()) + NS_PER_S;
         while (follower->last_marks == 0 &&
-               pthread_cond_timedwait(&follower->changed, &follower->mutex, &until) == 0) {
+               condition_wait_until(&follower->changed, &follower->mutex, until_ns)) {
         }
     }
     return NULL;
@@ -593,11 +592,7 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
     config_free(config);
     if (code == CTL_DONE) {
         (void)pthread_mutex_init(&follower.mutex, NULL);
-        pthread_condattr_t attributes;
-        (void)pthread_condattr_init(&attributes);
-        (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-        (void)pthread_cond_init(&follower.changed, &attributes);
-        (void)pthread_condattr_destroy(&attributes);
+        condition_init(&follower.changed);
         (void)sigaction(SIGINT, &action, NULL);
         (void)sigaction(SIGTERM, &action, NULL);
         if (follower.broken) {

@@ -6,6 +6,7 @@
 #include "backup/restore/class_rows.h"
 #include "backup/restore/filler.h"
 #include "backup/restore/spread.h"
+#include "base/threads/condition.h"
 #include "proto/fill_rows.h"
 #include "proto/keys/redis_page_key.h"
 #include "proto/row_sum.h"
@@ -15,7 +16,6 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 enum {
     BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
@@ -247,9 +247,7 @@ static void show(struct runner *runner)
 static void wait_a_moment(struct runner *runner)
 {
     uint64_t until_ns = clock_now_ns(runner->pass->ctl->clock) + 100 * NS_PER_MS;
-    const struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
-                                   .tv_nsec = (long)(until_ns % NS_PER_S)};
-    (void)pthread_cond_timedwait(&runner->ended, &runner->mutex, &until);
+    (void)condition_wait_until(&runner->ended, &runner->mutex, until_ns);
 }
 
 uint32_t pass_timeout_ms(const struct pass *pass)
@@ -456,12 +454,8 @@ static void runner_init(struct runner *runner, const struct pass *pass)
                         .rate = pass->rate,
                         .group_is_free = true,
                         .progress = progress_start(pass->what, clock_now_ns(pass->ctl->clock))};
-    pthread_condattr_t attributes;
     (void)pthread_mutex_init(&runner->mutex, NULL);
-    (void)pthread_condattr_init(&attributes);
-    (void)pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&runner->ended, &attributes);
-    (void)pthread_condattr_destroy(&attributes);
+    condition_init(&runner->ended);
     /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
     bool fills = pass->kind == PASS_ADD ||
                  (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));

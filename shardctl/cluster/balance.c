@@ -1,13 +1,13 @@
 /* balance: moves shards so that groups have even shares of what is stored and asked. Looks at the servers twice,
  * since operations a second are a difference, shows what would come of it, and asks for the moves, which are
  * jobs like any other. Thread: main. */
+#include "base/threads/thread.h"
 #include "cluster/policy/balance_plan.h"
 #include "shardctl/cluster/moves.h"
 
 #include "proto/methods.h"
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #define ANSWER_NS (5 * NS_PER_S) /* for one server's: it counts what its shards hold */
 
@@ -133,11 +133,9 @@ static int take_shards(struct balance *balance, const struct config *config)
 
 static int look(struct balance *balance, uint64_t interval_ns)
 {
-    struct timespec pause = {.tv_sec = (time_t)(interval_ns / NS_PER_S),
-                             .tv_nsec = (long)(interval_ns % NS_PER_S)};
     int code = view_take(balance->ctl, ANSWER_NS, VIEW_OPERATIONS, &balance->looks[0]);
     if (code == CTL_DONE) {
-        (void)nanosleep(&pause, NULL);
+        thread_sleep_ns(interval_ns);
         code = view_take(balance->ctl, ANSWER_NS, VIEW_OPERATIONS | VIEW_SIZES, &balance->looks[1]);
     }
     const struct config *config = balance->looks[1].config;

@@ -1,4 +1,5 @@
 /* status: what the servers say of themselves. Thread: main. */
+#include "base/threads/thread.h"
 #include "shardctl/node/report.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
@@ -7,7 +8,6 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
 static uint32_t count_owned(const struct config *config, uint64_t owner)
@@ -351,9 +351,7 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
         if (code != CTL_DONE || !watch || fflush(stdout) != 0) {
             break;
         }
-        struct timespec pause = {.tv_sec = (time_t)(interval_ns / NS_PER_S),
-                                 .tv_nsec = (long)(interval_ns % NS_PER_S)};
-        (void)nanosleep(&pause, NULL);
+        thread_sleep_ns(interval_ns);
     }
     return code;
 }

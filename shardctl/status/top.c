@@ -2,10 +2,10 @@
 #include "shardctl/status/top_screen.h"
 
 #include "base/assert.h"
+#include "base/threads/thread.h"
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
-#include <time.h>
 #include <unistd.h>
 
 /* Sizes cost the servers some reading, and change slowly. */
@@ -102,12 +102,6 @@ static void show(const struct top *top, bool in_place)
     top_screen_deinit(&screen);
 }
 
-static void pause_for(uint64_t ns)
-{
-    struct timespec pause = {.tv_sec = (time_t)(ns / NS_PER_S), .tv_nsec = (long)(ns % NS_PER_S)};
-    (void)nanosleep(&pause, NULL);
-}
-
 /* Rates need two looks, so whoever wants one picture waits for the second; a person at a terminal
  * sees the first at once, without them. */
 static int run(struct top *top, uint64_t interval_ns, bool once)
@@ -122,7 +116,7 @@ static int run(struct top *top, uint64_t interval_ns, bool once)
         if (fflush(stdout) != 0) {
             return CTL_NOT_DONE;
         }
-        pause_for(interval_ns);
+        thread_sleep_ns(interval_ns);
         code = look(top);
         if (code == CTL_DONE) {
             show(top, in_place);

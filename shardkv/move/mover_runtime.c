@@ -6,6 +6,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "client/controller/controller_client.h"
 #include "proto/instance_id.h"
@@ -593,13 +594,7 @@ static void tell_attention(struct mover_runtime *runtime)
 static void wait(struct mover_runtime *runtime, uint64_t wake_ns)
 {
     while (!runtime->stopping && runtime->first == NULL && !runtime->table_changed) {
-        if (wake_ns == UINT64_MAX) {
-            pthread_cond_wait(&runtime->changed, &runtime->mutex);
-            continue;
-        }
-        struct timespec until = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
-                                 .tv_nsec = (long)(wake_ns % NS_PER_S)};
-        if (pthread_cond_timedwait(&runtime->changed, &runtime->mutex, &until) != 0) {
+        if (!condition_wait_until(&runtime->changed, &runtime->mutex, wake_ns)) {
             return;
         }
     }
@@ -754,12 +749,7 @@ int mover_runtime_create(const struct mover_runtime_options *options, struct mov
                                                          .context = runtime});
     runtime->last = &runtime->first;
     pthread_mutex_init(&runtime->mutex, NULL);
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes,
-                              CLOCK_MONOTONIC); /* deadlines are the clock's monotonic time */
-    pthread_cond_init(&runtime->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&runtime->changed);
     *out = runtime;
     return 0;
 }

@@ -5,13 +5,13 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/log.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
 #include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/store/store_failure.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
-#include <time.h>
 
 enum { SLICES_A_SECOND = 16, SLICE_BYTES_MIN = 64 * 1024 };
 
@@ -412,12 +412,8 @@ static uint64_t lead(struct scrubber *scrubber, uint64_t now_ns)
 
 static void sleep_until(struct scrubber *scrubber, uint64_t wake_ns)
 {
-    struct timespec until = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
-                             .tv_nsec = (long)(wake_ns % NS_PER_S)};
     while (!scrubber->stopping && !scrubber->woken) {
-        if (wake_ns == UINT64_MAX) {
-            pthread_cond_wait(&scrubber->changed, &scrubber->mutex);
-        } else if (pthread_cond_timedwait(&scrubber->changed, &scrubber->mutex, &until) != 0) {
+        if (!condition_wait_until(&scrubber->changed, &scrubber->mutex, wake_ns)) {
             return;
         }
     }
@@ -447,11 +443,7 @@ int scrubber_create(const struct scrubber_options *options, struct scrubber **ou
     scrubber->rate_bytes = options->rate_bytes > 0 ? options->rate_bytes : SCRUB_RATE_DEFAULT;
     scrubber->started_ns = clock_now_ns(options->clock);
     pthread_mutex_init(&scrubber->mutex, NULL);
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&scrubber->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&scrubber->changed);
     int error = thread_start(&scrubber->thread, "kv-scrub", run, scrubber);
     if (error != 0) {
         scrubber->stopping = true;

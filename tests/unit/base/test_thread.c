@@ -1,6 +1,7 @@
 /* base/thread: what a thread is born with. */
 #include "support/base_test.h"
 
+#include "base/clock.h"
 #include "base/threads/thread.h"
 #include <signal.h>
 #include <string.h>
@@ -75,12 +76,21 @@ static void test_thread_that_gives_way_is_alone_in_it(void **state)
     assert_int_equal(getpriority(PRIO_PROCESS, 0), before);
 }
 
+static void test_thread_sleep_counts_seconds_and_their_fraction(void **state)
+{
+    (void)state;
+    uint64_t began_ns = clock_now_ns(clock_system());
+    thread_sleep_ns(1050 * NS_PER_MS);
+    assert_true(clock_now_ns(clock_system()) - began_ns >= 1050 * NS_PER_MS);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_thread_takes_no_signals_and_leaves_the_starters_mask),
         cmocka_unit_test(test_thread_has_its_name),
         cmocka_unit_test(test_thread_that_gives_way_is_alone_in_it),
+        cmocka_unit_test(test_thread_sleep_counts_seconds_and_their_fraction),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
