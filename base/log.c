@@ -10,8 +10,8 @@
 #include "base/log.h"
 
 #include "base/clock.h"
-#include "base/log_format.h"
-#include "base/log_stderr.h"
+#include "base/log/log_format.h"
+#include "base/log/log_stderr.h"
 
 #include <errno.h>
 #include <inttypes.h>

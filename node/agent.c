@@ -4,7 +4,7 @@
 
 #include "base/interpose/server_abseil.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"

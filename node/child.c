@@ -1,7 +1,7 @@
 /* See child.h. */
 #include "node/child.h"
 
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "base/interpose/server_abseil.h"
 #include "proto/instance_id.h"

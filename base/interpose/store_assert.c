@@ -2,7 +2,7 @@
  * nor a stdio stream. */
 #include "base/interpose/store_assert.h"
 
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/vfs/vfs.h"
 
 #undef NDEBUG /* otherwise assert.h does not declare __assert_fail */

@@ -1,7 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/clock.h"
 #include "base/interpose/server_abseil.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/import/import.h"
 #include "gateway/redis/runtime/loop.h"

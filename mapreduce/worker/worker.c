@@ -3,7 +3,7 @@
 #include "base/flags/flags.h"
 #include "base/host.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/threads/thread.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"

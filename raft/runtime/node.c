@@ -4,7 +4,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"

@@ -2,8 +2,8 @@
 #include "server/auth/audit.h"
 
 #include "base/log.h"
-#include "base/log_queue.h"
-#include "base/log_stderr.h"
+#include "base/log/log_queue.h"
+#include "base/log/log_stderr.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>

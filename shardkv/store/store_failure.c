@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 #include "base/vfs/vfs.h"
 #include "base/interpose/store_assert.h"
 

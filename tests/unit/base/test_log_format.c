@@ -1,7 +1,7 @@
 /* Events of the log for machines: fields, numbers, escapes, cuts; and where they go. */
 #include "support/base_test.h"
 
-#include "base/log_format.h"
+#include "base/log/log_format.h"
 
 #include <errno.h>
 #include <jansson.h>

@@ -2,7 +2,7 @@
  * it, including the threads that it starts with thread_start. */
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 
 #include <setjmp.h>
 #include <signal.h>

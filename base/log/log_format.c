@@ -1,5 +1,5 @@
 /* See log_format.h. Pure. */
-#include "base/log_format.h"
+#include "base/log/log_format.h"
 
 #include <errno.h>
 #include <stdint.h>

@@ -2,10 +2,10 @@
  * it would affect other processes that share the open file.
  *
  * The capture thread only moves lines from the pipe to the queue, so the pipe always drains. */
-#include "base/log_stderr.h"
+#include "base/log/log_stderr.h"
 
-#include "base/log_format.h"
-#include "base/log_queue.h"
+#include "base/log/log_format.h"
+#include "base/log/log_queue.h"
 #include "base/threads/thread.h"
 
 #include <errno.h>

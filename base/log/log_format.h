@@ -3,7 +3,7 @@
 #define BASE_LOG_FORMAT_H
 
 #include "base/log.h"
-#include "base/log_queue.h"
+#include "base/log/log_queue.h"
 
 #include <stddef.h>
 

@@ -1,6 +1,6 @@
 /* See log_queue.h. Callers fill one buffer while the thread writes the other. The lock is never held
  * during I/O. Flushing reads only atomics, because a thread that aborts may hold any lock. */
-#include "base/log_queue.h"
+#include "base/log/log_queue.h"
 
 #include "base/clock.h"
 #include "base/threads/thread.h"
