@@ -1,8 +1,7 @@
 /* Certificates and keys, and their renewal.
  *
  * A process that says where they lie (rpc_options.tls_files) has a thread that reads the files
- * again every few seconds: contents, not times, so that a file that was replaced, a link that was
- * switched and a volume that was mounted anew are all the same. What differs from what is in use is
+ * again every few seconds (file_watch.h). What differs from what is in use is
  * tried, and if the core can use it, taken for new connections; the old ones go on as they are,
  * unless rpc_options.ca_reloaded ends them.
  * What it cannot use is refused, with a line in the log once it was seen twice: a renewal replaces
@@ -11,32 +10,26 @@
  *   servers   the core asks for the newest at every handshake (tls_fetch)
  *   channels  the next call or stream finds that the generation has changed (channel.c)
  *
- * `lock` guards `texts`, `channel_credentials` and what the thread waits for; the generation is
+ * `lock` guards `watch.accepted`, `channel_credentials` and what the thread waits for; the generation is
  * changed under it. Nothing else is locked within it. */
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/threads/condition.h"
 #include "base/threads/thread.h"
-#include "base/vfs/vfs.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
+#include "base/rpc/tls/file_watch.h"
 #include <assert.h>
 #include <dlfcn.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
-enum { FILE_BYTES_MAX = 1024 * 1024, WHY_BYTES = 256 };
-
-/* Each ends with a NUL. */
-struct texts {
-    struct buf ca;
-    struct buf certificate;
-    struct buf key;
-};
+enum { WHY_BYTES = 256 };
 
 struct rpc__tls {
     pthread_mutex_t lock;
-    struct texts texts;
+    struct tls_watch watch;
     grpc_channel_credentials *channel_credentials;
     _Atomic uint32_t generation; /* from 1 on */
     struct rpc__routes *routes;
@@ -51,57 +44,22 @@ struct rpc__tls {
     char *ca_file;
     char *certificate_file;
     char *key_file;
-    struct texts refused; /* at the last look */
-    bool complained;      /* of them */
+    bool complained; /* of the last files that were refused */
 };
 
 /* ---- texts ---- */
-
-static void text_free(struct buf *text)
-{
-    if (text->data != NULL) {
-        explicit_bzero(text->data, text->size);
-    }
-    buf_deinit(text);
-    *text = (struct buf){0};
-}
-
-static void texts_free(struct texts *texts)
-{
-    text_free(&texts->ca);
-    text_free(&texts->certificate);
-    text_free(&texts->key);
-}
-
-static struct buf text_copy(const char *text)
-{
-    struct buf copy = {0};
-    buf_append(&copy, text, strlen(text) + 1);
-    return copy;
-}
-
-static bool text_equal(const struct buf *a, const struct buf *b)
-{
-    return a->size == b->size && (a->size == 0 || memcmp(a->data, b->data, a->size) == 0);
-}
-
-static bool texts_equal(const struct texts *a, const struct texts *b)
-{
-    return text_equal(&a->ca, &b->ca) && text_equal(&a->certificate, &b->certificate) &&
-           text_equal(&a->key, &b->key);
-}
 
 static const char *text_of(const struct buf *text)
 {
     return (const char *)text->data;
 }
 
-static grpc_ssl_pem_key_cert_pair pair_of(const struct texts *texts)
+static grpc_ssl_pem_key_cert_pair pair_of(const struct tls_texts *texts)
 {
     return (grpc_ssl_pem_key_cert_pair){text_of(&texts->key), text_of(&texts->certificate)};
 }
 
-static grpc_channel_credentials *channel_credentials_of(const struct texts *texts)
+static grpc_channel_credentials *channel_credentials_of(const struct tls_texts *texts)
 {
     grpc_ssl_pem_key_cert_pair pair = pair_of(texts);
     return grpc_ssl_credentials_create_ex(text_of(&texts->ca), &pair, NULL, NULL);
@@ -120,8 +78,8 @@ static grpc_ssl_certificate_config_reload_status tls_fetch(void *user_data,
         return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_UNCHANGED;
     }
     pthread_mutex_lock(&tls->lock);
-    grpc_ssl_pem_key_cert_pair pair = pair_of(&tls->texts);
-    *out = grpc_ssl_server_certificate_config_create(text_of(&tls->texts.ca), &pair, 1);
+    grpc_ssl_pem_key_cert_pair pair = pair_of(&tls->watch.accepted);
+    *out = grpc_ssl_server_certificate_config_create(text_of(&tls->watch.accepted.ca), &pair, 1);
     server->tls_generation = atomic_load_explicit(&tls->generation, memory_order_relaxed);
     pthread_mutex_unlock(&tls->lock);
     return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_NEW;
@@ -170,7 +128,7 @@ grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool 
 
 /* The core takes a port with credentials only if it can use them. Nobody can reach this one, and
  * it is gone at once. */
-static bool core_can_use(const struct texts *texts)
+static bool core_can_use(const struct tls_texts *texts)
 {
     char address[96];
     snprintf(address, sizeof(address), "unix-abstract:shardkv-certificates-%d-%p", (int)getpid(),
@@ -195,7 +153,7 @@ static bool core_can_use(const struct texts *texts)
 
 /* The core does not look at the time before a handshake. The library under it can tell; its
  * functions are looked up, so that who links this house need not know of it. */
-static bool has_expired(const struct texts *texts)
+static bool has_expired(const struct tls_texts *texts)
 {
     struct {
         void *(*bio_new)(const void *bytes, int size);
@@ -217,7 +175,7 @@ static bool has_expired(const struct texts *texts)
         }
     }
     memcpy(&ssl, symbols, sizeof(ssl));
-    void *bio = ssl.bio_new(texts->certificate.data, (int)texts->certificate.size - 1);
+    void *bio = ssl.bio_new(texts->certificate.data, (int)texts->certificate.size);
     void *certificate = ssl.read(bio, NULL, NULL, NULL);
     bool expired = certificate != NULL && ssl.compare_now(ssl.not_after(certificate)) < 0;
     ssl.free(certificate);
@@ -238,33 +196,22 @@ static bool is_truncated(const char *pem)
 
 /* ---- the thread ---- */
 
-static bool file_read(const char *path, struct buf *out, char why[WHY_BYTES])
+static void use_seen_files(struct rpc__tls *tls)
 {
-    int error = vfs_read_all(vfs_system(), path, FILE_BYTES_MAX, out);
-    if (error != 0) {
-        snprintf(why, WHY_BYTES, "%.150s: %s", path, err_text(error));
-        return false;
-    }
-    buf_append(out, "", 1);
-    return true;
-}
-
-static void texts_take(struct rpc__tls *tls, struct texts *texts)
-{
-    grpc_channel_credentials *credentials = channel_credentials_of(texts);
+    const struct tls_texts *seen = &tls->watch.seen;
+    grpc_channel_credentials *credentials = channel_credentials_of(seen);
+    char *former_ca = mem_strdup(text_of(&tls->watch.accepted.ca));
     pthread_mutex_lock(&tls->lock);
-    struct texts former = tls->texts;
     grpc_channel_credentials *former_credentials = tls->channel_credentials;
-    tls->texts = *texts;
+    tls_watch_accept(&tls->watch);
     tls->channel_credentials = credentials;
     atomic_fetch_add_explicit(&tls->generation, 1, memory_order_release);
     pthread_mutex_unlock(&tls->lock);
-    *texts = (struct texts){0};
-    if (tls->ca_reloaded != NULL && !text_equal(&former.ca, &tls->texts.ca) &&
-        tls->ca_reloaded(text_of(&former.ca), text_of(&tls->texts.ca))) {
+    if (tls->ca_reloaded != NULL && strcmp(former_ca, text_of(&seen->ca)) != 0 &&
+        tls->ca_reloaded(former_ca, text_of(&seen->ca))) {
         rpc__routes_end_streams(tls->routes, false, "a CA is no longer trusted");
     }
-    texts_free(&former);
+    free(former_ca);
     grpc_channel_credentials_release(former_credentials);
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
 }
@@ -272,42 +219,31 @@ static void texts_take(struct rpc__tls *tls, struct texts *texts)
 /* Who has `asked` is done with the files, and hears at once what is wrong with them. */
 static void look(struct rpc__tls *tls, bool asked)
 {
-    struct texts found = {0};
-    char why[WHY_BYTES] = "";
-    bool read = file_read(tls->ca_file, &found.ca, why) &&
-                file_read(tls->certificate_file, &found.certificate, why) &&
-                file_read(tls->key_file, &found.key, why);
-    if (!asked && tls->complained && texts_equal(&found, &tls->refused)) {
-        texts_free(&found); /* all is said */
+    const struct rpc_tls_files files = {tls->ca_file, tls->certificate_file, tls->key_file};
+    const struct tls_texts *seen = &tls->watch.seen;
+    bool changed = tls_watch_poll(&tls->watch, &files);
+    if (tls_watch_is_current(&tls->watch) || (tls->complained && !changed && !asked)) {
         return;
     }
-    /* Only this thread changes `texts`. */
-    if (read && texts_equal(&found, &tls->texts)) {
-        texts_free(&tls->refused);
-        tls->complained = false;
-    } else if (read && has_expired(&found) && !MUTANT(expired_certificate_loaded)) {
+    char why[WHY_BYTES] = "";
+    if (seen->error != 0) {
+        snprintf(why, sizeof(why), "%.150s: %s", seen->failed_path, err_text(seen->error));
+    } else if (has_expired(seen) && !MUTANT(expired_certificate_loaded)) {
         snprintf(why, sizeof(why), "%.150s: the certificate has expired", tls->certificate_file);
-    } else if (read && is_truncated(text_of(&found.ca))) {
+    } else if (is_truncated(text_of(&seen->ca))) {
         snprintf(why, sizeof(why), "%.150s: the last certificate is incomplete", tls->ca_file);
-    } else if (read && core_can_use(&found)) {
-        texts_take(tls, &found);
-        texts_free(&tls->refused);
-        tls->complained = false;
-    } else if (read) {
+    } else if (!core_can_use(seen)) {
         snprintf(why, sizeof(why), "not PEM, or the key is not the certificate's");
+    } else {
+        use_seen_files(tls);
+        return;
     }
-    if (why[0] != '\0') {
-        tls->complained = asked || texts_equal(&found, &tls->refused);
-        if (tls->complained) {
-            log_event(LOG_WARN, "tls.not_renewed",
-                      "certificate=%s error=\"%s\" goes_on_with=\"the previous certificate\"",
-                      tls->certificate_file, why);
-        }
-        texts_free(&tls->refused);
-        tls->refused = found;
-        found = (struct texts){0};
+    tls->complained = asked || !changed;
+    if (tls->complained) {
+        log_event(LOG_WARN, "tls.not_renewed",
+                  "certificate=%s error=\"%s\" goes_on_with=\"the previous certificate\"",
+                  tls->certificate_file, why);
     }
-    texts_free(&found);
 }
 
 static void *look_main(void *context)
@@ -376,19 +312,13 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     }
     keep_openssl_at_exit();
     struct rpc__tls *tls = mem_calloc(1, sizeof(*tls));
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&tls->wake, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    condition_init(&tls->wake);
     pthread_mutex_init(&tls->lock, NULL);
     atomic_init(&tls->generation, 1);
     tls->routes = rpc__routes_create();
     tls->ca_reloaded = options->ca_reloaded;
-    tls->texts = (struct texts){.ca = text_copy(texts->ca_pem),
-                                .certificate = text_copy(texts->certificate_pem),
-                                .key = text_copy(texts->key_pem)};
-    tls->channel_credentials = channel_credentials_of(&tls->texts);
+    tls_texts_set(&tls->watch.accepted, texts);
+    tls->channel_credentials = channel_credentials_of(&tls->watch.accepted);
     if (options->tls_files != NULL) {
         thread_begin(tls, options->tls_files, options->tls_look_ns);
     }
@@ -409,8 +339,7 @@ void rpc__tls_destroy(struct rpc__tls *tls)
         pthread_join(tls->thread, NULL);
     }
     grpc_channel_credentials_release(tls->channel_credentials);
-    texts_free(&tls->texts);
-    texts_free(&tls->refused);
+    tls_watch_deinit(&tls->watch);
     rpc__routes_destroy(tls->routes);
     free(tls->ca_file);
     free(tls->certificate_file);

@@ -2,18 +2,15 @@
 #include "gateway/redis/server/tls.h"
 
 #include "base/log.h"
-#include "base/vfs/vfs.h"
+#include "base/rpc/tls/file_watch.h"
 
 #include <openssl/err.h>
-#include <openssl/sha.h>
 #include <openssl/ssl.h>
 #include <string.h>
 
-enum { FILE_COUNT = 3, FILE_BYTES_MAX = 1024 * 1024 };
-
 static const struct rpc_tls_files *paths;
 static SSL_CTX *current;
-static uint8_t digests[FILE_COUNT][SHA256_DIGEST_LENGTH]; /* at the last attempt to load */
+static struct tls_watch watch; /* polling it costs far less than a handshake */
 
 const char *listen_tls_take_error(void)
 {
@@ -22,25 +19,6 @@ const char *listen_tls_take_error(void)
     const char *text =
         ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
     return text != NULL ? text : "unknown error";
-}
-
-/* Returns whether a file has changed. Reading them costs far less than a handshake. */
-static bool update_digests(void)
-{
-    const char *files[FILE_COUNT] = {paths->certificate, paths->key, paths->ca};
-    bool changed = false;
-    for (size_t i = 0; i < FILE_COUNT && files[i] != NULL; i++) {
-        uint8_t digest[SHA256_DIGEST_LENGTH] = {0};
-        struct buf text = {0};
-        if (vfs_read_all(vfs_system(), files[i], FILE_BYTES_MAX, &text) == 0 && text.size > 0) {
-            SHA256(text.data, text.size, digest);
-            explicit_bzero(text.data, text.size);
-        }
-        buf_deinit(&text);
-        changed |= memcmp(digests[i], digest, sizeof(digest)) != 0;
-        memcpy(digests[i], digest, sizeof(digest));
-    }
-    return changed;
 }
 
 static void configure(SSL_CTX *context)
@@ -97,13 +75,13 @@ static bool replace_context(char *why, size_t why_size)
 bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size)
 {
     paths = files;
-    update_digests();
+    (void)tls_watch_poll(&watch, paths);
     return replace_context(why, why_size);
 }
 
 SSL *listen_tls_accept(int fd)
 {
-    if (update_digests()) {
+    if (tls_watch_poll(&watch, paths)) {
         char why[512];
         if (replace_context(why, sizeof(why))) {
             log_event(LOG_INFO, "redis.tls_renewed", "file=%s", paths->certificate);

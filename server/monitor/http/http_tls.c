@@ -3,25 +3,23 @@
 #include "server/monitor/http/http_tls.h"
 
 #include "base/log.h"
-#include "base/vfs/vfs.h"
+#include "base/rpc/tls/file_watch.h"
 
 #include <arpa/inet.h>
 #include <gnutls/x509.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { FILE_BYTES_MAX = 1024 * 1024, NAME_BYTES_MAX = 1024 };
+enum { NAME_BYTES_MAX = 1024 };
 
 struct credentials {
     struct credentials *previous;
-    struct buf certificate; /* the contents of the files */
-    struct buf key;
-    struct buf ca;
     gnutls_certificate_credentials_t parsed;
 };
 
 struct http_tls {
     struct rpc_tls_files files;
+    struct tls_watch watch;
     struct credentials *newest;
 };
 
@@ -32,32 +30,7 @@ static void credentials_destroy(struct credentials *credentials)
     if (credentials->parsed != NULL) {
         gnutls_certificate_free_credentials(credentials->parsed);
     }
-    if (credentials->key.data != NULL) {
-        explicit_bzero(credentials->key.data, credentials->key.size);
-    }
-    buf_deinit(&credentials->key);
-    buf_deinit(&credentials->certificate);
-    buf_deinit(&credentials->ca);
     free(credentials);
-}
-
-static int read_files(const struct rpc_tls_files *files, struct credentials *out)
-{
-    int error = vfs_read_all(vfs_system(), files->certificate, FILE_BYTES_MAX, &out->certificate);
-    if (error == 0) {
-        error = vfs_read_all(vfs_system(), files->key, FILE_BYTES_MAX, &out->key);
-    }
-    if (error == 0 && files->ca != NULL) {
-        error = vfs_read_all(vfs_system(), files->ca, FILE_BYTES_MAX, &out->ca);
-    }
-    return error;
-}
-
-static bool same_files(const struct credentials *a, const struct credentials *b)
-{
-    return bytes_equal(buf_view(&a->certificate), buf_view(&b->certificate)) &&
-           bytes_equal(buf_view(&a->key), buf_view(&b->key)) &&
-           bytes_equal(buf_view(&a->ca), buf_view(&b->ca));
 }
 
 static gnutls_datum_t datum_of(const struct buf *bytes)
@@ -66,11 +39,11 @@ static gnutls_datum_t datum_of(const struct buf *bytes)
 }
 
 /* GnuTLS also checks that the key matches the certificate. */
-static bool parse(struct credentials *credentials, bool has_ca)
+static bool parse(struct credentials *credentials, const struct tls_texts *texts, bool has_ca)
 {
-    const gnutls_datum_t certificate = datum_of(&credentials->certificate);
-    const gnutls_datum_t key = datum_of(&credentials->key);
-    const gnutls_datum_t ca = datum_of(&credentials->ca);
+    const gnutls_datum_t certificate = datum_of(&texts->certificate);
+    const gnutls_datum_t key = datum_of(&texts->key);
+    const gnutls_datum_t ca = datum_of(&texts->ca);
     if (certificate.size == 0 || key.size == 0 || (has_ca && ca.size == 0) ||
         gnutls_certificate_allocate_credentials(&credentials->parsed) != 0 ||
         gnutls_certificate_set_x509_key_mem(credentials->parsed, &certificate, &key,
@@ -83,16 +56,16 @@ static bool parse(struct credentials *credentials, bool has_ca)
 
 static int reload(struct http_tls *tls)
 {
+    (void)tls_watch_poll(&tls->watch, &tls->files);
+    if (tls->watch.seen.error != 0 || tls_watch_is_current(&tls->watch)) {
+        return tls->watch.seen.error;
+    }
     struct credentials *next = mem_calloc(1, sizeof(*next));
-    int error = read_files(&tls->files, next);
-    bool unchanged = error == 0 && tls->newest != NULL && same_files(next, tls->newest);
-    if (error == 0 && !unchanged && !parse(next, tls->files.ca != NULL)) {
-        error = ERR_INVALID;
-    }
-    if (error != 0 || unchanged) {
+    if (!parse(next, &tls->watch.seen, tls->files.ca != NULL)) {
         credentials_destroy(next);
-        return error;
+        return ERR_INVALID;
     }
+    tls_watch_accept(&tls->watch);
     next->previous = tls->newest;
     tls->newest = next;
     return 0;
@@ -104,7 +77,7 @@ int http_tls_open(const struct rpc_tls_files *files, struct http_tls **out)
     tls->files = *files;
     int error = reload(tls);
     if (error != 0) {
-        free(tls);
+        http_tls_close(tls);
         return error;
     }
     *out = tls;
@@ -113,11 +86,15 @@ int http_tls_open(const struct rpc_tls_files *files, struct http_tls **out)
 
 void http_tls_close(struct http_tls *tls)
 {
-    while (tls != NULL && tls->newest != NULL) {
+    if (tls == NULL) {
+        return;
+    }
+    while (tls->newest != NULL) {
         struct credentials *credentials = tls->newest;
         tls->newest = credentials->previous;
         credentials_destroy(credentials);
     }
+    tls_watch_deinit(&tls->watch);
     free(tls);
 }
 
