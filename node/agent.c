@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
+#include "base/rpc/tls/file_watch.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
 #include "server/server_limits.h"
@@ -15,7 +16,7 @@
 #include <stdarg.h>
 #include <unistd.h>
 
-enum { PEM_BYTES_MAX = 1024 * 1024, PRIORITY_DEFAULT = 10 };
+enum { PRIORITY_DEFAULT = 10 };
 #define WARN_NS (30 * NS_PER_S)
 
 void agent__fail(struct agent *agent, enum server_exit code, const char *format, ...)
@@ -133,19 +134,14 @@ static bool prepare_process(struct agent *agent)
 
 static bool open_rpc(struct agent *agent)
 {
-    const char *paths[] = {agent->tls.ca, agent->tls.certificate, agent->tls.key};
-    struct buf texts[3] = {0};
+    struct tls_texts texts = {0};
     struct rpc_options options = rpc_options_default();
-    int error = 0;
-    for (size_t i = 0; i < 3 && paths[i] != NULL && error == 0; i++) {
-        error = vfs_read_all(vfs_system(), paths[i], PEM_BYTES_MAX, &texts[i]);
-        buf_append(&texts[i], "", 1);
-        if (error != 0) {
-            agent__fail(agent, SERVER_EXIT_USAGE, "cannot read %s: %s", paths[i], err_text(error));
-        }
+    int error = agent->tls.ca != NULL ? tls_texts_read(&agent->tls, &texts) : 0;
+    if (error != 0) {
+        agent__fail(agent, SERVER_EXIT_USAGE, "cannot read %s: %s", texts.failed_path,
+                    err_text(error));
     }
-    const struct rpc_tls tls = {(const char *)texts[0].data, (const char *)texts[1].data,
-                                (const char *)texts[2].data};
+    const struct rpc_tls tls = tls_texts_view(&texts);
     options.queue_count = server_limits_rpc_threads();
     if (agent->tls.ca != NULL) {
         options.tls = &tls;
@@ -155,9 +151,7 @@ static bool open_rpc(struct agent *agent)
     if (error == 0 && (error = rpc_create(&options, &agent->rpc)) != 0) {
         agent__fail(agent, SERVER_EXIT_FAILURE, "cannot start: %s", err_text(error));
     }
-    for (size_t i = 0; i < 3; i++) {
-        buf_deinit(&texts[i]);
-    }
+    tls_texts_deinit(&texts);
     return error == 0;
 }
 

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
+#include "base/rpc/tls/file_watch.h"
 #include "base/interpose/server_abseil.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
@@ -27,7 +28,6 @@
 #include <unistd.h>
 
 enum {
-    PEM_BYTES_MAX = 1024 * 1024,
     WHY_BYTES = 512,
     ELECTION_TICKS_MIN = 5,
     SEGMENT_BYTES_MIN = 64 * 1024, /* wal.h */
@@ -534,39 +534,25 @@ static int stop_wait(struct server *server, struct node *node)
     return number;
 }
 
-static bool pem_read(const char *flag, const char *path, char **out)
-{
-    struct buf text = {0};
-    int error = vfs_read_all(vfs_system(), path, PEM_BYTES_MAX, &text);
-    if (error != 0) {
-        server_main_complain("--%s=%s: %s", flag, path, err_text(error));
-        return false;
-    }
-    buf_append(&text, "", 1);
-    *out = (char *)text.data;
-    return true;
-}
-
 static enum server_exit rpc_open(struct server *server)
 {
     struct server_settings *s = &server->settings;
     struct rpc_options options = rpc_options_default();
     options.queue_count =
         s->rpc_threads != 0 ? (uint32_t)s->rpc_threads : server_limits_rpc_threads();
-    char *ca = NULL;
-    char *certificate = NULL;
-    char *key = NULL;
+    struct tls_texts texts = {0};
     struct rpc_tls tls;
     const struct rpc_tls_files files = {s->tls_ca, s->tls_certificate, s->tls_key};
     enum server_exit code = SERVER_EXIT_OK;
     if (s->tls_ca != NULL) {
-        if (!pem_read("tls-ca", s->tls_ca, &ca) ||
-            !pem_read("tls-cert", s->tls_certificate, &certificate) ||
-            !pem_read("tls-key", s->tls_key, &key)) {
+        if (tls_texts_read(&files, &texts) != 0) {
+            const char *path = texts.failed_path;
+            const char *flag = path == files.ca ? "ca" : path == files.certificate ? "cert" : "key";
+            server_main_complain("--tls-%s=%s: %s", flag, path, err_text(texts.error));
             code = SERVER_EXIT_USAGE;
             goto out;
         }
-        tls = (struct rpc_tls){ca, certificate, key};
+        tls = tls_texts_view(&texts);
         options.tls = &tls;
         options.tls_files = &files;
         options.ca_reloaded = tls_trust_reloaded;
@@ -585,9 +571,7 @@ static enum server_exit rpc_open(struct server *server)
         code = SERVER_EXIT_FAILURE;
     }
 out:
-    free(key);
-    free(certificate);
-    free(ca);
+    tls_texts_deinit(&texts);
     return code;
 }
 
