@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Generator, Iterable
 from functools import partial
 from typing import Any
 
-from . import _library
+from . import _library, _requests
 from ._async_watch import AsyncWatch
 from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
 from ._client import Path, to_login, to_options
@@ -23,33 +23,14 @@ from ._connection import ROOM_RETRY_S, Connection
 from ._connector import Connector, check_opened
 from ._election import Leader, Observer, read_leader
 from ._errors import Code, NotDone
-from ._library import Command, Login, Options, Update
+from ._library import Command, Login, Options
 from ._lock import AsyncLock
+from ._requests import Request, T, to_command
 from ._scan import FINAL, Scan, to_scan_options
-from ._txn import Step, pack, to_outcome
+from ._txn import Step
 from ._waiting import SLICE_S, DaemonExecutor, cleanup_timeout, in_background
 from ._watch import OutageReporter, Watch, to_watch_options
-from ._words import (
-    Answer,
-    Duration,
-    Row,
-    Text,
-    not_done,
-    to_command,
-    to_counter,
-    to_get,
-    to_key,
-    to_keys,
-    to_ms,
-    to_put,
-    to_row,
-    to_rows,
-    to_seconds,
-    to_ttl,
-    to_ttl_ms,
-    to_update,
-    to_version,
-)
+from ._words import Answer, Duration, Row, Text, not_done, to_key, to_keys, to_ms, to_rows, to_seconds
 
 SCAN_THREADS_MAX = 8  # those that wait for rows; commands need none
 PUTS_IN_FLIGHT = 512  # of one put_many
@@ -120,9 +101,7 @@ class AsyncClient:
         self, key: Text, *, with_ttl: bool = False, max_staleness: Duration | None = None, timeout: Duration | None = None
     ) -> Row | None:
         """Returns the row, or None if the key does not exist: row = await db.get("name")"""
-        key = to_key(key)
-        op, staleness_ms = to_get(with_ttl, max_staleness)
-        return to_row(key, await self._run(op, key, b"", staleness_ms, timeout), with_ttl)
+        return await self._run(_requests.get(key, with_ttl, max_staleness), timeout)
 
     async def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently: name, mail = await db.get_many(["user:7:name", "user:7:mail"])"""
@@ -150,8 +129,7 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> int:
         """Sets the value and returns the key's new version: await db.put("name", "value", ttl=30)"""
-        op, argument = to_put(value, ttl, keep_ttl)
-        return to_version(_library.PUT, await self._run(op, key, argument, 0, timeout))
+        return await self._run(_requests.put(key, value, ttl, keep_ttl), timeout)
 
     async def incr(
         self,
@@ -163,31 +141,28 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> int:
         """Atomically adds `delta` to a counter and returns the new value. See Client.incr."""
-        return to_counter(await self._run(_library.INCR, key, to_update(b"", ttl, keep_ttl, delta), 0, timeout))
+        return await self._run(_requests.incr(key, delta, ttl, keep_ttl), timeout)
 
     async def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Returns whether the key exists, without transferring its value. See Client.exists."""
-        key = to_key(key)
-        answer = await self._run(_library.TTL, key, b"", 0, timeout)
-        if answer.code == Code.UNSUPPORTED:  # servers of version 0.1
-            answer = await self._run(_library.GET, key, b"", 0, timeout)
-        return to_row(key, answer) is not None
+        found = await self._run(_requests.exists(key), timeout)
+        return found if found is not None else await self._run(_requests.get(key), timeout) is not None
 
     async def put_many(
         self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None
     ) -> list[int]:
         """Writes a mapping or (key, value) pairs concurrently, and returns their versions. See Client.put_many."""
         puts = Puts(items)
-        to_put(b"", ttl, keep_ttl)  # validates the options
+        _requests.put(b"", b"", ttl, keep_ttl)  # validates the options
         timeout_s = self._seconds(timeout)
         await self._connected()
         rows = iter(puts.rows.items())
 
         async def write() -> None:
             while not puts.failed and (row := next(rows, None)) is not None:
-                op, argument = to_put(row[1], ttl, keep_ttl)
+                request = _requests.put(*row, ttl, keep_ttl)
                 try:
-                    puts.record(row[0], await self._run(op, row[0], argument, 0, timeout_s))
+                    await self._run((*request[:-1], partial(puts.record, row[0])), timeout_s)
                 except NotDone as error:
                     puts.record(row[0], Answer(_library.NOT_DONE, error.code, 0, b""))
 
@@ -196,11 +171,11 @@ class AsyncClient:
 
     async def append(self, key: Text, value: Text, *, timeout: Duration | None = None) -> int:
         """Appends to the value and returns the key's new version: await db.append("log", "paid;")"""
-        return to_version(_library.APPEND, await self._run(_library.APPEND, key, value, 0, timeout))
+        return await self._run(_requests.append(key, value), timeout)
 
     async def delete(self, key: Text, *, timeout: Duration | None = None) -> None:
         """Deletes the key. A missing key is not an error: await db.delete("name")"""
-        to_version(_library.DELETE, await self._run(_library.DELETE, key, b"", 0, timeout))
+        await self._run(_requests.delete(key), timeout)
 
     async def cas(
         self,
@@ -216,39 +191,37 @@ class AsyncClient:
 
         await db.cas("name", "first", version=0)
         """
-        update = to_update(value, ttl, keep_ttl)
-        return to_version(_library.CAS, await self._run(_library.CAS_EX, key, update, version, timeout))
+        return await self._run(_requests.cas(key, value, version, ttl, keep_ttl), timeout)
 
     async def ttl(self, key: Text, *, timeout: Duration | None = None) -> float | None:
         """Returns the TTL in seconds (math.inf: no TTL; None: no such key): await db.ttl("session")"""
-        return to_ttl(await self._run(_library.TTL, key, b"", 0, timeout))
+        return await self._run(_requests.ttl(key), timeout)
 
     async def touch(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> int:
         """Sets the key's TTL in seconds; see Client.touch: await db.touch("session", 30)"""
-        return to_version(_library.TOUCH, await self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
+        return await self._run(_requests.touch(key, ttl), timeout)
 
     async def persist(self, key: Text, *, timeout: Duration | None = None) -> int:
         """Removes the key's TTL; see Client.persist: await db.persist("session")"""
-        return to_version(_library.PERSIST, await self._run(_library.PERSIST, key, b"", 0, timeout))
+        return await self._run(_requests.persist(key), timeout)
 
     async def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
         """Runs an atomic transaction; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
-        key, packed = pack(steps)
-        return to_outcome(steps, await self._run(_library.TXN, key, packed, 0, timeout))
+        return await self._run(_requests.txn(steps), timeout)
 
-    async def _run(self, op: int, key: Text, value: Text | Update, version: int, timeout: Duration | None) -> Answer:
+    async def _run(self, request: Request[T], timeout: Duration | None) -> T:
         timeout_s = self._seconds(timeout)
-        command = to_command(op, key, value, version, timeout_s)
+        command, decode = to_command(request, timeout_s), request[-1]
         await self._connected()
         answer: asyncio.Future[Answer] = self._loop.create_future()
         waiting = Waiting(command, answer, self._loop.time() + timeout_s)
         self._waiting.append(waiting)
         self._start_waiting()
         if waiting.started:
-            return await answer
+            return decode(await answer)
         timer = self._loop.call_at(waiting.end, self._out_of_time, waiting)
         try:
-            return await answer
+            return decode(await answer)
         finally:
             timer.cancel()
 

@@ -7,25 +7,13 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from . import _library
+from . import _library, _requests
 from ._connection import Connection
 from ._errors import REASONS, Code, Incomplete, NotDone, Unknown
 from ._library import DeletionOptions, DeletionProgress
 from ._resource import Resource
 from ._waiting import SLICE_S
-from ._words import (
-    Answer,
-    Duration,
-    Text,
-    not_done,
-    to_bytes,
-    to_command,
-    to_key,
-    to_ms,
-    to_put,
-    to_value,
-    to_version,
-)
+from ._words import Answer, Duration, Text, not_done, to_bytes, to_key, to_ms, to_value, to_version
 
 Items = Mapping[Any, Text] | Iterable[tuple[Text, Text]]
 Progress = Callable[[int], object]
@@ -60,9 +48,9 @@ class Puts:
 
         sent = 0
         for key, value in self.rows.items():
-            op, argument = to_put(value, ttl, keep_ttl)
+            command = _requests.to_command(_requests.put(key, value, ttl, keep_ttl), timeout_s)
             try:
-                code = connection.start_when_room(to_command(op, key, argument, 0, timeout_s), partial(done, key), timeout_s)
+                code = connection.start_when_room(command, partial(done, key), timeout_s)
             except NotDone as error:
                 code = error.code
             if code != Code.OK:
@@ -80,7 +68,7 @@ class Puts:
         unsent = NotDone("put was not sent, because an earlier one failed", Code.CANCELED)
         for key in self.rows:
             try:
-                to_version(_library.PUT, self.answers[key])
+                to_version("put", self.answers[key])
             except KeyError:
                 errors[key] = unsent
             except (NotDone, Unknown) as error:

@@ -10,41 +10,20 @@ from collections.abc import Iterable, Iterator
 from queue import SimpleQueue
 from typing import Union
 
-from . import _library
+from . import _library, _requests
 from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
 from ._connection import Connection
 from ._connector import Connector
 from ._election import Leader, Observer, read_leader
 from ._errors import Code
-from ._library import Login, Options, Update
+from ._library import Login, Options
 from ._lock import Lock
+from ._requests import Request, T, to_command
 from ._scan import Scan, to_scan_options
-from ._txn import Step, pack, to_outcome
+from ._txn import Step
 from ._waiting import in_background
 from ._watch import OutageReporter, Watch, to_watch_options
-from ._words import (
-    Answer,
-    Duration,
-    Row,
-    Text,
-    not_done,
-    to_bytes,
-    to_command,
-    to_count,
-    to_counter,
-    to_get,
-    to_key,
-    to_keys,
-    to_ms,
-    to_put,
-    to_row,
-    to_rows,
-    to_seconds,
-    to_ttl,
-    to_ttl_ms,
-    to_update,
-    to_version,
-)
+from ._words import Answer, Duration, Row, Text, to_count, to_key, to_keys, to_ms, to_rows, to_seconds
 
 Path = Union[str, "os.PathLike[str]"]
 
@@ -130,9 +109,7 @@ class Client:
 
         With `max_staleness`, the nearest replica answers, and may miss the writes of that many seconds.
         """
-        key = to_key(key)
-        op, staleness_ms = to_get(with_ttl, max_staleness)
-        return to_row(key, self._run(op, key, b"", staleness_ms, timeout), with_ttl)
+        return self._run(_requests.get(key, with_ttl, max_staleness), timeout)
 
     def get_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> list[Row | None]:
         """Reads several keys concurrently and returns a row or None for each. For an atomic read, use snapshot.
@@ -172,8 +149,7 @@ class Client:
 
         With `keep_ttl`, a key that has a TTL keeps it, and `ttl` applies only to a key without one.
         """
-        op, argument = to_put(value, ttl, keep_ttl)
-        return to_version(_library.PUT, self._run(op, key, argument, 0, timeout))
+        return self._run(_requests.put(key, value, ttl, keep_ttl), timeout)
 
     def incr(
         self,
@@ -190,15 +166,12 @@ class Client:
 
         The key keeps its TTL unless you pass `ttl`; see put. Raises NotDone with Code.NOT_INTEGER or Code.OVERFLOW.
         """
-        return to_counter(self._run(_library.INCR, key, to_update(b"", ttl, keep_ttl, delta), 0, timeout))
+        return self._run(_requests.incr(key, delta, ttl, keep_ttl), timeout)
 
     def exists(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Returns whether the key exists, without transferring its value."""
-        key = to_key(key)
-        answer = self._run(_library.TTL, key, b"", 0, timeout)
-        if answer.code == Code.UNSUPPORTED:  # servers of version 0.1
-            answer = self._run(_library.GET, key, b"", 0, timeout)
-        return to_row(key, answer) is not None
+        found = self._run(_requests.exists(key), timeout)
+        return found if found is not None else self._run(_requests.get(key), timeout) is not None
 
     def put_many(
         self, items: Items, *, ttl: Duration | None = None, keep_ttl: bool = False, timeout: Duration | None = None
@@ -218,14 +191,14 @@ class Client:
 
         db.append("log", "one more line\\n")
         """
-        return to_version(_library.APPEND, self._run(_library.APPEND, key, value, 0, timeout))
+        return self._run(_requests.append(key, value), timeout)
 
     def delete(self, key: Text, *, timeout: Duration | None = None) -> None:
         """Deletes the key. A missing key is not an error.
 
         db.delete("name")
         """
-        to_version(_library.DELETE, self._run(_library.DELETE, key, b"", 0, timeout))
+        self._run(_requests.delete(key), timeout)
 
     def cas(
         self,
@@ -247,8 +220,7 @@ class Client:
 
         Like put, it removes the key's TTL unless you pass `ttl` or `keep_ttl`.
         """
-        update = to_update(value, ttl, keep_ttl)
-        return to_version(_library.CAS, self._run(_library.CAS_EX, key, update, version, timeout))
+        return self._run(_requests.cas(key, value, version, ttl, keep_ttl), timeout)
 
     def ttl(self, key: Text, *, timeout: Duration | None = None) -> float | None:
         """Returns the remaining TTL in seconds, math.inf if the key has no TTL, or None if it does not exist.
@@ -256,21 +228,21 @@ class Client:
         db.put("session", "1", ttl=30)
         db.ttl("session")  # 29.998
         """
-        return to_ttl(self._run(_library.TTL, key, b"", 0, timeout))
+        return self._run(_requests.ttl(key), timeout)
 
     def touch(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> int:
         """Makes the key expire `ttl` seconds from now, replacing any earlier TTL. Returns the new version.
 
         db.touch("session", 30)  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
-        return to_version(_library.TOUCH, self._run(_library.TOUCH, key, b"", to_ttl_ms(ttl), timeout))
+        return self._run(_requests.touch(key, ttl), timeout)
 
     def persist(self, key: Text, *, timeout: Duration | None = None) -> int:
         """Removes the key's TTL and returns its version.
 
         db.persist("session")  # raises NotDone with Code.NOT_FOUND when there is no such key
         """
-        return to_version(_library.PERSIST, self._run(_library.PERSIST, key, b"", 0, timeout))
+        return self._run(_requests.persist(key), timeout)
 
     def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
         """Runs a transaction: if all conditions hold, applies all changes atomically. It is fastest when the keys share
@@ -286,18 +258,17 @@ class Client:
         Raises ConditionFailed if a condition does not hold. Conditions see the rows as they were before the
         transaction.
         """
-        key, packed = pack(steps)
-        return to_outcome(steps, self._run(_library.TXN, key, packed, 0, timeout))
+        return self._run(_requests.txn(steps), timeout)
 
-    def _run(self, op: int, key: Text, value: Text | Update, version: int, timeout: Duration | None) -> Answer:
+    def _run(self, request: Request[T], timeout: Duration | None) -> T:
         timeout_s = self._seconds(timeout)
-        command = to_command(op, key, value, version, timeout_s)
+        command, decode = to_command(request, timeout_s), request[-1]
         answers: SimpleQueue[Answer] = SimpleQueue()
         connection = self._connection
         code = connection.start_when_room(command, answers.put, timeout_s)
         if code != Code.OK:
-            return Answer(_library.NOT_DONE, code, 0, b"")
-        return connection.wait(answers.get, timeout_s)  # the library answers by the deadline
+            return decode(Answer(_library.NOT_DONE, code, 0, b""))
+        return decode(connection.wait(answers.get, timeout_s))  # the library answers by the deadline
 
     # ---- rows
 

@@ -17,9 +17,6 @@ TTL_MS_MAX = 100 * 365 * 24 * 60 * 60 * 1000
 ERROR_TEXT_BYTES = 256
 
 DONE, NOT_DONE, UNKNOWN = 0, 1, 2
-GET, PUT, APPEND, DELETE, CAS, TXN = 1, 2, 3, 4, 5, 6
-PUT_TTL, TTL, TOUCH, PERSIST = 7, 8, 9, 10
-INCR, PUT_EX, CAS_EX, GET_EX, GET_STALE = 12, 13, 14, 15, 16
 READ_POLICIES = ("auto", "leader", "followers")  # in the order of enum skv_read_policy
 
 

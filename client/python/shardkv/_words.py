@@ -1,7 +1,6 @@
 """What people write, as the C library takes it; and its answers, as people read them."""
 from __future__ import annotations
 
-import ctypes
 import math
 import numbers
 from collections.abc import Iterable
@@ -10,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple, Union
 
 from . import _library
 from ._errors import REASONS, Code, NotDone, Unknown, VersionMismatch
-from ._library import Command, Update
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -20,18 +18,6 @@ else:
 Text = Union[str, ReadableBuffer]
 Duration = Union[float, timedelta]  # a number is in seconds
 TIMEOUT_S_MAX = (2**32 - 1) // 1000
-NAMES = {
-    _library.GET: "get",
-    _library.PUT: "put",
-    _library.APPEND: "append",
-    _library.DELETE: "delete",
-    _library.CAS: "cas",
-    _library.PUT_TTL: "put",
-    _library.TTL: "ttl",
-    _library.TOUCH: "touch",
-    _library.PERSIST: "persist",
-    _library.INCR: "incr",
-}
 
 
 class _Row(NamedTuple):
@@ -138,46 +124,14 @@ def to_ttl_ms(ttl: Duration) -> int:
     return to_ms(to_seconds("ttl", ttl, _library.TTL_MS_MAX // 1000))
 
 
-def to_update(value: Text, ttl: Duration | None, keep_ttl: bool, delta: int = 0) -> Update:
-    value_bytes = to_value(value)
-    return Update(value_bytes, len(value_bytes), to_delta(delta), 0 if ttl is None else to_ttl_ms(ttl), bool(keep_ttl))
-
-
-def to_get(with_ttl: bool, max_staleness: Duration | None) -> tuple[int, int]:
-    """Returns the operation and the staleness in milliseconds, rounded down."""
-    if max_staleness is None or max_staleness in (0, timedelta()):
-        return _library.GET_EX if with_ttl else _library.GET, 0
-    if with_ttl:
-        raise ValueError("with_ttl cannot be combined with max_staleness: only the leader reports TTLs")
-    return _library.GET_STALE, int(to_seconds("max_staleness", max_staleness) * 1000)
-
-
-def to_put(value: Text, ttl: Duration | None, keep_ttl: bool) -> tuple[int, Text | Update]:
-    """Returns the operation and its argument. A plain put skips the cost of an Update."""
-    return (_library.PUT, value) if ttl is None and not keep_ttl else (_library.PUT_EX, to_update(value, ttl, keep_ttl))
-
-
-def to_command(op: int, key: Text, value: Text | Update, version: int, timeout_s: float) -> Command:
-    """Everything is checked here, before anything is sent."""
-    key_bytes = to_key(key)
-    version = to_count("version", version)
-    if isinstance(value, Update):
-        command = Command(op, key_bytes, len(key_bytes), ctypes.addressof(value), ctypes.sizeof(value), version, to_ms(timeout_s))
-        command.update = value  # keeps it alive
-        return command
-    value_bytes = to_bytes("steps", value) if op == _library.TXN else to_value(value)
-    return Command(op, key_bytes, len(key_bytes), value_bytes, len(value_bytes), version, to_ms(timeout_s))
-
-
 def not_done(what: str, code: int, why: bytes = b"") -> NotDone:
     """`why`: what the servers said, if they did."""
     reason = why.decode(errors="replace") or REASONS.get(Code(code), "no reason is known: try again")
     return NotDone(f"{what} was not done: {reason}", code)
 
 
-def to_version(op: int, answer: Answer) -> int:
+def to_version(name: str, answer: Answer) -> int:
     """The key's version after the command, or the exception that says how it ended."""
-    name = NAMES[op]
     if answer.outcome == _library.UNKNOWN:
         raise Unknown(
             f"{name} may have been executed, or may be executed later: no response arrived in time; read the key to check",
@@ -191,12 +145,8 @@ def to_version(op: int, answer: Answer) -> int:
     return answer.version
 
 
-def to_counter(answer: Answer) -> int:
-    return ctypes.c_int64(to_version(_library.INCR, answer)).value
-
-
 def to_row(key: bytes, answer: Answer, with_ttl: bool = False) -> Row | None:
-    version = to_version(_library.GET, answer)
+    version = to_version("get", answer)
     if answer.code == Code.NOT_FOUND:
         return None
     if not with_ttl:
@@ -214,10 +164,3 @@ def to_keys(keys: Iterable[Text]) -> list[bytes]:
 
 def to_rows(keys: list[bytes], answers: list[Answer]) -> list[Row | None]:
     return [to_row(key, answer) for key, answer in zip(keys, answers)]
-
-
-def to_ttl(answer: Answer) -> float | None:
-    to_version(_library.TTL, answer)
-    if answer.code == Code.NOT_FOUND:
-        return None
-    return int(answer.value) / 1000 if answer.value else math.inf
