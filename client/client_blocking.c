@@ -3,6 +3,7 @@
 #include "client/client_internal.h"
 
 #include "base/assert.h"
+#include "proto/operations.h"
 #include <semaphore.h>
 #include <stdlib.h>
 
@@ -57,72 +58,35 @@ static int run_on_key(struct skv_client *client, enum skv_op op, struct bytes ke
     return client__run(client, &command, result);
 }
 
-int skv_get(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
-            struct skv_result *result)
-{
-    return run_on_key(client, SKV_GET, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
-}
+/* Defines skv_get, skv_put and the other functions of the table in proto/operations.h. Each kind of
+ * arguments in the table supplies the value, `expected`, and the parameters after `key`. */
+#define DEFINE(word, op, value, expected, ...)                                                     \
+    int skv_##word(struct skv_client *client, const void *key, __VA_ARGS__, uint32_t timeout_ms,   \
+                   struct skv_result *result)                                                      \
+    {                                                                                              \
+        return run_on_key(client, op, bytes_of(key, key_size), value, expected, timeout_ms,        \
+                          result);                                                                 \
+    }
+#define DEFINE_KEY(word, op)     DEFINE(word, op, BYTES_EMPTY, 0, size_t key_size)
+#define DEFINE_KEY_TTL(word, op) DEFINE(word, op, BYTES_EMPTY, ttl_ms, size_t key_size, uint64_t ttl_ms)
+#define DEFINE_KEY_VALUE(word, op)                                                                 \
+    DEFINE(word, op, bytes_of(value, value_size), 0, size_t key_size, const void *value,           \
+           size_t value_size)
+#define DEFINE_KEY_VERSION_VALUE(word, op)                                                         \
+    DEFINE(word, op, bytes_of(value, value_size), expected, size_t key_size, uint64_t expected,    \
+           const void *value, size_t value_size)
+#define DEFINE_KEY_TTL_VALUE(word, op)                                                             \
+    DEFINE(word, op, bytes_of(value, value_size), ttl_ms, size_t key_size, const void *value,      \
+           size_t value_size, uint64_t ttl_ms)
+#define FUNCTION(NAME, number, word, Method, access, arguments, level, others, help, more)         \
+    DEFINE_##arguments(word, SKV_##NAME)
+OPERATIONS(FUNCTION)
 
 int skv_get_stale(struct skv_client *client, const void *key, size_t key_size,
                   uint64_t max_staleness_ms, uint32_t timeout_ms, struct skv_result *result)
 {
     return run_on_key(client, SKV_GET_STALE, bytes_of(key, key_size), BYTES_EMPTY, max_staleness_ms,
                       timeout_ms, result);
-}
-
-int skv_put(struct skv_client *client, const void *key, size_t key_size, const void *value,
-            size_t value_size, uint32_t timeout_ms, struct skv_result *result)
-{
-    return run_on_key(client, SKV_PUT, bytes_of(key, key_size), bytes_of(value, value_size), 0,
-                      timeout_ms, result);
-}
-
-int skv_append(struct skv_client *client, const void *key, size_t key_size, const void *value,
-               size_t value_size, uint32_t timeout_ms, struct skv_result *result)
-{
-    return run_on_key(client, SKV_APPEND, bytes_of(key, key_size), bytes_of(value, value_size), 0,
-                      timeout_ms, result);
-}
-
-int skv_delete(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
-               struct skv_result *result)
-{
-    return run_on_key(client, SKV_DELETE, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms,
-                      result);
-}
-
-int skv_cas(struct skv_client *client, const void *key, size_t key_size, uint64_t expected,
-            const void *value, size_t value_size, uint32_t timeout_ms, struct skv_result *result)
-{
-    return run_on_key(client, SKV_CAS, bytes_of(key, key_size), bytes_of(value, value_size),
-                      expected, timeout_ms, result);
-}
-
-int skv_put_ttl(struct skv_client *client, const void *key, size_t key_size, const void *value,
-                size_t value_size, uint64_t ttl_ms, uint32_t timeout_ms, struct skv_result *result)
-{
-    return run_on_key(client, SKV_PUT_TTL, bytes_of(key, key_size), bytes_of(value, value_size),
-                      ttl_ms, timeout_ms, result);
-}
-
-int skv_touch(struct skv_client *client, const void *key, size_t key_size, uint64_t ttl_ms,
-              uint32_t timeout_ms, struct skv_result *result)
-{
-    return run_on_key(client, SKV_TOUCH, bytes_of(key, key_size), BYTES_EMPTY, ttl_ms, timeout_ms,
-                      result);
-}
-
-int skv_persist(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
-                struct skv_result *result)
-{
-    return run_on_key(client, SKV_PERSIST, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms,
-                      result);
-}
-
-int skv_ttl(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
-            struct skv_result *result)
-{
-    return run_on_key(client, SKV_TTL, bytes_of(key, key_size), BYTES_EMPTY, 0, timeout_ms, result);
 }
 
 static struct skv_ttl_options ttl_or_default(const struct skv_ttl_options *ttl)

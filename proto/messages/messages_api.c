@@ -11,6 +11,10 @@
 
 #define TAG(message, field) shardkv_api_v1_##message##_##field##_tag
 
+#define CHECK_KIND(NAME, word, path, server, needs, whom)                                          \
+    static_assert(MSG_##NAME == TAG(Operation, word), "order the methods as in Operation");
+METHODS_API_SINGLE_KEY(CHECK_KIND)
+
 enum { FIELD_OVERHEAD_BYTES = 11, RESULT_FIELD_COUNT = 8 };
 
 /* Iterates over the fields of one message. */
@@ -127,7 +131,7 @@ static int decode_oneof(struct bytes input, struct msg_api_operation *out)
 {
     struct fields fields = fields_of(input);
     while (next_field(&fields)) {
-        if (fields.tag <= TAG(Operation, persist)) {
+        if (fields.tag < MSG_API_IF_VERSION) {
             keep_error(&fields,
                        merge_request(as_bytes(&fields), (enum msg_api_kind)fields.tag, out));
         }

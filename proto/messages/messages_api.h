@@ -5,20 +5,15 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/methods.h"
 
 enum { MSG_API_BATCH_MAX = 4096 };
 
+#define MSG_API_KIND(NAME, word, path, server, needs, whom) MSG_##NAME,
 enum msg_api_kind {
     MSG_API_NONE = 0, /* the oneof is not set, or is set to a field of a later version */
-    /* The field numbers of the message Operation. */
-    MSG_API_GET = 1,
-    MSG_API_PUT = 2,
-    MSG_API_APPEND = 3,
-    MSG_API_DELETE = 4,
-    MSG_API_COMPARE_AND_SET = 5,
-    MSG_API_INCREMENT = 6,
-    MSG_API_TOUCH = 7,
-    MSG_API_PERSIST = 8,
+    /* MSG_API_GET and so on. Their values are the field numbers of the message Operation. */
+    METHODS_API_SINGLE_KEY(MSG_API_KIND)
     /* The tests of a Condition. `exists: false` is version 0. */
     MSG_API_IF_VERSION,
     MSG_API_IF_VALUE,

@@ -5,7 +5,7 @@
 
 enum { REQUEST_ID_BYTES_MAX = 64 };
 
-static const enum skv_op COMMAND_OF_KIND[] = {
+static const enum skv_op COMMAND_OF_KIND[MSG_API_IF_VERSION] = {
     [MSG_API_GET] = SKV_GET_EX,
     [MSG_API_PUT] = SKV_PUT_EX,
     [MSG_API_APPEND] = SKV_APPEND,
@@ -107,7 +107,7 @@ void api_operation_start(struct api_operation *operation)
                         &status);
         return;
     }
-    ASSERT(request->kind <= MSG_API_PERSIST);
+    ASSERT(request->kind < MSG_API_IF_VERSION);
     struct skv_update update = {.value = request->value.data,
                                 .value_size = request->value.size,
                                 .delta = request->delta,

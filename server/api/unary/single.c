@@ -1,4 +1,4 @@
-/* The calls on one key: Get, Put, Append, Delete, CompareAndSet, Increment, Touch and Persist. */
+/* The calls on one key, which METHODS_API_SINGLE_KEY lists. */
 #include "server/api/unary/call.h"
 
 #include "base/interpose/server_writes.h"

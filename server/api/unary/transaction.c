@@ -8,6 +8,17 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+/* 0: a transaction cannot contain the operation. */
+static const enum txn_step_kind STEP_OF_KIND[MSG_API_IF_EXISTS + 1] = {
+    [MSG_API_PUT] = TXN_PUT,
+    [MSG_API_APPEND] = TXN_APPEND,
+    [MSG_API_DELETE] = TXN_DELETE,
+    [MSG_API_INCREMENT] = TXN_INCR,
+    [MSG_API_IF_VERSION] = TXN_IF_VERSION,
+    [MSG_API_IF_VALUE] = TXN_IF_VALUE,
+    [MSG_API_IF_EXISTS] = TXN_IF_PRESENT,
+};
+
 struct decimal {
     char text[sizeof("-9223372036854775808")];
 };
@@ -24,42 +35,21 @@ static void blame_step(struct rpc_status *status, uint64_t index)
 static bool make_step(const struct msg_api_operation *operation, struct decimal *delta,
                       struct txn_step *out)
 {
-    *out = (struct txn_step){
-        .key = operation->key, .value = operation->value, .ttl_ms = operation->ttl_ms};
-    switch (operation->kind) {
-    case MSG_API_IF_VERSION:
-        out->kind = TXN_IF_VERSION;
+    *out = (struct txn_step){.kind = STEP_OF_KIND[operation->kind],
+                             .key = operation->key,
+                             .value = operation->value,
+                             .ttl_ms = operation->ttl_ms};
+    if (out->kind == TXN_IF_VERSION) {
         out->version = operation->version;
-        return true;
-    case MSG_API_IF_VALUE:
-        out->kind = TXN_IF_VALUE;
-        return true;
-    case MSG_API_IF_EXISTS:
-        out->kind = TXN_IF_PRESENT;
-        return true;
-    case MSG_API_PUT:
+    } else if (out->kind == TXN_PUT) {
         out->kind = operation->ttl_ms != 0 ? TXN_PUT_TTL : TXN_PUT;
         out->kind = operation->keep_ttl ? TXN_PUT_KEEP_TTL : out->kind;
-        return true;
-    case MSG_API_APPEND:
-        out->kind = TXN_APPEND;
-        return true;
-    case MSG_API_DELETE:
-        out->kind = TXN_DELETE;
-        return true;
-    case MSG_API_INCREMENT:
+    } else if (out->kind == TXN_INCR) {
         out->kind = operation->keep_ttl ? TXN_INCR_KEEP_TTL : TXN_INCR;
         (void)snprintf(delta->text, sizeof(delta->text), "%" PRId64, operation->delta);
         out->value = bytes_of_string(delta->text);
-        return true;
-    case MSG_API_NONE:
-    case MSG_API_GET:
-    case MSG_API_COMPARE_AND_SET:
-    case MSG_API_TOUCH:
-    case MSG_API_PERSIST:
-        break;
     }
-    return false;
+    return out->kind != 0;
 }
 
 static bool pack_steps(const struct msg_api_operations *operations, struct buf *packed,
