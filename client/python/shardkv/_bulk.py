@@ -13,7 +13,17 @@ from ._errors import REASONS, Code, Incomplete, NotDone, Unknown
 from ._library import DeletionOptions, DeletionProgress
 from ._resource import Resource
 from ._waiting import SLICE_S
-from ._words import Answer, Duration, Text, not_done, to_bytes, to_key, to_ms, to_value, to_version
+from ._words import (
+    Answer,
+    Duration,
+    Text,
+    not_done,
+    to_bytes,
+    to_key,
+    to_ms,
+    to_value,
+    to_version,
+)
 
 Items = Mapping[Any, Text] | Iterable[tuple[Text, Text]]
 Progress = Callable[[int], object]

@@ -14,7 +14,21 @@ from typing import TypeVar
 from ._errors import Code
 from ._library import Command, Update
 from ._txn import Step, pack, to_outcome
-from ._words import Answer, Duration, Row, Text, to_count, to_delta, to_key, to_ms, to_row, to_seconds, to_ttl_ms, to_value, to_version
+from ._words import (
+    Answer,
+    Duration,
+    Row,
+    Text,
+    to_count,
+    to_delta,
+    to_key,
+    to_ms,
+    to_row,
+    to_seconds,
+    to_ttl_ms,
+    to_value,
+    to_version,
+)
 
 # enum skv_op
 GET, PUT, APPEND, DELETE, CAS, TXN, PUT_TTL, TTL, TOUCH, PERSIST = range(1, 11)
