@@ -3,22 +3,21 @@
 
 #include "base/codec.h"
 #include "base/vfs/vfs.h"
-#include "base/rpc/rpc.h"
+#include "base/rpc/tls/file_watch.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { TLS_FILE_COUNT = 3, TLS_FILE_BYTES_MAX = 1024 * 1024, TOKEN_FILE_BYTES_MAX = 4096 };
+enum { TLS_FILE_COUNT = 3, TOKEN_FILE_BYTES_MAX = 4096 };
 
-static int read_pem(const char *path, struct buf *out, char *why, size_t why_size)
+static int check_pem(const struct tls_texts *texts, const char *path, const char *pem, char *why,
+                     size_t why_size)
 {
-    int error = vfs_read_all(vfs_system(), path, TLS_FILE_BYTES_MAX, out);
-    if (error != 0) {
-        (void)snprintf(why, why_size, "cannot read %.150s: %s", path, err_text(error));
-        return error == ERR_NOT_FOUND ? ERR_IO : error;
+    if (path == texts->failed_path) {
+        (void)snprintf(why, why_size, "cannot read %.150s: %s", path, err_text(texts->error));
+        return texts->error == ERR_NOT_FOUND ? ERR_IO : texts->error;
     }
-    put_u8(out, 0);
-    if (strstr((const char *)out->data, "-----BEGIN ") == NULL) {
+    if (strstr(pem, "-----BEGIN ") == NULL) {
         (void)snprintf(why, why_size, "%.150s is not a PEM file: it has no -----BEGIN line", path);
         return ERR_INVALID; /* gRPC would take it, and never connect */
     }
@@ -66,8 +65,7 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
 {
     struct rpc_options options = rpc_options_default();
     const char *paths[TLS_FILE_COUNT] = {files->ca, files->certificate, files->key};
-    struct buf pems[TLS_FILE_COUNT] = {{0}, {0}, {0}};
-    struct rpc_tls tls;
+    struct tls_texts texts = {0};
     const struct rpc_tls_files again = {files->ca, files->certificate, files->key};
     uint32_t given = 0;
     struct buf token = {0};
@@ -80,8 +78,11 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
                        "TLS needs all three files: CA, certificate and key; %u given", given);
         return ERR_INVALID;
     }
+    (void)tls_texts_read(&again, &texts);
+    const struct rpc_tls tls = tls_texts_view(&texts);
+    const char *pems[TLS_FILE_COUNT] = {tls.ca_pem, tls.certificate_pem, tls.key_pem};
     for (uint32_t i = 0; i < given && error == 0; i++) {
-        error = read_pem(paths[i], &pems[i], why, why_size);
+        error = check_pem(&texts, paths[i], pems[i], why, why_size);
     }
     if (error == 0) {
         error = read_token(files, &token, why, why_size);
@@ -95,9 +96,6 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
     if (error == 0) {
         if (given == TLS_FILE_COUNT) {
             options.token = token.data[0] != '\0' ? (const char *)token.data : NULL;
-            tls = (struct rpc_tls){.ca_pem = (const char *)pems[0].data,
-                                   .certificate_pem = (const char *)pems[1].data,
-                                   .key_pem = (const char *)pems[2].data};
             options.tls = &tls;
             options.tls_files = &again;
         }
@@ -112,12 +110,7 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
             (void)snprintf(why, why_size, "cannot start gRPC: %s", err_text(error));
         }
     }
-    for (uint32_t i = 0; i < TLS_FILE_COUNT; i++) {
-        if (pems[i].data != NULL) {
-            explicit_bzero(pems[i].data, pems[i].size);
-        }
-        buf_deinit(&pems[i]);
-    }
+    tls_texts_deinit(&texts);
     if (token.data != NULL) {
         explicit_bzero(token.data, token.size);
     }

@@ -12,9 +12,10 @@ struct ticker {
     void (*tick)(void *context);
     void *context;
     pthread_t thread;
-    pthread_cond_t stopped;
+    pthread_cond_t changed;
     pthread_mutex_t mutex;
     bool stopping;
+    bool woken;
 };
 
 /* False: the ticker is being destroyed. */
@@ -22,8 +23,10 @@ static bool wait_interval(struct ticker *ticker)
 {
     uint64_t until_ns = clock_now_ns(clock_system()) + ticker->interval_ns;
     pthread_mutex_lock(&ticker->mutex);
-    while (!ticker->stopping && condition_wait_until(&ticker->stopped, &ticker->mutex, until_ns)) {
+    while (!ticker->stopping && !ticker->woken &&
+           condition_wait_until(&ticker->changed, &ticker->mutex, until_ns)) {
     }
+    ticker->woken = false;
     bool running = !ticker->stopping;
     pthread_mutex_unlock(&ticker->mutex);
     return running;
@@ -40,7 +43,7 @@ static void *run(void *context)
 
 static void release(struct ticker *ticker)
 {
-    pthread_cond_destroy(&ticker->stopped);
+    pthread_cond_destroy(&ticker->changed);
     pthread_mutex_destroy(&ticker->mutex);
     free(ticker);
 }
@@ -50,7 +53,7 @@ int ticker_create(const char *name, uint64_t interval_ns, void (*tick)(void *con
 {
     struct ticker *ticker = mem_alloc(sizeof(*ticker));
     *ticker = (struct ticker){.interval_ns = interval_ns, .tick = tick, .context = context};
-    condition_init(&ticker->stopped);
+    condition_init(&ticker->changed);
     pthread_mutex_init(&ticker->mutex, NULL);
     int error = thread_start(&ticker->thread, name, run, ticker);
     if (error != 0) {
@@ -61,6 +64,14 @@ int ticker_create(const char *name, uint64_t interval_ns, void (*tick)(void *con
     return 0;
 }
 
+void ticker_wake(struct ticker *ticker)
+{
+    pthread_mutex_lock(&ticker->mutex);
+    ticker->woken = true;
+    pthread_cond_signal(&ticker->changed);
+    pthread_mutex_unlock(&ticker->mutex);
+}
+
 void ticker_destroy(struct ticker *ticker)
 {
     if (ticker == NULL) {
@@ -68,7 +79,7 @@ void ticker_destroy(struct ticker *ticker)
     }
     pthread_mutex_lock(&ticker->mutex);
     ticker->stopping = true;
-    pthread_cond_signal(&ticker->stopped);
+    pthread_cond_signal(&ticker->changed);
     pthread_mutex_unlock(&ticker->mutex);
     pthread_join(ticker->thread, NULL);
     release(ticker);

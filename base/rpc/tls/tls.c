@@ -10,12 +10,11 @@
  *   servers   the core asks for the newest at every handshake (tls_fetch)
  *   channels  the next call or stream finds that the generation has changed (channel.c)
  *
- * `lock` guards `watch.accepted`, `channel_credentials` and what the thread waits for; the generation is
+ * `lock` guards `watch.accepted` and `channel_credentials`; the generation is
  * changed under it. Nothing else is locked within it. */
 #include "base/log.h"
 #include "base/mutant.h"
-#include "base/threads/condition.h"
-#include "base/threads/thread.h"
+#include "base/threads/ticker.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
@@ -35,12 +34,8 @@ struct rpc__tls {
     struct rpc__routes *routes;
     /* The thread's. */
     bool (*ca_reloaded)(const char *before, const char *after);
-    bool has_thread;
-    pthread_t thread;
-    pthread_cond_t wake;
-    bool stopping; /* under lock */
-    bool asked;    /* to look now; under lock */
-    uint64_t look_ns;
+    struct ticker *ticker; /* NULL: there are no files */
+    _Atomic bool asked;    /* to look now */
     char *ca_file;
     char *certificate_file;
     char *key_file;
@@ -217,8 +212,10 @@ static void use_seen_files(struct rpc__tls *tls)
 }
 
 /* Who has `asked` is done with the files, and hears at once what is wrong with them. */
-static void look(struct rpc__tls *tls, bool asked)
+static void look(void *context)
 {
+    struct rpc__tls *tls = context;
+    bool asked = atomic_exchange(&tls->asked, false);
     const struct rpc_tls_files files = {tls->ca_file, tls->certificate_file, tls->key_file};
     const struct tls_texts *seen = &tls->watch.seen;
     bool changed = tls_watch_poll(&tls->watch, &files);
@@ -246,47 +243,22 @@ static void look(struct rpc__tls *tls, bool asked)
     }
 }
 
-static void *look_main(void *context)
-{
-    struct rpc__tls *tls = context;
-    pthread_mutex_lock(&tls->lock);
-    while (!tls->stopping) {
-        uint64_t until_ns = clock_now_ns(clock_system()) + tls->look_ns;
-        struct timespec until = {.tv_sec = (time_t)(until_ns / NS_PER_S),
-                                 .tv_nsec = (long)(until_ns % NS_PER_S)};
-        bool due = tls->asked || pthread_cond_timedwait(&tls->wake, &tls->lock, &until) != 0;
-        if (due && !tls->stopping) {
-            bool asked = tls->asked;
-            tls->asked = false;
-            pthread_mutex_unlock(&tls->lock);
-            look(tls, asked);
-            pthread_mutex_lock(&tls->lock);
-        }
-    }
-    pthread_mutex_unlock(&tls->lock);
-    return NULL;
-}
-
 void rpc_reload_tls(struct rpc *rpc)
 {
     struct rpc__tls *tls = rpc->tls;
-    if (tls != NULL) {
-        pthread_mutex_lock(&tls->lock);
-        tls->asked = true;
-        pthread_cond_signal(&tls->wake);
-        pthread_mutex_unlock(&tls->lock);
+    if (tls != NULL && tls->ticker != NULL) {
+        atomic_store(&tls->asked, true);
+        ticker_wake(tls->ticker);
     }
 }
 
 static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files, uint64_t look_ns)
 {
-    tls->look_ns = look_ns;
     tls->ca_file = mem_strdup(files->ca);
     tls->certificate_file = mem_strdup(files->certificate);
     tls->key_file = mem_strdup(files->key);
-    int error = thread_start(&tls->thread, "rpc-tls", look_main, tls);
+    int error = ticker_create("rpc-tls", look_ns, look, tls, &tls->ticker);
     ASSERT_CMP(error, ==, 0); /* as rpc_create's */
-    tls->has_thread = true;
 }
 
 /* ---- life ---- */
@@ -312,7 +284,6 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     }
     keep_openssl_at_exit();
     struct rpc__tls *tls = mem_calloc(1, sizeof(*tls));
-    condition_init(&tls->wake);
     pthread_mutex_init(&tls->lock, NULL);
     atomic_init(&tls->generation, 1);
     tls->routes = rpc__routes_create();
@@ -331,20 +302,13 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     if (tls == NULL) {
         return;
     }
-    if (tls->has_thread) {
-        pthread_mutex_lock(&tls->lock);
-        tls->stopping = true;
-        pthread_cond_signal(&tls->wake);
-        pthread_mutex_unlock(&tls->lock);
-        pthread_join(tls->thread, NULL);
-    }
+    ticker_destroy(tls->ticker);
     grpc_channel_credentials_release(tls->channel_credentials);
     tls_watch_deinit(&tls->watch);
     rpc__routes_destroy(tls->routes);
     free(tls->ca_file);
     free(tls->certificate_file);
     free(tls->key_file);
-    pthread_cond_destroy(&tls->wake);
     pthread_mutex_destroy(&tls->lock);
     free(tls);
 }
