@@ -72,7 +72,8 @@ int issuer_public_key(struct bytes key, struct buf *out)
     return 0;
 }
 
-/* gives; NULL: the name is not a valid common name. */
+/* gives; NULL: the name is not a valid common name, or OpenSSL cannot encode the key. It reads some
+ * keys that it cannot write, such as the point at infinity. */
 static X509 *begin_certificate(const char *name, EVP_PKEY *key, uint64_t now_ms, uint64_t ttl_ms)
 {
     X509 *certificate = X509_new();
@@ -82,10 +83,10 @@ static X509 *begin_certificate(const char *name, EVP_PKEY *key, uint64_t now_ms,
     check(BN_to_ASN1_INTEGER(serial, X509_get_serialNumber(certificate)) != NULL);
     BN_free(serial);
     check(X509_set_version(certificate, X509_VERSION_3) == 1);
-    check(X509_set_pubkey(certificate, key) == 1);
     check(ASN1_TIME_set(X509_getm_notBefore(certificate), (time_t)(now_ms / 1000) - BACKDATE_S));
     check(ASN1_TIME_set(X509_getm_notAfter(certificate), (time_t)((now_ms + ttl_ms) / 1000)));
-    if (X509_NAME_add_entry_by_NID(X509_get_subject_name(certificate), NID_commonName,
+    if (X509_set_pubkey(certificate, key) != 1 ||
+        X509_NAME_add_entry_by_NID(X509_get_subject_name(certificate), NID_commonName,
                                    MBSTRING_UTF8, (const unsigned char *)name, -1, -1, 0) != 1) {
         ERR_clear_error();
         X509_free(certificate);
