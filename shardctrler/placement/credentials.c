@@ -133,7 +133,9 @@ int placement__bootstrap(struct placement *placement, struct request *request,
         error = enable_authorization(placement, admin, json_object_get(bootstrap, "hosts"));
     }
     struct join_key key;
-    if (error == 0 && join_key_parse(json_text(bootstrap, "token_key"), &key)) {
+    /* Without a CA, each repeated request would add the token again. */
+    if (error == 0 && json_text(bootstrap, "ca_key")[0] != '\0' &&
+        join_key_parse(json_text(bootstrap, "token_key"), &key)) {
         struct topology_token token = {.expires_ms = placement__wall_ms() +
                                                      json_uint(bootstrap, "token_ttl_ms"),
                                        .is_initial = true};
