@@ -295,6 +295,9 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
 /* Of all before it, which is looked at first: whatever was changed, this says so. */
 static bool checksum_is_right(struct bytes text)
 {
+    if (last_line(text) == 0) {
+        return false;
+    }
     struct buf expected = {0};
     buf_append(&expected, text.data, last_line(text));
     put_crc(&expected, 0);

@@ -218,8 +218,9 @@ static void write_comment(struct buf *out, const char *keyword, struct bytes nam
                           struct bytes text)
 {
     if (text.size > 0) {
-        buf_printf(out, "# %s %.*s %.*s\n", keyword, (int)name.size, (const char *)name.data,
-                   (int)text.size, (const char *)text.data);
+        buf_printf(out, "# %s %.*s ", keyword, (int)name.size, (const char *)name.data);
+        buf_append_bytes(out, text);
+        buf_append(out, "\n", 1);
     }
 }
 
