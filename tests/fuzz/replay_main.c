@@ -188,7 +188,9 @@ static void replace_run(struct buf *input, size_t at, size_t remove, struct byte
     buf_init(&made);
     buf_append(&made, input->data, at);
     buf_append_bytes(&made, insert);
-    buf_append(&made, input->data + at + remove, input->size - at - remove);
+    if (at + remove < input->size) { /* an empty input has no data pointer */
+        buf_append(&made, input->data + at + remove, input->size - at - remove);
+    }
     if (made.size > fuzz_input_bytes_max) {
         made.size = fuzz_input_bytes_max;
     }

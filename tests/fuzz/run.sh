@@ -39,13 +39,13 @@ while [ $# -gt 0 ]; do
     shift
 done
 all=()
-for file in tests/fuzz/fuzz_*.c; do
+for file in tests/fuzz/fuzz_*.c tests/fuzz/*/fuzz_*.c; do
     name=$(basename "$file" .c)
     all+=("${name#fuzz_}")
 done
 [ ${#targets[@]} -gt 0 ] || targets=("${all[@]}")
 for target in "${targets[@]}"; do
-    [ -f "tests/fuzz/fuzz_$target.c" ] || {
+    [[ " ${all[*]} " == *" $target "* ]] || {
         echo "error: no target '$target'; there are: ${all[*]}" >&2
         exit 2
     }

@@ -1,0 +1,187 @@
+/* Requests to the status page's handler, as libmicrohttpd passes them on. A byte of flags is followed
+ * by four lines: the path, the host, the token and the certificate's name. With TLS, exactly the
+ * administrator gets content. Without it, a foreign host name gets none. */
+#include "fuzz/fuzz.h"
+
+#include "node/web/web.h"
+#include "server/monitor/http/http.h"
+#include "support/fake_vfs.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap dictates these names */
+
+const size_t fuzz_input_bytes_max = 1024;
+
+enum {
+    FLAG_TLS = 1,
+    FLAG_HOST = 2,
+    FLAG_TOKEN = 4,
+    FLAG_REAL_TOKEN = 8, /* the administrator's token precedes the given one */
+    FLAG_CERTIFICATE = 16,
+    FLAG_INVALID_CERTIFICATE = 32,
+};
+
+#define ADMIN  "root"
+#define REPORT "{\"health\":\"healthy\"}"
+
+static struct http_options http;
+static char admin_token[TOKEN_TEXT_BYTES_MAX];
+
+int __wrap_http_open(const struct http_options *options, struct http_server **out);
+int __wrap_http_open(const struct http_options *options, struct http_server **out)
+{
+    http = *options;
+    *out = NULL;
+    return 0;
+}
+
+static void write_report(void *context, struct buf *json)
+{
+    (void)context;
+    buf_printf(json, REPORT);
+}
+
+/* Authorization is enabled, and the user `guest` has no role. It lives as long as the process. */
+static struct auth *shared_auth(void)
+{
+    static struct auth *auth;
+    if (auth != NULL) {
+        return auth;
+    }
+    uint8_t stored[ROLES_TOKEN_BYTES];
+    token_make(ADMIN, admin_token, stored);
+    const struct roles_change changes[] = {
+        {.kind = ROLES_USER_ADD, .user = ADMIN, .token = bytes_of(stored, sizeof(stored))},
+        {.kind = ROLES_USER_ADD, .user = "guest"},
+        {.kind = ROLES_USER_GRANT, .user = ADMIN, .role = ROLES_ADMIN},
+        {.kind = ROLES_ENABLE, .by = ADMIN}};
+    struct roles roles;
+    struct buf encoded = {0};
+    char why[256];
+    roles_init(&roles);
+    for (size_t i = 0; i < sizeof(changes) / sizeof(changes[0]); i++) {
+        int error = roles_change(&roles, &changes[i], why, sizeof(why));
+        ASSERT(error == 0);
+    }
+    roles_encode(&roles, &encoded);
+    const struct auth_options options = {
+        .vfs = fake_vfs_vfs(fake_vfs_create(1)), .dir = "/", .uses_tls = true};
+    int error = auth_create(&options, &auth, why, sizeof(why));
+    ASSERT(error == 0);
+    auth_take_roles(auth, buf_view(&encoded));
+    auth_confirm(auth, AUTH_OWN_CONTROLLERS);
+    roles_deinit(&roles);
+    buf_deinit(&encoded);
+    return auth;
+}
+
+/* gives `prefix` and the next line */
+static char *take_line(struct reader *input, const char *prefix)
+{
+    struct buf text = {0};
+    buf_append_bytes(&text, bytes_of_string(prefix));
+    for (uint8_t byte; (byte = get_u8(input)) != '\0' && byte != '\n';) {
+        put_u8(&text, byte);
+    }
+    put_u8(&text, '\0');
+    return (char *)text.data;
+}
+
+static bool is_admin(const struct http_request *request)
+{
+    const struct http_certificate *certificate = &request->certificate;
+    if (certificate->state == HTTP_CERTIFICATE_INVALID) {
+        return false;
+    }
+    if (request->token != NULL) {
+        return strcmp(request->token, admin_token) == 0;
+    }
+    return certificate->common_name != NULL && strcmp(certificate->common_name, ADMIN) == 0;
+}
+
+/* A sufficient condition: no IP address and no name of this server has a 'z'. */
+static bool is_foreign(const char *host)
+{
+    return host != NULL && host[strcspn(host, "z:]")] == 'z';
+}
+
+static void check_response(const struct http_request *request, bool uses_tls)
+{
+    struct http_response response = http.handle(http.context, request);
+    bool is_admitted = response.status == HTTP_OK || response.status == HTTP_NOT_FOUND;
+    ASSERT(response.content_type != NULL);
+    ASSERT_CMP(blob_view(response.body).size, >, 0);
+    if (uses_tls) {
+        ASSERT(is_admitted == is_admin(request));
+    } else {
+        ASSERT(!is_admitted || !is_foreign(request->host));
+    }
+    ASSERT((response.status == HTTP_UNAUTHORIZED) == (response.header.name != NULL));
+    bool has_report = bytes_equal(blob_view(response.body), bytes_of_string(REPORT));
+    ASSERT(has_report == (is_admitted && strcmp(request->path, "/report.json") == 0));
+    blob_unref(response.body);
+}
+
+void fuzz_one(struct bytes input)
+{
+    static const struct rpc_tls_files tls = {.ca = "ca.pem"};
+    struct reader reader = reader_of(input);
+    uint32_t flags = get_u8(&reader);
+    const struct web_options options = {.address = "own.test:8080",
+                                        .tls = (flags & FLAG_TLS) != 0 ? &tls : NULL,
+                                        .auth = shared_auth(),
+                                        .report = write_report};
+    char *path = take_line(&reader, "");
+    char *host = take_line(&reader, "");
+    char *token = take_line(&reader, (flags & FLAG_REAL_TOKEN) != 0 ? admin_token : "");
+    char *name = take_line(&reader, "");
+    struct http_request request = {.path = path,
+                                   .host = (flags & FLAG_HOST) != 0 ? host : NULL,
+                                   .token = (flags & FLAG_TOKEN) != 0 ? token : NULL,
+                                   .listens_on_loopback = true};
+    if ((flags & FLAG_INVALID_CERTIFICATE) != 0) {
+        request.certificate.state = HTTP_CERTIFICATE_INVALID;
+    } else if ((flags & FLAG_CERTIFICATE) != 0) {
+        request.certificate.state = HTTP_CERTIFICATE_VERIFIED;
+        request.certificate.common_name = name;
+    }
+    struct web *web = NULL;
+    int error = web_open(&options, &web);
+    ASSERT(error == 0);
+    check_response(&request, options.tls != NULL);
+    web_close(web);
+    free(path);
+    free(host);
+    free(token);
+    free(name);
+}
+
+bool fuzz_seed(uint32_t index, struct buf *out)
+{
+    static const struct {
+        uint8_t flags;
+        const char *lines;
+    } seeds[] = {
+        {FLAG_HOST, "/\nlocalhost:8080"},
+        {FLAG_HOST, "/app.js\n[::1]:80"},
+        {FLAG_HOST, "/style.css\nOWN.test"},
+        {FLAG_HOST, "/report.json\n127.0.0.1.zone.test"},
+        {FLAG_TLS, "/report.json"},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN, "/report.json"},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_CERTIFICATE,
+         "/\n\nroot.00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\nroot"},
+        {FLAG_TLS | FLAG_CERTIFICATE, "/missing\n\n\nroot"},
+        {FLAG_TLS | FLAG_CERTIFICATE, "/\n\n\nguest"},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN | FLAG_INVALID_CERTIFICATE, "/"},
+    };
+    if (index >= sizeof(seeds) / sizeof(seeds[0])) {
+        return false;
+    }
+    put_u8(out, seeds[index].flags);
+    buf_append_bytes(out, bytes_of_string(seeds[index].lines));
+    return true;
+}
+
+/* NOLINTEND(bugprone-reserved-identifier) */
