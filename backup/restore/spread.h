@@ -39,7 +39,7 @@ struct spread_plan {
     bool
         by_owner; /* class N has rows for the cluster's shard N; else each has some for all groups */
     size_t
-        piece_bytes; /* that go to a shard as one table (filler.h); 0: rows go one by one, and nothing is merged */
+        piece_bytes; /* that go to a shard as one table (fill_writer.h); 0: rows go one by one, and nothing is merged */
 };
 struct spread_plan spread_plan(const struct spread_task *task);
 

@@ -4,7 +4,8 @@
 #include "shardctl/backup/pass.h"
 
 #include "backup/restore/class_rows.h"
-#include "backup/restore/filler.h"
+#include "backup/restore/fill_writer.h"
+#include "proto/shard_hash.h"
 #include "backup/restore/spread.h"
 #include "base/threads/condition.h"
 #include "proto/fill_rows.h"
@@ -31,7 +32,7 @@ struct runner {
     struct rate rate;
     struct spread spread;
     bool group_is_free;    /* perhaps: it is worth looking for a class */
-    struct filler *filler; /* NULL: all rows go one by one */
+    struct fill_writer *filler; /* NULL: all rows go one by one */
     uint64_t rows, sum;    /* for `counts`, at the end */
 
     pthread_mutex_t mutex; /* guards the rest */
@@ -235,7 +236,8 @@ static void show(struct runner *runner)
         counts->done + counts->there + counts->absent + counts->other + counts->other_ttl;
     pthread_mutex_unlock(&runner->mutex);
     if (runner->filler != NULL) {
-        ended += filler_counts(runner->filler).put + filler_counts(runner->filler).there;
+        struct fill_counts filled = fill_writer_counts(runner->filler);
+        ended += filled.written + filled.found;
     }
     /* With a prefix, or at a moment, nobody knows how many there will be. */
     bool known = pass->prefix.size == 0 && pass->past == NULL;
@@ -350,11 +352,15 @@ static void wait_for_rows(void *context)
     pthread_mutex_unlock(&runner->mutex);
 }
 
-/* filler_options.put. After a failure each further row would wait for its deadline. */
-static void put_row(void *context, const struct shard_row *row)
+/* fill_writer_options.put. After a failure each further row would wait for its deadline. */
+static void put_row(void *context, const struct input_row *row, bool maybe_written)
 {
+    (void)maybe_written;
     if (!has_failed(context)) {
-        start_row(context, row);
+        start_row(context, &(struct shard_row){.key = row->key,
+                                               .version = row->version,
+                                               .ttl_ms = row->ttl_ms,
+                                               .value = row->value});
     }
 }
 
@@ -371,7 +377,8 @@ static void take_row(struct runner *runner, const struct shard_row *row)
     runner->rows++;
     runner->sum += row_sum(row->key, row->ttl_ms != 0, row->value);
     if (runner->filler != NULL) {
-        filler_add(runner->filler, row);
+        fill_writer_add(runner->filler, shard_of_key(row->key, runner->pass->config->shard_count),
+                        &(struct input_row){row->key, row->value, row->ttl_ms, 0, row->version});
     } else {
         start_row(runner, row);
     }
@@ -382,7 +389,7 @@ static void end_lane(struct runner *runner, struct lane *lane)
 {
     uint32_t filled = runner->filler != NULL ? runner->pass->config->shard_count : 0;
     for (uint32_t shard = lane->class; shard < filled; shard += runner->spread.plan.classes) {
-        filler_end_shard(runner->filler, shard);
+        fill_writer_send(runner->filler, shard);
     }
     class_rows_close(&lane->rows);
     spread_done(&runner->spread, lane->class);
@@ -467,38 +474,42 @@ static void runner_init(struct runner *runner, const struct pass *pass)
         .bytes_a_second = pass->rate.bytes_a_second});
     spread_init(&runner->spread, &plan, pass->config->owners);
     if (plan.piece_bytes > 0) {
-        runner->filler =
-            filler_create(&(struct filler_options){.client = pass->client,
-                                                   .config = pass->config,
-                                                   .prefix = pass->prefix,
-                                                   .piece_bytes = plan.piece_bytes,
-                                                   .timeout_ns = pass->ctl->timeout_ns,
-                                                   .overwrite = pass->kind == PASS_OVERWRITE,
-                                                   .was_empty = pass->was_empty,
-                                                   .put = put_row,
-                                                   .wait = wait_for_rows,
-                                                   .context = runner});
+        runner->filler = fill_writer_create(&(struct fill_writer_options){
+            .client = pass->client,
+            .shard_count = pass->config->shard_count,
+            .owners = pass->config->owners,
+            .mode = pass->kind == PASS_OVERWRITE ? FILL_OVERWRITE : FILL_ADD,
+            .prefix = pass->prefix,
+            .batch_bytes = plan.piece_bytes,
+            .batch_bytes_min = SPREAD_SHARD_BYTES_MIN / 2,
+            .timeout_ns = pass->ctl->timeout_ns,
+            .put = put_row,
+            .wait_for_puts = wait_for_rows,
+            .context = runner,
+        });
     }
 }
 
 /* Waits for what is under way. `failed` and `why` stay. */
 static void runner_end(struct runner *runner, struct pass_counts *out)
 {
-    struct filler_counts filled = {0};
+    struct fill_counts filled = {0};
     if (runner->filler != NULL) {
-        filler_settle(runner->filler);
-        filled = filler_counts(runner->filler);
+        while (fill_writer_step(runner->filler, true)) {
+        }
+        filled = fill_writer_counts(runner->filler);
     }
     wait_for_rows(runner);
     *out = runner->counts;
     out->rows = runner->rows;
     out->sum = runner->sum;
-    out->done += filled.put;
-    out->there += filled.there;
-    out->confirmed = out->rows > 0 && filled.put + filled.there == out->rows &&
-                     filler_is_confirmed(runner->filler);
+    out->done += filled.written;
+    /* In a cluster that was empty, rows that were found came from an attempt whose reply was lost. */
+    *(runner->pass->was_empty ? &out->done : &out->there) += filled.found;
+    out->confirmed = out->rows > 0 && filled.written + filled.found == out->rows &&
+                     fill_writer_is_confirmed(runner->filler);
     progress_end(&runner->progress);
-    filler_destroy(runner->filler);
+    fill_writer_destroy(runner->filler);
     spread_deinit(&runner->spread);
     (void)pthread_cond_destroy(&runner->ended);
     (void)pthread_mutex_destroy(&runner->mutex);

@@ -3,7 +3,7 @@
  * Up to three times through the backup (pass.h):
  *
  *   compare    only if the cluster has rows: nothing is written when a key has another value there
- *   add        each row whose key is absent; as whole tables, where that can be (filler.h)
+ *   add        each row whose key is absent; as whole tables, where that can be (fill_writer.h)
  *   compare    all of them: what is said to be restored was read from the cluster; by a scan, if it had none; not once
  *              more, if each came in a table that was read back, and nothing else was written
  *

@@ -39,7 +39,4 @@ struct ingest_result ingest_rows(const struct ingest_options *options, struct ro
  * first records, and the input is about `scale` times as large. (ingest_probe.c) */
 bool ingest_is_worthwhile(const struct ingest_options *options, struct bytes sample, double scale);
 
-/* The longest common prefix. Servers authorize a Fill by the prefix of its keys. */
-struct bytes ingest__common_prefix(struct bytes a, struct bytes b);
-
 #endif

@@ -39,7 +39,7 @@ static int call(const struct probe *probe, uint32_t shard, const char *method, s
 static int probe_shard(const struct probe *probe, uint32_t shard, struct buf *reply)
 {
     const struct msg_request_header header = {.cluster_id = probe->options->client->cluster_id};
-    struct bytes prefix = ingest__common_prefix(probe->first_key, probe->last_key);
+    struct bytes prefix = fill_common_prefix(probe->first_key, probe->last_key);
     struct buf request = {0};
     /* A server checks permissions, quotas, auditing and watches before it rejects an empty Fill. */
     msg_fill_request_encode(

@@ -269,7 +269,7 @@ static uint64_t load_rows(struct loader *loader, struct progress *progress)
             print_row(loader, &row, line);
         } else {
             const struct input_row input = {buf_view(&row.key), buf_view(&row.value), row.ttl_ms,
-                                            line};
+                                            line, 0};
             load_sorter_add(&loader->sorter, &input, loader->rows_in.source.read_bytes);
         }
         if (++count % 64 == 0) {

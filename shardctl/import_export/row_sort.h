@@ -6,14 +6,7 @@
 #ifndef SHARDCTL_IMPORT_EXPORT_ROW_SORT_H
 #define SHARDCTL_IMPORT_EXPORT_ROW_SORT_H
 
-#include "base/bytes.h"
-
-struct input_row {
-    struct bytes key;
-    struct bytes value;
-    uint64_t ttl_ms; /* 0: none */
-    uint64_t line;   /* never decreases; several rows can share a line */
-};
+#include "backup/restore/fill_writer.h"
 
 /* A record is an encoded row. Points `out` into the record, and returns the record's size. */
 size_t row_record_decode(const uint8_t *record, struct input_row *out);
