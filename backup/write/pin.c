@@ -8,10 +8,9 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
 #include <unistd.h>
 
-enum { RENEW_EVERY_S = 60, SIGNAL_COUNT = 3 };
+enum { SIGNAL_COUNT = 3 };
 
 static const int ending_signals[SIGNAL_COUNT] = {SIGINT, SIGTERM, SIGHUP};
 
@@ -20,6 +19,9 @@ static const int ending_signals[SIGNAL_COUNT] = {SIGINT, SIGTERM, SIGHUP};
 static sem_t wake;
 static pthread_once_t wake_once = PTHREAD_ONCE_INIT;
 static atomic_int received_signal;
+/* A signal came, and its handler did not end the process. `wake` may then have a spare post, which
+ * would stop the next keeper, so the process takes no further snapshot. */
+static bool interrupted;
 static struct sigaction previous_actions[SIGNAL_COUNT];
 
 static void init_wake(void)
@@ -47,14 +49,14 @@ static void catch_signals(void)
 }
 
 /* Restores the previous handlers, and passes on a signal that came meanwhile. */
-static void restore_signals(struct pin *pin)
+static void restore_signals(void)
 {
     for (size_t i = 0; i < SIGNAL_COUNT; i++) {
         (void)sigaction(ending_signals[i], &previous_actions[i], NULL);
     }
     int number = atomic_exchange(&received_signal, 0);
     if (number != 0) {
-        pin->interrupted = true;
+        interrupted = true;
         (void)kill(getpid(), number);
     }
 }
@@ -62,16 +64,8 @@ static void restore_signals(struct pin *pin)
 static void *keep(void *context)
 {
     struct pin *pin = context;
-    while (!atomic_load(&pin->releasing) && atomic_load(&received_signal) == 0) {
-        struct timespec until;
-        (void)clock_gettime(CLOCK_MONOTONIC, &until);
-        until.tv_sec += RENEW_EVERY_S;
-        if (sem_clockwait(&wake, CLOCK_MONOTONIC, &until) != 0) {
-            cluster_snapshot_renew(pin->client, &pin->snapshot);
-        }
-    }
-    cluster_snapshot_unpin(pin->client, &pin->snapshot);
-    restore_signals(pin);
+    cluster_snapshot_keep(pin->client, &pin->snapshot, &wake);
+    restore_signals();
     return NULL;
 }
 
@@ -79,7 +73,7 @@ int pin_take(struct pin *pin, struct skv_client *client, const struct config *co
              struct bytes prefix, uint64_t timeout_ns)
 {
     ASSERT(!pin->held);
-    if (pin->interrupted) {
+    if (interrupted) {
         (void)snprintf(pin->why, sizeof(pin->why), "interrupted by a signal");
         return ERR_CANCELED;
     }
@@ -101,7 +95,6 @@ int pin_take(struct pin *pin, struct skv_client *client, const struct config *co
         return error;
     }
     pin->client = client;
-    atomic_store(&pin->releasing, false);
     (void)pthread_once(&wake_once, init_wake);
     catch_signals();
     error = thread_start(&pin->keeper, "snapshot-pin", keep, pin);
@@ -109,7 +102,7 @@ int pin_take(struct pin *pin, struct skv_client *client, const struct config *co
         (void)snprintf(pin->why, sizeof(pin->why), "cannot start a thread");
         cluster_snapshot_unpin(client, &pin->snapshot);
         cluster_snapshot_free(&pin->snapshot);
-        restore_signals(pin);
+        restore_signals();
     }
     pin->held = error == 0;
     return error;
@@ -120,7 +113,6 @@ void pin_release(struct pin *pin)
     if (!pin->held) {
         return;
     }
-    atomic_store(&pin->releasing, true);
     ASSERT(sem_post(&wake) == 0);
     (void)pthread_join(pin->keeper, NULL);
     cluster_snapshot_free(&pin->snapshot);

@@ -18,8 +18,6 @@ struct pin {
     struct cluster_snapshot snapshot;
     struct skv_client *client;
     pthread_t keeper;
-    atomic_bool releasing;
-    bool interrupted; /* a signal came, and its handler did not end the process */
     char why[SKV_ERROR_TEXT_BYTES];
 };
 

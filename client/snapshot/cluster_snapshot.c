@@ -1,12 +1,14 @@
 /* See cluster_snapshot.h. */
 #include "client/snapshot/cluster_snapshot.h"
 
+#include "base/threads/semaphore.h"
 #include "client/snapshot/snapshot_protocol.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define PIN_CALL_NS (1 * NS_PER_S)
+#define RENEW_EVERY_NS (60 * NS_PER_S)
 
 static void take_shards(void *context, const struct snapshot_part *part)
 {
@@ -102,6 +104,15 @@ void cluster_snapshot_renew(struct skv_client *client, const struct cluster_snap
 void cluster_snapshot_unpin(struct skv_client *client, const struct cluster_snapshot *snapshot)
 {
     tell_groups(client, snapshot, SNAPSHOT_UNPIN);
+}
+
+void cluster_snapshot_keep(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                           sem_t *stop)
+{
+    while (!semaphore_wait_for(stop, RENEW_EVERY_NS)) {
+        cluster_snapshot_renew(client, snapshot);
+    }
+    cluster_snapshot_unpin(client, snapshot);
 }
 
 void cluster_snapshot_free(struct cluster_snapshot *snapshot)

@@ -22,6 +22,8 @@
 #include "client/client_internal.h"
 #include "proto/access.h"
 
+#include <semaphore.h>
+
 struct snapshot_shard {
     uint64_t group;   /* that served it; 0: the shard is not part of the snapshot */
     uint64_t index;   /* of the pinned view in that group's log; 0: not pinned */
@@ -77,6 +79,10 @@ void cluster_snapshot_renew(struct skv_client *client, const struct cluster_snap
 
 /* Releases the views on all replicas, within about a second. Best effort: they expire otherwise. */
 void cluster_snapshot_unpin(struct skv_client *client, const struct cluster_snapshot *snapshot);
+
+/* Renews the snapshot once a minute until `stop` is posted, and then unpins it. */
+void cluster_snapshot_keep(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                           sem_t *stop);
 
 /* Frees the memory only, and leaves *snapshot empty. An empty one ({0}) is fine. */
 void cluster_snapshot_free(struct cluster_snapshot *snapshot);
