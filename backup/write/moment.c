@@ -2,21 +2,11 @@
 #include "backup/write/moment.h"
 
 #include "base/assert.h"
+#include "base/threads/semaphore.h"
+#include "base/threads/thread.h"
 #include "proto/methods.h"
-#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <time.h>
-
-/* The thread sanitizer of clang 14 does not know that sem_clockwait synchronizes. */
-#define ANNOTATE_ACQUIRE(address) ((void)0)
-#ifdef __has_feature
-#if __has_feature(thread_sanitizer)
-#include <sanitizer/tsan_interface.h>
-#undef ANNOTATE_ACQUIRE
-#define ANNOTATE_ACQUIRE(address) __tsan_acquire(address)
-#endif
-#endif
 
 #define PAUSE_NS (50 * NS_PER_MS) /* before a shard's owner is looked up again */
 
@@ -61,13 +51,8 @@ static void cancel(struct moment *moment, struct moment_question *question)
     }
 }
 
-/* Whether the group has left the cluster and stopped answering. A call that takes long does not
- * show that, because a checksum may take minutes; so this reads one key of the view. */
-static bool group_is_gone(struct moment *moment)
+int moment_touch(const struct moment *moment, uint64_t timeout_ns)
 {
-    if (!cluster_snapshot_group_has_left(moment->client, moment->group)) {
-        return false;
-    }
     struct buf request = {0};
     struct buf reply = {0};
     const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
@@ -79,29 +64,36 @@ static bool group_is_gone(struct moment *moment)
                                              .keys_only = true,
                                              .moment = moment->index};
     msg_scan_request_encode(&message, &request);
-    uint64_t sent_ns = clock_now_ns(moment->clock);
-    int error = controller_client_call_wait(moment->group->calls, METHOD_KV_SCAN, &request,
-                                            sent_ns + CLUSTER_SNAPSHOT_SILENCE_NS, &reply, NULL, 0);
+    int error =
+        controller_client_call_wait(moment->group->calls, METHOD_KV_SCAN, &request,
+                                    clock_now_ns(moment->clock) + timeout_ns, &reply, NULL, 0);
     buf_deinit(&request);
     buf_deinit(&reply);
+    return error;
+}
+
+/* Whether the group has left the cluster and stopped answering. A call that takes long does not
+ * show that, because a checksum may take minutes; so this reads one key of the view. */
+static bool group_is_gone(struct moment *moment)
+{
+    if (!cluster_snapshot_group_has_left(moment->client, moment->group)) {
+        return false;
+    }
+    uint64_t sent_ns = clock_now_ns(moment->clock);
+    int error = moment_touch(moment, CLUSTER_SNAPSHOT_SILENCE_NS);
     return cluster_snapshot_note_read(moment->client, moment->group, sent_ns, error);
 }
 
 /* False: the group of a pinned view is gone, and the call is still in flight. */
 static bool await_answer(struct moment *moment, struct moment_question *question)
 {
-    for (;;) { /* every call has its deadline */
-        struct timespec until;
-        (void)clock_gettime(CLOCK_MONOTONIC, &until);
-        until.tv_sec += GROUP_CHECK_S;
-        if (sem_clockwait(&question->answered, CLOCK_MONOTONIC, &until) == 0) {
-            ANNOTATE_ACQUIRE(&question->answered);
-            return true;
-        }
-        if (errno == ETIMEDOUT && moment->pinned && group_is_gone(moment)) {
+    /* Every call has its deadline. */
+    while (!semaphore_wait_for(&question->answered, GROUP_CHECK_S * NS_PER_S)) {
+        if (moment->pinned && group_is_gone(moment)) {
             return sem_trywait(&question->answered) == 0;
         }
     }
+    return true;
 }
 
 /* What came of it; the answer is in question->reply. */
@@ -209,8 +201,7 @@ int moment_open(struct moment *moment, struct skv_client *client,
     int error;
     while ((error = try_open(moment, wanted)) != 0 && may_pass(error) &&
            clock_now_ns(moment->clock) < deadline_ns) {
-        const struct timespec pause = {.tv_nsec = (long)PAUSE_NS};
-        (void)nanosleep(&pause, NULL);
+        thread_sleep_ns(PAUSE_NS);
     }
     return error;
 }

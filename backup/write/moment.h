@@ -75,6 +75,9 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
 bool moment_is_lost(const struct moment *moment, int error);
 /* The next piece into moment->rows, good until the next call; after one with rows.end there is none. */
 int moment_read(struct moment *moment) MUST_USE;
+/* Reads one key of the range and discards it, which keeps the view from expiring. Another thread may
+ * call it during moment_read. It does not set moment->why. */
+int moment_touch(const struct moment *moment, uint64_t timeout_ns);
 /* Begins with the first piece again, with another known_version. */
 void moment_rewind(struct moment *moment, uint64_t known_version);
 /* Behind the last piece: has the replicas count, each on its own disk. `bytes`: about so many they may have to go

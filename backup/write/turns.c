@@ -3,8 +3,8 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
+#include "base/threads/thread.h"
 #include <stdlib.h>
-#include <time.h>
 
 static int by_place(const void *a, const void *b)
 {
@@ -90,10 +90,7 @@ static uint64_t shared_moment(const struct turns *turns, const struct turn *turn
 static void wait_for_turn(struct turns *turns, uint64_t group, const struct clock *clock)
 {
     uint64_t now_ns = clock_now_ns(clock);
-    uint64_t pause_ns = take_ns(turns, group, now_ns) - now_ns;
-    const struct timespec pause = {.tv_sec = (time_t)(pause_ns / NS_PER_S),
-                                   .tv_nsec = (long)(pause_ns % NS_PER_S)};
-    (void)nanosleep(&pause, NULL); /* who is woken earlier does no harm */
+    thread_sleep_ns(take_ns(turns, group, now_ns) - now_ns);
 }
 
 int turns_open_moment(struct turns *turns, const struct turn *turn, struct skv_client *client,

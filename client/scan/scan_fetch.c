@@ -2,13 +2,14 @@
 #include "client/scan/scan_merge_internal.h"
 
 #include "base/assert.h"
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/mutant.h"
 
 #include <stdlib.h>
 
 #define RETRY_MIN_NS (5 * NS_PER_MS)
-enum { RETRY_DOUBLINGS = 6 };
+#define RETRY_MAX_NS (320 * NS_PER_MS)
 
 static struct bytes fetch_start(const struct scan_merge *merge, const struct lane *lane)
 {
@@ -81,9 +82,7 @@ static struct lane *landed(struct scan_merge *merge, uint32_t shard)
 void scan_merge_failed(struct scan_merge *merge, uint32_t shard, uint64_t now_ns)
 {
     struct lane *lane = landed(merge, shard);
-    uint32_t doublings = lane->failures < RETRY_DOUBLINGS ? lane->failures : RETRY_DOUBLINGS;
-    lane->failures++;
-    lane->retry_ns = now_ns + (RETRY_MIN_NS << doublings);
+    lane->retry_ns = now_ns + backoff_delay(RETRY_MIN_NS, RETRY_MAX_NS, lane->failures++);
     scan__place(merge, lane);
 }
 

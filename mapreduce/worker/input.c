@@ -3,12 +3,11 @@
 #include "mapreduce/worker/task.h"
 
 #include "base/codec.h"
-#include "base/threads/thread.h"
+#include "base/threads/ticker.h"
 #include "backup/formats/import/source.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "mapreduce/worker/broker.h"
-#include "proto/methods.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -16,11 +15,10 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
 #define ANSWER_NS (60 * NS_PER_S)
-enum { KEEP_EVERY_S = 60 };
+#define KEEP_EVERY_NS (60 * NS_PER_S)
 
 static json_int_t number_of(const struct task *task, const char *name)
 {
@@ -138,48 +136,9 @@ static void read_encoded_file(struct task *task, const char *path, input_row_fn 
 
 /* A moment that nobody asks for is let go after ten minutes,
  * and user code may take longer for the rows of one piece. */
-struct keeper {
-    struct moment *moment;
-    pthread_mutex_t mutex; /* guards `ended` */
-    pthread_cond_t changed;
-    bool ended;
-};
-
-static void touch(const struct moment *moment)
+static void keep(void *moment)
 {
-    struct buf request = {0}, reply = {0};
-    char text[RPC_ERROR_TEXT_BYTES_MAX];
-    const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
-                                             .shard = moment->shard,
-                                             .moment = moment->index,
-                                             .rows_max = 1,
-                                             .keys_only = true};
-    msg_scan_request_encode(&message, &request);
-    int error = controller_client_call_wait(moment->group->calls, METHOD_KV_SCAN, &request,
-                                            clock_now_ns(moment->clock) + ANSWER_NS, &reply, text,
-                                            sizeof(text));
-    (void)error; /* if it is gone, who reads on will hear of it */
-    buf_deinit(&request);
-    buf_deinit(&reply);
-}
-
-static void *keep(void *context)
-{
-    struct keeper *keeper = context;
-    pthread_mutex_lock(&keeper->mutex);
-    while (!keeper->ended) {
-        struct timespec until;
-        (void)clock_gettime(CLOCK_MONOTONIC, &until);
-        until.tv_sec += KEEP_EVERY_S;
-        if (pthread_cond_clockwait(&keeper->changed, &keeper->mutex, CLOCK_MONOTONIC, &until) ==
-            ETIMEDOUT) {
-            pthread_mutex_unlock(&keeper->mutex);
-            touch(keeper->moment);
-            pthread_mutex_lock(&keeper->mutex);
-        }
-    }
-    pthread_mutex_unlock(&keeper->mutex);
-    return NULL;
+    (void)moment_touch(moment, ANSWER_NS); /* the next read reports a lost view */
 }
 
 static void give_rows(struct task *task, const struct msg_scan_response *rows, input_row_fn each,
@@ -226,9 +185,7 @@ static int open_shard(struct task *task, const struct moments_wanted *wanted, st
 static void read_shard(struct task *task, uint32_t shard, input_row_fn each, void *context)
 {
     struct moment moment;
-    struct keeper keeper = {
-        .moment = &moment, .mutex = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
-    pthread_t thread;
+    struct ticker *keeper = NULL;
     const char *prefix = json_string_value(json_object_get(task->input, "prefix"));
     struct buf after = key_in(task, "after"), before = key_in(task, "until");
     if (before.size > 0) {
@@ -241,7 +198,7 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
         .range = {bytes_of_string(prefix), buf_view(&after), buf_view(&before)}};
     atomic_store(&task->page->waits, true);
     int error = open_shard(task, &wanted, &moment);
-    if (error == 0 && thread_start(&thread, "moment-keeper", keep, &keeper) != 0) {
+    if (error == 0 && ticker_create("moment-keeper", KEEP_EVERY_NS, keep, &moment, &keeper) != 0) {
         task_fail(task, "cannot start a thread");
     }
     while (error == 0) {
@@ -260,11 +217,7 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
         task_fail(task, "%scannot read shard %u: %s", lost ? "the job's snapshot is lost: " : "",
                   wanted.shard, moment.why[0] != '\0' ? moment.why : err_text(error));
     }
-    pthread_mutex_lock(&keeper.mutex);
-    keeper.ended = true;
-    pthread_cond_signal(&keeper.changed);
-    pthread_mutex_unlock(&keeper.mutex);
-    (void)pthread_join(thread, NULL);
+    ticker_destroy(keeper);
     moment_close(&moment);
     buf_deinit(&after);
     buf_deinit(&before);
