@@ -22,17 +22,20 @@ static int export_all(struct exporter *exporter)
     if (code == CTL_DONE) {
         turns_init(&exporter->turns, exporter->config);
         exporter->without_moment = mem_calloc(exporter->config->shard_count, sizeof(bool));
+        exporter->shards = mem_calloc(exporter->config->shard_count, sizeof(*exporter->shards));
     }
     exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
     if (code == CTL_DONE && !exporter->per_shard) {
         code = export_snapshot(exporter);
     }
     bool separately = exporter->per_shard || exporter->no_snapshot_why[0] != '\0';
-    for (uint32_t i = 0; separately && code == CTL_DONE && i < exporter->config->shard_count; i++) {
-        code = export_shard(exporter, i);
+    if (code == CTL_DONE && separately) {
+        code = export_shards(exporter);
     }
     progress_end(&exporter->progress);
     free(exporter->without_moment);
+    free(exporter->shards);
+    buf_deinit(&exporter->last_key);
     turns_deinit(&exporter->turns);
     skv_close(exporter->client);
     config_free(exporter->config);

@@ -1,7 +1,9 @@
-/* See export_shard.h. Functions that return an int return an exit code. */
+/* See export_shard.h. Functions that return an int return an exit code, or
+ * EXPORT_SNAPSHOT_LOST. */
 #include "shardctl/import_export/export_shard.h"
 
 #include "backup/formats/jsonl.h"
+#include "base/assert.h"
 #include "shardctl/keys/internal_keys.h"
 
 #include <errno.h>
@@ -15,17 +17,8 @@ enum {
     LAST_CHANCE_MS = 3000, /* for a scan, when --timeout was spent on waiting for a moment */
 };
 
-struct printed { /* of one shard */
-    struct exporter *exporter;
-    uint32_t shard;
-    off_t offset; /* of its first row, where that can be taken back */
-    struct buf last_key;
-    struct backup_sums sums; /* by timeless_sums */
-    uint64_t old_version;    /* a row up to it was there before the first one was printed */
-};
-
 enum verdict {
-    VERDICT_CONFIRMED,
+    VERDICT_CONFIRMED, /* or no confirmation is wanted */
     VERDICT_CHANGED,   /* this moment's rows are right, but not those printed from an earlier one */
     VERDICT_WRONG,     /* what was printed is not what the replicas have */
     VERDICT_DOUBTED,   /* no two replicas have counted the same */
@@ -34,6 +27,7 @@ enum verdict {
 };
 
 struct pass { /* through one moment */
+    uint32_t shard;
     struct backup_sums all;
     struct backup_sums before; /* what had been printed when it began */
     struct backup_sums again;  /* its own rows in that range of keys, */
@@ -44,62 +38,54 @@ struct pass { /* through one moment */
 
 /* ---- printing ---- */
 
-bool export_includes(const struct exporter *exporter, struct bytes key)
+static bool export_includes(const struct exporter *exporter, struct bytes key)
 {
     return bytes_has_prefix(key, exporter->prefix) &&
            (exporter->internal || internal_keys_are_named(exporter->prefix) ||
             !internal_keys_contain(key));
 }
 
-/* The time that a row has left is another one at each moment. */
-static struct backup_sums timeless_sums(struct shard_row row)
+/* Only one shard at a time is partly printed, so `last_key` belongs to it. */
+static bool is_printed(const struct exporter *exporter, uint32_t shard, struct bytes key)
 {
-    row.ttl_ms = 0;
-    return shard_row_sums(&row);
-}
-
-static bool is_printed(const struct printed *printed, struct bytes key)
-{
-    return printed->sums.rows > 0 && bytes_compare(key, buf_view(&printed->last_key)) <= 0;
+    const struct shard_output *output = &exporter->shards[shard];
+    return output->complete ||
+           (output->sums.rows > 0 && bytes_compare(key, buf_view(&exporter->last_key)) <= 0);
 }
 
 static int fail_write(struct exporter *exporter)
 {
     int error = errno;
     progress_end(&exporter->progress);
+    pin_release(&exporter->pin); /* a closed pipe ends the process in the next line */
     ctl_end_if_unread(exporter->out, error);
     return ctl_fail(exporter->ctl, CTL_NOT_DONE, "cannot write: %s", strerror(error));
 }
 
-static int print_row(struct printed *printed, const struct shard_row *row)
+static int print_row(struct exporter *exporter, uint32_t shard, const struct shard_row *row)
 {
-    struct exporter *exporter = printed->exporter;
     if (jsonl_print_ttl(exporter->out, row->key, exporter->keys_only ? NULL : &row->value,
                         row->ttl_ms) != 0) {
         return fail_write(exporter);
     }
-    const struct backup_sums sums = timeless_sums(*row);
-    backup_sums_add(&printed->sums, &sums);
-    buf_clear(&printed->last_key);
-    buf_append_bytes(&printed->last_key, row->key);
     if (++exporter->rows % ROWS_A_LOOK == 0) {
-        progress_show(&exporter->progress, exporter->rows, printed->shard,
-                      exporter->config->shard_count, clock_now_ns(exporter->ctl->clock));
+        progress_show(&exporter->progress, exporter->rows, shard, exporter->config->shard_count,
+                      clock_now_ns(exporter->ctl->clock));
     }
     return CTL_DONE;
 }
 
-static int take_back(struct printed *printed)
+/* Truncates the file to `offset`, where the shards from `first` on begin. */
+static int take_back(struct exporter *exporter, uint32_t first, off_t offset)
 {
-    struct exporter *exporter = printed->exporter;
-    if (fseeko(exporter->out, printed->offset, SEEK_SET) != 0 ||
-        ftruncate(fileno(exporter->out), printed->offset) != 0) {
+    if (fseeko(exporter->out, offset, SEEK_SET) != 0 ||
+        ftruncate(fileno(exporter->out), offset) != 0) {
         return fail_write(exporter);
     }
-    exporter->rows -= printed->sums.rows;
-    printed->sums = (struct backup_sums){0};
-    printed->old_version = 0;
-    buf_clear(&printed->last_key);
+    for (uint32_t i = first; i < exporter->config->shard_count; i++) {
+        exporter->rows -= exporter->shards[i].sums.rows;
+        exporter->shards[i] = (struct shard_output){0};
+    }
     return CTL_DONE;
 }
 
@@ -120,9 +106,8 @@ static int fail_scan(struct exporter *exporter, uint32_t shard, struct skv_scan 
 }
 
 /* `late`: the group has been waited for already. */
-static int scan_rest(struct printed *printed, bool late)
+static int scan_rest(struct exporter *exporter, uint32_t shard, bool late)
 {
-    struct exporter *exporter = printed->exporter;
     const struct skv_scan_options options = {.size = sizeof(options),
                                              .prefix = exporter->prefix.data,
                                              .prefix_size = exporter->prefix.size,
@@ -130,8 +115,7 @@ static int scan_rest(struct printed *printed, bool late)
     struct skv_scan *scan;
     const struct skv_row *row;
     char why[SKV_ERROR_TEXT_BYTES];
-    if (client__scan_shard(exporter->client, printed->shard, &options, &scan, why, sizeof(why)) !=
-        SKV_OK) {
+    if (client__scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why)) != SKV_OK) {
         return ctl_usage(exporter->ctl, "%s", why);
     }
     int code = CTL_DONE;
@@ -140,10 +124,10 @@ static int scan_rest(struct printed *printed, bool late)
     uint32_t wait_ms = late && row_ms > LAST_CHANCE_MS ? LAST_CHANCE_MS : row_ms;
     while (code == CTL_DONE && (row = skv_scan_next(scan, wait_ms))->code != SKV_NOT_FOUND) {
         if (row->code != SKV_OK) {
-            code = fail_scan(exporter, printed->shard, scan);
+            code = fail_scan(exporter, shard, scan);
         } else if (export_includes(exporter, bytes_of(row->key, row->key_size)) &&
-                   !is_printed(printed, bytes_of(row->key, row->key_size))) {
-            code = print_row(printed,
+                   !is_printed(exporter, shard, bytes_of(row->key, row->key_size))) {
+            code = print_row(exporter, shard,
                              &(struct shard_row){.key = bytes_of(row->key, row->key_size),
                                                  .ttl_ms = row->ttl_ms,
                                                  .value = bytes_of(row->value, row->value_size)});
@@ -156,23 +140,50 @@ static int scan_rest(struct printed *printed, bool late)
 
 /* ---- from a moment ---- */
 
-static int take_row(struct printed *printed, struct pass *pass, const struct shard_row *row)
+struct bytes export_prefix_to_read(const struct exporter *exporter)
 {
+    return exporter->confirm == EXPORT_CONFIRM_NEVER ? exporter->prefix : BYTES_EMPTY;
+}
+
+/* After the rows that were printed before the pass. Two snapshots must never be mixed. */
+static int check_same_snapshot(struct exporter *exporter, const struct pass *pass)
+{
+    if (!exporter->pin.held || backup_sums_equal(&pass->again, &pass->before)) {
+        return CTL_DONE;
+    }
+    progress_end(&exporter->progress);
+    return ctl_fail(exporter->ctl, CTL_NOT_DONE,
+                    "the snapshot was lost (%s), and rows that were already printed have changed "
+                    "since. Discard the output and export again; with --output=FILE the export "
+                    "starts over by itself",
+                    exporter->retry_why);
+}
+
+static int take_row(struct exporter *exporter, struct pass *pass, const struct shard_row *row)
+{
+    struct shard_output *output = &exporter->shards[pass->shard];
     struct backup_sums sums = shard_row_sums(row);
     backup_sums_add(&pass->all, &sums);
-    if (!export_includes(printed->exporter, row->key)) {
+    if (!export_includes(exporter, row->key)) {
         return CTL_DONE;
     }
-    if (is_printed(printed, row->key)) {
-        sums = timeless_sums(*row);
+    if (row->ttl_ms != 0) {
+        sums = shard_row_sums(&(struct shard_row){row->key, row->version, 0, row->value});
+    }
+    if (is_printed(exporter, pass->shard, row->key)) {
         backup_sums_add(&pass->again, &sums);
-        pass->old_rows += row->version <= printed->old_version;
+        pass->old_rows += row->version <= output->old_version;
         return CTL_DONE;
     }
-    if (pass->before.rows == 0 && row->version > printed->old_version) {
-        printed->old_version = row->version;
+    if (pass->before.rows == 0 && row->version > output->old_version) {
+        output->old_version = row->version;
     }
-    return print_row(printed, row);
+    backup_sums_add(&output->sums, &sums);
+    output->expires |= row->ttl_ms != 0;
+    buf_clear(&exporter->last_key);
+    buf_append_bytes(&exporter->last_key, row->key);
+    int code = check_same_snapshot(exporter, pass);
+    return code == CTL_DONE ? print_row(exporter, pass->shard, row) : code;
 }
 
 static void conclude(struct pass *pass, enum verdict verdict, const char *why)
@@ -183,7 +194,7 @@ static void conclude(struct pass *pass, enum verdict verdict, const char *why)
 
 static const char *why_of(const struct moment *moment, int error)
 {
-    return error == ERR_UNSUPPORTED
+    return error == ERR_UNSUPPORTED && !moment->pinned
                ? "servers of an older version, or whose upgrade is not finalized, cannot verify "
                  "the rows"
            : moment->why[0] != '\0' ? moment->why
@@ -210,57 +221,83 @@ static void judge(struct pass *pass, struct moment *moment)
     }
 }
 
-static int read_moment(struct printed *printed, struct pass *pass, struct moment *moment)
+static int handle_read_error(struct exporter *exporter, struct pass *pass,
+                             const struct moment *moment, int error)
 {
+    conclude(pass, VERDICT_LOST, why_of(moment, error));
+    if (!moment->pinned || moment_is_lost(moment, error)) {
+        return CTL_DONE;
+    }
+    progress_end(&exporter->progress);
+    return ctl_fail(exporter->ctl, CTL_NOT_DONE, "shard %u: %s", pass->shard, pass->why);
+}
+
+static int read_moment(struct exporter *exporter, struct pass *pass, struct moment *moment)
+{
+    bool confirm = exporter->confirm != EXPORT_CONFIRM_NEVER;
     int code = CTL_DONE;
+    moment->range.prefix = export_prefix_to_read(exporter);
+    moment->keys_only = exporter->keys_only && !confirm;
     do {
         int error = moment_read(moment);
         if (error != 0) {
-            conclude(pass, VERDICT_LOST, why_of(moment, error));
-            return CTL_DONE;
+            return handle_read_error(exporter, pass, moment, error);
         }
         for (uint32_t i = 0; code == CTL_DONE && i < moment->rows.row_count; i++) {
             const struct msg_scan_row *row = &moment->rows.rows[i];
-            code = take_row(printed, pass,
+            code = take_row(exporter, pass,
                             &(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
         }
     } while (code == CTL_DONE && !moment->rows.end);
-    if (code == CTL_DONE) {
+    code = code == CTL_DONE ? check_same_snapshot(exporter, pass) : code;
+    if (code == CTL_DONE && confirm) {
         judge(pass, moment);
     }
     return code;
 }
 
-static int run_pass(struct printed *printed, bool again, struct pass *pass)
+static int open_moment(struct exporter *exporter, uint32_t shard, bool again, struct moment *out)
 {
-    struct exporter *exporter = printed->exporter;
-    struct turn *turn = turns_find(&exporter->turns, printed->shard);
-    struct moment moment;
-    int code = CTL_DONE;
+    uint64_t timeout_ns = exporter->ctl->timeout_ns;
+    if (exporter->pin.held) {
+        return moment_open_pinned(out, exporter->client, &exporter->pin.snapshot, shard,
+                                  timeout_ns);
+    }
+    struct turn *turn = turns_find(&exporter->turns, shard);
     if (again) {
         turns_renew(&exporter->turns, turn);
     }
-    *pass = (struct pass){.before = printed->sums};
-    int error = turns_open_moment(&exporter->turns, turn, exporter->client,
-                                  exporter->ctl->timeout_ns, &moment);
-    if (error != 0) {
-        conclude(pass, VERDICT_NO_MOMENT, why_of(&moment, error));
+    return turns_open_moment(&exporter->turns, turn, exporter->client, timeout_ns, out);
+}
+
+static int run_pass(struct exporter *exporter, uint32_t shard, bool again, struct pass *pass)
+{
+    struct moment moment;
+    int code = CTL_DONE;
+    *pass = (struct pass){
+        .shard = shard, .before = exporter->shards[shard].sums, .verdict = VERDICT_CONFIRMED};
+    int error = open_moment(exporter, shard, again, &moment);
+    if (error == 0) {
+        code = read_moment(exporter, pass, &moment);
+    } else if (moment.pinned) {
+        code = handle_read_error(exporter, pass, &moment, error);
     } else {
-        code = read_moment(printed, pass, &moment);
+        conclude(pass, VERDICT_NO_MOMENT, why_of(&moment, error));
     }
     moment_close(&moment);
     return code;
 }
 
 /* *pass: the last one, or one that spoke against the rows, if nothing has spoken for them since. */
-static int run_passes(struct printed *printed, struct pass *pass)
+static int run_passes(struct exporter *exporter, uint32_t shard, struct pass *pass)
 {
-    bool can_take_back = printed->exporter->can_take_back;
+    bool can_take_back = exporter->can_take_back;
+    off_t offset = can_take_back ? ftello(exporter->out) : 0;
     struct pass doubt = {0};
     uint32_t doubts = 0;
     for (uint32_t tries = 0; tries < TRIES_MAX && doubts < DOUBTS_MAX; tries++) {
-        int code = tries > 0 && can_take_back ? take_back(printed) : CTL_DONE;
-        code = code != CTL_DONE ? code : run_pass(printed, tries > 0, pass);
+        int code = tries > 0 && can_take_back ? take_back(exporter, shard, offset) : CTL_DONE;
+        code = code != CTL_DONE ? code : run_pass(exporter, shard, tries > 0, pass);
         if (code != CTL_DONE || pass->verdict == VERDICT_CONFIRMED ||
             pass->verdict == VERDICT_CHANGED ||
             (pass->verdict == VERDICT_WRONG && !can_take_back)) {
@@ -269,9 +306,13 @@ static int run_passes(struct printed *printed, struct pass *pass)
         if (pass->verdict == VERDICT_NO_MOMENT) {
             break;
         }
+        (void)snprintf(exporter->retry_why, sizeof(exporter->retry_why), "shard %u: %.200s", shard,
+                       pass->why);
         if (pass->verdict != VERDICT_LOST) {
             doubt = *pass;
             doubts++;
+        } else if (exporter->pin.held) {
+            return EXPORT_SNAPSHOT_LOST;
         }
     }
     if (doubts > 0) {
@@ -303,13 +344,12 @@ static void give_up_group(struct exporter *exporter, uint64_t group)
     }
 }
 
-static int print_confirmed(struct printed *printed)
+static int print_from_moments(struct exporter *exporter, uint32_t shard)
 {
-    struct exporter *exporter = printed->exporter;
     struct ctl *ctl = exporter->ctl;
     struct pass pass = {0};
     uint64_t deadline_ns = ctl_deadline_ns(ctl);
-    int code = run_passes(printed, &pass);
+    int code = run_passes(exporter, shard, &pass);
     if (code != CTL_DONE || pass.verdict == VERDICT_CONFIRMED) {
         return code;
     }
@@ -318,30 +358,55 @@ static int print_confirmed(struct printed *printed)
         return ctl_fail(ctl, CTL_NOT_DONE,
                         "shard %u: %s. Rows may be missing: run shardctl health and shardctl "
                         "scrub, then export again; --confirm=never skips verification",
-                        printed->shard, pass.why);
+                        shard, pass.why);
     }
+    ASSERT(!exporter->pin.held); /* the rows of a snapshot never come from a scan */
     bool refused = pass.verdict == VERDICT_NO_MOMENT;
     if (refused) {
-        give_up_group(exporter, exporter->config->owners[printed->shard]);
+        give_up_group(exporter, exporter->config->owners[shard]);
     }
-    code = note_unconfirmed(exporter, printed->shard, pass.why);
+    code = note_unconfirmed(exporter, shard, pass.why);
     if (code != CTL_DONE || pass.verdict == VERDICT_CHANGED) {
         return code;
     }
-    return scan_rest(printed, refused && clock_now_ns(ctl->clock) >= deadline_ns);
+    return scan_rest(exporter, shard, refused && clock_now_ns(ctl->clock) >= deadline_ns);
 }
 
-int export_shard(struct exporter *exporter, uint32_t shard)
+static int print_pinned(struct exporter *exporter, uint32_t shard)
+{
+    struct shard_output *output = &exporter->shards[shard];
+    const struct snapshot_shard pinned = exporter->pin.snapshot.shards[shard];
+    if (pinned.group == 0 || (output->complete && exporter->continues_first) ||
+        (output->complete && !output->expires && output->version == pinned.version)) {
+        return CTL_DONE;
+    }
+    int code = print_from_moments(exporter, shard);
+    if (code == CTL_DONE) {
+        output->complete = true;
+        output->version = pinned.version;
+    }
+    return code;
+}
+
+static int print_separately(struct exporter *exporter, uint32_t shard)
 {
     if (exporter->config->owners[shard] == 0 && exporter->config->sources[shard] == 0) {
         return CTL_DONE; /* nobody ever had it, so it is empty */
     }
-    struct printed printed = {.exporter = exporter,
-                              .shard = shard,
-                              .offset = exporter->can_take_back ? ftello(exporter->out) : 0};
     exporter->unconfirmed_count += exporter->without_moment[shard];
     bool scanned = exporter->confirm == EXPORT_CONFIRM_NEVER || exporter->without_moment[shard];
-    int code = scanned ? scan_rest(&printed, false) : print_confirmed(&printed);
-    buf_deinit(&printed.last_key);
+    return scanned ? scan_rest(exporter, shard, false) : print_from_moments(exporter, shard);
+}
+
+int export_shards(struct exporter *exporter)
+{
+    int code = CTL_DONE;
+    for (uint32_t i = 0; code == CTL_DONE && i < exporter->config->shard_count; i++) {
+        code = exporter->pin.held ? print_pinned(exporter, i) : print_separately(exporter, i);
+    }
+    if (code == EXPORT_SNAPSHOT_LOST && exporter->can_take_back) {
+        code = take_back(exporter, 0, 0);
+        return code == CTL_DONE ? EXPORT_SNAPSHOT_LOST : code;
+    }
     return code;
 }

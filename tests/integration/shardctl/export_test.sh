@@ -33,11 +33,11 @@ heal() {
     until_true 30 "$ctl" health || fail "it does not get its rows back"
 }
 # amid CODE command...: runs it while an export waits for its pipe in the first shard, which is of several pieces.
-# With $bytes, the export has printed that much by then.
+# With $bytes, the export has printed that much by then. $flag is passed to it.
 amid() {
     local want=$1 pipe
     shift
-    timeout 60 "$ctl" export >"$work/pipe" 2>"$work/said" &
+    timeout 60 "$ctl" export ${flag:+"$flag"} >"$work/pipe" 2>"$work/said" &
     local id=$!
     exec {pipe}<"$work/pipe"
     head -c "${bytes:-1}" <&"$pipe" >"$work/piped"
@@ -67,6 +67,10 @@ lie
 expect 0 "1999 rows" "$ctl" export --confirm=never --output "$work/file"
 expect 0 "2000 rows" "$ctl" export --output "$work/file"
 all_rows "$work/file" "in a file"
+heal
+lie
+expect 0 "2000 rows" "$ctl" export --per-shard --output "$work/file"
+all_rows "$work/file" "in a file, without a snapshot"
 heal
 lie
 end r3 KILL # one disk's word against another's
@@ -118,6 +122,7 @@ restart() {
     single
 }
 confirmed_amid restart
+flag=--per-shard confirmed_amid restart
 first=$(head -1 "$work/piped" | cut -d'"' -f4)
 change_and_restart() {
     expect 0 "" "$ctl" put "$first" "other $((++changes))"
@@ -127,6 +132,8 @@ changes=0
 bytes=3600000 confirmed_amid change_and_restart # the first shard is complete, and the second is unchanged
 amid 1 change_and_restart
 has_keywords "already printed & changed" "$work/said" || fail "two snapshots are mixed: $(cat "$work/said")"
+flag=--per-shard amid 0 change_and_restart
+has_keywords "1 of & unconfirmed & already printed & changed" "$work/said" || fail "changed rows pass for confirmed"
 
 echo "== the moment of a disk that lacks a row is lost, and a sound one goes on"
 end single TERM
