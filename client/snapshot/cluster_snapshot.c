@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define PIN_CALL_NS (1 * NS_PER_S)
+#define PIN_CALL_NS    (1 * NS_PER_S)
 #define RENEW_EVERY_NS (60 * NS_PER_S)
 
 static void take_shards(void *context, const struct snapshot_part *part)
