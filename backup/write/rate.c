@@ -2,10 +2,10 @@
 #include "backup/write/rate.h"
 
 #include "base/flags/flags.h"
+#include "base/threads/thread.h"
 #include "proto/limits.h"
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 /* Small rows are not worth a pause each: the next ones wait for them, too. */
 #define PAUSE_MIN_NS (10 * NS_PER_MS)
@@ -55,9 +55,6 @@ void rate_wait(struct rate *rate, uint64_t bytes, const struct clock *clock)
     uint64_t now_ns = clock_now_ns(clock);
     uint64_t until_ns = rate_next_ns(rate, bytes, now_ns);
     if (until_ns > now_ns + PAUSE_MIN_NS) {
-        uint64_t pause_ns = until_ns - now_ns;
-        const struct timespec pause = {.tv_sec = (time_t)(pause_ns / NS_PER_S),
-                                       .tv_nsec = (long)(pause_ns % NS_PER_S)};
-        (void)nanosleep(&pause, NULL); /* a signal ends it: the caller looks whether to go on */
+        thread_sleep_ns(until_ns - now_ns); /* a signal ends it: the caller looks whether to go on */
     }
 }

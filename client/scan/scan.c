@@ -3,6 +3,7 @@
  * Threads. The user's thread takes rows and asks; answers come on rpc's and are merged there, under
  * scan->mutex. A row that the user has is in memory that only the user's next call frees. Each question
  * under way has a reference, so that closing need not wait for it. */
+#include "base/threads/condition.h"
 #include "client/client_internal.h"
 #include "client/scan/scan_groups.h"
 #include "client/scan/scan_merge.h"
@@ -333,9 +334,7 @@ static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
 {
     uint64_t wake_ns = next_retry_ns(scan);
     wake_ns = wake_ns < until_ns ? wake_ns : until_ns;
-    const struct timespec until = {.tv_sec = (time_t)(wake_ns / NS_PER_S),
-                                   .tv_nsec = (long)(wake_ns % NS_PER_S)};
-    (void)pthread_cond_timedwait(&scan->changed, &scan->mutex, &until);
+    (void)condition_wait_until(&scan->changed, &scan->mutex, wake_ns);
 }
 
 /* Mutex held. Takes the next row if it is known, and sends the fetches that are due. */
@@ -522,12 +521,8 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
         free(scan);
         return client__code(error);
     }
-    pthread_condattr_t attributes;
     ASSERT(pthread_mutex_init(&scan->mutex, NULL) == 0);
-    ASSERT(pthread_condattr_init(&attributes) == 0);
-    ASSERT(pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC) == 0);
-    ASSERT(pthread_cond_init(&scan->changed, &attributes) == 0);
-    pthread_condattr_destroy(&attributes);
+    condition_init(&scan->changed);
     scan->references = 1;
     create_merge(scan, &options, last, only);
     if (scan->consistent && (error = start_pin(scan)) != 0) {
