@@ -16,6 +16,10 @@
 #include <string.h>
 #include <unistd.h>
 
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/lsan_interface.h>
+#endif
+
 static int serve(const struct gateway_options *options)
 {
     if (log_stderr_start() != 0) {
@@ -29,6 +33,9 @@ static int serve(const struct gateway_options *options)
     sweeper_start(options->sweep_interval_ns / NS_PER_MS);
     int exit_code = redis_gateway_run();
     log_stderr_flush();
+#ifdef __SANITIZE_ADDRESS__
+    __lsan_do_leak_check(); /* _exit() skips it */
+#endif
     _exit(exit_code); /* exit() would destroy library state that other threads still use */
 }
 

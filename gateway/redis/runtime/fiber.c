@@ -15,11 +15,16 @@
 
 #ifdef __SANITIZE_ADDRESS__
 #include <sanitizer/common_interface_defs.h>
+#include <sanitizer/lsan_interface.h>
 #define ANNOUNCE_SWITCH(saved, bottom, size) __sanitizer_start_switch_fiber(saved, bottom, size)
 #define CONFIRM_SWITCH(saved, bottom, size)  __sanitizer_finish_switch_fiber(saved, bottom, size)
+#define ANNOUNCE_STACK(bottom)               __lsan_register_root_region(bottom, FIBER_STACK_BYTES)
+#define FORGET_STACK(bottom)                 __lsan_unregister_root_region(bottom, FIBER_STACK_BYTES)
 #else
 #define ANNOUNCE_SWITCH(saved, bottom, size) ((void)(saved), (void)(bottom), (void)(size))
 #define CONFIRM_SWITCH(saved, bottom, size)  ((void)(saved), (void)(bottom), (void)(size))
+#define ANNOUNCE_STACK(bottom)               ((void)(bottom))
+#define FORGET_STACK(bottom)                 ((void)(bottom))
 #endif
 
 enum { GUARD_BYTES = 64 * 1024, IDLE_FIBERS_MAX = 1024 };
@@ -66,6 +71,7 @@ static void resume(void *context)
     if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
         ARRAY_PUSH(&idle, fiber);
     } else if (fiber->run == NULL) {
+        FORGET_STACK(fiber->stack);
         munmap(fiber->stack, FIBER_STACK_BYTES);
         free(fiber);
     }
@@ -100,6 +106,7 @@ static void fiber_init(struct fiber *fiber)
     (void)madvise(fiber->stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
     int error = mprotect(fiber->stack, GUARD_BYTES, PROT_NONE);
     ASSERT(error == 0);
+    ANNOUNCE_STACK(fiber->stack);
     getcontext(&fiber->entry);
     fiber->entry.uc_stack = (stack_t){.ss_sp = fiber->stack, .ss_size = FIBER_STACK_BYTES};
     makecontext(&fiber->entry, fiber_main, 0);
