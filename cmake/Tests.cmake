@@ -6,6 +6,20 @@
 
 set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "the build whose programs and library the tests of real processes use")
 set(bin ${SHARDKV_RELEASE_DIR}/bin)
+
+# ${build} is the directory in which tests find bin/, lib/ and tests/. With the address sanitizer, it has links to the product's
+# programs of this build. The rest comes from the release build: Python cannot load a sanitized library, and tools only get slower.
+set(build ${SHARDKV_RELEASE_DIR})
+if(SHARDKV_SANITIZE STREQUAL "address")
+    set(build ${CMAKE_BINARY_DIR}/under-test)
+    file(MAKE_DIRECTORY ${build}/bin)
+    foreach(program shardkv shardctrler shardctl shardkv-worker shardkv-redis)
+        file(CREATE_LINK ${CMAKE_BINARY_DIR}/bin/${program} ${build}/bin/${program} SYMBOLIC)
+    endforeach()
+    foreach(path bin/lincheck bin/fork_user lib tests)
+        file(CREATE_LINK ${SHARDKV_RELEASE_DIR}/${path} ${build}/${path} SYMBOLIC)
+    endforeach()
+endif()
 set(tests ${PROJECT_SOURCE_DIR}/tests)
 
 add_custom_target(default_tests)   # what the default tier needs

@@ -8,6 +8,7 @@ skv_test(structure.dialect default NO_SANITIZER COMMAND ${here}/check_dialect.sh
 skv_test(structure.layout default NO_SANITIZER COMMAND ${here}/check_layout.sh ${PROJECT_SOURCE_DIR})
 skv_test(structure.skip_report default NO_SANITIZER COMMAND ${PYTHON3} ${here}/test_report.py)
 skv_test(structure.parts long NO_SANITIZER COMMAND ${PYTHON3} ${here}/test_parts.py)
+skv_test(structure.sanitizer_reports integration NO_SANITIZER COMMAND ${here}/test_sanitized.sh)
 skv_test(structure.help default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_help.py ${bin})
 skv_test(structure.cli_reference default NO_SANITIZER COMMAND ${PYTHON3} ${PROJECT_SOURCE_DIR}/docs/generate_cli.py ${bin} --check)
 skv_test(structure.lint integration COMMAND ${PYTHON3} ${here}/test_lint.py)

@@ -51,6 +51,13 @@ def spawn(command: list[str], environment: dict[str, str], stdout: int | IO[byte
                                  stdout=stdout, stderr=stderr, start_new_session=True)).result()
 
 
+def terminate(processes: dict[str, subprocess.Popen[bytes]]) -> None:
+    for process in processes.values():
+        process.terminate()
+    for name, process in processes.items():
+        expect(process.wait(PATIENCE_S) == 0, f"{name} exited with {process.returncode} on SIGTERM")
+
+
 @dataclass
 class Result:
     code: int
@@ -205,6 +212,19 @@ class Cluster:
         owners: list[int] = self.ctl.json("query")["owners"]
         return owners
 
+    def await_migrations(self) -> None:
+        try:
+            self.ctl.until_done("wait", "--wait-timeout=20s")
+        except Violation as error:
+            raise Violation(f"{error}\n{self._describe_migrations()}") from None
+
+    def _describe_migrations(self) -> str:
+        """For a failure's message, because the data directory may not outlive the run."""
+        events = sorted(f"{line[:240]} ({server})" for server in self.servers()
+                        for line in server.log.read_text(errors="replace").splitlines()
+                        if re.search(r" (move|mover|job|shard|apply|raft)\.\w+", line))
+        return "\n".join([self.ctl("moves").out, self.ctl("status").out, *events[-80:]])
+
     # ---- identities
 
     def _make_certificates(self, directory: Path) -> None:
@@ -284,6 +304,22 @@ class Cluster:
         expect(event != "move.mismatch", f"a shard's copy differed from its source; see {server.log}")
         if event == "snapshot.restored" and fields.get("group") != str(CONTROLLERS):
             self.history_dropped_at = time.monotonic()
+
+    def shut_down(self) -> None:
+        """Stops every process gracefully, which is when a sanitizer looks for leaks."""
+        def take(servers: Sequence[Process]) -> dict[str, subprocess.Popen[bytes]]:
+            processes = {str(server): server.process for server in servers if server.process is not None}
+            for server in servers:
+                server.process = None
+            return processes
+
+        with self._lock:
+            clients = take(self.gateways) | {f"worker{number}": worker for number, worker in enumerate(self._workers)}
+            self._workers = []
+        terminate(clients)
+        with self._lock:
+            servers = take(self.servers())
+        terminate(servers)
 
     def close(self) -> None:
         with self._lock:
@@ -385,19 +421,6 @@ class ManualCluster(Cluster):
         result = self.ctl("member", "list", group.name, "--json", "--timeout=2s")
         leaders = [member["id"] for member in json.loads(result.out) if member["leader"]] if result.code == 0 else []
         return group.servers[leaders[0] - 1] if leaders else None
-
-    def await_migrations(self) -> None:
-        try:
-            self.ctl.until_done("wait", "--wait-timeout=20s")
-        except Violation as error:
-            raise Violation(f"{error}\n{self._describe_migrations()}") from None
-
-    def _describe_migrations(self) -> str:
-        """For a failure's message, because the data directory may not outlive the run."""
-        events = sorted(f"{line[:240]} ({server})" for server in self.servers()
-                        for line in server.log.read_text(errors="replace").splitlines()
-                        if re.search(r" (move|mover|job|shard|apply|raft)\.\w+", line))
-        return "\n".join([self.ctl("moves").out, self.ctl("status").out, *events[-80:]])
 
     def await_healthy(self, server: Server) -> None:
         self.ctl.until_done("health", server.address)

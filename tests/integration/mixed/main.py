@@ -23,6 +23,7 @@ import faults  # noqa: E402
 import network  # noqa: E402
 import node_faults  # noqa: E402
 import quick  # noqa: E402
+import quick_nodes  # noqa: E402
 import scenarios  # noqa: E402
 from api_calls import ApiCalls  # noqa: E402
 from api_streams import ApiStreams  # noqa: E402
@@ -112,17 +113,17 @@ def parse_arguments() -> argparse.Namespace:
                 parser.error(f"unknown name '{name}'; choose from {', '.join(known)}")
         return given
 
-    if arguments.nodes and (arguments.quick or arguments.old):
-        parser.error("--nodes cannot be combined with --quick or --old")
+    if arguments.nodes and arguments.old:
+        parser.error("--nodes cannot be combined with --old")
     known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
     skipped = names(arguments.skip, [*WORKLOADS, *known])
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
     chosen = known if arguments.faults is None else names(arguments.faults, known)
     arguments.faults = [name for name in chosen if name not in skipped]
     if arguments.quick:
-        if arguments.faults != FAULTS or arguments.minutes or arguments.old or arguments.require_overlap:
+        if arguments.faults != known or arguments.minutes or arguments.old or arguments.require_overlap:
             parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes, --old or --require-overlap")
-        arguments.faults = quick.FAULTS
+        arguments.faults = quick_nodes.FAULTS if arguments.nodes else quick.FAULTS
     if REDIS_WORKLOADS.isdisjoint(arguments.workloads):
         arguments.faults = [name for name in arguments.faults if name != KILL]
     arguments.build = arguments.build.resolve()
@@ -165,10 +166,11 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
 
     for name in ALWAYS_SET_UP:
         set_up(name)
-    if arguments.quick:
+    if arguments.nodes:
+        machines = node_faults.NodeFaults(round_)
+        node_faults.prepare(round_, quick.SEED_ROWS if arguments.quick else node_faults.SEED_ROWS)
+    elif arguments.quick:
         quick.prepare(round_)
-    elif arguments.nodes:
-        node_faults.prepare(round_)
     else:
         scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
     if REDIS_WORKLOADS.intersection(arguments.workloads):
@@ -182,10 +184,12 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         round_.gateways.start()
     threads = [start_thread(round_, workload.name, quick.loop if arguments.quick else Workload.loop, workload, thread)
                for workload in running for thread in range(workload.threads)]
-    if arguments.quick:
-        quick.QuickSchedule(round_, running).run()
+    if arguments.quick and arguments.nodes:
+        machines.settle()
+        quick_nodes.QuickNodeSchedule(round_, running, machines).run()
+    elif arguments.quick:
+        quick.QuickManualSchedule(round_, running).run()
     elif arguments.nodes:
-        machines = node_faults.NodeFaults(round_)
         machines.run(arguments.faults, seconds)
     else:
         Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
@@ -211,6 +215,8 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     check_final_state(round_)
     if arguments.nodes:
         machines.settle()
+        cluster.shut_down()
+        round_.note("all processes have shut down", show=True)
 
 
 def check_final_state(round_: Round) -> None:
@@ -233,6 +239,8 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
                    timeout_s=PATIENCE_S if arguments.quick else 3)
     if isinstance(cluster, ManualCluster):
         cluster.stall_library = arguments.stall_library
+    elif arguments.quick:
+        cluster.settings = quick_nodes.SETTINGS
     round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)
     cleanup = contextlib.ExitStack()
     try:
@@ -301,7 +309,7 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
 
 def main() -> None:
     arguments = parse_arguments()
-    if not arguments.quick:
+    if arguments.nodes or not arguments.quick:
         network.enter_namespace()
     if arguments.nodes and not network.is_in_namespace():
         print("SKIPPED: --nodes needs network namespaces, which the kernel refuses.")

@@ -66,6 +66,7 @@ class NodeCluster(Cluster):
         # Clients keep this list for the whole round. Some of its addresses have no machine.
         self.controllers = ",".join(f"{network.ip(host)}:7400" for host in range(ADDRESS_COUNT))
         self.machines: list[Machine] = []
+        self.settings: list[str] = []  # further ones, for all replicas
         # From the logs:
         self.instance_ids: dict[int, str] = {}  # by group
         self.step_terms: dict[tuple[int, str], int] = {}  # the controllers' term in which a job first entered a step
@@ -76,7 +77,7 @@ class NodeCluster(Cluster):
 
     def create(self) -> None:
         shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith("--cpu-priority")]
-        shared += ["flush-log-size=1MiB"]
+        shared += ["flush-log-size=1MiB", *self.settings]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
         (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", ""]))
         flags = ["--join=" + ",".join(map(self.network.ip, range(MACHINES_MIN))), f"--token={secrets.token_hex(16)}"]
@@ -152,10 +153,13 @@ class NodeCluster(Cluster):
         self.start(machine)
         return image
 
-    def revert(self, machine: Machine, image: Machine) -> None:
+    def kill(self, machine: Machine) -> None:
         with self._lock:
             machine.kill()
             self.history_dropped_at = time.monotonic()
+
+    def revert(self, machine: Machine, image: Machine) -> None:
+        self.kill(machine)
         shutil.rmtree(machine.data)
         image.data.rename(machine.data)
         self.start(machine)
@@ -163,8 +167,7 @@ class NodeCluster(Cluster):
     def destroy(self, machine: Machine) -> None:
         """Kills whatever runs on the machine, and deletes its disk."""
         with self._lock:
-            machine.kill()
-            self.history_dropped_at = time.monotonic()
+            self.kill(machine)
             self._read_log(machine)
             self.machines.remove(machine)
         shutil.rmtree(machine.data)

@@ -21,10 +21,10 @@ SEED_ROWS = 5000
 T = TypeVar("T")
 
 
-def prepare(round_: Round) -> None:
+def prepare(round_: Round, seed_rows: int) -> None:
     bulk = round_.workloads[Bulk.name]
     assert isinstance(bulk, Bulk)
-    bulk.load_seed_rows(SEED_ROWS)
+    bulk.load_seed_rows(seed_rows)
 
 
 def data_groups(report: dict[str, Any]) -> set[int]:

@@ -56,25 +56,17 @@ class QuickSchedule:
         self.round = round_
         self.cluster = round_.cluster
         self.workloads = workloads
-        self.faults = Faults(round_)
+
+    def inject_faults(self) -> None:
+        raise NotImplementedError
 
     def run(self) -> None:
-        first, second = self.cluster.data_groups()
         self.await_steps(3 * STEPS_PER_PHASE)
         with self.round.disturbance():
             self.round.faults_began.set()
-            with self.leader_killed(first):
-                self.await_steps()
-            self.migrate(0, first, second)
-            self.round.kill_gateway(down_s=0.2)
-            with self.leader_paused(second):
-                self.await_steps()
-            with self.leader_killed(self.cluster.groups[CONTROLLERS]):
-                self.migrate(SHARD_COUNT - 2, first, second)
+            self.inject_faults()
         self.await_steps()
         self.await_workloads("has not made all of its checks", Workload, lambda workload: workload.is_covered())
-
-    # ---- waiting
 
     def await_condition(self, pending: Callable[[], str | None]) -> None:
         """Waits until `pending` no longer names something to wait for."""
@@ -94,6 +86,32 @@ class QuickSchedule:
         goals = {workload.name: workload.progress + count for workload in self.workloads}
         self.await_workloads("makes no progress", WRITERS, lambda workload: workload.progress >= goals[workload.name])
 
+    def migrate(self, shard: int, *groups: int) -> None:
+        """Moves the shard to the first of the groups that does not own it."""
+        source = self.cluster.owners()[shard]
+        target = next(group for group in groups if group != source)
+        with self.round.injecting("migration", f"shard {shard} from group {source} to {target}"):
+            self.cluster.ctl.until_done("move", shard, target, done_if="already")
+            self.cluster.await_migrations()
+        expect(self.cluster.owners()[shard] == target, f"shard {shard} has not moved to group {target}")
+
+
+class QuickManualSchedule(QuickSchedule):
+    def __init__(self, round_: Round, workloads: list[Workload]) -> None:
+        super().__init__(round_, workloads)
+        self.faults = Faults(round_)
+
+    def inject_faults(self) -> None:
+        first, second = self.cluster.data_groups()
+        with self.leader_killed(first):
+            self.await_steps()
+        self.migrate(0, first.id, second.id)
+        self.round.kill_gateway(down_s=0.2)
+        with self.leader_paused(second):
+            self.await_steps()
+        with self.leader_killed(self.cluster.groups[CONTROLLERS]):
+            self.migrate(SHARD_COUNT - 2, first.id, second.id)
+
     def await_leader(self, group: Group, other_than: Server | None = None) -> Server:
         leader = None
 
@@ -105,8 +123,6 @@ class QuickSchedule:
         self.await_condition(pending)
         assert leader is not None
         return leader
-
-    # ---- faults
 
     @contextlib.contextmanager
     def leader_killed(self, group: Group) -> Iterator[None]:
@@ -126,12 +142,3 @@ class QuickSchedule:
             self.await_leader(group, other_than=leader)
             yield
         self.cluster.await_healthy(leader)
-
-    def migrate(self, shard: int, *groups: Group) -> None:
-        """Moves the shard to the one of the two groups that does not own it."""
-        source = self.cluster.owners()[shard]
-        target = next(group.id for group in groups if group.id != source)
-        with self.faults.injecting("migration", f"shard {shard} from group {source} to {target}"):
-            self.faults.move(shard, target)
-            self.cluster.await_migrations()
-        expect(self.cluster.owners()[shard] == target, f"shard {shard} has not moved to group {target}")

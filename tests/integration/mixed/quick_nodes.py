@@ -1,0 +1,33 @@
+"""The quick run on nodes. As in quick.py, no step depends on the speed of the machine."""
+from __future__ import annotations
+
+from node_faults import NodeFaults
+from quick import QuickSchedule
+from workload import Round, Workload
+
+# Not `revert`: if a slow machine causes an election at that time, no leader knows which entries the reverted disk had.
+FAULTS = ["kill", "migration", "gateway-kill", "clone"]
+# With the default timing, sanitized replicas on a busy machine would spend their time on elections.
+SETTINGS = ["heartbeat=250ms", "election-timeout=2s"]
+
+
+class QuickNodeSchedule(QuickSchedule):
+    def __init__(self, round_: Round, workloads: list[Workload], machines: NodeFaults) -> None:
+        super().__init__(round_, workloads)
+        self.machines = machines
+
+    def inject_faults(self) -> None:
+        self.kill_leader_machine()
+        self.migrate(0, *sorted(set(self.cluster.owners())))
+        self.round.kill_gateway(down_s=0.2)
+        self.machines.clone(self.round.random("clone"))
+
+    def kill_leader_machine(self) -> None:
+        cluster = self.machines.cluster
+        machine = cluster.controller_leader()
+        with self.round.injecting("kill", f"{machine}, the controller leader"):
+            cluster.kill(machine)
+            self.await_condition(lambda: "the controllers have no leader" if cluster.controller_leader() is machine else None)
+            self.await_steps()
+            cluster.start(machine)
+            self.machines.settle()
