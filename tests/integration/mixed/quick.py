@@ -40,14 +40,18 @@ def prepare(round_: Round) -> None:
     round_.cluster.join(round_.cluster.start_group(buffer_mib=1))
 
 
-def loop(workload: Workload, thread: int) -> None:
+def loop(workload: Workload, thread: int, rest: float = 0) -> None:
+    """Once it has made all of its checks, a workload other than the WRITERS pauses for `rest` times the length of a step."""
     round_, single_step = workload.round, isinstance(workload, SINGLE_STEP)
     rng = round_.random(f"{workload.name} {thread}")
     if single_step:
         round_.faults_began.wait()
     while not round_.aborted.is_set() and not round_.ending.is_set():
+        began = now()
         if workload.attempt(rng, thread) and single_step:
             return
+        if rest and workload.is_covered() and not isinstance(workload, WRITERS):
+            round_.ending.wait(rest * (now() - began))
         round_.ending.wait(rng.uniform(0, 2 * min(2 * workload.pause_s, 1)))
 
 

@@ -1,17 +1,22 @@
 """The quick run on nodes. As in quick.py, no step depends on the speed of the machine."""
 from __future__ import annotations
 
+import quick
 from node_faults import NodeFaults
-from quick import QuickSchedule
 from workload import Round, Workload
 
 # Not `revert`: if a slow machine causes an election at that time, no leader knows which entries the reverted disk had.
 FAULTS = ["kill", "migration", "gateway-kill", "clone"]
 # With the default timing, sanitized replicas on a busy machine would spend their time on elections.
 SETTINGS = ["heartbeat=250ms", "election-timeout=2s"]
+REST = 10  # without it, the workloads saturate sanitized servers, and every phase takes minutes
 
 
-class QuickNodeSchedule(QuickSchedule):
+def loop(workload: Workload, thread: int) -> None:
+    quick.loop(workload, thread, REST)
+
+
+class QuickNodeSchedule(quick.QuickSchedule):
     def __init__(self, round_: Round, workloads: list[Workload], machines: NodeFaults) -> None:
         super().__init__(round_, workloads)
         self.machines = machines
