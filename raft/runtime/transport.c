@@ -364,7 +364,9 @@ void transport_learn(struct transport *transport, uint64_t from, struct rpc_stre
 void transport_forget(struct transport *transport, struct rpc_stream *stream)
 {
     struct rpc_stream *silent[TRANSPORT_PEERS_MAX];
+    struct parting partings[TRANSPORT_PEERS_MAX];
     uint32_t silent_count = 0;
+    uint32_t parting_count = 0;
     uint32_t references = 0;
     bool wake = false;
     pthread_mutex_lock(&transport->lock);
@@ -386,10 +388,14 @@ void transport_forget(struct transport *transport, struct rpc_stream *stream)
         }
         wake = note_loss_locked(transport) || wake;
         if (peer->address[0] == '\0' && peer->second == NULL) {
-            (void)peer_remove(transport, place - 1); /* nothing leads to it any more */
+            /* nothing leads to it any more */
+            partings[parting_count++] = peer_remove(transport, place - 1);
         }
     }
     pthread_mutex_unlock(&transport->lock);
+    for (uint32_t i = 0; i < parting_count; i++) {
+        part(&partings[i]);
+    }
     for (uint32_t i = 0; i < references; i++) {
         rpc_stream_unref(stream);
     }
