@@ -2,10 +2,11 @@
 #
 # A test has one of four ctest labels: default, long, integration or full. A long test is deterministic, but too slow for the
 # default tier, so it runs with the integration tier. A build with a sanitizer registers the same tests, except for those that
-# run no code of that build (NO_SANITIZER).
+# run no code of that build (NO_SANITIZER). With the address sanitizer, tests start sanitized programs, unless
+# tests/unsanitized.txt lists them, and tests/support/sanitized.sh fails a test on a report of any of its processes.
 
-set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "the build whose programs and library the tests of real processes use")
-set(bin ${SHARDKV_RELEASE_DIR}/bin)
+set(SHARDKV_RELEASE_DIR ${CMAKE_BINARY_DIR} CACHE PATH "the build without a sanitizer, for the tests of real processes")
+set(tests ${PROJECT_SOURCE_DIR}/tests)
 
 # ${build} is the directory in which tests find bin/, lib/ and tests/. With the address sanitizer, it has links to the product's
 # programs of this build. The rest comes from the release build: Python cannot load a sanitized library, and tools only get slower.
@@ -16,11 +17,14 @@ if(SHARDKV_SANITIZE STREQUAL "address")
     foreach(program shardkv shardctrler shardctl shardkv-worker shardkv-redis)
         file(CREATE_LINK ${CMAKE_BINARY_DIR}/bin/${program} ${build}/bin/${program} SYMBOLIC)
     endforeach()
-    foreach(path bin/lincheck bin/fork_user lib tests)
+    foreach(path bin/lincheck bin/lin_generate bin/fork_user bin/shardkv-bench lib include tests cmake_install.cmake)
         file(CREATE_LINK ${SHARDKV_RELEASE_DIR}/${path} ${build}/${path} SYMBOLIC)
     endforeach()
+    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${tests}/unsanitized.txt)
+    file(STRINGS ${tests}/unsanitized.txt unsanitized_pattern REGEX "^[^#]")
+    list(JOIN unsanitized_pattern "|" unsanitized_pattern)
 endif()
-set(tests ${PROJECT_SOURCE_DIR}/tests)
+set(bin ${build}/bin)
 
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
@@ -94,6 +98,15 @@ function(skv_test name tier)
     endif()
     # The thread sanitizer cannot see the locks inside gRPC and RocksDB, so it checks only our own accesses.
     list(APPEND T_ENV SHARDKV_BIN_DIR=${bin} SHARDKV_SOURCE_DIR=${PROJECT_SOURCE_DIR} TSAN_OPTIONS=ignore_noninstrumented_modules=1)
+    if(SHARDKV_SANITIZE STREQUAL "address" AND name MATCHES "${unsanitized_pattern}")
+        string(REPLACE ${build} ${SHARDKV_RELEASE_DIR} T_COMMAND "${T_COMMAND}")
+        string(REPLACE ${build} ${SHARDKV_RELEASE_DIR} T_ENV "${T_ENV}")
+    elseif(SHARDKV_SANITIZE STREQUAL "address" AND tier MATCHES "integration|full")
+        if(TARGET ${program})
+            list(TRANSFORM T_COMMAND REPLACE ".+" "$<TARGET_FILE:${program}>" AT 0)
+        endif()
+        list(PREPEND T_COMMAND ${tests}/support/sanitized.sh)
+    endif()
     add_test(NAME ${name} COMMAND ${T_COMMAND})
     # ctest starts the tests with the highest cost first, so that no slow one runs alone at the end.
     set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${T_TIMEOUT} SKIP_RETURN_CODE 77

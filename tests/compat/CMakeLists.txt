@@ -23,14 +23,14 @@ skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_t
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedNode integration COMMAND ${here}/released_node_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
-    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${SHARDKV_RELEASE_DIR})
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build})
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1
     SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis PROPERTIES FIXTURES_REQUIRED v0_3
     COMMAND ${PYTHON3} ${here}/../integration/redis/recovery/upgrade_from_0_3.py)
 skv_test(api.Upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${PYTHON3} ${here}/../integration/api/test_unary.py ${bin} Upgrade)
 skv_test(forwarding.OldLeader integration ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin PROPERTIES FIXTURES_REQUIRED v0_2
-    COMMAND ${PYTHON3} ${here}/../integration/access/test_forwarding.py ${SHARDKV_RELEASE_DIR} OldLeader)
+    COMMAND ${PYTHON3} ${here}/../integration/access/test_forwarding.py ${build} OldLeader)
 skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
@@ -38,7 +38,7 @@ skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED 
 foreach(name Secure Plaintext)
     skv_test(nodes.Adoption${name} integration TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin
         LABELS normal-priority PROPERTIES FIXTURES_REQUIRED v0_2
-        COMMAND ${PYTHON3} ${here}/../integration/nodes/test_adoption.py ${SHARDKV_RELEASE_DIR} Adoption.test_${name})
+        COMMAND ${PYTHON3} ${here}/../integration/nodes/test_adoption.py ${build} Adoption.test_${name})
 endforeach()
 
 if(SHARDKV_OTHER_BIN_DIR)  # programs of this version that were built with other libraries

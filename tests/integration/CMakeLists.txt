@@ -1,19 +1,19 @@
-# Clusters of real processes on loopback. The servers, and the library that Python and C++ load, come from the release build.
+# Clusters of real processes on loopback. cmake/Tests.cmake says which build their programs and library come from.
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 
 # ---- Every feature at once, under faults
-skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --quick)
+skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick)
 if(SHARDKV_SANITIZE STREQUAL "address")
     skv_test(mixed.SanitizedNodes integration TIMEOUT 1500 LABELS sanitized-cluster PROPERTIES RUN_SERIAL TRUE
-        COMMAND ${tests}/support/sanitized.sh ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes)
+        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --skip ca-rotation)
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation)
 skv_test(mixed.Nodes full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --nodes)
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${SHARDKV_RELEASE_DIR} --seed 1 --faults ca-rotation)
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --faults ca-rotation)
 
 # ---- The cluster
 skv_suite(ctrler SOURCES cluster/ctrler_suite.c
@@ -40,7 +40,7 @@ skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
 
 skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES cluster-policy base-rpc)
 skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
-set(tls_test ${PYTHON3} ${here}/tls/test_tls.py ${SHARDKV_RELEASE_DIR})
+set(tls_test ${PYTHON3} ${here}/tls/test_tls.py ${build})
 foreach(name EnableWithoutMode PlaintextStaysRefused OptionalMode InvalidMode ReloadCa)
     skv_test(tls.${name} integration COMMAND ${tls_test} Tls.test_${name})
 endforeach()
@@ -49,7 +49,7 @@ foreach(name EnableUnderLoad ReplaceCaUnderLoad)
 endforeach()
 function(access_tests tier)
     foreach(name ${ARGN})
-        skv_test(access.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_access.py ${SHARDKV_RELEASE_DIR}
+        skv_test(access.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_access.py ${build}
             $<TARGET_FILE:auth_probe> Access.test_${name})
     endforeach()
 endfunction()
@@ -59,7 +59,7 @@ access_tests(full rules_follow_rows damaged_rules_file without_authorization los
     watch_without_group renewal restart_without_tls)
 function(forwarding_tests tier)
     foreach(name ${ARGN})
-        skv_test(forwarding.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_forwarding.py ${SHARDKV_RELEASE_DIR} ${name})
+        skv_test(forwarding.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_forwarding.py ${build} ${name})
     endforeach()
 endfunction()
 forwarding_tests(integration Identity Streams)
@@ -68,7 +68,7 @@ skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_serv
 skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
 skv_test(cluster.LostDisks integration COMMAND ${here}/cluster/lost_disks_test.sh ${bin})
-set(disk_space ${PYTHON3} ${here}/cluster/disk_space_test.py ${bin} ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
+set(disk_space ${PYTHON3} ${here}/cluster/disk_space_test.py ${bin} ${build}/lib/libshardkv.so)
 foreach(case Compact FullDisk)
     skv_test(space.${case} integration COMMAND ${disk_space} ${case})
 endforeach()
@@ -94,7 +94,7 @@ skv_test(monitor.Rules integration COMMAND ${here}/monitor/rules_test.py ${PROJE
 function(nodes_tests tier file class)
     foreach(name ${ARGN})
         skv_test(nodes.${name} ${tier} TIMEOUT 600 LABELS normal-priority
-            COMMAND ${PYTHON3} ${here}/nodes/${file} ${SHARDKV_RELEASE_DIR} ${class}.test_${name})
+            COMMAND ${PYTHON3} ${here}/nodes/${file} ${build} ${class}.test_${name})
     endforeach()
 endfunction()
 nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
@@ -121,7 +121,7 @@ skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bi
 function(liveness_tests tier file class)
     foreach(name ${ARGN})
         skv_test(liveness.${class}.${name} ${tier} TIMEOUT 420
-            COMMAND ${PYTHON3} ${here}/liveness/${file} ${SHARDKV_RELEASE_DIR} ${class}.test_${name})
+            COMMAND ${PYTHON3} ${here}/liveness/${file} ${build} ${class}.test_${name})
     endforeach()
 endfunction()
 liveness_tests(integration test_stalls.py BlockedLog pipe audit_overflow audit_write_error)
@@ -163,10 +163,10 @@ skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh $
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
 skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
-skv_test(cluster.PointInTimeExact integration NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${SHARDKV_RELEASE_DIR})
+skv_test(cluster.PointInTimeExact integration NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${build})
 skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_test.sh ${bin})
 skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
-skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${SHARDKV_RELEASE_DIR})
+skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${build})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
 foreach(name Requests Credentials Encryption Prune)
@@ -175,7 +175,7 @@ endforeach()
 skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)
 
 # ---- The library in Python, C++ and the C examples
-set(library ${SHARDKV_RELEASE_DIR}/lib/libshardkv.so)
+set(library ${build}/lib/libshardkv.so)
 skv_test(python.Package integration COMMAND ${PYTHON3} ${here}/python/test_package.py ${bin} ${library})
 skv_test(python.Snapshots full COMMAND ${PYTHON3} ${here}/python/test_snapshots.py ${bin} ${library})
 set(python_environment SHARDKV_LIBRARY=${library} FORK_USER=${bin}/fork_user
@@ -205,18 +205,18 @@ skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/pyth
     COMMAND ${PYTHON3} -m mypy --strict --cache-dir mypy ${PROJECT_SOURCE_DIR}/client/python/shardkv
         ${PROJECT_SOURCE_DIR}/client/python/examples/counter.py)
 foreach(compiler g++ clang++)
-    skv_test(cpp.${compiler} integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${SHARDKV_RELEASE_DIR} ${compiler})
+    skv_test(cpp.${compiler} integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} ${compiler})
 endforeach()
 skv_test(examples integration
-    COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${SHARDKV_RELEASE_DIR} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
+    COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${build} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(shardctl.load_ingest integration ENV ${python_environment}
     COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Basics Watched Quotas Backups)
 skv_test(shardctl.load_ingest_faults full ENV ${python_environment}
     COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Faults)
-skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${SHARDKV_RELEASE_DIR})
+skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${build})
 
 # ---- The Node.js package and the Go example
-set(languages ${PYTHON3} ${here}/languages/test_languages.py ${SHARDKV_RELEASE_DIR})
+set(languages ${PYTHON3} ${here}/languages/test_languages.py ${build})
 foreach(name Package Retries Calls Locks Failover Credentials)
     skv_test(node.${name} integration COMMAND ${languages} Node.test_${name})
 endforeach()
@@ -228,8 +228,8 @@ foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_r
 endforeach()
 function(mapreduce_tests tier file class)
     foreach(name ${ARGN})
-        skv_test(mapreduce.${name} ${tier} COMMAND ${PYTHON3} ${here}/mapreduce/${file} ${SHARDKV_RELEASE_DIR}
-            ${SHARDKV_RELEASE_DIR}/tests/applications ${PROJECT_SOURCE_DIR} ${class}.test_${name})
+        skv_test(mapreduce.${name} ${tier} COMMAND ${PYTHON3} ${here}/mapreduce/${file} ${build}
+            ${build}/tests/applications ${PROJECT_SOURCE_DIR} ${class}.test_${name})
     endforeach()
 endfunction()
 mapreduce_tests(integration test_course.py Course WordCount Indexer MapParallelism ReduceParallelism JobCount EarlyExit Crash)

@@ -4,7 +4,7 @@ skv_test(structure.example_configs default NO_SANITIZER COMMAND ${here}/debian/t
 skv_test(test_install integration COMMAND ${here}/install/test_install.sh ${SHARDKV_RELEASE_DIR} ${here}/install ${CMAKE_C_COMPILER})
 skv_test(deploy.scripts integration COMMAND ${here}/docker/scripts_test.sh ${PROJECT_SOURCE_DIR})
 skv_test(deploy.certs integration COMMAND ${here}/docker/certs_test.sh ${bin})
-skv_test(deploy.quickstart integration TIMEOUT 600 COMMAND ${here}/quickstart_test.sh ${PROJECT_SOURCE_DIR} ${SHARDKV_RELEASE_DIR})
+skv_test(deploy.quickstart integration TIMEOUT 600 COMMAND ${here}/quickstart_test.sh ${PROJECT_SOURCE_DIR} ${build})
 skv_test(cmake.Versions integration COMMAND ${here}/install/test_versions.sh ${PROJECT_SOURCE_DIR})
 skv_test(test_subproject full TIMEOUT 600
     COMMAND ${here}/install/test_subproject.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER} ${CMAKE_C_COMPILER_LAUNCHER})

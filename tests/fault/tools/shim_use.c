@@ -28,9 +28,7 @@ void shim_attach(struct shim *shim, const struct cluster *cluster, struct proces
     snprintf(shim->preload, sizeof(shim->preload), "LD_PRELOAD=%s", FAULT_SHIM_LIBRARY);
     snprintf(shim->block, sizeof(shim->block), "%s=%s", SHIM_ENV_CONTROL, path);
     snprintf(shim->root, sizeof(shim->root), "%s=%s", SHIM_ENV_ROOT, data);
-    /* Servers of a build with the address sanitizer want its library to come first; it need not. */
-    const char *const environment[] = {shim->preload, shim->block, shim->root,
-                                       "ASAN_OPTIONS=verify_asan_link_order=0", NULL};
+    const char *const environment[] = {shim->preload, shim->block, shim->root, NULL};
     memcpy(process->environment, environment, sizeof(environment));
 }
 

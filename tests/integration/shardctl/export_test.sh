@@ -13,7 +13,7 @@ export SHARDKV_CLUSTER=export SHARDKV_CONTROLLERS
 # No scrub: it would find the missing row first.
 replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --scrub-rate=0; }
 single() {
-    start single env LD_PRELOAD="$stall_sync" STALL_SYNC_FILE="$work/stall" ASAN_OPTIONS=verify_asan_link_order=0 \
+    start single env LD_PRELOAD="$stall_sync" STALL_SYNC_FILE="$work/stall" \
         "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)"
 }
 lead() {

@@ -28,7 +28,7 @@ class AbandonedPops(unittest.TestCase):
         cls.stall_file = Path(cluster.work, "stall")
         plain = cluster.environment
         cluster.environment = plain | {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"),
-                                       "STALL_SYNC_FILE": str(cls.stall_file), "ASAN_OPTIONS": "verify_asan_link_order=0"}
+                                       "STALL_SYNC_FILE": str(cls.stall_file)}
         cls.stalling_environment = cluster.environment
         cls.cluster = cls.enterClassContext(cluster)
         cluster.environment = plain

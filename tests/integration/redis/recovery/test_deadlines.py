@@ -20,7 +20,7 @@ def sleep_past(unix_ms):
 
 def shifted(environment, seconds):
     return environment | {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libshift-wall-clock.so"),
-                          "SHIFT_WALL_CLOCK_S": str(seconds), "ASAN_OPTIONS": "verify_asan_link_order=0:detect_leaks=0"}
+                          "SHIFT_WALL_CLOCK_S": str(seconds)}
 
 
 class Deadlines(unittest.TestCase):
