@@ -5,7 +5,8 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick)
 if(SHARDKV_SANITIZE STREQUAL "address")
     skv_test(mixed.SanitizedNodes integration TIMEOUT 1500 LABELS sanitized-cluster PROPERTIES RUN_SERIAL TRUE
-        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes)
+        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes
+            --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE

@@ -27,6 +27,9 @@ PATIENCE_S = 120  # for anything that must happen eventually
 CONTROLLERS = 0  # their group ID
 USERS = ("root", "tenant", "worker", "analyst")
 TLS_VARIABLES = ("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY")
+# With these commands the test observes the cluster. Most give each replica only two seconds to connect and reply.
+OBSERVER_COMMANDS = ("health", "node", "query", "scrub", "status", "wait")
+OBSERVER = "shardctl-observer"
 EVENT = re.compile(r"^\S+ \w+ ((?:\w+=\S+ )*)([\w.]+)(.*)", re.MULTILINE)
 FIELD = re.compile(r'(\w+)="?([^\s"]*)')
 
@@ -71,10 +74,12 @@ class Result:
 class Shardctl:
     def __init__(self, bin_dir: Path, environment: dict[str, str]) -> None:
         self.program = str(bin_dir / "shardctl")
+        self.observer = str(bin_dir / OBSERVER)
         self.environment = environment
 
     def start(self, *arguments: object) -> subprocess.Popen[bytes]:
-        return spawn([self.program, *map(str, arguments)], self.environment, subprocess.PIPE, subprocess.PIPE)
+        program = self.observer if arguments[0] in OBSERVER_COMMANDS else self.program
+        return spawn([program, *map(str, arguments)], self.environment, subprocess.PIPE, subprocess.PIPE)
 
     @staticmethod
     def finish(process: subprocess.Popen[bytes]) -> Result:

@@ -31,7 +31,7 @@ from backups import Backups, InterruptedBackups, PointInTime, SlowBackups  # noq
 from bank import Bank, Snapshots  # noqa: E402
 from bulk import Bulk  # noqa: E402
 from chains import Chains  # noqa: E402
-from cluster import PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
+from cluster import OBSERVER, PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
@@ -90,6 +90,7 @@ def parse_arguments() -> argparse.Namespace:
                                      f"Faults with --nodes: {', '.join(node_faults.NAMES)}.")
     add = parser.add_argument
     add("--build", type=Path, default=Path("build/release"), help="build directory with bin/ and lib/ (build/release)")
+    add("--observer", type=Path, metavar="PROGRAM", help="a faster shardctl for `status`, `health` and the like (that of --build)")
     add("--quick", action="store_true", help="one short round with a few fixed faults and no wall-clock bounds")
     add("--nodes", action="store_true", help="run on `shardkv node` processes, with faults of whole machines")
     add("--seed", type=int, help=f"seed of the first round (the time of day; {quick.SEED} with --quick)")
@@ -127,7 +128,8 @@ def parse_arguments() -> argparse.Namespace:
     if REDIS_WORKLOADS.isdisjoint(arguments.workloads):
         arguments.faults = [name for name in arguments.faults if name != KILL]
     arguments.build = arguments.build.resolve()
-    needed = [arguments.build / name for name in PROGRAMS]
+    arguments.observer = arguments.observer or arguments.build / "bin/shardctl"
+    needed = [arguments.observer, *(arguments.build / name for name in PROGRAMS)]
     arguments.stall_library = None
     if {*faults.STALLS, "journal-faults"} & set(arguments.faults):
         arguments.stall_library = arguments.build / "tests/libstall-server.so"
@@ -326,6 +328,7 @@ def main() -> None:
         for name in PROGRAMS:
             (arguments.programs / name).parent.mkdir(exist_ok=True)
             shutil.copy(arguments.build / name, arguments.programs / name)
+        shutil.copy(arguments.observer, arguments.programs / "bin" / OBSERVER)
         os.environ["SHARDKV_LIBRARY"] = str(arguments.programs / PROGRAMS[-1])
         code = 0 if run(arguments, net) else 1
     print({0: "PASSED", 1: "FAILED", 130: "INTERRUPTED"}[code], flush=True)
