@@ -1,5 +1,6 @@
 /* shardctl: the table of commands, and finding the command's name among the common flags. Thread:
  * main. */
+#include "base/rpc/openssl_exit.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
 #include "shardctl/words.h"
@@ -263,6 +264,7 @@ static int run_leading_flags(struct ctl *ctl, int argc, char **argv, int at)
 
 int main(int argc, char **argv)
 {
+    rpc_keep_openssl_at_exit();
     (void)signal(SIGPIPE, SIG_IGN); /* a closed pipe is a failed write, and that is looked at */
     log_set_level(LOG_ERROR);
     rpc_take_core_log();

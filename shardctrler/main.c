@@ -1,4 +1,5 @@
 /* shardctrler: one replica of the shard controller. */
+#include "base/rpc/openssl_exit.h"
 #include "server/api/api.h"
 #include "base/log.h"
 #include "server/monitor/monitor.h"
@@ -142,6 +143,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
 
 int main(int argc, char **argv)
 {
+    rpc_keep_openssl_at_exit();
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return recover_main("shardctrler", NULL, argc - 1, argv + 1, stdin);
     }

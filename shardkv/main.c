@@ -1,4 +1,5 @@
 /* shardkv: one replica of one shard group. See server_main.h for what every server does. */
+#include "base/rpc/openssl_exit.h"
 #include "node/agent.h"
 #include "server/api/api.h"
 #include "server/auth/rules_exchange.h"
@@ -555,6 +556,7 @@ static void encode_recovered(struct buf *command)
 
 int main(int argc, char **argv)
 {
+    rpc_keep_openssl_at_exit();
     if (argc > 1 && strcmp(argv[1], "recover") == 0) {
         return recover_main("shardkv", encode_recovered, argc - 1, argv + 1, stdin);
     }

@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/threads/ticker.h"
+#include "base/rpc/openssl_exit.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
@@ -265,7 +266,7 @@ static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files
 
 /* Threads of the core may outlast its shutdown, and OpenSSL frees at the exit what they use unless
  * its first user says otherwise. Looked up as in has_expired. */
-static void keep_openssl_at_exit(void)
+void rpc_keep_openssl_at_exit(void)
 {
     enum { INIT_NO_ATEXIT = 0x00080000 };
     int (*init)(uint64_t options, const void *settings);
@@ -282,7 +283,7 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     if (texts->ca_pem == NULL || texts->certificate_pem == NULL || texts->key_pem == NULL) {
         return ERR_INVALID;
     }
-    keep_openssl_at_exit();
+    rpc_keep_openssl_at_exit();
     struct rpc__tls *tls = mem_calloc(1, sizeof(*tls));
     pthread_mutex_init(&tls->lock, NULL);
     atomic_init(&tls->generation, 1);
