@@ -4,9 +4,8 @@ import os
 import sys
 
 from job_record import record
-from rq import Queue
-
 from redis import Redis
+from rq import Queue
 
 queue = Queue(connection=Redis.from_url(os.environ["REDIS_URL"]))
 for *numbers, last in map(json.loads, sys.stdin):
