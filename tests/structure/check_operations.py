@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(sys.argv[1])
 SUFFIXES = {".c", ".h", ".hpp", ".proto", ".py", ".ts", ".go", ".symbols"}
-NOT_PRODUCT = re.compile(r"\..*|build.*|var|dist|node_modules|tests|docs")
+NOT_PRODUCT = re.compile(r"\..*|build.*|var|dist|generated|node_modules|tests|docs")
 IDENTIFIER = re.compile(r"\b((OP|SKV|API|MSG_API)_TOUCH|(skv|run)_touch|TouchRequest)\b|[(.]TOUCH\b")
 # Outside the clients, a lower-case "touch" is a Redis command or an unrelated function.
 IN_CLIENTS = re.compile(r"""\btouch[(:'"]""")
