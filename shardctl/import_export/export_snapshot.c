@@ -65,7 +65,7 @@ static void compare_with_first_snapshot(struct exporter *exporter)
         struct shard_output *output = &exporter->shards[i];
         uint64_t version = exporter->pin.snapshot.shards[i].version;
         if (first) {
-            *output = (struct shard_output){.first_version = version};
+            output->first_version = version;
         } else if (!output->complete && version != output->first_version) {
             exporter->continues_first = false;
         }
@@ -74,6 +74,10 @@ static void compare_with_first_snapshot(struct exporter *exporter)
 
 static int export_from_new_snapshot(struct exporter *exporter)
 {
+    /* Until a row is printed, a lost snapshot leaves no trace, also if no further one can be taken. */
+    for (uint32_t i = 0; i < exporter->config->shard_count && exporter->rows == 0; i++) {
+        exporter->shards[i] = (struct shard_output){0};
+    }
     int error = pin_take(&exporter->pin, exporter->client, exporter->config,
                          export_prefix_to_read(exporter), exporter->ctl->timeout_ns);
     if (error != 0) {
