@@ -350,6 +350,10 @@ void fill_writer_send(struct fill_writer *writer, uint32_t shard)
         !start_fill(writer, slot)) {
         begin_puts(slot);
     }
+    /* A restore takes its next step only with its next batch, and these rows' TTLs would start late. */
+    while (writer->options.mode != FILL_LOAD && slot->state == SLOT_PUTTING) {
+        put_some(writer, slot);
+    }
 }
 
 static bool repeats(const struct fill_writer *writer, const struct batch *batch, struct bytes key)
