@@ -45,7 +45,7 @@ struct transport_origin {
     struct rpc_stream *stream; /* that the sender opened; NULL: it came on one of ours */
     uint64_t peer;             /* to whom we opened it */
     enum claim_route route;
-    uint64_t serial; /* of the stream, whoever opened it */
+    uint64_t serial; /* of the stream, whichever side opened it */
 };
 
 struct transport_options {
