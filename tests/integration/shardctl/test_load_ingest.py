@@ -250,7 +250,8 @@ class Faults(Fixture):
         self.check_report_and_resume(self.finish(process, code=1), rows)
 
     def test_lost_answers(self) -> None:
-        rows = self.rows(40_000)
+        # Four batches in one shard. A shard's first batch is not sent at all unless the group reports the shard's version.
+        rows = [{"key": row["key"] + "{tag}", "value": row["value"].zfill(1000)} for row in self.rows(40_000)]
         process = self.pause_while_ingesting(rows, "--timeout=4s", "--outstanding=8")
         with self.cluster.stopped_group():
             process.send_signal(signal.SIGCONT)
