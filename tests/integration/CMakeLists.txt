@@ -57,7 +57,7 @@ endfunction()
 access_tests(integration outdated_credentials hosts_that_left increment large_transaction greedy_reader
     foreign_transaction)
 access_tests(full rules_follow_rows damaged_rules_file without_authorization lost_controllers recover revoked_server
-    watch_without_group renewal restart_without_tls)
+    watch_without_group renewal restart_without_tls copied_transaction_id)
 function(forwarding_tests tier)
     foreach(name ${ARGN})
         skv_test(forwarding.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_forwarding.py ${build} ${name})

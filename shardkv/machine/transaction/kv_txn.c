@@ -10,6 +10,7 @@
  * resolved steps, so that it can migrate to a group of version 0.2 (txn_row_downgrade). */
 #include "shardkv/machine/kv_machine_internal.h"
 
+#include "base/codec.h"
 #include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/counter.h"
@@ -17,6 +18,7 @@
 #include "proto/transaction.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
+#include <openssl/sha.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -282,26 +284,41 @@ static int make_changes(const struct txn_run *run, struct op_result *result)
     return 0;
 }
 
+/* A restore joins changes by this number. Clients choose their IDs, so only a cryptographic hash
+ * keeps a user from producing the number of another user's transaction. */
+static uint64_t hash_with_user(const struct txn_part *part)
+{
+    uint8_t identity[3 * sizeof(uint64_t)];
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    store_u64(identity, part->user);
+    store_u64(identity + sizeof(uint64_t), part->id.part[0]);
+    store_u64(identity + 2 * sizeof(uint64_t), part->id.part[1]);
+    const uint8_t *hashed = SHA256(identity, sizeof(identity), hash);
+    ASSERT(hashed != NULL);
+    return load_u64(hash);
+}
+
 /* What watchers see of a transaction's ID. A single-shard transaction has none, and is identified
  * by its shard and its first change number. */
 static uint64_t change_txn(const struct kv_machine *machine, uint32_t shard,
-                           const struct txn_id *id)
+                           const struct txn_part *part)
 {
     const uint64_t cross_shard = CHANGE_TXN_MAX / 2 + 1;
-    if (id != NULL) {
+    if (part != NULL) {
         const uint64_t odd_multiplier = 0x9e3779b97f4a7c15;
-        return cross_shard | ((id->part[0] * odd_multiplier + id->part[1]) % cross_shard);
+        uint64_t hash = part->user != 0 ? hash_with_user(part)
+                                        : part->id.part[0] * odd_multiplier + part->id.part[1];
+        return cross_shard | (hash % cross_shard);
     }
     uint64_t first = machine->shards[shard].version + 1;
     return CHANGE_TXN_NONE + 1 + (first * SHARD_COUNT_MAX + shard) % (cross_shard - 2);
 }
 
-static struct txn_run *run_create(struct kv_machine *machine, uint32_t shard,
-                                  const struct txn_id *id)
+static struct txn_run *run_create(struct kv_machine *machine)
 {
     struct txn_run *run = mem_alloc(sizeof(*run));
     run->machine = machine;
-    run->txn = change_txn(machine, shard, id);
+    run->txn = CHANGE_TXN_UNKNOWN;
     run->copied = 0;
     run->locked_ms = 0;
     run->own = NULL;
@@ -337,8 +354,11 @@ static void begin_group_changes(struct txn_run *run)
 int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                   struct buf *resolved, struct op_result *result)
 {
-    struct txn_run *run = run_create(machine, op->shard, part != NULL ? &part->id : NULL);
+    struct txn_run *run = run_create(machine);
     bool changes = part == NULL || part->verb == TXN_DECIDE;
+    if (changes) {
+        run->txn = change_txn(machine, op->shard, part);
+    }
     int error = 0;
     result->error = read_steps(run, part != NULL ? part->steps : op->value, op->options);
     result->error = result->error != 0 ? result->error : check_keys(run, op);
@@ -404,7 +424,7 @@ static void note_last_key(const struct txn_run *run, struct txn_last_key *last)
 int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct txn_chunk_row *row,
                         struct buf *resolved, struct op_result *result)
 {
-    struct txn_run *run = run_create(machine, op->shard, &row->part.id);
+    struct txn_run *run = run_create(machine);
     run->own = txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, row->part.id);
     int error = 0;
     result->error = read_steps(run, row->part.steps, op->options);
@@ -445,7 +465,8 @@ static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_
 int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
                  struct op_result *result)
 {
-    struct txn_run *run = run_create(machine, entry->shard, &entry->id);
+    struct txn_run *run = run_create(machine);
+    run->txn = change_txn(machine, entry->shard, &entry->part);
     run->count = entry->step_count;
     run->locked_ms = locked_ms_of(machine, entry);
     memcpy(run->steps, entry->steps, entry->step_count * sizeof(run->steps[0]));

@@ -14,6 +14,7 @@ import time
 import unittest
 from collections.abc import Callable
 from concurrent import futures
+from datetime import datetime, timezone
 from pathlib import Path
 
 import grpc
@@ -452,6 +453,48 @@ class Access(unittest.TestCase):
             if user == "root" and code == 0:
                 expected.append(b"k/{t}root")
         self.assertEqual([row.key for row in db.scan(prefix="k/{t}")], expected)
+
+    def test_copied_transaction_id(self) -> None:
+        """A user that commits under the ID of another user's transaction changes neither a snapshot nor a restore."""
+        self.add_users()
+        for command in ("role grant-permission k readwrite w/", "auth enable"):
+            self.ctl(command)
+        self.cluster.await_rules()
+        db, home = self.connect("root"), b"k/{u}"
+
+        def prepare(number: int, key: bytes) -> None:
+            steps = b"\x01\x10" + sized(key) + sized(b"x")
+            self.assertEqual(self.send_part("root", PREPARE, number, b"\x88\x27" + sized(home) + steps), 0)  # 5 s
+
+        def decide(user: str, number: int, key: bytes) -> None:
+            steps = b"\x01\x10" + sized(key) + sized(b"x")
+            self.assertEqual(self.send_part(user, DECIDE, number, b"\x00\x01" + sized(key) + steps, key), 0)
+
+        def update_journal() -> None:
+            now_ms = time.time() * 1000
+            follower = self.cluster.spawn("root", "shardctl", "backup", "backup", "--follow")
+            eventually(lambda: any(span["to_unix_ms"] > now_ms for span in json.loads(self.ctl("backup ls backup --json"))["journal"]))
+            follower.terminate()
+            follower.communicate(timeout=HANG_S)
+
+        update_journal()  # no follower runs in between, so no consistent point separates the two transactions
+        decide("reader", 1, b"w/{t}early")
+        until = datetime.now(timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        time.sleep(2)  # more than the uncertainty of the cut
+        decide("root", 1, b"k/{u}late")
+        update_journal()
+
+        prepare(2, b"k/{t}aborted")
+        decide("reader", 2, b"w/{u}")
+        exported = self.ctl("export")
+        self.assertIn("w/{u}", exported)
+        self.assertNotIn("aborted", exported)
+
+        for key in ("w/{t}early", "k/{u}late"):
+            db.delete(key)
+        self.ctl(f"restore backup --overwrite --until={until}")
+        self.assertEqual([row.key for row in db.scan(prefix="w/{t}")], [b"w/{t}early"])
+        self.assertEqual([row.key for row in db.scan(prefix="k/")], [b"k/row"])
 
     def test_increment(self) -> None:
         """An increment needs both permissions. TTL options need only those of their operation."""

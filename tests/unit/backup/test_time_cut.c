@@ -25,6 +25,7 @@ struct options {
     uint32_t sample_error_us; /* at most, on each side */
     bool one_group;
     bool transactions;  /* half of them have a coordinator shard that makes no change */
+    bool two_ids;       /* the coordinator and the participant report different transactions */
     bool outage;        /* the log time of group 1 stalls from FAULT_MS on, and a new term begins */
     bool follower_away; /* it takes only the first and the last point */
     bool clock_step;    /* the follower's clock is set back by 5 ms at FAULT_MS */
@@ -118,7 +119,7 @@ static void run_transaction(struct model *model)
     take_effect(model);
     uint32_t write = model->write_count - 1;
     if (rng_chance(&model->rng, 1, 2)) {
-        add_change(model, 1, txn, 0);
+        add_change(model, 1, model->options.two_ids ? txn - WRITES_MAX : txn, 0);
     }
     for (uint32_t i = 0; i < 3 || is_down(model, 0); i++) {
         pass_time(model, model->options.write_every_us);
@@ -212,6 +213,12 @@ static uint64_t check_cut(const struct model *model, uint64_t at_ms)
             included[item->write] = true;
         }
     }
+    for (size_t i = 0; i < model->items.count && model->options.two_ids; i++) {
+        const struct model_item *item = &model->items.items[i];
+        if (journal_is_change(item->item.kind)) { /* txn_cut.h could not add the other part */
+            assert_int_equal(time_cut_includes(&cut, &item->item), included[item->write]);
+        }
+    }
     uint32_t count = 0;
     while (count < model->write_count && included[count]) {
         count++;
@@ -296,6 +303,14 @@ static void test_cut_has_transactions_that_committed_without_a_change(void **sta
     (void)check_all(options);
 }
 
+/* As when authorization is enabled between its PREPARE and its DECIDE. */
+static void test_cut_keeps_a_transaction_with_two_ids_whole(void **state)
+{
+    (void)state;
+    (void)check_all((struct options){
+        .write_every_us = 500, .sample_error_us = 50, .transactions = true, .two_ids = true});
+}
+
 static void test_cut_across_a_clock_step_is_a_prefix(void **state)
 {
     (void)state;
@@ -337,6 +352,7 @@ int main(void)
         cmocka_unit_test(test_cut_of_one_busy_group_needs_no_gap),
         cmocka_unit_test(test_cut_around_an_outage_is_at_the_requested_time),
         cmocka_unit_test(test_cut_has_transactions_that_committed_without_a_change),
+        cmocka_unit_test(test_cut_keeps_a_transaction_with_two_ids_whole),
         cmocka_unit_test(test_cut_across_a_clock_step_is_a_prefix),
         cmocka_unit_test(test_cut_with_unstamped_changes_is_the_closing_point),
         cmocka_unit_test(test_cut_reports_a_leader_with_another_clock),

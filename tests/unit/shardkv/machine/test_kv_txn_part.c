@@ -386,6 +386,37 @@ static void test_changes_identify_their_transaction(void **state)
     buf_deinit(&packed);
 }
 
+static void test_changes_of_two_users_never_share_a_transaction(void **state)
+{
+    struct fixture *fixture = *state;
+    struct kv_single *single = &fixture->single;
+    struct txn_step steps[] = {put_of(fixture->here[0], "a"), put_of(fixture->here[1], "b")};
+    assert_int_equal(
+        kv_single_run(single, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1}), 0);
+    for (fixture->user = 0; fixture->user < 3; fixture->user++) {
+        uint64_t user = fixture->user;
+        assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &steps[0]).error, 0);
+        assert_int_equal(part(fixture, TXN_DECIDE, 1, 0, &steps[1]).error, 0);
+        fixture->user = 0; /* an administrator completes it */
+        assert_int_equal(part(fixture, TXN_FINISH, 1, 0, NULL).error, 0);
+        assert_int_equal(part(fixture, TXN_FORGET, 1, 0, NULL).error, 0);
+        fixture->user = user;
+    }
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    assert_true(change_log_read_shard(kv_machine_changes(single->replica.machine), 0, 0, UINT64_MAX,
+                                      piece));
+    assert_int_equal(piece->count, 6);
+    assert_int_equal(piece->changes[0].txn, 0x1e3779b97f4a7c13); /* as in 0.3.0, for a rolling upgrade */
+    for (uint32_t i = 0; i < piece->count; i++) {
+        assert_in_range(piece->changes[i].txn, CHANGE_TXN_MAX / 2 + 1, CHANGE_TXN_MAX);
+        for (uint32_t j = 0; j < i; j++) {
+            assert_int_equal(piece->changes[i].txn == piece->changes[j].txn, i / 2 == j / 2);
+        }
+    }
+    change_piece_release(piece);
+    free(piece);
+}
+
 static void test_due_when_the_owners_time_is_over(void **state)
 {
     struct fixture *fixture = *state;
@@ -670,6 +701,7 @@ int main(void)
         TEST(test_key_that_expired_since_it_was_judged_is_not_judged_gone),
         TEST(test_key_that_expired_while_it_was_locked_is_told_with_no_time_left),
         TEST(test_changes_identify_their_transaction),
+        TEST(test_changes_of_two_users_never_share_a_transaction),
         TEST(test_due_when_the_owners_time_is_over),
         TEST(test_scan_stops_before_a_locked_key),
         TEST(test_group_scan_waits_only_for_a_lock_within_its_page),
