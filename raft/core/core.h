@@ -159,8 +159,9 @@ void raft_core_belongs(struct raft_core *core, uint64_t foundation);
 int raft_core_transfer(struct raft_core *core, uint64_t target) MUST_USE;
 /* A leader becomes a follower in its term. Any other replica does nothing. */
 void raft_core_step_down(struct raft_core *core);
-/* Steps down and truncates the log after the commit index. Raft itself never allows this. It is for
- * a leader that has lost entries of its term, and may have appended others at their positions. */
+/* Steps down and removes the uncommitted entries of the current term. Only for the process that has
+ * led this term: no other replica has counted its copies toward a commit. It may have lost entries of
+ * the term, and appended others at their positions. */
 void raft_core_discard_uncommitted(struct raft_core *core);
 /* While `avoid` is set, the replica votes and replicates, but refuses leadership transfers and lets
  * several election timeouts pass before it campaigns. It must campaign eventually, because its log

@@ -72,8 +72,11 @@ static void truncate(struct raft_core *core, uint64_t from)
 void raft_core_discard_uncommitted(struct raft_core *core)
 {
     raft_core_step_down(core);
-    if (core->commit < core->log.last.index) {
-        truncate(core, core->commit + 1);
+    const struct raft_position last = core->log.last;
+    if (core->commit < last.index && last.term == core->term) {
+        /* An earlier leader may have committed the entries of earlier terms. */
+        uint64_t first = core__log_run_first(&core->log, last.index);
+        truncate(core, first > core->commit ? first : core->commit + 1);
     }
 }
 

@@ -381,6 +381,11 @@ enum node_role replica_role(const struct replica *replica)
     return status->votes ? NODE_FOLLOWER : NODE_LEARNER;
 }
 
+const struct raft_status *replica_raft_status(const struct replica *replica)
+{
+    return &replica->status;
+}
+
 bool replica_leads(const struct replica *replica)
 {
     return replica->status.state == RAFT_LEADER && raft_core_leads(replica->core);

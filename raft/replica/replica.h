@@ -164,6 +164,10 @@ void replica_set_snapshot_room(struct replica *replica, uint64_t bytes); /* 0: n
 void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s); /* see node.h */
 /* The connection with it was closed from there. */
 void replica_peer_closed(struct replica *replica, uint64_t peer);
+/* This replica has led the current term, and may have been resumed from a memory snapshot. It discards
+ * its uncommitted entries of the term, and waits for the other voters as after a start. Call it right
+ * after a poll. Returns whether there were such entries. */
+bool replica_abandon_term(struct replica *replica);
 /* As in node.h; what is refused is answered before this returns. */
 void replica_propose(struct replica *replica, struct bytes payload, struct blob *owner,
                      node_done_fn done, void *context);
@@ -185,6 +189,7 @@ void replica_poll(struct replica *replica);
 
 bool replica_is_idle(const struct replica *replica); /* no job is out */
 void replica_status(struct replica *replica, struct node_status *out);
+const struct raft_status *replica_raft_status(const struct replica *replica); /* of the last poll */
 /* False: `peer` has answered all it was sent, and says no more before it is sent something. */
 bool replica_awaits(const struct replica *replica, uint64_t peer);
 enum node_role replica_role(const struct replica *replica);

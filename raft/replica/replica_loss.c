@@ -14,7 +14,8 @@
  *
  * A leader that is reverted with its memory continues in its term. It may append other entries at the
  * positions of the lost ones, so it compares the evidence with its commit index instead. A peer that
- * has more entries of that term than the leader is evidence too.
+ * has more entries of that term than the leader is evidence too. Without evidence, the driver notices
+ * that the connections are gone, and calls replica_abandon_term.
  *
  * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
  * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
@@ -181,13 +182,34 @@ static void note_loss(struct replica *replica, struct raft_position lost, uint64
     }
 }
 
+static void restart_waits(struct replica *replica)
+{
+    replica->loss.joined_tick = replica->tick_count;
+    replica->loss.has_known_leader = false;
+}
+
+bool replica_abandon_term(struct replica *replica)
+{
+    uint64_t last = replica->status.last.index;
+    if (replica->loss.led_term != replica->status.term) {
+        return false;
+    }
+    discard_uncommitted(replica);
+    replica->loss.led_term = 0; /* peers may now have more entries of the term without any loss */
+    restart_waits(replica);
+    log_event(LOG_INFO, "replica.term_abandoned",
+              "group=%" PRIu64 " replica=%" PRIu64 " term=%" PRIu64 " discarded=%" PRIu64,
+              replica->options.group_id, replica->options.replica_id, replica->status.term,
+              last - replica->status.last.index);
+    return replica->status.last.index < last;
+}
+
 static void note_contact(struct replica *replica, struct peer_seen *seen)
 {
     struct entry_loss *loss = &replica->loss;
     uint64_t silent_ticks = replica->tick_count - loss->heard_tick;
     if (silent_ticks >= ISOLATED_ELECTIONS * (uint64_t)replica->options.election_ticks) {
-        loss->joined_tick = replica->tick_count;
-        loss->has_known_leader = false;
+        restart_waits(replica);
     }
     loss->heard_tick = replica->tick_count;
     if (seen->first_tick < loss->joined_tick) {

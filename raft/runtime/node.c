@@ -205,7 +205,8 @@ static bool peer_message(void *context, struct rpc_stream *stream, struct bytes 
                          struct blob *owner)
 {
     const uint64_t *serial = rpc_stream_user(stream);
-    const struct transport_origin origin = {.stream = stream, .serial = *serial};
+    const struct transport_origin origin = {
+        .stream = stream, .serial = *serial, .first_heard = *serial};
     transport_received(context, origin, message, owner);
     return true;
 }
@@ -285,6 +286,8 @@ static void create_parts(struct node *node, const struct node_options *options)
     };
     node->transport = transport_create(&transport);
     claims_init(&node->claims, options->tick_ns * options->election_ticks);
+    node->continuity = (struct continuity){.election_ns = node->claims.election_ns};
+    node->held_end = &node->held;
     for (size_t i = 0; i < options->member_count; i++) {
         transport_set_second(node->transport, options->members[i].id, options->members[i].address);
     }
@@ -370,6 +373,11 @@ void node_stop(struct node *node)
     void *item;
     while (queue_pop(node->mailbox, &item, 1, 0) == 1) {
         node__event_refuse(node, item);
+    }
+    while (node->held != NULL) {
+        struct node_event *event = node->held;
+        node->held = event->next;
+        node__event_refuse(node, event);
     }
     transport_stop(node->transport);
 }

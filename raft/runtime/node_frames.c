@@ -1,9 +1,10 @@
 /* Passes frames from peers to the replica, if they come from the process that counts as their sender
- * (claims.h). All functions need the turn. */
+ * (claims.h), and once their stream is proven (continuity.h). All functions need the turn. */
 #include "raft/runtime/node_internal.h"
 
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/mutant.h"
 #include "proto/messages/messages.h"
 
 #include <inttypes.h>
@@ -41,22 +42,28 @@ static bool is_meant(const struct node *node, const struct msg_frame *frame)
            frame->to == self->replica_id;
 }
 
-static bool admit(struct node *node, const struct msg_frame *frame,
-                  const struct transport_origin *origin, size_t frame_bytes)
+static struct claim_arrival arrival_of(struct node *node, const struct msg_frame *frame,
+                                       const struct node_event *event)
 {
-    const struct claim_arrival arrival = {
+    const struct transport_origin *origin = &event->as.frame.origin;
+    return (struct claim_arrival){
         .route = origin->peer == frame->from ? origin->route : CLAIM_UNVERIFIED,
         .stream = origin->serial,
         .source = origin->stream != NULL ? rpc_stream_peer(origin->stream) : "",
         .ticket = tickets_current(&node->tickets),
         .now_ns = clock_now_ns(node->options.clock),
-        .frame_bytes = frame_bytes,
+        .frame_bytes = blob_view(event->as.frame.bytes).size,
     };
+}
+
+static bool admit(struct node *node, const struct msg_frame *frame,
+                  const struct transport_origin *origin, const struct claim_arrival *arrival)
+{
     bool counts = frame->from == 0 || frame->from == node->options.replica_id ||
-                  claims_admit(&node->claims, frame, &arrival);
-    if (arrival.route == CLAIM_AT_FLAG && counts) {
+                  claims_admit(&node->claims, frame, arrival);
+    if (arrival->route == CLAIM_AT_FLAG && counts) {
         transport_accept(node->transport, origin);
-    } else if (arrival.route == CLAIM_AT_FLAG) {
+    } else if (arrival->route == CLAIM_AT_FLAG) {
         transport_hang_up(node->transport, frame->from);
     }
     return counts;
@@ -135,33 +142,78 @@ static void answer(struct node *node, const struct msg_frame *frame, struct rpc_
     }
 }
 
-uint64_t node__frame_receive(struct node *node, struct blob *bytes,
-                             const struct transport_origin *origin)
+bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *from)
 {
+    struct blob *bytes = event->as.frame.bytes;
+    const struct transport_origin *origin = &event->as.frame.origin;
     struct msg_frame frame;
+    *from = 0;
     if (msg_frame_decode(blob_view(bytes), &frame) != 0 || !is_meant(node, &frame)) {
         (void)deliver(node, bytes); /* which refuses it, and logs why */
         if (origin->stream != NULL) {
             rpc_stream_finish(origin->stream); /* so that the sender looks elsewhere */
         }
-        return 0;
+        return true;
     }
-    bool counts = admit(node, &frame, origin, blob_view(bytes).size);
-    uint64_t from = 0;
+    const struct claim_arrival arrival = arrival_of(node, &frame, event);
+    if (!continuity_admit(&node->continuity, &frame, origin->first_heard, arrival.ticket,
+                          arrival.now_ns) &&
+        !MUTANT(resumed_leader_continues)) {
+        event->next = NULL;
+        *node->held_end = event;
+        node->held_end = &event->next;
+        return false;
+    }
+    bool counts = admit(node, &frame, origin, &arrival);
     if (counts) {
         release_withheld(node, &frame, origin->serial);
-        from = deliver(node, bytes);
+        *from = deliver(node, bytes);
     } else {
         withhold(node, bytes, origin->serial);
     }
-    if (from != 0 && origin->stream != NULL) {
-        transport_learn(node->transport, from, origin->stream);
+    if (*from != 0 && origin->stream != NULL) {
+        transport_learn(node->transport, *from, origin->stream);
     }
     /* Also for a sender that is not confirmed: otherwise two peers would wait for each other. */
     if (origin->stream != NULL && frame.uses_tickets && !node->replica_stopped) {
         answer(node, &frame, origin->stream, counts);
     }
-    return from;
+    return true;
+}
+
+struct node_event *node__continuity_check(struct node *node)
+{
+    const struct raft_status *status = replica_raft_status(node->replica);
+    const struct continuity_state state = {
+        .term = status->term,
+        .is_leader = status->state == RAFT_LEADER,
+        .has_one_voter = raft_membership_voter_count(&status->membership) == 1,
+        .ticket = tickets_current(&node->tickets),
+        .now_ns = clock_now_ns(node->options.clock),
+    };
+    enum continuity_action action = continuity_poll(&node->continuity, &state);
+    if (action == CONTINUITY_NONE) {
+        return NULL;
+    }
+    /* Peers withhold the discarded entries, and would accept them after an echo on the same stream. */
+    bool hangs_up = action == CONTINUITY_BROKEN && replica_abandon_term(node->replica);
+    const struct raft_membership *members = &node->claims.members;
+    for (uint32_t i = 0; i < members->count; i++) {
+        uint64_t peer = members->members[i].id;
+        if (hangs_up) {
+            transport_hang_up(node->transport, peer);
+        } else if (action == CONTINUITY_GREET && peer != node->options.replica_id) {
+            struct buf greeting = greeting_for(node, peer);
+            transport_send(node->transport, peer, &greeting, FRAME_ORDERED);
+        }
+    }
+    if (action == CONTINUITY_GREET) {
+        return NULL;
+    }
+    struct node_event *held = node->held;
+    node->held = NULL;
+    node->held_end = &node->held;
+    return held;
 }
 
 void node__claims_verify(struct node *node)

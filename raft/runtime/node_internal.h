@@ -10,6 +10,7 @@
 
 #include "base/threads/queue.h"
 #include "proto/limits.h"
+#include "raft/runtime/continuity.h"
 #include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
 #include "raft/runtime/transport.h"
@@ -45,7 +46,7 @@ enum node_event_kind {
 };
 
 struct node_event {
-    struct node_event *next; /* of jobs: those submitted, or waiting behind one in passing */
+    struct node_event *next; /* of held frames, and of jobs: submitted, or behind one in passing */
     enum node_event_kind kind;
     union {
         struct {
@@ -146,6 +147,9 @@ struct node {
     struct withheld_frame withheld[NODE_WITHHELD_MAX]; /* oldest first */
     uint32_t withheld_count;
     size_t withheld_bytes;
+    struct continuity continuity;
+    struct node_event *held; /* frames of streams that are not proven yet, in order */
+    struct node_event **held_end;
 
     pthread_mutex_t sleep_lock;
     pthread_cond_t woken_changed;
@@ -182,9 +186,10 @@ void node__publish(struct node *node);
 void node__event_refuse(struct node *node, struct node_event *event);
 
 /* node_frames.c */
-/* Gives the sender's ID, or 0 if the frame was refused. */
-uint64_t node__frame_receive(struct node *node, struct blob *bytes,
-                             const struct transport_origin *origin);
+/* Returns false if it keeps the event in `held`. *from: the sender's ID, or 0 if nothing was delivered. */
+bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *from);
+/* Call it after a poll. Gives the held frames if they are to be received again, or NULL. */
+struct node_event *node__continuity_check(struct node *node);
 /* Greets the addresses of peers whose frames were refused, and drops old withheld frames. */
 void node__claims_verify(struct node *node);
 /* Names a refused process for the operator; "" if there is none. */

@@ -207,12 +207,15 @@ static void rest_streams(struct node *node)
     node->replied_count = 0;
 }
 
-static void frame_event(struct node *node, struct node_event *event)
+/* Returns false if the event is held. */
+static bool frame_event(struct node *node, struct node_event *event)
 {
-    uint64_t from = node__frame_receive(node, event->as.frame.bytes, &event->as.frame.origin);
+    uint64_t from = 0;
+    bool is_done = node__frame_receive(node, event, &from);
     if (from != 0 && event->as.frame.origin.stream == NULL) {
         note_reply(node, from);
     }
+    return is_done;
 }
 
 static void event_free(struct node *node, struct node_event *event)
@@ -277,7 +280,9 @@ static void take_news(struct node *node, struct node_event *event)
     size_t count;
     switch (event->kind) {
     case EVENT_FRAME:
-        frame_event(node, event);
+        if (!frame_event(node, event)) {
+            return;
+        }
         break;
     case EVENT_JOB:
         job_taken_back(node, event->as.job);
@@ -462,6 +467,20 @@ static uint64_t sleep_until_ns(const struct node *node)
     return node->next_tick_ns + pass * node->options.tick_ns;
 }
 
+static void release_held_frames(struct node *node)
+{
+    struct node_event *event = node__continuity_check(node);
+    if (event == NULL) {
+        return;
+    }
+    while (event != NULL) {
+        struct node_event *next = event->next;
+        take_news(node, event);
+        event = next;
+    }
+    replica_poll(node->replica);
+}
+
 /* With the turn. */
 static void run_round(struct node *node)
 {
@@ -488,6 +507,7 @@ static void run_round(struct node *node)
     node->ended = go_on_stopping(node);
     if (!node->replica_stopped) {
         replica_poll(node->replica);
+        release_held_frames(node);
         rest_streams(node);
         node__claims_verify(node);
     } else {

@@ -52,6 +52,7 @@ struct peer {
     char suggested[RAFT_ADDRESS_BYTES_MAX];
     _Atomic enum claim_route route; /* of `ours` */
     _Atomic uint64_t serial;        /* of `ours` */
+    _Atomic uint64_t first_heard;   /* of `ours`; 0: nothing has arrived */
     bool gets_tickets;              /* on `ours` */
     bool hung_up;                   /* `ours` was cancelled, and its answers do not count */
     struct rpc_stream *ours;    /* a reference; NULL: none */
@@ -61,6 +62,7 @@ struct peer {
     struct rpc_channel *control_channel;
     struct rpc_stream *control; /* a reference; NULL: none */
     _Atomic uint64_t control_serial;
+    _Atomic uint64_t control_first_heard;
     uint64_t control_retry_at_ns;
     _Atomic uint64_t control_trusted_until_ns; /* set without the lock */
     uint64_t returned_at_ns; /* when it opened a stream to us while it was astray */
@@ -437,6 +439,7 @@ static void open_locked(struct peer *peer)
     bool is_flag = channel == peer->second && peer->suggested[0] == '\0';
     peer->route = is_flag ? CLAIM_AT_FLAG : CLAIM_AT_ADDRESS;
     peer->serial = tickets_next_serial(transport->options.tickets);
+    peer->first_heard = 0;
     peer->gets_tickets = !is_flag;
     peer->hung_up = false;
     atomic_store_explicit(&peer->answered, false, memory_order_relaxed);
@@ -462,6 +465,7 @@ static void open_control_locked(struct peer *peer)
     }
     peer->control_retry_at_ns = now_ns + CONTROL_RETRY_MS * NS_PER_MS;
     peer->control_serial = tickets_next_serial(transport->options.tickets);
+    peer->control_first_heard = 0;
     if (rpc_stream_open(peer->control_channel, METHOD_PEER_MESSAGES, &control_events, peer,
                         CONTROL_QUEUE_BYTES_MAX, &peer->control) != 0) {
         peer->control = NULL;
@@ -748,13 +752,17 @@ size_t transport_losses(struct transport *transport, struct transport_loss out[T
 /* ---- rpc's callbacks ------------------------------------------------------------------------- */
 
 static bool pass_on(struct peer *peer, enum claim_route route, uint64_t serial,
-                    struct bytes message, struct blob *owner)
+                    _Atomic uint64_t *first_heard, struct bytes message, struct blob *owner)
 {
     struct transport *transport = peer->transport;
     if (!atomic_load_explicit(&peer->answered, memory_order_relaxed)) {
         atomic_store_explicit(&peer->answered, true, memory_order_relaxed);
     }
-    const struct transport_origin origin = {.peer = peer->id, .route = route, .serial = serial};
+    if (*first_heard == 0) {
+        *first_heard = tickets_next_serial(transport->options.tickets);
+    }
+    const struct transport_origin origin = {
+        .peer = peer->id, .route = route, .serial = serial, .first_heard = *first_heard};
     transport->options.received(transport->options.context, origin, message, owner);
     return true;
 }
@@ -764,7 +772,7 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
 {
     struct peer *peer = context;
     (void)stream;
-    return pass_on(peer, peer->route, peer->serial, message, owner);
+    return pass_on(peer, peer->route, peer->serial, &peer->first_heard, message, owner);
 }
 
 static bool control_message(void *context, struct rpc_stream *stream, struct bytes message,
@@ -775,7 +783,8 @@ static bool control_message(void *context, struct rpc_stream *stream, struct byt
         clock_now_ns(peer->transport->options.clock) + CONTROL_TRUSTED_MS * NS_PER_MS;
     (void)stream;
     /* After a name has moved, the two connections may lead to different processes. */
-    return pass_on(peer, CLAIM_UNVERIFIED, peer->control_serial, message, owner);
+    return pass_on(peer, CLAIM_UNVERIFIED, peer->control_serial, &peer->control_first_heard,
+                   message, owner);
 }
 
 static void stream_closed(void *context, struct rpc_stream *stream, int error, const char *text)

@@ -46,6 +46,8 @@ struct transport_origin {
     uint64_t peer;             /* to whom we opened it */
     enum claim_route route;
     uint64_t serial; /* of the stream, whichever side opened it */
+    /* A serial number from the time when the stream first worked. Ours may take long to connect. */
+    uint64_t first_heard;
 };
 
 struct transport_options {
@@ -83,7 +85,7 @@ void transport_answer(struct transport *transport, uint64_t id, struct rpc_strea
                       struct buf *frame);
 /* The right process has answered at the second address, on this stream: it gets tickets from now on. */
 void transport_accept(struct transport *transport, const struct transport_origin *origin);
-/* The wrong process has answered at the second address: closes the stream to it. */
+/* Closes the data stream to `id`, as when the wrong process has answered at the second address. */
 void transport_hang_up(struct transport *transport, uint64_t id);
 
 /* Who is to be reached where. Streams to members that are gone, or elsewhere, are cancelled. */

@@ -1,7 +1,7 @@
 # The directories mirror the sources. Each test_*.c is a cmocka program and a test of the default tier, unless a list below names it.
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
-set(integration test_node test_node_members test_scenarios_store test_client_scan test_ctl_health test_store_damage
+set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health test_store_damage
     test_store_disk_errors test_log_stderr)
 # Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
 set(test_rpc_room_integration
