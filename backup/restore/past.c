@@ -474,7 +474,7 @@ static enum found read_changes(struct past *past, const struct journal *journal,
     bool closed = read_window(&window, past, journal, span, goal);
     struct reading reading = {.past = past,
                               .manifest = manifest,
-                              .exact = closed && window.exact ? &window : NULL,
+                              .exact = closed && window.selects ? &window : NULL,
                               .has_goal = goal != NULL && closed,
                               .limit = limit};
     for (uint32_t i = 0; i < manifest->shard_count; i++) {

@@ -360,8 +360,10 @@ static void close_window(struct time_cut *cut)
     cut->empty = cut->entries.count == 0;
     cut->to_closing = cut->closing.time_ms == cut->at_ms;
     cut->exact = cut->closing.exact && (cut->opening.exact || cut->to_closing);
+    cut->selects = cut->exact || (cut->saw_user && cut->saw_no_user);
+    cut->to_closing = cut->to_closing || !cut->exact;
     cut->latest_ms = cut->at_ms;
-    if (!cut->exact || cut->empty || cut->to_closing) {
+    if (cut->empty || cut->to_closing) {
         return;
     }
     if (!date_entries(cut)) {
@@ -386,6 +388,8 @@ static void take_change(struct time_cut *cut, const struct journal_item *change)
         cut->entries.count > 0 ? &cut->entries.items[cut->entries.count - 1] : NULL;
     bool repeats = last != NULL && entry.stamp.term != 0 && by_entry(last, &entry) == 0 &&
                    last->txn == entry.txn && last->locked_ms == entry.locked_ms;
+    cut->saw_user = cut->saw_user || change->txn / CHANGE_TXN_WITH_USER == 1;
+    cut->saw_no_user = cut->saw_no_user || change->txn >= CHANGE_TXN_WITHOUT_USER;
     if (!repeats && change->number > cut->opening.versions[change->shard]) {
         ARRAY_PUSH(&cut->entries, entry);
     }
@@ -437,7 +441,7 @@ bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head 
 
 bool time_cut_includes(const struct time_cut *cut, const struct journal_item *change)
 {
-    ASSERT(cut->exact);
+    ASSERT(cut->selects);
     if (change->number > cut->closing.versions[change->shard]) {
         return false;
     }

@@ -34,8 +34,10 @@ struct time_cut {
     /* Set when time_cut_take returns true: */
     struct cut_point closing;
     bool empty; /* the window has no change */
-    bool
-        exact; /* false: the window is from before version 0.4, and time_cut_includes does not apply */
+    bool exact; /* false: the window is from before version 0.4 */
+    /* time_cut_includes applies. Without `exact`, that is so only if transactions with and without a user were seen.
+     * One transaction may then have two numbers, so only the closing point keeps it whole. */
+    bool selects;
     /* If `exact`: the cut has no write that was sent after this millisecond. Never before `at_ms`. */
     uint64_t latest_ms;
     /* How far a leader's wall clock was from the follower's, as clock_skew_of_leader_ms has it. */
@@ -43,6 +45,7 @@ struct time_cut {
 
     /* Private: */
     bool to_closing;
+    bool saw_user, saw_no_user; /* in the numbers of cross-shard transactions */
     ARRAY(struct clock_sample) samples;
     ARRAY(struct cut_entry) entries;
     ARRAY(struct cut_group) groups;
@@ -60,7 +63,7 @@ bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
 bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions);
 /* Whether a walk that begins at `head` has the whole window. Final once time_cut_take has returned true. */
 bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head *head);
-/* Needs cut->exact. */
+/* Needs cut->selects. */
 bool time_cut_includes(const struct time_cut *cut, const struct journal_item *change);
 
 #endif

@@ -268,6 +268,9 @@ enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
 /* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
 enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
 #define CHANGE_TXN_MAX ((1ull << 61) - 1)
+/* The highest set bit of a cross-shard transaction's number shows whether the number depends on a user. */
+#define CHANGE_TXN_WITH_USER    (1ull << 59)
+#define CHANGE_TXN_WITHOUT_USER (1ull << 60)
 /* KeyChange.locked_ms: the transaction was prepared before a restart or migration, and the duration is unknown. */
 #define CHANGE_LOCKED_UNKNOWN UINT32_MAX
 /* When a leader proposed a log entry, by its own log time. Kv.Clock relates that to another clock. */

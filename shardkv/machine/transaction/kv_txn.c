@@ -303,15 +303,16 @@ static uint64_t hash_with_user(const struct txn_part *part)
 static uint64_t change_txn(const struct kv_machine *machine, uint32_t shard,
                            const struct txn_part *part)
 {
-    const uint64_t cross_shard = CHANGE_TXN_MAX / 2 + 1;
+    if (part != NULL && part->user != 0) {
+        return CHANGE_TXN_WITH_USER | (hash_with_user(part) % CHANGE_TXN_WITH_USER);
+    }
     if (part != NULL) {
         const uint64_t odd_multiplier = 0x9e3779b97f4a7c15;
-        uint64_t hash = part->user != 0 ? hash_with_user(part)
-                                        : part->id.part[0] * odd_multiplier + part->id.part[1];
-        return cross_shard | (hash % cross_shard);
+        uint64_t hash = part->id.part[0] * odd_multiplier + part->id.part[1];
+        return CHANGE_TXN_WITHOUT_USER | (hash % CHANGE_TXN_WITHOUT_USER);
     }
     uint64_t first = machine->shards[shard].version + 1;
-    return CHANGE_TXN_NONE + 1 + (first * SHARD_COUNT_MAX + shard) % (cross_shard - 2);
+    return CHANGE_TXN_NONE + 1 + (first * SHARD_COUNT_MAX + shard) % (CHANGE_TXN_WITH_USER - 2);
 }
 
 static struct txn_run *run_create(struct kv_machine *machine)

@@ -29,6 +29,7 @@ struct options {
     bool outage;        /* the log time of group 1 stalls from FAULT_MS on, and a new term begins */
     bool follower_away; /* it takes only the first and the last point */
     bool clock_step;    /* the follower's clock is set back by 5 ms at FAULT_MS */
+    bool old_points;    /* from before version 0.4 */
     bool unstamped;     /* the changes of group 1 were imported */
     int64_t leader_skew_us;
 };
@@ -119,7 +120,7 @@ static void run_transaction(struct model *model)
     take_effect(model);
     uint32_t write = model->write_count - 1;
     if (rng_chance(&model->rng, 1, 2)) {
-        add_change(model, 1, model->options.two_ids ? txn - WRITES_MAX : txn, 0);
+        add_change(model, 1, model->options.two_ids ? CHANGE_TXN_WITH_USER + write : txn, 0);
     }
     for (uint32_t i = 0; i < 3 || is_down(model, 0); i++) {
         pass_time(model, model->options.write_every_us);
@@ -151,9 +152,9 @@ static void take_point(struct model *model)
                        (struct model_item){.item = {.kind = JOURNAL_CLOCK, .clock = sample}});
         }
     }
-    ARRAY_PUSH(&model->items,
-               (struct model_item){
-                   .item = {.kind = JOURNAL_POINT, .time_ms = follower_us / 1000, .exact = true}});
+    ARRAY_PUSH(&model->items, (struct model_item){.item = {.kind = JOURNAL_POINT,
+                                                           .time_ms = follower_us / 1000,
+                                                           .exact = !model->options.old_points}});
 }
 
 static void run_model(struct model *model)
@@ -198,7 +199,8 @@ static void read_window(const struct model *model, uint64_t at_ms, struct time_c
         closed = time_cut_take(cut, &now, item);
     }
     assert_true(closed);
-    assert_true(cut->exact);
+    assert_int_equal(cut->exact, !model->options.old_points);
+    assert_true(cut->selects);
 }
 
 /* Returns how much later than the requested time the cut says it may be. */
@@ -230,8 +232,9 @@ static uint64_t check_cut(const struct model *model, uint64_t at_ms)
         }
     }
     assert_true(count == model->write_count || model->effect_us[count] >= at_ms * 1000);
+    uint64_t latest_ms = cut.exact ? cut.latest_ms : cut.closing.time_ms;
     assert_true(count == 0 || model->effect_us[count - 1] / 1000 <=
-                                  cut.latest_ms + (model->options.clock_step ? 5 : 0));
+                                  latest_ms + (model->options.clock_step ? 5 : 0));
     uint64_t late_ms = cut.latest_ms - at_ms;
     time_cut_deinit(&cut);
     return late_ms;
@@ -311,6 +314,14 @@ static void test_cut_keeps_a_transaction_with_two_ids_whole(void **state)
         .write_every_us = 500, .sample_error_us = 50, .transactions = true, .two_ids = true});
 }
 
+/* As when the upgrade is finalized between them, with authorization on. */
+static void test_old_cut_keeps_a_transaction_with_two_ids_whole(void **state)
+{
+    (void)state;
+    (void)check_all((struct options){
+        .write_every_us = 500, .transactions = true, .two_ids = true, .old_points = true});
+}
+
 static void test_cut_across_a_clock_step_is_a_prefix(void **state)
 {
     (void)state;
@@ -353,6 +364,7 @@ int main(void)
         cmocka_unit_test(test_cut_around_an_outage_is_at_the_requested_time),
         cmocka_unit_test(test_cut_has_transactions_that_committed_without_a_change),
         cmocka_unit_test(test_cut_keeps_a_transaction_with_two_ids_whole),
+        cmocka_unit_test(test_old_cut_keeps_a_transaction_with_two_ids_whole),
         cmocka_unit_test(test_cut_across_a_clock_step_is_a_prefix),
         cmocka_unit_test(test_cut_with_unstamped_changes_is_the_closing_point),
         cmocka_unit_test(test_cut_reports_a_leader_with_another_clock),

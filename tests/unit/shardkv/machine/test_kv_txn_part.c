@@ -408,7 +408,8 @@ static void test_changes_of_two_users_never_share_a_transaction(void **state)
     assert_int_equal(piece->count, 6);
     assert_int_equal(piece->changes[0].txn, 0x1e3779b97f4a7c13); /* as in 0.3.0, for a rolling upgrade */
     for (uint32_t i = 0; i < piece->count; i++) {
-        assert_in_range(piece->changes[i].txn, CHANGE_TXN_MAX / 2 + 1, CHANGE_TXN_MAX);
+        uint64_t kind = i < 2 ? CHANGE_TXN_WITHOUT_USER : CHANGE_TXN_WITH_USER;
+        assert_in_range(piece->changes[i].txn, kind, 2 * kind - 1);
         for (uint32_t j = 0; j < i; j++) {
             assert_int_equal(piece->changes[i].txn == piece->changes[j].txn, i / 2 == j / 2);
         }
