@@ -324,6 +324,8 @@ void rpc_stream_resume(struct rpc_stream *stream);
 void rpc_stream_rest(struct rpc_stream *stream);
 /* Bytes not yet taken by the core, with a small charge for each message. */
 uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream);
+/* True from before its `closed` event runs. Calls no callback. */
+bool rpc_stream_has_ended(struct rpc_stream *stream);
 struct rpc_stream *rpc_stream_ref(struct rpc_stream *stream);
 void rpc_stream_unref(struct rpc_stream *stream);
 void rpc_stream_set_user(struct rpc_stream *stream, void *user);

@@ -394,6 +394,14 @@ void rpc_stream_cancel(struct rpc_stream *stream)
     pthread_mutex_unlock(&stream->lock);
 }
 
+bool rpc_stream_has_ended(struct rpc_stream *stream)
+{
+    pthread_mutex_lock(&stream->lock);
+    bool ended = stream->ended;
+    pthread_mutex_unlock(&stream->lock);
+    return ended;
+}
+
 uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream)
 {
     return atomic_load_explicit(&stream->queued_bytes, memory_order_relaxed);

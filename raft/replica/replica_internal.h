@@ -137,6 +137,7 @@ struct entry_loss {
     struct raft_position goal;      /* a commit of the current leader; zero: none was heard yet */
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
+    struct raft_position abandoned; /* where the log ended before replica_abandon_term */
     uint64_t led_term;     /* the last in which this process was the leader; 0: none */
     uint64_t heard_tick;   /* when the last frame came from any peer */
     uint64_t joined_tick;  /* when its last isolation ended; 0: the start of this process */

@@ -144,11 +144,13 @@ static bool forgot_own_commit(const struct replica *replica, struct raft_positio
     return now.term == term && stored.index > now.commit;
 }
 
-/* Until its term ends, a leader has every entry of that term, whether committed or not. */
+/* Until its term ends, a leader has every entry of that term, whether committed or not, unless it
+ * has discarded it. */
 static bool forgot_own_entry(const struct replica *replica, struct raft_position peer_last)
 {
     uint64_t term = replica->loss.led_term;
-    if (term == 0 || peer_last.term != term || !lacks(replica, peer_last)) {
+    if (term == 0 || peer_last.term != term ||
+        !raft_position_before(replica->loss.abandoned, peer_last) || !lacks(replica, peer_last)) {
         return false;
     }
     struct raft_status now;
@@ -194,8 +196,8 @@ bool replica_abandon_term(struct replica *replica)
     if (replica->loss.led_term != replica->status.term) {
         return false;
     }
+    replica->loss.abandoned = replica->status.last;
     discard_uncommitted(replica);
-    replica->loss.led_term = 0; /* peers may now have more entries of the term without any loss */
     restart_waits(replica);
     log_event(LOG_INFO, "replica.term_abandoned",
               "group=%" PRIu64 " replica=%" PRIu64 " term=%" PRIu64 " discarded=%" PRIu64,

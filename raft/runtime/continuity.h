@@ -41,7 +41,7 @@ enum continuity_action {
     CONTINUITY_NONE,
     CONTINUITY_GREET,   /* send the current ticket to all peers */
     CONTINUITY_RELEASE, /* offer the held frames again */
-    CONTINUITY_BROKEN,  /* discard the uncommitted entries of the term, then offer the frames again */
+    CONTINUITY_BROKEN,  /* abandon the term, then offer the held frames again */
 };
 
 /* Whether the frame may be processed now. `ticket` is this replica's current one. */

@@ -27,6 +27,12 @@ static struct buf greeting_for(struct node *node, uint64_t peer)
     return frame;
 }
 
+void node__greet(struct node *node, uint64_t peer, enum frame_kind kind)
+{
+    struct buf greeting = greeting_for(node, peer);
+    transport_send(node->transport, peer, &greeting, kind);
+}
+
 /* Gives the sender's ID, or 0 if the frame was refused. */
 static uint64_t deliver(struct node *node, struct blob *bytes)
 {
@@ -203,8 +209,7 @@ struct node_event *node__continuity_check(struct node *node)
         if (hangs_up) {
             transport_hang_up(node->transport, peer);
         } else if (action == CONTINUITY_GREET && peer != node->options.replica_id) {
-            struct buf greeting = greeting_for(node, peer);
-            transport_send(node->transport, peer, &greeting, FRAME_ORDERED);
+            node__greet(node, peer, FRAME_ORDERED);
         }
     }
     if (action == CONTINUITY_GREET) {

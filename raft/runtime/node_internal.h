@@ -188,6 +188,7 @@ void node__event_refuse(struct node *node, struct node_event *event);
 /* node_frames.c */
 /* Returns false if it keeps the event in `held`. *from: the sender's ID, or 0 if nothing was delivered. */
 bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *from);
+void node__greet(struct node *node, uint64_t peer, enum frame_kind kind);
 /* Call it after a poll. Gives the held frames if they are to be received again, or NULL. */
 struct node_event *node__continuity_check(struct node *node);
 /* Greets the addresses of peers whose frames were refused, and drops old withheld frames. */

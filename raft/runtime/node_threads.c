@@ -297,6 +297,9 @@ static void take_news(struct node *node, struct node_event *event)
             if (losses[i].closed) {
                 replica_peer_closed(node->replica, losses[i].peer);
             }
+            if (losses[i].control_opened && !node->replica_stopped) {
+                node__greet(node, losses[i].peer, FRAME_URGENT); /* to prove it before a backlog */
+            }
         }
         break;
     case EVENT_STOP:

@@ -1,8 +1,8 @@
 /* Outgoing streams of a group's member; see transport.h.
  *
  * One mutex guards the table of peers and what is in it; nothing of rpc is called under it but
- * opening a stream and taking references, which call nobody back. A peer's struct lives as long as
- * the table or a stream that is not closed names it.
+ * opening a stream, asking whether one has ended and taking references, which call nobody back.
+ * A peer's struct lives as long as the table or a stream that is not closed names it.
  *
  * Invariant: a peer has at most one data stream and one control stream open or connecting;
  * open_count is the number of streams whose `closed` has not run. */
@@ -74,6 +74,7 @@ struct peer {
     bool astray;           /* the stream before that ended without an answer */
     bool unreachable;
     bool closed; /* `theirs` has ended */
+    bool control_opened;
 };
 
 struct second_address {
@@ -339,6 +340,10 @@ void transport_learn(struct transport *transport, uint64_t from, struct rpc_stre
     pthread_mutex_lock(&transport->lock);
     size_t place = find_locked(transport, from);
     struct peer *peer = place < transport->peer_count ? transport->peers[place] : NULL;
+    if ((peer == NULL || peer->theirs != stream) && rpc_stream_has_ended(stream)) {
+        pthread_mutex_unlock(&transport->lock); /* transport_forget may have run already */
+        return;
+    }
     if (peer == NULL && !transport->stopped && transport->peer_count < TRANSPORT_PEERS_MAX) {
         peer = add_locked(transport, from);
     }
@@ -471,6 +476,7 @@ static void open_control_locked(struct peer *peer)
         peer->control = NULL;
         return;
     }
+    peer->control_opened = true;
     peer->refs++;
     transport->open_count++;
 }
@@ -579,6 +585,7 @@ void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
     struct rpc_stream *also = NULL;
     uint64_t ticket = 0;
     uint64_t also_ticket = 0;
+    bool wake = false;
     pthread_mutex_lock(&transport->lock);
     size_t place = find_locked(transport, id);
     if (place < transport->peer_count) {
@@ -588,8 +595,12 @@ void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
         also_ticket = ticket_locked(transport->peers[place], also);
         stream = stream == NULL ? NULL : rpc_stream_ref(stream);
         also = also == NULL ? NULL : rpc_stream_ref(also);
+        wake = transport->peers[place]->control_opened && note_loss_locked(transport);
     }
     pthread_mutex_unlock(&transport->lock);
+    if (wake) {
+        transport->options.wake(transport->options.context);
+    }
     if (also != NULL) {
         (void)send_copy(also, frame, also_ticket);
     }
@@ -606,8 +617,8 @@ void transport_send(struct transport *transport, uint64_t id, struct buf *frame,
     buf_deinit(frame);
     pthread_mutex_lock(&transport->lock);
     place = find_locked(transport, id);
-    bool wake = place < transport->peer_count &&
-                note_unreachable_locked(transport, transport->peers[place]);
+    wake = place < transport->peer_count &&
+           note_unreachable_locked(transport, transport->peers[place]);
     pthread_mutex_unlock(&transport->lock);
     if (wake) {
         transport->options.wake(transport->options.context);
@@ -738,9 +749,12 @@ size_t transport_losses(struct transport *transport, struct transport_loss out[T
     transport->wake_sent = false;
     for (size_t i = 0; i < transport->peer_count; i++) {
         struct peer *peer = transport->peers[i];
-        if (peer->unreachable || peer->closed) {
-            out[count++] = (struct transport_loss){
-                .peer = peer->id, .unreachable = peer->unreachable, .closed = peer->closed};
+        if (peer->unreachable || peer->closed || peer->control_opened) {
+            out[count++] = (struct transport_loss){.peer = peer->id,
+                                                   .unreachable = peer->unreachable,
+                                                   .closed = peer->closed,
+                                                   .control_opened = peer->control_opened};
+            peer->control_opened = false;
             peer->unreachable = false;
             peer->closed = false;
         }

@@ -60,7 +60,7 @@ struct transport_options {
     /* A frame on a stream of ours. Borrowed; reference `owner` to keep the bytes. */
     void (*received)(void *context, struct transport_origin origin, struct bytes frame,
                      struct blob *owner);
-    /* Some peer became unreachable: ask transport_losses() soon. */
+    /* Some stream has opened or ended: ask transport_losses() soon. */
     void (*wake)(void *context);
 };
 
@@ -99,6 +99,7 @@ struct transport_loss {
     uint64_t peer;
     bool unreachable; /* something for it was dropped, or the stream to it has ended */
     bool closed;      /* the stream it spoke on has ended, as when its process does */
+    bool control_opened; /* the control stream to it is new, and has carried nothing yet */
 };
 /* What was noted since the last call, by peer; gives how many. */
 size_t transport_losses(struct transport *transport,

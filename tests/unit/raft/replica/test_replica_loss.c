@@ -499,6 +499,34 @@ static void test_leader_reverted_with_its_memory_discards_what_it_appends(void *
     }
 }
 
+static bool follower_is_ahead_of_the_commit(struct harness *harness, void *context)
+{
+    const struct group *group = context;
+    (void)harness;
+    return status_of(group, group->follower).raft.last.index >
+           status_of(group, group->leader).raft.commit;
+}
+
+/* The third voter stays down, so a leader that took itself for reverted would block the group. */
+static void test_abandoned_entries_are_not_lost_entries(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        crash(&group, group.other);
+        struct kv_ask put;
+        kv_ask_init(&put);
+        kv_ask_put(group.harness, group.leader, "new", "2", &put);
+        assert_true(harness_run_until(group.harness, follower_is_ahead_of_the_commit, &group, SIM_S));
+        assert_true(replica_abandon_term(harness_replica(group.harness, group.leader)));
+        assert_true(kv_ask_wait(group.harness, &put, LIMIT_NS));
+        assert_int_equal(put.error, ERR_LEADER_LOST);
+        kv_ask_deinit(&put);
+        assert_true(kv_put(group.harness, "later", "3", LIMIT_NS));
+        end_group(&group);
+    }
+}
+
 /* The leader is reverted before it tells the follower that the write is committed. */
 static void test_leader_reverted_with_its_memory_notices_an_unannounced_commit(void **state)
 {
@@ -512,6 +540,9 @@ static void test_leader_reverted_with_its_memory_notices_an_unannounced_commit(v
         const struct raft_status follower = status_of(&group, group.follower).raft;
         assert_true(follower.commit < follower.last.index);
         harness_resume(group.harness, image);
+        if (seed % 2 == 0) { /* as when it finds its connections gone */
+            assert_false(replica_abandon_term(harness_replica(group.harness, group.leader)));
+        }
         harness_run_for(group.harness, 150 * SIM_MS);
         harness_heal(group.harness);
         assert_true(kv_put(group.harness, "later", "3", LIMIT_NS));
@@ -616,6 +647,7 @@ int main(void)
         cmocka_unit_test(test_follower_reverted_with_its_memory_stops_voting_and_catches_up),
         cmocka_unit_test(test_follower_reverted_again_during_its_repair_catches_up),
         cmocka_unit_test(test_leader_reverted_with_its_memory_discards_what_it_appends),
+        cmocka_unit_test(test_abandoned_entries_are_not_lost_entries),
         cmocka_unit_test(test_leader_reverted_with_its_memory_notices_an_unannounced_commit),
         cmocka_unit_test(test_follower_reverted_with_its_memory_is_outvoted_after_a_partition),
         cmocka_unit_test(test_wait_after_a_partition_is_bounded),
