@@ -517,7 +517,8 @@ static void test_abandoned_entries_are_not_lost_entries(void **state)
         struct kv_ask put;
         kv_ask_init(&put);
         kv_ask_put(group.harness, group.leader, "new", "2", &put);
-        assert_true(harness_run_until(group.harness, follower_is_ahead_of_the_commit, &group, SIM_S));
+        assert_true(
+            harness_run_until(group.harness, follower_is_ahead_of_the_commit, &group, SIM_S));
         assert_true(replica_abandon_term(harness_replica(group.harness, group.leader)));
         assert_true(kv_ask_wait(group.harness, &put, LIMIT_NS));
         assert_int_equal(put.error, ERR_LEADER_LOST);
