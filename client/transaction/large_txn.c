@@ -489,6 +489,9 @@ static bool finish_all(struct large_txn *txn)
         for (uint32_t i = run_round(txn, 0); i-- > 0;) {
             const struct skv_result *answer = &txn->calls[i].result;
             struct progress *progress = &txn->progress[txn->calls[i].place];
+            if (answer->outcome == SKV_NOT_DONE && answer->code == SKV_BUSY && left_ms(txn) > 0) {
+                continue; /* the leader is waiting for a journal */
+            }
             uint64_t version = answer->outcome == SKV_DONE ? answer->version : 0;
             all_done = all_done && answer->outcome == SKV_DONE;
             progress->finished =

@@ -205,6 +205,7 @@ static bool open_stream(struct watched_group *group)
         return false;
     }
     room->open_streams++;
+    group->reported = 0;
     group->heard_ns = clock_now_ns(room->client->clock);
     group->asked = false;
     watch__set_timer(room, group->heard_ns + SILENCE_NS);

@@ -114,6 +114,7 @@ struct watched_group {
     uint64_t heard_ns; /* when it last said something, or was asked whether it is still there */
     bool asked;        /* the latter */
     uint32_t silences; /* streams ended for silence since a question was last answered in time */
+    uint64_t reported; /* a digest of what watch_report_progress last sent on this stream; 0: nothing */
     struct watch_part *parts;
 };
 
@@ -179,6 +180,9 @@ struct watch_place {
 };
 /* `out` has room for each of the cluster's shards. */
 void watch_places(struct skv_watch *watch, struct watch_place *out);
+/* Sends those places to the leaders, if they have changed. Large transactions then wait while this watch lags. Call it
+ * about ten times a second, and for only one watch of a client. `reader_id`: see WatchKeysRequest. */
+void watch_report_progress(struct skv_watch *watch, uint64_t reader_id);
 /* What was acknowledged by this moment is not behind the places at which the watch began; unix time, of the group whose
  * clock is the last. 0: a server did not say. */
 uint64_t watch_begun_ms(struct skv_watch *watch);

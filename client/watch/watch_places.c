@@ -3,6 +3,7 @@
 #include "client/watch/watch_internal.h"
 
 #include "base/assert.h"
+#include "base/codec.h"
 #include <stdlib.h>
 
 void watch_places(struct skv_watch *watch, struct watch_place *out)
@@ -12,6 +13,43 @@ void watch_places(struct skv_watch *watch, struct watch_place *out)
     for (uint32_t i = 0; i < watch->part_count; i++) {
         out[i] =
             (struct watch_place){.after = watch->parts[i].given, .group = watch->parts[i].home};
+    }
+    pthread_mutex_unlock(&watch->room->mutex);
+}
+
+static void report_to(const struct skv_watch *watch, struct watched_group *group,
+                      uint64_t reader_id)
+{
+    struct buf progress = {0};
+    struct buf bytes = {0};
+    uint64_t digest = reader_id;
+    for (uint32_t i = 0; i < watch->part_count; i++) {
+        const struct watch_part *part = &watch->parts[i];
+        if (part->home == group->id) {
+            put_varint(&progress, part->shard);
+            put_varint(&progress, part->given);
+            digest += part->given + ((uint64_t)(part->shard + 1) << 40);
+        }
+    }
+    if (progress.size > 0 && digest != group->reported) {
+        const struct msg_watch_keys_request request = {.cluster_id = watch->room->client->cluster_id,
+                                                       .positions = true,
+                                                       .progress = buf_view(&progress),
+                                                       .reader_id = reader_id};
+        msg_watch_keys_request_encode(&request, &bytes);
+        group->reported = rpc_stream_send(group->stream, &bytes) == 0 ? digest : 0;
+    }
+    buf_deinit(&bytes);
+    buf_deinit(&progress);
+}
+
+void watch_report_progress(struct skv_watch *watch, uint64_t reader_id)
+{
+    pthread_mutex_lock(&watch->room->mutex);
+    for (struct watched_group *group = watch->room->groups; group != NULL; group = group->next) {
+        if (group->stream != NULL && !group->ending) {
+            report_to(watch, group, reader_id);
+        }
     }
     pthread_mutex_unlock(&watch->room->mutex);
 }

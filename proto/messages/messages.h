@@ -262,7 +262,9 @@ struct msg_watch_keys_request {
     bool resume;       /* behind change `after`, else from now on */
     uint64_t after;
     bool cancel;
-    bool positions; /* wanted, and no watch; the rest but cluster_id is 0 */
+    bool positions; /* wanted, and no watch; the fields above but cluster_id are 0 */
+    struct bytes progress; /* see WatchKeysRequest.progress */
+    uint64_t reader_id;
 };
 enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
 /* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */

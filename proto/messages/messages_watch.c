@@ -15,6 +15,8 @@ static_assert((int)KEY_PUT == (int)shardkv_v1_KeyChange_Kind_PUT &&
                   (int)KEY_EXPIRED == (int)shardkv_v1_KeyChange_Kind_EXPIRED,
               "the same numbers");
 
+enum { PROGRESS_BYTES_MAX = SHARD_COUNT_MAX * (3 + 10) }; /* two varints for each shard */
+
 void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message, struct buf *out)
 {
     shardkv_v1_WatchKeysRequest pb = shardkv_v1_WatchKeysRequest_init_zero;
@@ -28,6 +30,8 @@ void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message,
     pb.after = message->after;
     pb.cancel = message->cancel;
     pb.positions = message->positions;
+    wire_put_bytes(&pb.progress, &message->progress);
+    pb.reader_id = message->reader_id;
     wire_encode(shardkv_v1_WatchKeysRequest_fields, &pb, out);
 }
 
@@ -36,7 +40,9 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
     shardkv_v1_WatchKeysRequest pb = shardkv_v1_WatchKeysRequest_init_zero;
     struct wire_decoder decoder = {.input = bytes};
     struct wire_bytes name;
+    struct wire_bytes progress;
     wire_bind_bytes(&pb.name, &name, &decoder, KEY_BYTES_MAX);
+    wire_bind_bytes(&pb.progress, &progress, &decoder, PROGRESS_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_WatchKeysRequest_fields, &pb);
     if (error != 0) {
         return error;
@@ -55,7 +61,9 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
                                            .resume = pb.resume,
                                            .after = pb.after,
                                            .cancel = pb.cancel,
-                                           .positions = pb.positions};
+                                           .positions = pb.positions,
+                                           .progress = progress.view,
+                                           .reader_id = pb.reader_id};
     return 0;
 }
 

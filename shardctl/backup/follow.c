@@ -8,6 +8,8 @@
  *
  * The marker also samples the leaders' clocks (clock_sampler.h), by which a restore dates the changes between two points.
  *
+ * The recorder reports its progress to the leaders, so that large transactions wait for it.
+ *
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
  * process: a backup that is under way is then one that was interrupted. */
@@ -356,7 +358,9 @@ static void *record(void *context)
     enum { LOOK_MS = 100 };
     struct follower *follower = context;
     uint64_t looked_ns = 0;
+    uint64_t reported_ns = 0;
     uint64_t ending_ns = 0;
+    watch_report_progress(follower->watch, follower->now.chain);
     open_file(follower);
     while (!may_end(follower, &ending_ns)) {
         const struct skv_change *change = skv_watch_next(follower->watch, LOOK_MS);
@@ -373,6 +377,10 @@ static void *record(void *context)
             follower->silent = true;
         }
         uint64_t now_ns = clock_now_ns(follower->ctl->clock);
+        if (now_ns - reported_ns >= LOOK_MS * NS_PER_MS) {
+            watch_report_progress(follower->watch, follower->now.chain);
+            reported_ns = now_ns;
+        }
         if (now_ns - looked_ns >= LOOK_MS * NS_PER_MS / 10) { /* not for each change */
             put_mark(follower);
             sync_file(follower);

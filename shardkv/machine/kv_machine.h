@@ -164,6 +164,7 @@ enum { KV_DUE_TXNS_MAX = 64 };
 struct kv_due_txn {
     uint32_t shard;
     bool decided; /* this is the home: the others are to finish. Else the home is to be asked */
+    bool large;
     bool ends_lease; /* a lease at the home is no reason to wait */
     struct txn_id id;
     uint64_t user; /* the commands that end it act for this user */

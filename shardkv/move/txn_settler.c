@@ -182,8 +182,10 @@ static void ask(struct settling *settling, const struct config *config, uint64_t
     }
     struct buf part = {0};
     struct buf request = {0};
+    bool large = settling->verb == TXN_FINISH ? settling->txn.large /* so that it is paced */
+                                              : settling->verb == TXN_ASK && settling->ends_lease;
     txn_part_put(&part, &(struct txn_part){.verb = settling->verb,
-                                           .large = settling->verb == TXN_ASK && settling->ends_lease,
+                                           .large = large,
                                            .user = settling->txn.user,
                                            .id = settling->txn.id});
     msg_put_request_encode(

@@ -6,6 +6,7 @@
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/service/service_internal.h"
+#include "shardkv/service/watch/key_watch.h"
 
 #include "base/assert.h"
 #include "proto/row_sum.h"
@@ -110,7 +111,8 @@ static bool paces_finish(struct kv_service *service)
     const struct finish_progress progress = {
         .finished_bytes = kv_machine_finished_bytes(machine),
         .history_bytes = table->keeps_changes ? change_log_capacity(kv_machine_changes(machine)) : 0,
-        .now_ms = node_log_time(service->options.node)};
+        .now_ms = node_log_time(service->options.node),
+        .journal_lags = key_watch_journal_lags(service->watch)};
     kv_table_unref(table);
     return finish_pace_update(&service->finish_pace, progress);
 }

@@ -18,15 +18,20 @@ bool finish_pace_update(struct finish_pace *pace, struct finish_progress progres
     wait_ms = progress.history_bytes == 0 ? 0 : wait_ms + bytes / bytes_per_ms;
     wait_ms = wait_ms < FINISH_PACE_WAIT_MS_MAX ? wait_ms : FINISH_PACE_WAIT_MS_MAX;
     atomic_store(&pace->due_ms, progress.now_ms + wait_ms);
-    return wait_ms > FINISH_PACE_BURST_MS;
+    bool journal_lags = progress.journal_lags && progress.history_bytes != 0;
+    atomic_store(&pace->journal_lags, journal_lags);
+    return journal_lags || wait_ms > FINISH_PACE_BURST_MS;
 }
 
 bool finish_pace_pauses(const struct finish_pace *pace, const struct op *op, uint64_t now_ms,
                         uint64_t age_ms)
 {
     struct txn_part part;
-    return op->options == OP_OPTION_LARGE_TXN &&
-           now_ms + FINISH_PACE_BURST_MS < atomic_load(&pace->due_ms) &&
-           age_ms <= FINISH_PACE_WAIT_MS_MAX && txn_part_read(op->value, &part) == 0 &&
+    if (op->options != OP_OPTION_LARGE_TXN) {
+        return false;
+    }
+    bool too_fast = now_ms + FINISH_PACE_BURST_MS < atomic_load(&pace->due_ms) &&
+                    age_ms <= FINISH_PACE_WAIT_MS_MAX;
+    return (too_fast || atomic_load(&pace->journal_lags)) && txn_part_read(op->value, &part) == 0 &&
            part.large && part.verb == TXN_FINISH;
 }

@@ -264,12 +264,14 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
         refuse(asked, ERR_NO_SPACE, service_no_room_text);
         return;
     }
-    if (service__pauses_writes(service) &&
-        kv_barriers_pause(service->options.machine, op,
-                          (struct kv_write_time){.now_ms = node_log_time(service->options.node),
-                                                 .age_ms = header->age_ms})) {
-        refuse(asked, ERR_BUSY, service_paused_text);
-        return;
+    if (service__pauses_writes(service)) {
+        const struct kv_write_time time = {.now_ms = node_log_time(service->options.node),
+                                           .age_ms = header->age_ms};
+        if (kv_barriers_pause(service->options.machine, op, time) ||
+            finish_pace_pauses(&service->finish_pace, op, time.now_ms, time.age_ms)) {
+            refuse(asked, ERR_BUSY, service_paused_text);
+            return;
+        }
     }
     if (service__is_braked(service, op)) {
         refuse(asked, ERR_BUSY, service_braked_text);

@@ -189,6 +189,8 @@ skv_test(snapshot.Cluster integration ENV ${snapshot_environment}
 skv_test(snapshot.Keys integration ENV ${snapshot_environment} COMMAND ${PYTHON3} ${here}/snapshot/test_keys.py ${bin})
 set(large_txns ${PYTHON3} ${here}/transactions/test_large.py ${bin})
 skv_test(transactions.Large integration ENV ${python_environment} COMMAND ${large_txns} Semantics Quota Contention)
+skv_test(transactions.LargeJournal full TIMEOUT 600 ENV ${python_environment}
+    COMMAND ${PYTHON3} ${here}/transactions/test_large_journal.py ${bin})
 foreach(case Faults Scale FullDisk)
     skv_test(transactions.Large${case} full TIMEOUT 900 ENV ${python_environment} COMMAND ${large_txns} ${case})
 endforeach()

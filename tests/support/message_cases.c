@@ -193,6 +193,8 @@ static void fill_watch_keys_request(void *message, struct rng *rng)
     request->cluster_id = number(rng);
     request->positions = flag(rng);
     if (request->positions) {
+        request->progress = some_bytes(rng, 0);
+        request->reader_id = number(rng);
         return;
     }
     request->watch_id = 1 + (number(rng) >> 1);

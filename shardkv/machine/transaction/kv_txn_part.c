@@ -366,6 +366,7 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
         struct kv_due_txn *due = &out->txns[out->count++];
         *due = (struct kv_due_txn){.shard = entry->shard, .decided = decided, .id = entry->id};
         due->user = entry->part.user;
+        due->large = entry->part.large;
         /* A small transaction has no lease, but its client may have given it the ID of one. */
         due->ends_lease = blocks || !entry->part.large;
         if (!decided) {

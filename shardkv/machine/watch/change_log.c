@@ -88,6 +88,8 @@ struct change_log {
     uint64_t first_place;
     uint64_t bytes;     /* of the entries */
     uint64_t bytes_all; /* ever published */
+    uint64_t recent_place;  /* the last result of change_log_recent, */
+    uint64_t recent_offset; /* and the bytes that were published before it */
     struct shard_changes *shards;
     uint32_t shard_count;
     struct imported_changes imported;
@@ -415,6 +417,35 @@ uint64_t change_log_bytes(struct change_log *log)
     uint64_t bytes = log->bytes_all;
     pthread_mutex_unlock(&log->mutex);
     return bytes;
+}
+
+uint64_t change_log_recent(struct change_log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    if (log->recent_place < log->first_place) {
+        log->recent_place = log->first_place;
+        log->recent_offset = log->bytes_all - log->bytes;
+    }
+    while (log->bytes_all - log->recent_offset > log->bytes_max / 4) {
+        uint32_t index = (uint32_t)(log->recent_place++ - log->first_place);
+        log->recent_offset += log->entries[ring_slot(&log->ring, index)].bytes;
+    }
+    uint64_t place = log->recent_place;
+    pthread_mutex_unlock(&log->mutex);
+    return place;
+}
+
+uint64_t change_log_place_after(struct change_log *log, uint32_t shard, uint64_t after)
+{
+    uint64_t place = UINT64_MAX;
+    pthread_mutex_lock(&log->mutex);
+    const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
+    if (changes != NULL && changes->ring.count > 0 && after < last_number(changes)) {
+        uint64_t index = after < changes->first_number ? 0 : after + 1 - changes->first_number;
+        place = changes->places[ring_slot(&changes->ring, (uint32_t)index)];
+    }
+    pthread_mutex_unlock(&log->mutex);
+    return place;
 }
 
 bool change_log_read(struct change_log *log, uint64_t *at, struct change_piece *out)

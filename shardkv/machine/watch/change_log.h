@@ -64,6 +64,10 @@ uint64_t change_log_end(struct change_log *log);
 /* How many bytes were published, ever; and how many are kept at most. */
 uint64_t change_log_bytes(struct change_log *log);
 uint64_t change_log_capacity(const struct change_log *log);
+/* The place at which the newest quarter of the capacity begins. It never decreases. */
+uint64_t change_log_recent(struct change_log *log);
+/* The place of the shard's oldest change after number `after` that is still here; UINT64_MAX: none. */
+uint64_t change_log_place_after(struct change_log *log, uint32_t shard, uint64_t after);
 /* Changes of all shards from place *at on, which moves behind them. False: what stood there is gone; *at is then
  * the oldest place, and nothing was read. */
 bool change_log_read(struct change_log *log, uint64_t *at, struct change_piece *out) MUST_USE;

@@ -302,6 +302,7 @@ struct key_watch *key_watch_create(const struct key_watch_options *options)
     atomic_init(&hub->quiet_until_ms, UINT64_MAX);
     atomic_init(&hub->keep_requests, 0);
     pthread_mutex_init(&hub->mutex, NULL);
+    journal_readers_init(&hub->journals);
     watch_index_init(&hub->index);
     hub->told = mem_calloc(SHARD_COUNT_MAX, sizeof(*hub->told));
     return hub;
@@ -318,6 +319,7 @@ void key_watch_destroy(struct key_watch *hub)
     watch_index_deinit(&hub->index);
     hash_table_deinit(&hub->ids);
     free(hub->told);
+    journal_readers_deinit(&hub->journals);
     pthread_mutex_destroy(&hub->mutex);
     free(hub);
 }

@@ -48,5 +48,7 @@ struct rpc_stream_events key_watch_events(void); /* the context is the hub */
 void key_watch_wake(struct key_watch *hub);
 /* Changes were kept, or a shard has come or gone. Costs next to nothing when nobody watches. Any thread. */
 void key_watch_keys_changed(struct key_watch *hub);
+/* Whether large transactions have to wait for a journal (journal_readers.h). Any thread. */
+bool key_watch_journal_lags(struct key_watch *hub);
 
 #endif

@@ -9,6 +9,7 @@
 
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/service/watch/journal_readers.h"
 #include "shardkv/service/watch/key_watch.h"
 #include "shardkv/service/watch/watch_index.h"
 
@@ -59,6 +60,7 @@ struct key_watch {
     struct key_watch_options options;
     const struct rpc_guard *guard; /* of options.auth, or NULL */
     struct change_log *changes;
+    struct journal_readers journals;
     atomic_bool woken;
     atomic_bool watched; /* there are watches */
     atomic_bool proposing;

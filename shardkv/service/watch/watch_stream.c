@@ -2,6 +2,9 @@
 #include "shardkv/service/watch/key_watch_internal.h"
 
 #include "base/assert.h"
+#include "base/codec.h"
+#include "proto/methods.h"
+#include "server/auth/auth.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -16,6 +19,7 @@ static void post(struct key_watch *hub, struct watcher *watcher, enum watch_even
     *event = (struct watch_event){.kind = kind, .watcher = watcher};
     if (request != NULL) {
         event->request = *request;
+        event->request.progress = BYTES_EMPTY;
         event->request.name = bytes_of(event + 1, name_size);
         if (name_size > 0) {
             memcpy(event + 1, request->name.data, name_size);
@@ -26,6 +30,44 @@ static void post(struct key_watch *hub, struct watcher *watcher, enum watch_even
     hub->inbox_end = &event->next;
     pthread_mutex_unlock(&hub->mutex);
     key_watch_wake(hub);
+}
+
+static struct journal_horizon horizon_of(struct key_watch *hub)
+{
+    return (struct journal_horizon){.recent = change_log_recent(hub->changes),
+                                    .now_ms = node_log_time(hub->options.node)};
+}
+
+bool key_watch_journal_lags(struct key_watch *hub)
+{
+    return journal_readers_lag(&hub->journals, horizon_of(hub));
+}
+
+static void take_progress(struct key_watch *hub, struct rpc_stream *stream,
+                          const struct msg_watch_keys_request *request)
+{
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+    if ((request->cluster_id != 0 && request->cluster_id != hub->options.cluster_id) ||
+        (auth_is_on(hub->guard) &&
+         auth_judge_read(hub->options.auth, rpc_stream_caller(stream), METHOD_KV_WATCH,
+                         &(struct roles_range){.prefix = BYTES_EMPTY}, why) != 0)) {
+        return;
+    }
+    uint64_t unread = change_log_end(hub->changes);
+    struct reader reader = reader_of(request->progress);
+    while (reader_left(&reader) > 0) {
+        uint64_t shard = get_varint(&reader);
+        uint64_t after = get_varint(&reader);
+        if (reader.failed || shard >= SHARD_COUNT_MAX) {
+            rpc_stream_cancel(stream);
+            return;
+        }
+        uint64_t place = change_log_place_after(hub->changes, (uint32_t)shard, after);
+        unread = place < unread ? place : unread;
+    }
+    const struct journal_report report = {
+        .stream = stream, .id = request->reader_id, .unread = unread};
+    journal_readers_report(&hub->journals, report, horizon_of(hub));
 }
 
 static int watch_opened(void *context, struct rpc_stream *stream)
@@ -49,6 +91,10 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         rpc_stream_cancel(stream); /* there may not even be an id to answer to */
         return true;
     }
+    if (request.positions && request.progress.size > 0) {
+        take_progress(context, stream, &request);
+        return true;
+    }
     bool pause = atomic_fetch_add(&watcher->waiting, 1) + 1 >= REQUESTS_MAX;
     post(context, watcher, WATCH_REQUEST, &request);
     return !pause; /* the job resumes it when it has taken them all */
@@ -68,6 +114,8 @@ static void watch_closed(void *context, struct rpc_stream *stream, int error, co
 {
     (void)error;
     (void)text;
+    struct key_watch *hub = context;
+    journal_readers_close(&hub->journals, stream, node_log_time(hub->options.node));
     post(context, rpc_stream_user(stream), WATCH_CLOSED, NULL);
 }
 

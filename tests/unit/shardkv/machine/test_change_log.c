@@ -303,6 +303,33 @@ static void test_change_log_evicts_imported_changes_by_age(void **state)
     change_log_destroy(log);
 }
 
+static void test_change_log_finds_unread_and_recent_changes(void **state)
+{
+    (void)state;
+    static const uint8_t value[10000];
+    struct change_log *log = change_log_create(21 * sizeof(value)); /* 20 changes, 5 recent ones */
+    assert_int_equal(change_log_recent(log), change_log_end(log));
+    for (uint64_t place = 1; place <= 100; place++) {
+        change_log_add(log, &(struct kept_change){.shard = (uint32_t)(place % 2),
+                                                  .kind = KEY_PUT,
+                                                  .number = (place + 1) / 2,
+                                                  .key = bytes_of("k", 1),
+                                                  .value = bytes_of(value, sizeof(value))});
+        (void)change_log_publish(log);
+        if (place < 30 || place == 100) { /* in between, its last result is evicted */
+            assert_int_equal(change_log_recent(log), place > 5 ? place - 4 : 1);
+        }
+    }
+    assert_int_equal(change_log_place_after(log, 0, 50), UINT64_MAX);
+    assert_int_equal(change_log_place_after(log, 0, 49), 100);
+    assert_int_equal(change_log_place_after(log, 1, 45), 91);
+    assert_int_equal(change_log_place_after(log, 1, 0), 81);
+    assert_int_equal(change_log_place_after(log, SHARD_COUNT_MAX - 1, 0), UINT64_MAX);
+    change_log_clear(log);
+    assert_int_equal(change_log_recent(log), change_log_end(log));
+    change_log_destroy(log);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -314,6 +341,7 @@ int main(void)
         cmocka_unit_test(test_change_log_reports_a_gap_and_exports_across_it),
         cmocka_unit_test(test_change_log_import_evicts_no_own_changes),
         cmocka_unit_test(test_change_log_evicts_imported_changes_by_age),
+        cmocka_unit_test(test_change_log_finds_unread_and_recent_changes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

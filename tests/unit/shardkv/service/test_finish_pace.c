@@ -29,27 +29,44 @@ static void test_finish_keeps_its_rate_while_changes_are_kept(void **state)
     const struct txn_part finish = {.verb = TXN_FINISH, .large = true};
     const uint64_t history = 64000000;
     struct finish_pace pace = {0};
-    assert_false(finish_pace_update(&pace, (struct finish_progress){history, 0, 1000}));
+    assert_false(finish_pace_update(&pace, (struct finish_progress){history, 0, 1000, false}));
     assert_false(
-        finish_pace_update(&pace, (struct finish_progress){history * 9 / 8, history, 1000}));
+        finish_pace_update(&pace, (struct finish_progress){history * 9 / 8, history, 1000, false}));
     assert_false(pauses(&pace, finish, 1000, 0));
 
     assert_true(
-        finish_pace_update(&pace, (struct finish_progress){history * 3 / 2, history, 1000}));
+        finish_pace_update(&pace, (struct finish_progress){history * 3 / 2, history, 1000, false}));
     assert_true(pauses(&pace, finish, 1999 - FINISH_PACE_BURST_MS, 0));
     assert_false(pauses(&pace, finish, 2000 - FINISH_PACE_BURST_MS, 0));
     assert_false(pauses(&pace, finish, 1000, FINISH_PACE_WAIT_MS_MAX + 1));
     assert_false(pauses(&pace, (struct txn_part){.verb = TXN_FINISH}, 1000, 0));
     assert_false(pauses(&pace, (struct txn_part){.verb = TXN_RENEW, .large = true}, 1000, 0));
 
-    assert_true(finish_pace_update(&pace, (struct finish_progress){history * 100, history, 3000}));
+    assert_true(
+        finish_pace_update(&pace, (struct finish_progress){history * 100, history, 3000, false}));
     assert_false(pauses(&pace, finish, 3000 + FINISH_PACE_WAIT_MS_MAX, 0));
+}
+
+static void test_finish_of_any_age_waits_for_a_journal(void **state)
+{
+    (void)state;
+    const struct txn_part finish = {.verb = TXN_FINISH, .large = true};
+    struct finish_pace pace = {0};
+    struct finish_progress progress = {.history_bytes = 64000000, .journal_lags = true};
+    assert_true(finish_pace_update(&pace, progress));
+    assert_true(pauses(&pace, finish, 0, FINISH_PACE_WAIT_MS_MAX + 1));
+    assert_false(pauses(&pace, (struct txn_part){.verb = TXN_FINISH}, 0, 0));
+    assert_false(pauses(&pace, (struct txn_part){.verb = TXN_RENEW, .large = true}, 0, 0));
+    progress.journal_lags = false;
+    assert_false(finish_pace_update(&pace, progress));
+    assert_false(pauses(&pace, finish, 0, 0));
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_finish_keeps_its_rate_while_changes_are_kept),
+        cmocka_unit_test(test_finish_of_any_age_waits_for_a_journal),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

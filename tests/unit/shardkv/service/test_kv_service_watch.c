@@ -264,6 +264,24 @@ static void test_kv_watch_ends_when_the_shard_leaves(void **state)
     client_close(&client);
 }
 
+static void test_kv_watch_takes_progress_silently_unless_it_is_malformed(void **state)
+{
+    const struct bytes malformed[] = {bytes_of("\x02", 1), bytes_of("\xff\xff\x7f\x01", 4)};
+    for (size_t i = 0; i < sizeof(malformed) / sizeof(malformed[0]); i++) {
+        struct client client;
+        client_open(*state, &client);
+        struct msg_watch_keys_request report = {.positions = true,
+                                                .progress = bytes_of("\x02\x7f", 2)};
+        client_send(&client, &report);
+        client_watch(&client, 1, WATCH_PREFIX, "a");
+        client_expect(&client, "1:from0 ");
+        report.progress = malformed[i];
+        client_send(&client, &report);
+        client_wait_closed(&client);
+        client_close(&client);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -272,6 +290,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_kv_watch_refuses_what_it_cannot_tell, set_up_for_two,
                                         service_tear_down),
         SERVICE_TEST(test_kv_watch_ends_when_the_shard_leaves),
+        SERVICE_TEST(test_kv_watch_takes_progress_silently_unless_it_is_malformed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
