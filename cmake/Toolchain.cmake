@@ -3,6 +3,7 @@
 #   -DCMAKE_BUILD_TYPE=Release|Debug      optimised (default) or for a debugger; assertions are on in both
 #   -DSHARDKV_SANITIZE=address|thread     address (with undefined behaviour) or thread sanitizer
 #   -DSHARDKV_MUTANTS=ON                  compile the mutation points in (base/mutant.h); for tests only
+#   -DSHARDKV_COVERAGE=ON                 count executed lines in profiles/ of the build directory; needs clang
 #
 # All of it holds in this project's folders only: a parent project keeps its own flags and build type.
 
@@ -50,4 +51,12 @@ elseif(SHARDKV_SANITIZE STREQUAL "thread")
     add_link_options(-fsanitize=thread)
 elseif(NOT SHARDKV_SANITIZE STREQUAL "")
     message(FATAL_ERROR "SHARDKV_SANITIZE=${SHARDKV_SANITIZE} is not known; use 'address' or 'thread'")
+endif()
+
+# The counters are mapped to a file (%c), so a process that is killed still counts.
+option(SHARDKV_COVERAGE "Count executed lines, for tests/coverage.py" OFF)
+if(SHARDKV_COVERAGE)
+    set(profile -fprofile-instr-generate=${PROJECT_BINARY_DIR}/profiles/%c%m.profraw)
+    add_compile_options(${profile} -fcoverage-mapping "SHELL:-mllvm -runtime-counter-relocation")
+    add_link_options(${profile})
 endif()

@@ -13,7 +13,7 @@
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, Redis and db_bench, for the benchmarks
-#   coverage  also what tests/coverage.sh reads its counters with
+#   coverage  also what tests/coverage.py reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and lintian
 #   image     the same without lintian, for deploy/Dockerfile
 set -euo pipefail
@@ -28,7 +28,7 @@ test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2
 apps=(python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
-coverage=(gcovr)
+coverage=(llvm)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)
 # By default, gRPC's package would install protobuf 1.3, which panics on the messages that protoc-gen-go generates.

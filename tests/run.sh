@@ -8,6 +8,7 @@
 #   tests/run.sh --outstanding    show which parts have passed on the current sources; exits with 1 unless all have
 #   tests/run.sh --dependencies   the last part: conda-forge's gRPC, RocksDB and libcurl, or those in SHARDKV_DEPS_PREFIX
 #
+#   --coverage        run --full or its parts in a build that counts lines, and print the coverage; no part is remembered
 #   --strict-skips    fail if a test skips and tests/expected_skips.txt does not list it
 #   other arguments go to ctest, as in: tests/run.sh --full -R '^fault'. Such a run does not count as a pass of a part.
 set -euo pipefail
@@ -20,12 +21,13 @@ cd "$root"
 
 tier=default
 parts=()
+sanitized=asan
 report_options=()
 ctest_options=()
 for argument; do
     case $argument in
     -h | --help)
-        sed -n '2,12s/^# \{0,1\}//p' "$0"
+        sed -n '2,13s/^# \{0,1\}//p' "$0"
         exit 0
         ;;
     --outstanding)
@@ -43,6 +45,7 @@ for argument; do
             fi
         done
         ;;
+    --coverage) tier=full sanitized=coverage ;;
     --strict-skips) report_options=(--expected tests/expected_skips.txt) ;;
     *) ctest_options+=("$argument") ;;
     esac
@@ -108,10 +111,14 @@ test_part() {
         ;;
     dependencies) test_dependencies ;;
     *)
-        run_tests asan $((cores + 1)) -L "^part:$1\$" -L 'default|long|threaded'
-        test_processes asan -L "^part:$1\$" -L 'integration|full'
+        run_tests $sanitized $((cores + 1)) -L "^part:$1\$" -L 'default|long|threaded'
+        test_processes $sanitized -L "^part:$1\$" -L 'integration|full'
         ;;
     esac
+}
+
+remembers_parts() {
+    [ ${#ctest_options[@]} = 0 ] && [ $sanitized = asan ]
 }
 
 test_parts() {
@@ -119,15 +126,15 @@ test_parts() {
     digest=$(source_digest)
     if printf '%s\n' "$@" | grep -vx -e release -e dependencies >/dev/null; then
         build release all
-        build asan all
+        build $sanitized all
     fi
     for part; do
         echo "== part $part ($SECONDS s)"
         began=$SECONDS first_result=${#results[@]} failures_before=$failures
-        [ ${#ctest_options[@]} -gt 0 ] || forget_part "$part"
+        ! remembers_parts || forget_part "$part"
         test_part "$part"
         # An unexpected skip leaves the part outstanding, even where it does not fail the run.
-        if [ ${#ctest_options[@]} = 0 ] && [ $failures = "$failures_before" ] &&
+        if remembers_parts && [ $failures = "$failures_before" ] &&
             python3 tests/support/report.py --expected tests/expected_skips.txt "${results[@]:first_result}" >/dev/null; then
             remember_part "$part" "$digest" $((SECONDS - began))
         fi
@@ -155,7 +162,10 @@ dependencies)
     test_dependencies
     ;;
 full)
-    if [ ${#parts[@]} = 0 ] && [ ${#ctest_options[@]} -gt 0 ]; then
+    if [ ${#parts[@]} = 0 ] && [ $sanitized = coverage ]; then
+        rm -rf build/coverage/profiles
+        mapfile -t parts < <(all_parts | grep -vx -e release -e dependencies -e 'mutants-.*')
+    elif [ ${#parts[@]} = 0 ] && ! remembers_parts; then
         mapfile -t parts < <(all_parts)
     elif [ ${#parts[@]} = 0 ]; then
         mapfile -t parts < <(outstanding_parts)
@@ -168,8 +178,13 @@ full)
     fetch_promtool
     fetch_grpcurl
     fetch_minio
+    [ $sanitized = asan ] || deploy/install-packages.sh coverage
     test_parts "${parts[@]}"
-    show_parts || true
+    if [ $sanitized = asan ]; then
+        show_parts || true
+    else
+        tests/coverage.py
+    fi
     ;;
 esac
 

@@ -2,12 +2,17 @@
 # The builds and tools of tests/run.sh and .ci/run. Source it in the project's root.
 
 # configure NAME: release (gcc, optimized), asan (gcc, address and undefined behavior sanitizers, mutants), tsan (clang),
+# coverage (as asan, with clang and line counters),
 # current (as release, with the libraries in SHARDKV_DEPS_PREFIX) or lint (as release, for clang-tidy).
 configure() {
     local options=(-DSHARDKV_RELEASE_DIR="$PWD/build/release")
     case $1 in
     release | lint) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
     asan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON) ;;
+    coverage)
+        options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON
+            -DSHARDKV_COVERAGE=ON)
+        ;;
     tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=thread) ;;
     current) # --fresh, because the cache would keep the libraries of an earlier prefix
         options=(--fresh -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc -DCMAKE_PREFIX_PATH="$SHARDKV_DEPS_PREFIX"
