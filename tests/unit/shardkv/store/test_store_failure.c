@@ -149,7 +149,7 @@ static void ask_for_a_row_that_is_not_there(void)
         _exit(98);
     }
     (void)rocksdb_iter_key(rocksdb_create_iterator(db, rocksdb_readoptions_create()), &size);
-    assert(!"RocksDB was built without assertions, so this one takes their place");
+    assert(false && "RocksDB was built without assertions, so this one takes their place");
 }
 
 static void test_failure_of_another_kind_aborts_and_says_which(void **state)
