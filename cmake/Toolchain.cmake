@@ -59,4 +59,6 @@ if(SHARDKV_COVERAGE)
     set(profile -fprofile-instr-generate=${PROJECT_BINARY_DIR}/profiles/%c%m.profraw)
     add_compile_options(${profile} -fcoverage-mapping "SHELL:-mllvm -runtime-counter-relocation")
     add_link_options(${profile})
+    # Unlike gcc, clang includes NULL + 0 in this check, which is how an empty array is indexed. C2y defines it.
+    add_compile_options(-fno-sanitize=pointer-overflow)
 endif()
