@@ -5,7 +5,7 @@
 
 void journal_readers_init(struct journal_readers *readers)
 {
-    readers->count = 0;
+    *readers = (struct journal_readers){0};
     pthread_mutex_init(&readers->mutex, NULL);
 }
 
@@ -65,6 +65,24 @@ void journal_readers_close(struct journal_readers *readers, const void *stream, 
     pthread_mutex_unlock(&readers->mutex);
 }
 
+/* Threads may bring their horizons out of order. */
+static void update_budget(struct journal_readers *readers, struct journal_horizon horizon)
+{
+    if (horizon.now_ms > readers->updated_ms) {
+        uint64_t spent_ms =
+            readers->spent_ms + (readers->stalled ? horizon.now_ms - readers->updated_ms : 0);
+        readers->spent_ms = spent_ms < JOURNAL_PATIENCE_MS ? spent_ms : JOURNAL_PATIENCE_MS;
+        readers->updated_ms = horizon.now_ms;
+    }
+    if (horizon.finished_bytes > readers->finished_bytes) {
+        uint64_t earned_ms =
+            (horizon.finished_bytes - readers->finished_bytes) / JOURNAL_BYTES_PER_MS_MIN;
+        readers->spent_ms -= earned_ms < readers->spent_ms ? earned_ms : readers->spent_ms;
+        readers->finished_bytes = horizon.finished_bytes;
+        readers->stalled = false;
+    }
+}
+
 bool journal_readers_lag(struct journal_readers *readers, struct journal_horizon horizon)
 {
     bool lag = false;
@@ -77,6 +95,9 @@ bool journal_readers_lag(struct journal_readers *readers, struct journal_horizon
         }
         lag = lag || horizon.now_ms < reader->patience_ms;
     }
+    update_budget(readers, horizon);
+    readers->stalled = readers->stalled || lag;
+    lag = lag && readers->spent_ms < JOURNAL_PATIENCE_MS;
     pthread_mutex_unlock(&readers->mutex);
     return lag;
 }

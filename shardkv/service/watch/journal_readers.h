@@ -10,6 +10,11 @@
  * One that lags when its stream closes keeps the rest of its time, because the connection to a frozen
  * process breaks after a few seconds. No change is kept longer for a reader.
  *
+ * A reader can claim any ID and position, so the group also has one budget for all waits. It starts at
+ * JOURNAL_PATIENCE_MS, which is also its maximum. Time counts against it from a lag until the next
+ * FINISH is applied, and only applied bytes refill it. So no reports can stall FINISH for longer than
+ * JOURNAL_PATIENCE_MS, or keep it below JOURNAL_BYTES_PER_MS_MIN.
+ *
  * Any thread. Places are those of change_log.h, and times are log times. */
 #ifndef SHARDKV_SERVICE_JOURNAL_READERS_H
 #define SHARDKV_SERVICE_JOURNAL_READERS_H
@@ -22,6 +27,7 @@ enum {
     JOURNAL_READERS_MAX = 32, /* further ones are ignored */
     JOURNAL_PATIENCE_MS = 20000,
     JOURNAL_RECONNECT_MS = 3000,
+    JOURNAL_BYTES_PER_MS_MIN = 256,
 };
 
 struct journal_report {
@@ -40,10 +46,15 @@ struct journal_readers {
     pthread_mutex_t mutex; /* guards the rest */
     struct journal_reader items[JOURNAL_READERS_MAX];
     uint32_t count;
+    uint64_t spent_ms;       /* of the group's budget */
+    bool stalled;            /* a reader has lagged since the last FINISH */
+    uint64_t updated_ms;     /* when the budget was last updated, */
+    uint64_t finished_bytes; /* and the horizon's count at that time */
 };
 
 struct journal_horizon {
-    uint64_t recent; /* change_log_recent */
+    uint64_t recent;         /* change_log_recent */
+    uint64_t finished_bytes; /* kv_machine_finished_bytes */
     uint64_t now_ms;
 };
 

@@ -35,6 +35,7 @@ static void post(struct key_watch *hub, struct watcher *watcher, enum watch_even
 static struct journal_horizon horizon_of(struct key_watch *hub)
 {
     return (struct journal_horizon){.recent = change_log_recent(hub->changes),
+                                    .finished_bytes = kv_machine_finished_bytes(hub->options.machine),
                                     .now_ms = node_log_time(hub->options.node)};
 }
 

@@ -18,6 +18,7 @@ import shardkv
 
 BIN_DIR = os.path.abspath(sys.argv[1])
 TIMEOUT_S = 120
+PATIENCE_S = 20  # JOURNAL_PATIENCE_MS
 MIB = 1 << 20
 VALUE_BYTES = 64 * 1024
 WRITER = f"""
@@ -97,8 +98,10 @@ class Journal(unittest.TestCase):
         self.assert_follower_catches_up()
 
     def test_stuck_follower_does_not_block_the_transaction(self):
-        self.commit(3 * MIB)
+        began = time.monotonic()
+        self.commit(8 * MIB)
         self.assertEqual(self.writer.wait(TIMEOUT_S), 0)
+        self.assertGreater(time.monotonic() - began, PATIENCE_S - 1, "the transaction did not wait")
         self.assert_applied()
 
 

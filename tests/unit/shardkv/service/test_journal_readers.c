@@ -8,6 +8,8 @@
 
 #include <cmocka.h>
 
+enum { CHUNK_BYTES = 256 * 1024, STEP_MS = 10 };
+
 static const char streams[JOURNAL_READERS_MAX + 1];
 
 static struct journal_report from(uint32_t reader, uint64_t unread)
@@ -47,8 +49,11 @@ static void test_reader_that_never_catches_up_is_ignored_until_it_does(void **st
     assert_true(journal_readers_lag(&readers, at(100, JOURNAL_PATIENCE_MS - 1)));
     assert_false(journal_readers_lag(&readers, at(100, JOURNAL_PATIENCE_MS)));
     assert_false(journal_readers_lag(&readers, at(200, JOURNAL_PATIENCE_MS + 1)));
+    struct journal_horizon later = at(201, JOURNAL_PATIENCE_MS + 1);
+    later.finished_bytes = CHUNK_BYTES; /* the group has a budget again */
+    assert_false(journal_readers_lag(&readers, later));
     journal_readers_report(&readers, from(0, 200), at(200, JOURNAL_PATIENCE_MS + 1));
-    assert_true(journal_readers_lag(&readers, at(201, JOURNAL_PATIENCE_MS + 1)));
+    assert_true(journal_readers_lag(&readers, later));
     journal_readers_deinit(&readers);
 }
 
@@ -103,6 +108,55 @@ static void test_reader_is_recognized_after_it_reconnects_or_changes_its_id(void
     journal_readers_deinit(&readers);
 }
 
+/* Before each FINISH, the reader claims to have caught up, and then lags under a new ID. */
+static void test_no_reports_hold_a_commit_below_the_minimum_rate(void **state)
+{
+    (void)state;
+    const uint64_t total_bytes = 100 * (uint64_t)CHUNK_BYTES;
+    const uint64_t limit_ms = JOURNAL_PATIENCE_MS + total_bytes / JOURNAL_BYTES_PER_MS_MIN;
+    struct journal_readers readers;
+    journal_readers_init(&readers);
+    struct journal_horizon horizon = at(100, 0);
+    for (uint64_t finished_ms = 0; horizon.finished_bytes < total_bytes;
+         horizon.now_ms += STEP_MS) {
+        assert_in_range(horizon.now_ms - finished_ms, 0, JOURNAL_PATIENCE_MS);
+        struct journal_report report = from(0, 100);
+        journal_readers_report(&readers, report, horizon);
+        assert_false(journal_readers_lag(&readers, horizon));
+        report.id = horizon.now_ms;
+        report.unread = 0;
+        journal_readers_report(&readers, report, horizon);
+        if (!journal_readers_lag(&readers, horizon)) {
+            horizon.finished_bytes += CHUNK_BYTES;
+            finished_ms = horizon.now_ms;
+        }
+        report.unread = 100;
+        journal_readers_report(&readers, report, horizon);
+        assert_false(journal_readers_lag(&readers, horizon)); /* as seen by another request */
+    }
+    assert_in_range(horizon.now_ms, limit_ms - 2 * CHUNK_BYTES / JOURNAL_BYTES_PER_MS_MIN,
+                    limit_ms + 100 * (uint64_t)STEP_MS);
+    journal_readers_deinit(&readers);
+}
+
+static void test_reader_at_the_minimum_rate_is_always_waited_for(void **state)
+{
+    (void)state;
+    struct journal_readers readers;
+    journal_readers_init(&readers);
+    struct journal_horizon horizon = at(0, 0);
+    while (horizon.now_ms < 10 * (uint64_t)JOURNAL_PATIENCE_MS) {
+        journal_readers_report(&readers, from(0, horizon.recent), horizon);
+        assert_false(journal_readers_lag(&readers, horizon));
+        horizon.finished_bytes += CHUNK_BYTES;
+        horizon.recent++;
+        assert_true(journal_readers_lag(&readers, horizon));
+        horizon.now_ms += CHUNK_BYTES / JOURNAL_BYTES_PER_MS_MIN;
+        assert_true(journal_readers_lag(&readers, horizon));
+    }
+    journal_readers_deinit(&readers);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -111,6 +165,8 @@ int main(void)
         cmocka_unit_test(test_closed_streams_expire_and_free_their_slots),
         cmocka_unit_test(test_reader_that_lags_keeps_its_time_after_a_close),
         cmocka_unit_test(test_reader_is_recognized_after_it_reconnects_or_changes_its_id),
+        cmocka_unit_test(test_no_reports_hold_a_commit_below_the_minimum_rate),
+        cmocka_unit_test(test_reader_at_the_minimum_rate_is_always_waited_for),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -3,6 +3,9 @@
 
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
+#include "server/auth/auth.h"
+#include "shardkv/service/service_internal.h"
+#include "shardkv/service/watch/key_watch_internal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -282,6 +285,75 @@ static void test_kv_watch_takes_progress_silently_unless_it_is_malformed(void **
     }
 }
 
+static char auth_dir[64];
+
+static int set_up_with_auth(void **state)
+{
+    char why[256];
+    (void)snprintf(auth_dir, sizeof(auth_dir), "/tmp/shardkv-watch-XXXXXX");
+    assert_non_null(mkdtemp(auth_dir));
+    const struct auth_options options = {.vfs = vfs_system(), .dir = auth_dir};
+    assert_int_equal(auth_create(&options, &service_auth, why, sizeof(why)), 0);
+    return service_set_up(state);
+}
+
+static int tear_down_with_auth(void **state)
+{
+    int error = service_tear_down(state);
+    auth_destroy(service_auth);
+    service_auth = NULL;
+    assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, auth_dir), 0);
+    return error;
+}
+
+static void enable_authorization(void)
+{
+    const struct roles_change changes[] = {
+        {.kind = ROLES_USER_ADD, .user = "root", .by = "root"},
+        {.kind = ROLES_USER_GRANT, .user = "root", .role = ROLES_ADMIN, .by = "root"},
+        {.kind = ROLES_ENABLE, .by = "root"},
+    };
+    struct roles roles;
+    struct buf bytes = {0};
+    char why[256];
+    roles_init(&roles);
+    for (size_t i = 0; i < sizeof(changes) / sizeof(changes[0]); i++) {
+        assert_int_equal(roles_change(&roles, &changes[i], why, sizeof(why)), 0);
+    }
+    roles_encode(&roles, &bytes);
+    auth_take_roles(service_auth, buf_view(&bytes));
+    buf_deinit(&bytes);
+    roles_deinit(&roles);
+}
+
+/* Reports progress as `reader_id`, and returns whether the leader has recorded that. */
+static bool report_is_recorded(struct service_fixture *fixture, uint64_t reader_id)
+{
+    struct client client;
+    client_open(fixture, &client);
+    client_send(&client, &(struct msg_watch_keys_request){.positions = true,
+                                                          .progress = bytes_of("\x02\x00", 2),
+                                                          .reader_id = reader_id});
+    client_send(&client, &(struct msg_watch_keys_request){.positions = true});
+    client_expect(&client, "positions0 ");
+    struct journal_readers *readers = &fixture->service->watch->journals;
+    bool recorded = false;
+    pthread_mutex_lock(&readers->mutex);
+    for (uint32_t i = 0; i < readers->count; i++) {
+        recorded = recorded || readers->items[i].last.id == reader_id;
+    }
+    pthread_mutex_unlock(&readers->mutex);
+    client_close(&client);
+    return recorded;
+}
+
+static void test_kv_watch_ignores_progress_without_permission_to_read_all(void **state)
+{
+    assert_true(report_is_recorded(*state, 1));
+    enable_authorization();
+    assert_false(report_is_recorded(*state, 2));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -291,6 +363,8 @@ int main(void)
                                         service_tear_down),
         SERVICE_TEST(test_kv_watch_ends_when_the_shard_leaves),
         SERVICE_TEST(test_kv_watch_takes_progress_silently_unless_it_is_malformed),
+        cmocka_unit_test_setup_teardown(test_kv_watch_ignores_progress_without_permission_to_read_all,
+                                        set_up_with_auth, tear_down_with_auth),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
