@@ -33,6 +33,7 @@ enum {
     PATIENCE_MS_MAX = 1000,
     BACKOFF_MS_MAX = 64,
     LOCK_MEMORY_BACKOFF_MS = 500,
+    FINISH_RETRY_MS = 16, /* no backoff, so that concurrent transactions take turns */
 };
 
 struct progress {      /* of one shard, in one attempt */
@@ -465,10 +466,14 @@ static enum step_end decide(struct large_txn *txn)
     return answer.code == SKV_NOT_FOUND ? lease_lost(txn) : refuse(txn, answer.code, 0);
 }
 
-/* False: a shard did not answer, and is left to the servers. */
+/* False: a shard did not answer, and is left to the servers.
+ *
+ * A leader delays FINISH with BUSY. The router must not retry that: an attempt in flight at the call's
+ * timeout would look like a shard that does not answer. */
 static bool finish_all(struct large_txn *txn)
 {
     bool all_done = true;
+    uint64_t advanced_ns = now_ns(txn);
     for (;;) {
         struct txn_plan_chunk window = {0};
         for (uint32_t place = 0; place < txn->plan.shards.count; place++) {
@@ -486,17 +491,25 @@ static bool finish_all(struct large_txn *txn)
         if (txn->call_count == 0) {
             return all_done;
         }
-        for (uint32_t i = run_round(txn, 0); i-- > 0;) {
+        bool retries = left_ms(txn) > 0 || now_ns(txn) - advanced_ns < END_TIMEOUT_MS * NS_PER_MS;
+        bool advanced = false;
+        for (uint32_t i = run_round(txn, CLIENT_GIVES_WAY); i-- > 0;) {
             const struct skv_result *answer = &txn->calls[i].result;
             struct progress *progress = &txn->progress[txn->calls[i].place];
-            if (answer->outcome == SKV_NOT_DONE && answer->code == SKV_BUSY && left_ms(txn) > 0) {
-                continue; /* the leader is waiting for a journal */
+            if (answer->code == SKV_BUSY && retries) {
+                continue;
             }
+            advanced = true;
             uint64_t version = answer->outcome == SKV_DONE ? answer->version : 0;
             all_done = all_done && answer->outcome == SKV_DONE;
             progress->finished =
                 (version & RESULT_MORE_CHUNKS) != 0 ? progress->finished + 1 : progress->prepared;
             txn->result.version |= version & ~RESULT_MORE_CHUNKS; /* only one chunk reports */
+        }
+        if (!advanced) {
+            await(txn, 0, now_ns(txn) + FINISH_RETRY_MS * NS_PER_MS);
+        } else {
+            advanced_ns = now_ns(txn);
         }
     }
 }

@@ -343,6 +343,10 @@ static void run_write(struct fake_cluster *cluster, const struct op *op, struct 
 
 static void run(struct fake_cluster *cluster, const struct op *op, struct op_result *result)
 {
+    if (cluster->execute != NULL) {
+        cluster->execute(op, result);
+        return;
+    }
     if (op_reads(op->kind)) {
         struct fake_row *row = find_row(cluster, op->key, false);
         if (row == NULL || row->version == 0) {

@@ -76,6 +76,8 @@ struct fake_cluster {
     uint32_t other_requests;  /* changes that were not */
     uint32_t forgets;         /* so many times a moment that is read is not held any more */
     uint32_t hides;           /* so many pieces of a moment lack a row, as a disk may lose one */
+    /* If set, it answers the operations of batches instead of the rows. The mutex is held. */
+    void (*execute)(const struct op *op, struct op_result *result);
 };
 
 struct fake_cluster *fake_cluster_create(uint64_t cluster_id);

@@ -2,7 +2,7 @@
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
 set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health test_store_damage
-    test_store_disk_errors test_log_stderr)
+    test_store_disk_errors test_log_stderr test_large_txn)
 # Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
 set(test_rpc_room_integration
     test_who_reads_nothing_for_long_is_ended_and_named)
