@@ -138,6 +138,11 @@ int controller_client_create(struct rpc *rpc, const struct clock *clock, const c
     return 0;
 }
 
+void controller_client_fail_on_busy(struct controller_client *client)
+{
+    client->fails_on_busy = true;
+}
+
 void controller_client_next_ids(struct controller_client *client, uint64_t *client_id,
                                 uint64_t *sequence)
 {
@@ -369,6 +374,7 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
         (void)controller__redirect(client, call->endpoint, answer.header.route.leader_address);
         return VERDICT_NEXT;
     case ERR_BUSY:
+        return client->fails_on_busy ? VERDICT_FINAL : VERDICT_BACK_OFF;
     case ERR_SESSIONS_FULL:
     case ERR_MEMBERSHIP_BUSY: /* perhaps with what an earlier attempt has asked for */
         return VERDICT_BACK_OFF;

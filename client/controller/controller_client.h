@@ -56,6 +56,9 @@ void controller_client_expect(struct controller_client *client, uint64_t instanc
 /* The addresses are replicas of the shard group with this instance ID (0: not known), not
  * controllers. Applies from the next attempt on, also of calls in flight. */
 void controller_client_expect_group(struct controller_client *client, uint64_t instance_id);
+/* A BUSY answer ends a call with ERR_BUSY instead of being retried, even if an earlier attempt may
+ * have been executed. Before the first call. */
+void controller_client_fail_on_busy(struct controller_client *client);
 
 /* Asynchronous unary calls with the retry rules above. `done` runs exactly once iff OK is returned,
  * on an rpc thread, and must not block. `text` is for people. `reply`: the response message's bytes

@@ -100,6 +100,7 @@ struct controller_client {
     struct rpc *rpc;
     const struct clock *clock;
     uint64_t client_id;
+    bool fails_on_busy;
     char *addresses; /* as given, for messages */
 
     pthread_mutex_t mutex; /* guards all below, and the fields of calls and the watch; never held in

@@ -6,7 +6,8 @@
  *
  * FINISH is repeated for each chunk of a large transaction. One whose client holds its lease is left alone,
  * unless it has to yield to a writer: then a second ASK ends the lease. Only a home of version 0.4 gets that one.
- * What fails is left, and begun anew at a later tick, as the machine still has it. */
+ * What fails is left, and begun anew at a later tick, as the machine still has it. That includes a FINISH
+ * that the leader delays with BUSY: it must not occupy a slot that another transaction needs. */
 #include "shardkv/move/txn_settler.h"
 
 #include "base/clock.h"
@@ -142,6 +143,9 @@ static struct asked *group_at(struct txn_settler *settler, const struct config_g
             settler->options.rpc, settler->options.clock, text, settler->options.cluster_id,
             settler->options.seed ^ group->id, &place->calls, why, sizeof(why));
         place->addresses = error == 0 ? mem_strdup(text) : NULL;
+        if (error == 0) {
+            controller_client_fail_on_busy(place->calls);
+        }
     }
     if (place->addresses != NULL) {
         controller_client_expect_group(place->calls, group->foundation);
@@ -312,6 +316,8 @@ static void go_on(struct txn_settler *settler, const struct config *config, uint
             *leased_slot(settler, settling->txn.id) =
                 (struct leased){settling->txn.id, now_ns + LEASED_NS};
             leave(settling);
+        } else if (settling->error == ERR_BUSY) {
+            leave(settling); /* not logged, because it recurs at every poll */
         } else if (advance(settling)) {
             ask(settling, config, now_ns);
         } else {
