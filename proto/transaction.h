@@ -44,7 +44,7 @@
  *     DECIDE    varint lease, and the keys as above, of at most 4 bytes, with the home's again at the end; no steps.
  *               NOT_FOUND: the lease is lost
  *     ASK       as above, but it ignores the lease. Servers send it
- *     FINISH    as above, but the leader may delay it with BUSY. Servers send the plain one
+ *     FINISH    as above, but the leader may delay it with BUSY
  *
  * A shard's chunks have the indexes 0, 1, ... and ascending keys. A chunk may repeat the greatest key of the previous
  * one only if it has no other key. FINISH applies one chunk, and CANCEL drops all. FORGET also gives up the lease.

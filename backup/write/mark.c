@@ -105,7 +105,7 @@ void mark_take(struct mark_source *source, struct mark *mark)
     mark->idle = taken && mark->idle && !was_upgraded;
     taken = taken && (mark->idle || take_snapshot(source, mark, why, sizeof(why)));
     if (!taken && !source->reported_failure) {
-        fprintf(stderr, "note: %s; later times cannot be restored until all groups answer\n", why);
+        fprintf(stderr, "note: %s; later times cannot be restored until this is resolved\n", why);
     }
     source->reported_failure = !taken;
     clock_samples_take(source->client, source->clock, source->shard_count, &mark->clocks);

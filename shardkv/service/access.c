@@ -22,8 +22,8 @@ const char service_no_room_text[] = "the group's disks are nearly full: free dis
 const char service_braked_text[] = "writes are throttled while the shard migrates: not executed, "
                                    "try again in a few milliseconds";
 
-const char service_paused_text[] = "a snapshot is being taken: not executed, try again in a few "
-                                   "milliseconds";
+const char service_paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
+                                   "not executed, try again shortly";
 
 struct refusals {
     uint32_t count; /* of all operations */
