@@ -20,9 +20,11 @@ undefined_of() {
 # The first release's programs, which tests build beside these, had other walls.
 objects=$(find "$build" -path '*.dir/*' -name '*.c.o' ! -path "$build/tests/*" ! -path "$build/release-programs*" | sort)
 [ -n "$objects" ] || { echo "FAIL: no object files below $build"; exit 1; }
-count=0 rpc_seen=0 store_seen=0 monitor_seen=0 core_seen=0
+count=$(wc -l <<<"$objects")
+# The loop starts a dozen processes for each object, so it gets only those that one of its rules can apply to.
+objects=$(xargs -d '\n' nm -uA <<<"$objects" | grep -E '/raft/core/CMakeFiles/| [Uvw] (grpc|gpr|rocksdb|MHD|pb)_' | sed 's/: .*//' | uniq)
+rpc_seen=0 store_seen=0 monitor_seen=0 core_seen=0
 while read -r object; do
-    count=$((count + 1))
     # <room>/CMakeFiles/<target>.dir/<file>.o: the folder before CMakeFiles is the room
     room=${object#"$build"/}
     room=${room%%/CMakeFiles/*}
