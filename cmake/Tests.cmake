@@ -26,6 +26,11 @@ if(SHARDKV_SANITIZE STREQUAL "address")
 endif()
 set(bin ${build}/bin)
 
+# Scripts that run `python3` get the interpreter of the other tests. A version manager's wrapper takes five times as long to start.
+set(python_directory ${CMAKE_BINARY_DIR}/python-for-tests)
+file(MAKE_DIRECTORY ${python_directory})
+file(CREATE_LINK ${PYTHON3} ${python_directory}/python3 SYMBOLIC)
+
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
 add_custom_target(programs)
@@ -110,7 +115,7 @@ function(skv_test name tier)
     add_test(NAME ${name} COMMAND ${T_COMMAND})
     # ctest starts the tests with the highest cost first, so that no slow one runs alone at the end.
     set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${T_TIMEOUT} COST ${T_TIMEOUT} SKIP_RETURN_CODE 77
-        ENVIRONMENT "${T_ENV}" ${T_PROPERTIES})
+        ENVIRONMENT "${T_ENV}" ENVIRONMENT_MODIFICATION PATH=path_list_prepend:${python_directory} ${T_PROPERTIES})
 endfunction()
 
 # skv_test_program(NAME SOURCES ... USES <targets or linker flags> [TOOL]): an executable in tests/ of the build directory, or
