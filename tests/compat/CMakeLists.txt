@@ -1,12 +1,12 @@
 # Released programs and data against this version. The programs are built from the repository's history. That takes
-# minutes, so only the full tier builds 0.1.0, and the newest release is built without optimization.
+# minutes, so only the full tier builds 0.1.0, and the later releases are built without optimization.
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 set(v0_1 ${SHARDKV_RELEASE_DIR}/release-programs)
 set(v0_2 ${SHARDKV_RELEASE_DIR}/release-programs-0.2)
 set(v0_3 ${SHARDKV_RELEASE_DIR}/release-programs-0.3)
 skv_test(cluster.ReleasePrograms full TIMEOUT 900 PROPERTIES FIXTURES_SETUP v0_1
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_1} ${CMAKE_C_COMPILER_LAUNCHER})
-skv_test(cluster.ReleasePrograms0.2 long TIMEOUT 900 ENV RELEASE_COMMIT=48de3df PROPERTIES FIXTURES_SETUP v0_2
+skv_test(cluster.ReleasePrograms0.2 long TIMEOUT 900 ENV RELEASE_COMMIT=48de3df RELEASE_CFLAGS=-O0 PROPERTIES FIXTURES_SETUP v0_2
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_2} ${CMAKE_C_COMPILER_LAUNCHER})
 skv_test(cluster.ReleasePrograms0.3 long TIMEOUT 900 ENV RELEASE_COMMIT=10f6be6 RELEASE_CFLAGS=-O0 PROPERTIES FIXTURES_SETUP v0_3
     COMMAND ${here}/release_programs.sh ${PROJECT_SOURCE_DIR} ${v0_3} ${CMAKE_C_COMPILER_LAUNCHER})
