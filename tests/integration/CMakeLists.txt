@@ -207,9 +207,8 @@ skv_test(python.Install integration
 skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/python
     COMMAND ${PYTHON3} -m mypy --strict --cache-dir mypy ${PROJECT_SOURCE_DIR}/client/python/shardkv
         ${PROJECT_SOURCE_DIR}/client/python/examples/counter.py)
-foreach(compiler g++ clang++)
-    skv_test(cpp.${compiler} integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} ${compiler})
-endforeach()
+skv_test(cpp.g++ integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} g++)
+skv_test(cpp.clang++ full COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} clang++)
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${build} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(shardctl.load_ingest integration ENV ${python_environment}

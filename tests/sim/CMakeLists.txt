@@ -65,7 +65,7 @@ foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()
 skv_test(sim.SwarmSample default COMMAND sim_suite --test sim.Swarm --seed 1 --seeds 3)
-set(long_sim_tests sim.Swarm sim.ShardGoesThereAndBack sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
+set(long_sim_tests sim.Swarm sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
     sim.JobOutlivesLeaders sim.WritersAreSlowedDown sim.TtlThroughRollingRestarts sim.ChangesAcrossHandOvers
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
@@ -73,8 +73,11 @@ set(long_sim_tests sim.Swarm sim.ShardGoesThereAndBack sim.TransactionsTogether 
 foreach(name ${long_sim_tests})
     skv_test(${name} long TIMEOUT 600 COMMAND sim_suite --test ${name})
 endforeach()
+skv_test(sim.ShardGoesThereAndBackSample long TIMEOUT 600 COMMAND sim_suite --test sim.ShardGoesThereAndBack --seeds 3)
+skv_test(sim.ShardGoesThereAndBack full TIMEOUT 600 COMMAND sim_suite --test sim.ShardGoesThereAndBack)
 skv_test(sim.AllRegistered default NO_SANITIZER
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests})
+    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests}
+        sim.ShardGoesThereAndBack)
 skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
 # It keeps a core busy, and this tier runs two tests per core.
