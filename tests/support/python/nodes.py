@@ -174,8 +174,9 @@ class Nodes:
         """Waits until the cluster has `up` live nodes, is healthy and has nothing to move."""
         def settled() -> dict[str, Any] | None:
             report = self.report()
-            time.sleep(0.1)
-            return report if report["settled"] and sum(node["state"] == "up" for node in report["nodes"]) == up else None
+            done = report["settled"] and sum(node["state"] == "up" for node in report["nodes"]) == up
+            time.sleep(0.1 if done else 0.4)  # each report starts a process, which takes CPU time from the nodes
+            return report if done else None
         return wait_for(settled, f"a settled cluster of {up} nodes", seconds)
 
     def at(self, address: str) -> Machine:
