@@ -128,8 +128,6 @@ function(skv_test_program name)
     set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
     if(P_TOOL)
         set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
-    elseif(SHARDKV_COVERAGE)  # gold prints hundreds of warnings about clang's sanitizer library
-        target_link_options(${name} PRIVATE -fuse-ld=lld)
     elseif(SHARDKV_HAS_GOLD)
         target_link_options(${name} PRIVATE -fuse-ld=gold)
     endif()

@@ -28,7 +28,7 @@ test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2
 apps=(python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
-coverage=(llvm lld)
+coverage=(llvm)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)
 # By default, gRPC's package would install protobuf 1.3, which panics on the messages that protoc-gen-go generates.
