@@ -56,9 +56,17 @@ struct addresses {
     size_t count;
 };
 
+static bool is_address(const char *text)
+{
+    return text != NULL && strlen(text) < ADDRESS_BYTES_MAX && strchr(text, ',') == NULL &&
+           parse_address(text) == 0;
+}
+
+/* One invalid address from the controllers must not keep the node from starting. */
 static void add_address(const struct agent *agent, struct addresses *list, const char *address)
 {
-    if (address != NULL && list->count < ADDRESSES_MAX && strcmp(address, agent->address) != 0) {
+    if (is_address(address) && list->count < ADDRESSES_MAX &&
+        strcmp(address, agent->address) != 0) {
         buf_printf(&list->text, "%s%s", list->count++ > 0 ? "," : "", address);
     }
 }
@@ -237,6 +245,21 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     return is_refused && json_uint(agent->state, "cluster_uid") != 0 ? REFUSED_NS : RETRY_NS;
 }
 
+/* With such a reply, the node would lose its bootstrap request or its certificate, or never pause. */
+static int check_complete(struct json_call *call)
+{
+    const json_t *reply = call->reply;
+    bool has_files =
+        json_text(reply, "certificate")[0] != '\0' && json_text(reply, "ca")[0] != '\0';
+    if (json_uint(reply, "cluster_uid") != 0 && json_uint(reply, "interval_ms") != 0 &&
+        (has_files || json_object_get(reply, "certificate") == NULL)) {
+        return 0;
+    }
+    json_decref(call->reply);
+    (void)snprintf(call->text, sizeof(call->text), "the response is incomplete");
+    return ERR_PROTOCOL;
+}
+
 /* After `recover`, the old controllers may return with a majority of their own. They would replace
  * and delete the recovered replicas, so a node never returns to controllers that it has left. */
 static int check_instance(struct agent *agent, struct json_call *call)
@@ -284,6 +307,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);
     int error = json_call(agent->controllers, &call);
+    error = error != 0 ? error : check_complete(&call);
     error = error != 0 ? error : check_instance(agent, &call);
     if (error != 0) {
         return take_failure(agent, error, call.text);
@@ -297,11 +321,11 @@ uint64_t agent__heartbeat(struct agent *agent)
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);
     (void)!agent__save_state(agent);
-    uint64_t interval_ns = json_uint(call.reply, "interval_ms") * NS_PER_MS;
+    uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);
     json_decref(agent->contact);
     agent->contact = call.reply;
     agent->is_refused = false;
     pthread_mutex_unlock(&agent->mutex);
-    return interval_ns < INTERVAL_MAX_NS ? interval_ns : INTERVAL_MAX_NS;
+    return interval_ms < INTERVAL_MAX_NS / NS_PER_MS ? interval_ms * NS_PER_MS : INTERVAL_MAX_NS;
 }
