@@ -9,7 +9,7 @@ if(SHARDKV_FUZZ)
     # libFuzzer sees which way an input goes only through code compiled for it.
     foreach(library base raft-core raft-wal raft-replica raft-runtime proto cluster-policy client backup-formats shardctrler shardkv-store
             shardkv-machine shardkv-service shardkv-move gateway-redis test-lin backup cluster-control
-            cluster-placement node node-web server-auth)
+            cluster-placement node node-web server-auth server-monitor-http)
         target_compile_options(${library} PRIVATE -fsanitize=fuzzer-no-link)
     endforeach()
 endif()
@@ -43,6 +43,7 @@ list(TRANSFORM service_wraps PREPEND "-Wl,--wrap=")
 add_library(test-service-host OBJECT service_host.c)
 target_link_libraries(test-service-host PUBLIC shardkv shardctrler test-fake-vfs ${service_wraps})
 skv_test_library(test-core-host SOURCES core_host.c USES raft-core)
+skv_test_library(test-memory-place SOURCES backup/memory_place.c USES backup)
 
 # How many mutations: a few seconds under gcc's address sanitizer.
 skv_fuzz(messages 100000 test-messages)
@@ -59,22 +60,33 @@ skv_fuzz(replica 4000 test-node-harness)
 skv_fuzz(service 6000 test-service-host test-fake-store)
 skv_fuzz(resp 100000 gateway-redis)
 skv_fuzz(redis_rows 10000 gateway-redis)
-skv_fuzz(backup/backup_files 10000 backup -Wl,--wrap=crc32c_extend)
+skv_fuzz(backup/backup_files 10000 test-memory-place -Wl,--wrap=crc32c_extend)
+skv_fuzz(backup/cipher 2000 test-memory-place PkgConfig::CRYPTO -Wl,--wrap=backup_key_read,--wrap=RAND_bytes)
 skv_fuzz(backup/import 2000 backup-formats)
 skv_fuzz(backup/s3_xml 10000 backup)
 skv_fuzz(node/exposition 10000 node-web)
 skv_fuzz(node/topology 20000 cluster-placement)
-skv_fuzz(node/web 10000 node-web test-fake-vfs -Wl,--wrap=http_open)
+
+# The HTTP server, without a network (node/http_host.h).
+set(http_wraps bind listen MHD_start_daemon MHD_stop_daemon MHD_lookup_connection_value MHD_basic_auth_get_username_password
+    MHD_queue_response)
+list(TRANSFORM http_wraps PREPEND "-Wl,--wrap=")
+add_library(test-http-host OBJECT node/http_host.c)
+target_link_libraries(test-http-host PUBLIC server-monitor-http PkgConfig::MICROHTTPD ${http_wraps})
+skv_fuzz(node/web 10000 test-http-host node-web test-fake-vfs -Wl,--wrap=http_open)
 
 # The handlers of JSON RPCs, without a network (node/json_host.h).
 set(json_wraps clock_system rng_seed_from_system rpc_server_add_unary rpc_call_caller rpc_call_peer rpc_call_outcome rpc_call_reply
     rpc_channel_create)
 set(enrollment_wraps agent__wake controller_client_call controller_client_call_wait PKCS5_PBKDF2_HMAC)
 set(placement_wraps node_propose node_read node_status thread_start condition_wait_for pthread_cond_wait)
-foreach(wraps json_wraps enrollment_wraps placement_wraps)
+set(heartbeat_wraps controller_client_create controller_client_call_wait child_find_programs child_read_settings worker_create
+    vfs_make_dirs issuer_save rpc_reload_tls)
+foreach(wraps json_wraps enrollment_wraps heartbeat_wraps placement_wraps)
     list(TRANSFORM ${wraps} PREPEND "-Wl,--wrap=")
 endforeach()
 add_library(test-json-host OBJECT node/json_host.c)
 target_link_libraries(test-json-host PUBLIC cluster-control ${json_wraps})
 skv_fuzz(node/enrollment 400 test-json-host node backup-formats ${enrollment_wraps})
+skv_fuzz(node/heartbeat 4000 test-json-host node ${heartbeat_wraps})
 skv_fuzz(node/placement 100 test-json-host shardctrler test-fake-vfs ${placement_wraps})

@@ -5,8 +5,7 @@
 #include "backup/files/journal_file.h"
 #include "backup/files/manifest.h"
 #include "backup/files/shard_file.h"
-
-#include <string.h>
+#include "fuzz/backup/memory_place.h"
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap dictates these names */
 
@@ -24,69 +23,6 @@ uint32_t __wrap_crc32c_extend(uint32_t crc, const void *data, size_t size)
     (void)data;
     (void)size;
     return 0;
-}
-
-/* ---- a destination in memory: any name reads `input`, and appends to `output` ---- */
-
-struct memory {
-    struct place place; /* first, for the casts */
-    struct place_source source;
-    struct place_sink sink;
-    struct reader input;
-    struct buf *output;
-};
-
-static struct place_source *memory_read_open(struct place *place, const char *name)
-{
-    (void)name;
-    struct memory *memory = (struct memory *)place;
-    memory->source = (struct place_source){place, reader_left(&memory->input)};
-    return &memory->source;
-}
-
-static int64_t memory_read(struct place_source *source, void *out, size_t size)
-{
-    struct bytes bytes = fuzz_take(&((struct memory *)source->place)->input, size);
-    if (bytes.size > 0) {
-        memcpy(out, bytes.data, bytes.size);
-    }
-    return (int64_t)bytes.size;
-}
-
-static void memory_read_close(struct place_source *source)
-{
-    (void)source;
-}
-
-static struct place_sink *memory_write_open(struct place *place, const char *name)
-{
-    (void)name;
-    struct memory *memory = (struct memory *)place;
-    memory->sink.place = place;
-    return &memory->sink;
-}
-
-static bool memory_write(struct place_sink *sink, struct bytes bytes)
-{
-    buf_append_bytes(((struct memory *)sink->place)->output, bytes);
-    return true;
-}
-
-static bool memory_write_close(struct place_sink *sink, bool complete)
-{
-    (void)sink;
-    return complete;
-}
-
-static struct memory memory_of(struct bytes input, struct buf *output)
-{
-    static const struct place_ops ops = {.read_open = memory_read_open,
-                                         .read = memory_read,
-                                         .read_close = memory_read_close,
-                                         .write_open = memory_write_open,
-                                         .write = memory_write,
-                                         .write_close = memory_write_close};
-    return (struct memory){.place.ops = &ops, .input = reader_of(input), .output = output};
 }
 
 /* ---- each `copy` function rewrites what it can read, and returns whether that was everything ---- */
@@ -108,7 +44,7 @@ static bool copy_manifest(struct bytes input, struct buf *out)
 
 static bool copy_rows(struct bytes input, struct buf *out)
 {
-    struct memory memory = memory_of(input, out);
+    struct memory_place memory = memory_place_of(input, out);
     struct shard_reader reader;
     enum shard_step step = SHARD_FILE_BROKEN;
     if (shard_reader_open(&reader, &memory.place, "", FILE_ID)) {
@@ -130,7 +66,7 @@ static bool copy_rows(struct bytes input, struct buf *out)
 
 static bool copy_journal(struct bytes input, struct buf *out)
 {
-    struct memory memory = memory_of(input, out);
+    struct memory_place memory = memory_place_of(input, out);
     struct journal_reader reader;
     enum journal_step step = JOURNAL_CUT;
     if (journal_reader_open(&reader, &memory.place, "")) {
@@ -212,7 +148,7 @@ static void seed_manifest(bool is_incremental, struct buf *out)
 
 static void seed_rows(struct buf *out)
 {
-    struct memory memory = memory_of(BYTES_EMPTY, out);
+    struct memory_place memory = memory_place_of(BYTES_EMPTY, out);
     struct shard_writer writer;
     const struct shard_row rows[] = {{bytes_of_string("a"), 3, 0, bytes_of_string("value")},
                                      {bytes_of_string("b"), 900, 60000, BYTES_EMPTY},
@@ -227,7 +163,7 @@ static void seed_rows(struct buf *out)
 
 static void seed_journal(struct buf *out)
 {
-    struct memory memory = memory_of(BYTES_EMPTY, out);
+    struct memory_place memory = memory_place_of(BYTES_EMPTY, out);
     struct watch_place places[] = {{3, 1}, {0, 2}};
     const struct journal_head head = {.chain = 9, .shard_count = 2, .places = places};
     const uint64_t ahead[] = {0, 1};

@@ -1,8 +1,10 @@
-/* Requests to the status page's handler, as libmicrohttpd passes them on. A byte of flags is followed
- * by four lines: the path, the host, the token and the certificate's name. With TLS, exactly the
- * administrator gets content. Without it, a foreign host name gets none. */
+/* Requests to the status page, as libmicrohttpd passes them on. A byte of flags is followed by six
+ * lines and the body: the path, the host, the token, the certificate's name, the authorization scheme
+ * (empty: "Bearer ") and the method (empty: GET). With TLS, exactly the administrator gets content.
+ * Without it, a foreign host name gets none. Only GET and HEAD reach the page's handler. */
 #include "fuzz/fuzz.h"
 
+#include "fuzz/node/http_host.h"
 #include "node/web/web.h"
 #include "server/monitor/http/http.h"
 #include "support/fake_vfs.h"
@@ -21,21 +23,16 @@ enum {
     FLAG_REAL_TOKEN = 8, /* the administrator's token precedes the given one */
     FLAG_CERTIFICATE = 16,
     FLAG_INVALID_CERTIFICATE = 32,
+    FLAG_PASSWORD = 64, /* libmicrohttpd decodes the token as a password */
 };
 
 #define ADMIN  "root"
 #define REPORT "{\"health\":\"healthy\"}"
 
-static struct http_options http;
+static struct http_options http; /* as the page asked for them */
+static struct http_certificate handshake;
+static const char *expected_token;
 static char admin_token[TOKEN_TEXT_BYTES_MAX];
-
-int __wrap_http_open(const struct http_options *options, struct http_server **out);
-int __wrap_http_open(const struct http_options *options, struct http_server **out)
-{
-    http = *options;
-    *out = NULL;
-    return 0;
-}
 
 static void write_report(void *context, struct buf *json)
 {
@@ -107,13 +104,20 @@ static bool is_foreign(const char *host)
     return host != NULL && host[strcspn(host, "z:]")] == 'z';
 }
 
-static void check_response(const struct http_request *request, bool uses_tls)
+/* Runs between the HTTP server and the page, and adds what a real connection would provide. */
+static struct http_response check_response(void *context, const struct http_request *parsed)
 {
-    struct http_response response = http.handle(http.context, request);
+    ASSERT((parsed->token == NULL) == (expected_token == NULL));
+    ASSERT(parsed->token == NULL || strcmp(parsed->token, expected_token) == 0);
+    struct http_request copy = *parsed;
+    copy.certificate = handshake;
+    copy.listens_on_loopback = true;
+    const struct http_request *request = &copy;
+    struct http_response response = http.handle(context, request);
     bool is_admitted = response.status == HTTP_OK || response.status == HTTP_NOT_FOUND;
     ASSERT(response.content_type != NULL);
     ASSERT_CMP(blob_view(response.body).size, >, 0);
-    if (uses_tls) {
+    if (http.tls != NULL) {
         ASSERT(is_admitted == is_admin(request));
     } else {
         ASSERT(!is_admitted || !is_foreign(request->host));
@@ -121,7 +125,32 @@ static void check_response(const struct http_request *request, bool uses_tls)
     ASSERT((response.status == HTTP_UNAUTHORIZED) == (response.header.name != NULL));
     bool has_report = bytes_equal(blob_view(response.body), bytes_of_string(REPORT));
     ASSERT(has_report == (is_admitted && strcmp(request->path, "/report.json") == 0));
-    blob_unref(response.body);
+    return response;
+}
+
+int __real_http_open(const struct http_options *options, struct http_server **out);
+int __wrap_http_open(const struct http_options *options, struct http_server **out);
+int __wrap_http_open(const struct http_options *options, struct http_server **out)
+{
+    http = *options;
+    struct http_options plain = *options;
+    plain.address = "127.0.0.1:0";
+    plain.tls = NULL;
+    plain.handle = check_response;
+    return __real_http_open(&plain, out);
+}
+
+static const char *token_of(const struct http_host_request *request)
+{
+    if (request->authorization == NULL) {
+        return NULL;
+    }
+    size_t scheme_size = strcspn(request->authorization, " ");
+    if (scheme_size == strlen("bearer") && request->authorization[scheme_size] == ' ' &&
+        strncasecmp(request->authorization, "bearer", scheme_size) == 0) {
+        return request->authorization + scheme_size + 1;
+    }
+    return request->password != NULL ? request->password : "";
 }
 
 void fuzz_one(struct bytes input)
@@ -137,25 +166,40 @@ void fuzz_one(struct bytes input)
     char *host = take_line(&reader, "");
     char *token = take_line(&reader, (flags & FLAG_REAL_TOKEN) != 0 ? admin_token : "");
     char *name = take_line(&reader, "");
-    struct http_request request = {.path = path,
-                                   .host = (flags & FLAG_HOST) != 0 ? host : NULL,
-                                   .token = (flags & FLAG_TOKEN) != 0 ? token : NULL,
-                                   .listens_on_loopback = true};
+    char *scheme = take_line(&reader, "");
+    char *method = take_line(&reader, "");
+    struct buf authorization = {0};
+    buf_printf(&authorization, "%s%s", scheme[0] != '\0' ? scheme : "Bearer ", token);
+    put_u8(&authorization, '\0');
+    const struct http_host_request request = {
+        .method = method[0] != '\0' ? method : "GET",
+        .path = path,
+        .host = (flags & FLAG_HOST) != 0 ? host : NULL,
+        .authorization = (flags & FLAG_TOKEN) != 0 ? (const char *)authorization.data : NULL,
+        .password = (flags & FLAG_PASSWORD) != 0 ? token : NULL,
+        .body = fuzz_take(&reader, input.size)};
+    expected_token = token_of(&request);
+    handshake = (struct http_certificate){0};
     if ((flags & FLAG_INVALID_CERTIFICATE) != 0) {
-        request.certificate.state = HTTP_CERTIFICATE_INVALID;
+        handshake.state = HTTP_CERTIFICATE_INVALID;
     } else if ((flags & FLAG_CERTIFICATE) != 0) {
-        request.certificate.state = HTTP_CERTIFICATE_VERIFIED;
-        request.certificate.common_name = name;
+        handshake.state = HTTP_CERTIFICATE_VERIFIED;
+        handshake.common_name = name;
     }
     struct web *web = NULL;
     int error = web_open(&options, &web);
     ASSERT(error == 0);
-    check_response(&request, options.tls != NULL);
+    unsigned status = http_host_send(&request);
+    bool is_read = strcmp(request.method, "GET") == 0 || strcmp(request.method, "HEAD") == 0;
+    ASSERT(is_read == (status != HTTP_METHOD_NOT_ALLOWED));
     web_close(web);
     free(path);
     free(host);
     free(token);
     free(name);
+    free(scheme);
+    free(method);
+    buf_deinit(&authorization);
 }
 
 bool fuzz_seed(uint32_t index, struct buf *out)
@@ -175,6 +219,10 @@ bool fuzz_seed(uint32_t index, struct buf *out)
         {FLAG_TLS | FLAG_CERTIFICATE, "/missing\n\n\nroot"},
         {FLAG_TLS | FLAG_CERTIFICATE, "/\n\n\nguest"},
         {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN | FLAG_INVALID_CERTIFICATE, "/"},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN, "/\n\n\n\nbEARER \nHEAD"},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN, "/\n\n\n\nDigest "},
+        {FLAG_TLS | FLAG_TOKEN | FLAG_REAL_TOKEN | FLAG_PASSWORD, "/\n\n\n\nBasic "},
+        {FLAG_HOST, "/\nlocalhost\n\n\n\nPOST\nbody"},
     };
     if (index >= sizeof(seeds) / sizeof(seeds[0])) {
         return false;
