@@ -97,8 +97,8 @@ struct rules_stamp auth__stamp(const struct rules *rules);
 /* Whether a server with the rules `own` must receive the rules `other`. */
 bool auth__needs(const struct auth *auth, const struct rules_stamp *own,
                  const struct rules_stamp *other);
-/* Takes the confirmed rules of another member. Does not wait for a disk. */
-void auth__take_from_peer(struct auth *auth, struct bytes roles);
+/* Takes the confirmed rules of another member. Does not wait for a disk. False: they are unreadable. */
+bool auth__take_from_peer(struct auth *auth, struct bytes roles);
 /* Makes streams and watches authorize their callers again. */
 void auth__renumber(struct auth *auth);
 

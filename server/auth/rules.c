@@ -183,11 +183,11 @@ void auth_take_roles(struct auth *auth, struct bytes roles)
     auth_save(auth);
 }
 
-void auth__take_from_peer(struct auth *auth, struct bytes roles)
+bool auth__take_from_peer(struct auth *auth, struct bytes roles)
 {
     struct roles decoded;
     if (!decode(roles, &decoded)) {
-        return;
+        return false;
     }
     pthread_mutex_lock(&auth->take_mutex);
     const struct rules_stamp other = stamp_of(&decoded);
@@ -198,6 +198,7 @@ void auth__take_from_peer(struct auth *auth, struct bytes roles)
     confirm(auth);
     pthread_mutex_unlock(&auth->take_mutex);
     roles_deinit(&decoded);
+    return true;
 }
 
 void auth_confirm(struct auth *auth, enum auth_evidence evidence)

@@ -188,10 +188,7 @@ bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_i
         }
         return true;
     }
-    if (fields.rules.size > 0) {
-        auth__take_from_peer(auth, fields.rules);
-    }
-    return fields.rules.size > 0;
+    return fields.rules.size > 0 && auth__take_from_peer(auth, fields.rules);
 }
 
 void rules_exchange_stamp(struct auth *auth, struct buf *request)

@@ -1,6 +1,7 @@
 /* Access rules between replicas, and between the two groups of a migration. */
 #include "support/base_test.h"
 
+#include "base/codec.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "server/auth/rules_exchange.h"
@@ -139,6 +140,44 @@ static void test_new_controllers_without_the_secret_are_overruled(void **state)
     assert_int_equal(auth_roles_version(member->auth), restored.version);
 }
 
+static void test_frame_with_unreadable_rules_is_dropped(void **state)
+{
+    enum { RULES_TAG = 71 << 3 | 2 };
+    struct replica *leader = *state;
+    struct replica *emptied = leader + 1;
+    const struct msg_frame message = {
+        .cluster_id = CLUSTER, .group_id = GROUP, .from = leader->id, .foundation = INSTANCE};
+    struct buf frame = {0};
+    msg_frame_encode(&message, &frame);
+    rules_exchange_stamp(leader->auth, &frame);
+    put_varint(&frame, RULES_TAG);
+    put_sized(&frame, bytes_of_string("rules in an unknown format"));
+    assert_false(rules_exchange_receive(emptied->exchange, INSTANCE, buf_view(&frame)));
+    assert_false(auth_is_confirmed(emptied->auth));
+    assert_true(deliver(leader, emptied, INSTANCE));
+    assert_true(auth_is_confirmed(emptied->auth));
+    buf_deinit(&frame);
+}
+
+/* The exchange passes these on without a check of the rules, so the decoder must refuse them. */
+static void test_frame_with_unknown_wire_type_is_refused_by_the_decoder(void **state)
+{
+    struct replica *emptied = (struct replica *)*state + 1;
+    static const uint64_t wire_types[] = {3, 4, 6, 7};
+    for (size_t i = 0; i < sizeof(wire_types) / sizeof(wire_types[0]); i++) {
+        struct msg_frame message = {
+            .cluster_id = CLUSTER, .group_id = GROUP, .from = 1, .foundation = INSTANCE};
+        struct buf frame = {0};
+        msg_frame_encode(&message, &frame);
+        put_varint(&frame, 72 << 3 | wire_types[i]);
+        put_u64(&frame, 0);
+        assert_true(rules_exchange_receive(emptied->exchange, INSTANCE, buf_view(&frame)));
+        assert_int_not_equal(msg_frame_decode(buf_view(&frame), &message), 0);
+        assert_false(auth_is_confirmed(emptied->auth));
+        buf_deinit(&frame);
+    }
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -147,6 +186,8 @@ int main(void)
         TEST(test_rules_of_another_group_are_ignored),
         TEST(test_migration_waits_for_the_rules_of_the_source),
         TEST(test_new_controllers_without_the_secret_are_overruled),
+        TEST(test_frame_with_unreadable_rules_is_dropped),
+        TEST(test_frame_with_unknown_wire_type_is_refused_by_the_decoder),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
