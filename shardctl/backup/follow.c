@@ -130,6 +130,9 @@ static void open_file(struct follower *follower)
     }
     journal_file_name(follower->number++, follower->now.chain, name);
     journal_writer_open(&follower->writer, follower->place, name, &follower->now);
+    if (follower->writer.failed) { /* the next open_file would hide that changes were dropped */
+        end(follower, CTL_DONE);   /* which reports the writer's error */
+    }
     follower->opened_ns = clock_now_ns(follower->ctl->clock);
     follower->changes = 0;
     follower->has_point = false;

@@ -61,6 +61,16 @@ class Requests(StorageTest):
         self.fails("AccessDenied", "backup", "ls", BUCKET)
         self.assertEqual(len(self.requests), 1)
 
+    def test_failed_multipart_upload_leaves_nothing(self):
+        (self.work / "rows").write_text("key,value\n" + "".join(f"{{large}}{i},{'v' * 4_300_000}\n" for i in range(2)))
+        for i in range(2):
+            self.addCleanup(self.ctl, "delete", f"{{large}}{i}")
+        self.ctl("load", "rows")
+        self.refuse("PUT.*partNumber=1", 403, "AccessDenied")
+        self.fails("cannot write.*AccessDenied", "backup", BUCKET, "--rate=none")
+        self.assertEqual(self.count("DELETE.*uploadId"), 1)
+        self.assertEqual((s3_server.uploads, self.files(self.objects)), ({}, {}))
+
     def test_listings_end(self):
         self.ctl("backup", BUCKET)
         for token in (b"", b"stale"):
@@ -222,6 +232,19 @@ class Encryption(StorageTest):
         self.assertEqual(len(self.ctl("backup", "verify", self.place)["journal"]), 1)
         self.assert_restores(self.place, first, "first")
         self.assert_restores(self.place, second, "second")
+
+    def test_follower_stops_when_it_cannot_create_a_file(self):
+        with self.following(self.place):
+            pass
+        self.put("while stopped")
+        number, chain = max((self.place / "journal").iterdir()).name.split("-")
+        obstacle = self.place / "journal" / f"{int(number) + 1:012}-{chain}"
+        obstacle.mkdir()
+        self.fails("cannot write the journal.*directory", "backup", self.place, "--follow")
+        obstacle.rmdir()
+        with self.following(self.place):
+            pass
+        self.assertEqual(len(self.ctl("backup", "verify", self.place)["journal"]), 1)
 
     def test_key_file_forms(self):
         self.ctl("backup", self.place)
