@@ -44,15 +44,6 @@ void quotas_deinit(struct quotas *quotas)
     *quotas = (struct quotas){0};
 }
 
-void quotas_copy(const struct quotas *from, struct quotas *to)
-{
-    quotas_deinit(to);
-    if (from->count > 0) {
-        to->all = mem_dup(from->all, from->count * sizeof(*from->all));
-        to->count = from->count;
-    }
-}
-
 struct quota *quotas_find(const struct quotas *quotas, const char *user, struct bytes prefix)
 {
     uint32_t slot = slot_of(quotas, user, prefix);

@@ -32,8 +32,7 @@ struct quotas {
     struct quota *all; /* by user, then prefix */
 };
 
-void quotas_deinit(struct quotas *quotas);                      /* leaves none */
-void quotas_copy(const struct quotas *from, struct quotas *to); /* replaces what `to` held */
+void quotas_deinit(struct quotas *quotas); /* leaves none */
 static inline struct bytes quota_prefix(const struct quota *quota)
 {
     return bytes_of(quota->prefix, quota->prefix_size);
