@@ -7,10 +7,13 @@
 
 #include "base/rng.h"
 #include "backup/files/folder_check.h"
+#include "backup/files/journal_file.h"
 #include "backup/write/rate.h"
 #include "support/keywords.h"
 #include "proto/limits.h"
+#include <errno.h>
 #include <fcntl.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -461,6 +464,163 @@ static void test_rate_gives_way_to_programs_unless_it_is_none(void **state)
     assert_int_equal(rate_piece_bytes(&rate), 0);
 }
 
+/* ---- a disk that fails once ---- */
+
+enum { DISK_CALLS_MAX = 100 };
+
+static atomic_int calls_until_failure; /* the call that brings it to 0 fails */
+
+static bool disk_fails(void)
+{
+    if (atomic_load(&calls_until_failure) <= 0 || atomic_fetch_sub(&calls_until_failure, 1) != 1) {
+        return false;
+    }
+    errno = ENOSPC;
+    return true;
+}
+
+ssize_t __real_write(int fd, const void *data, size_t size);
+ssize_t __wrap_write(int fd, const void *data, size_t size);
+int __real_renameat(int from_fd, const char *from, int to_fd, const char *to);
+int __wrap_renameat(int from_fd, const char *from, int to_fd, const char *to);
+int __wrap_fsync(int fd);
+int __wrap_fdatasync(int fd);
+
+ssize_t __wrap_write(int fd, const void *data, size_t size)
+{
+    return disk_fails() ? -1 : __real_write(fd, data, size);
+}
+
+int __wrap_renameat(int from_fd, const char *from, int to_fd, const char *to)
+{
+    return disk_fails() ? -1 : __real_renameat(from_fd, from, to_fd, to);
+}
+
+/* No test here needs a real sync. */
+int __wrap_fsync(int fd)
+{
+    (void)fd;
+    return disk_fails() ? -1 : 0;
+}
+
+int __wrap_fdatasync(int fd)
+{
+    return __wrap_fsync(fd);
+}
+
+/* Runs `attempt` with a failure of its first call to the disk, then of its second, and so on; on
+ * plain and on encrypted files. It must report exactly the attempts that had a failure. */
+static void fail_each_call(const struct folder *folder, bool (*attempt)(struct place *, char *why))
+{
+    char key_file[160];
+    (void)snprintf(key_file, sizeof(key_file), "%s/stray", folder->path);
+    write_file(folder, "stray",
+               bytes_of_string("00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"));
+    for (int encrypted = 0; encrypted <= 1; encrypted++) {
+        const struct place_address address = {.path = folder->path,
+                                              .key_file = encrypted ? key_file : NULL};
+        int call = 0;
+        for (bool failed = true; failed;) {
+            char why[BACKUP_WHY_BYTES] = "";
+            struct place *place = place_open(&address, false, why, sizeof(why));
+            assert_non_null(place);
+            assert_true(++call < DISK_CALLS_MAX);
+            atomic_store(&calls_until_failure, call);
+            bool reported = !attempt(place, why);
+            place_close(place);
+            failed = atomic_exchange(&calls_until_failure, 0) <= 0;
+            if (reported != failed || (failed && strstr(why, strerror(ENOSPC)) == NULL)) {
+                fail_msg("call %d, encrypted %d: '%s'", call, encrypted, why);
+            }
+        }
+        assert_true(call > 5);
+    }
+}
+
+static bool attempt_backup(struct place *place, char *why)
+{
+    static const uint8_t value[70 * 1024]; /* more than an encrypted chunk */
+    struct manifest_shard shard = {0};
+    const struct manifest manifest = {.id = BACKUP, .shard_count = 1, .shards = &shard};
+    struct shard_writer writer;
+    shard_writer_open(&writer, place, "", (struct shard_file_id){BACKUP, 0, false});
+    shard_writer_put(&writer, &(struct shard_row){bytes_of_string("key"), 1, 0,
+                                                  bytes_of(value, sizeof(value))});
+    bool closed = shard_writer_close(&writer, true);
+    bool done = closed && manifest_write(&manifest, place, "");
+    memcpy(why, closed ? place->why : writer.why, BACKUP_WHY_BYTES);
+
+    struct place_names names = {0};
+    assert_true(place->ops->list(place, "", &names));
+    assert_int_equal(place_names_contain(&names, BACKUP_MANIFEST_NAME), done);
+    assert_true(backup_remove(place, ""));
+    assert_true(place->ops->list(place, "", &names));
+    assert_int_equal(names.count, 1); /* the key */
+    place_names_deinit(&names);
+    return done;
+}
+
+static void test_backup_on_a_failing_disk_has_no_manifest(void **state)
+{
+    fail_each_call(*state, attempt_backup);
+}
+
+static bool attempt_journal(struct place *place, char *why)
+{
+    enum { CHANGES = 3 };
+    struct watch_place start = {0};
+    const struct journal_head head = {.chain = 1, .shard_count = 1, .places = &start};
+    struct journal_writer writer;
+    uint64_t synced = 0;
+    journal_writer_open(&writer, place, "log", &head);
+    for (uint64_t number = 1; number <= CHANGES; number++) {
+        journal_writer_put(&writer, &(struct journal_item){.kind = JOURNAL_PUT,
+                                                           .number = number,
+                                                           .time_ms = number,
+                                                           .key = bytes_of_string("key")});
+        synced = journal_writer_sync(&writer) ? number : synced;
+    }
+    bool done = journal_writer_close(&writer);
+    memcpy(why, writer.why, BACKUP_WHY_BYTES);
+
+    struct journal_reader reader;
+    struct journal_item item;
+    uint64_t count = 0;
+    bool open = journal_reader_open(&reader, place, "log");
+    while (open && journal_reader_next(&reader, &item) == JOURNAL_ITEM) {
+        assert_int_equal(item.number, ++count);
+    }
+    journal_reader_close(&reader);
+    assert_in_range(count, done ? CHANGES : synced, CHANGES);
+    assert_true(place->ops->remove(place, "log"));
+    return done;
+}
+
+static void test_journal_on_a_failing_disk_keeps_what_was_synced(void **state)
+{
+    fail_each_call(*state, attempt_journal);
+}
+
+static void test_file_that_cannot_be_created_or_read_is_an_error(void **state)
+{
+    const struct folder *folder = *state;
+    struct shard_writer writer;
+    struct manifest manifest = {0};
+    struct buf text = {0};
+    char why[BACKUP_WHY_BYTES];
+    shard_writer_open(&writer, folder->place, "missing", id);
+    shard_writer_put(&writer, &(struct shard_row){.key = bytes_of_string("key"), .version = 1});
+    assert_false(shard_writer_close(&writer, true));
+    /* ERR_NOT_FOUND would let the next backup delete this one as abandoned. */
+    assert_int_equal(mkfifoat(folder->fd, BACKUP_MANIFEST_NAME, 0600), 0);
+    assert_int_equal(manifest_read(folder->place, "", &manifest, why, sizeof(why)), ERR_IO);
+    assert_keywords(why, "not a regular file");
+    write_file(folder, "stray", bytes_of_string("12345"));
+    assert_false(place_read_all(folder->place, "stray", 4, &text));
+    assert_keywords(folder->place->why, "larger than 4");
+    buf_deinit(&text);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -475,6 +635,9 @@ int main(void)
         FOLDER_TEST(test_folder_with_other_files_than_the_manifest_names_is_not_whole),
         cmocka_unit_test(test_rate_is_what_it_says_and_is_kept),
         cmocka_unit_test(test_rate_gives_way_to_programs_unless_it_is_none),
+        FOLDER_TEST(test_backup_on_a_failing_disk_has_no_manifest),
+        FOLDER_TEST(test_journal_on_a_failing_disk_keeps_what_was_synced),
+        FOLDER_TEST(test_file_that_cannot_be_created_or_read_is_an_error),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

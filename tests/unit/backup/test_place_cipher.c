@@ -8,6 +8,8 @@
 #include "backup/storage/file_cipher.h"
 #include "backup/storage/place.h"
 #include "backup/storage/text_file.h"
+#include "base/codec.h"
+#include "base/crc32c.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -170,6 +172,19 @@ static void test_cipher_format_1_is_readable(void **state)
     assert_content(5);
 }
 
+static void test_cipher_newer_format_is_not_reported_as_corruption(void **state)
+{
+    (void)state;
+    enum { CRC_OFFSET = CIPHER_HEADER_BYTES - sizeof(uint32_t) };
+    uint8_t header[CIPHER_HEADER_BYTES] = CIPHER_MAGIC;
+    store_u32(header + CIPHER_MAGIC_BYTES, 2);
+    store_u32(header + CRC_OFFSET, crc32c_extend(0, header, CRC_OFFSET));
+    store("file", bytes_of(header, sizeof(header)));
+    assert_null(place->ops->read_open(place, "file"));
+    assert_int_equal(place->fault, PLACE_FAULT_OTHER);
+    assert_non_null(strstr(place->why, "newer format"));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -177,6 +192,7 @@ int main(void)
         cmocka_unit_test(test_cipher_cut_or_changed_at_every_byte_fails),
         cmocka_unit_test(test_cipher_moved_chunk_or_renamed_file_fails),
         cmocka_unit_test(test_cipher_format_1_is_readable),
+        cmocka_unit_test(test_cipher_newer_format_is_not_reported_as_corruption),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);
 }

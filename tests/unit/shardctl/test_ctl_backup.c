@@ -12,9 +12,11 @@
 #include "unit/shardctl/ctl_run.h"
 #include "support/fake_cluster.h"
 #include <fcntl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 enum { ROWS = 100 };
@@ -203,6 +205,97 @@ static void test_backup_of_changes_that_do_not_add_up_is_taken_whole(void **stat
     expect_out_keywords(RUN("backup", "verify", scene->path), "1 earlier backup");
 }
 
+/* Takes the run, which may have printed warnings before its error. */
+static void expect_failure(struct run run, int code, const char *keywords)
+{
+    assert_keywords(error_of(&run), keywords);
+    assert_int_equal(run.code, code);
+    run_deinit(&run);
+}
+
+static void remove_file(const struct scene *scene, const char *name)
+{
+    char path[256];
+    (void)snprintf(path, sizeof(path), "%s/%s", scene->path, name);
+    assert_int_equal(unlink(path), 0);
+}
+
+static void test_backup_that_cannot_write_leaves_only_the_previous_one(void **state)
+{
+    enum { FILE_BYTES_MAX = 64 * 1024 };
+    struct scene *scene = *state;
+    expect_whole(scene);
+    struct fake_row *row = &scene->cluster->rows[0];
+    memset(buf_reserve(&row->value, FILE_BYTES_MAX), 'v', FILE_BYTES_MAX);
+    row->value.size += FILE_BYTES_MAX;
+    row->version = 1000;
+    struct rlimit limit;
+    assert_int_equal(getrlimit(RLIMIT_FSIZE, &limit), 0);
+    assert_true(signal(SIGXFSZ, SIG_IGN) != SIG_ERR);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){FILE_BYTES_MAX, limit.rlim_max}), 0);
+    struct run run = RUN("backup", scene->path);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &limit), 0);
+    expect_failure(run, 1, "cannot write & .rows & File too large");
+    run = RUN("backup", "ls", scene->path, "--json");
+    assert_keywords(out_of(&run), "\"complete\":true");
+    assert_null(strstr(out_of(&run), "\"complete\":false"));
+    run_deinit(&run);
+}
+
+static void test_backup_after_a_lost_parent_file_saves_that_shard_in_full(void **state)
+{
+    struct scene *scene = *state;
+    expect_whole(scene);
+    remove_file(scene, "shard-00003.rows");
+    expect_out_keywords(RUN("backup", scene->path), "shard 3 needed a full backup");
+    expect_out_keywords(RUN("restore", scene->path, "--dry-run"), "100 rows & 0 are absent");
+}
+
+static void test_backup_replaces_an_interrupted_one(void **state)
+{
+    struct scene *scene = *state;
+    expect_whole(scene);
+    remove_file(scene, BACKUP_MANIFEST_NAME);
+    expect_whole(scene);
+}
+
+static void test_rollback_from_a_broken_backup_deletes_nothing(void **state)
+{
+    struct scene *scene = *state;
+    expect_whole(scene);
+    remove_file(scene, "shard-00003.rows");
+    expect_failure(RUN("restore", scene->path, "--rollback", "--yes"), 1, "shard-00003.rows");
+    for (uint32_t i = 0; i < ROWS; i++) {
+        assert_int_equal(scene->cluster->rows[i].version, i + 1);
+    }
+}
+
+static void refuse_writes(const struct op *op, struct op_result *result)
+{
+    *result = (struct op_result){.error = op_reads(op->kind) ? ERR_NOT_FOUND : ERR_DENIED};
+}
+
+static void test_restore_whose_writes_are_refused_says_how_to_resume(void **state)
+{
+    struct scene *scene = *state;
+    expect_whole(scene);
+    scene->cluster->rows[8].version = 0; /* deleted */
+    scene->cluster->execute = refuse_writes;
+    expect_failure(RUN("restore", scene->path), 1, "key key & incomplete & 0 rows were written");
+}
+
+static void test_rollback_whose_delete_is_refused_fails(void **state)
+{
+    struct scene *scene = *state;
+    expect_whole(scene);
+    struct fake_row *row = &scene->cluster->rows[scene->cluster->row_count++];
+    buf_printf(&row->key, "later");
+    row->version = 1000;
+    scene->cluster->execute = refuse_writes;
+    expect_failure(RUN("restore", scene->path, "--rollback", "--yes"), 1,
+                   "cannot delete & incomplete & 0 deleted");
+}
+
 int main(int argc, char **argv)
 {
     const struct CMUnitTest tests[] = {
@@ -215,6 +308,12 @@ int main(int argc, char **argv)
         SCENE_TEST(test_readers_without_cluster_snapshots_warn),
         SCENE_TEST(test_backup_of_changes_leaves_out_what_is_there),
         SCENE_TEST(test_backup_of_changes_that_do_not_add_up_is_taken_whole),
+        SCENE_TEST(test_backup_that_cannot_write_leaves_only_the_previous_one),
+        SCENE_TEST(test_backup_after_a_lost_parent_file_saves_that_shard_in_full),
+        SCENE_TEST(test_backup_replaces_an_interrupted_one),
+        SCENE_TEST(test_rollback_from_a_broken_backup_deletes_nothing),
+        SCENE_TEST(test_restore_whose_writes_are_refused_says_how_to_resume),
+        SCENE_TEST(test_rollback_whose_delete_is_refused_fails),
     };
     assert_int_equal(argc, 2);
     ctl_run_program = argv[1];

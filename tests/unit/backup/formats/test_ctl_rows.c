@@ -8,6 +8,8 @@
 
 #include "base/rng.h"
 #include "backup/formats/import/rows.h"
+#include "backup/formats/ttl_field.h"
+#include "proto/limits.h"
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
@@ -394,6 +396,41 @@ static void test_a_quote_without_an_end_stops_at_the_longest_row(void **state)
     buf_deinit(&text);
 }
 
+static void test_ttl_is_exact_or_refused(void **state)
+{
+    (void)state;
+    static const struct {
+        const char *text;
+        enum ttl_result result;
+        uint64_t ttl_ms;
+    } cases[] = {
+        {"30.0", TTL_VALID, 30000}, {"30.000", TTL_INVALID, 0}, {"", TTL_VALID, 0},
+        {"-1", TTL_VALID, 0},       {"-1.0", TTL_VALID, 0},     {"-2", TTL_INVALID, 0},
+        {"NULL", TTL_VALID, 0},     {"\\N", TTL_VALID, 0},      {"0.0", TTL_INVALID, 0},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        uint64_t ttl_ms = 1;
+        assert_int_equal(
+            ttl_field_parse(TTL_FIELD_SECONDS, bytes_of_string(cases[i].text), &ttl_ms),
+            cases[i].result);
+        assert_int_equal(ttl_ms, cases[i].ttl_ms);
+    }
+    EXPECT("key,value,ttl_ms,ttl_s\na,1,5,5\ng,2,,\n", "# csv\n! 2 two different TTLs\n" G2);
+    EXPECT("{\"key\":\"a\",\"value\":\"1\",\"ttl_ms\":5,\"ttl_s\":5}\n" G2,
+           "! 1 two different TTLs\n" G2);
+}
+
+static void test_oversized_key_is_refused_and_the_next_row_is_read(void **state)
+{
+    (void)state;
+    struct buf text = {0};
+    buf_printf(&text, "key,value\n%0*d,1\ng,2\n", KEY_BYTES_MAX + 1, 0);
+    char *out = read_in_pieces(buf_view(&text), text.size, ROWS_CSV, 1);
+    expect_lines(out, "! 2 4097 bytes\n" G2);
+    free(out);
+    buf_deinit(&text);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -409,6 +446,8 @@ int main(void)
         cmocka_unit_test(test_damaged_files_are_read_to_their_end),
         cmocka_unit_test(test_a_long_array_is_not_held),
         cmocka_unit_test(test_a_quote_without_an_end_stops_at_the_longest_row),
+        cmocka_unit_test(test_ttl_is_exact_or_refused),
+        cmocka_unit_test(test_oversized_key_is_refused_and_the_next_row_is_read),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

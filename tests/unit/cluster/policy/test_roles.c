@@ -283,6 +283,133 @@ static void test_restore_of_what_is_cut_or_has_no_admin_changes_nothing(void **s
     assert_int_equal(roles->user_count, 1);
 }
 
+static void expect_refusal(struct roles *roles, const struct roles_change *made, int error)
+{
+    struct buf before = {0};
+    struct buf after = {0};
+    char why[256] = "";
+    roles_encode(roles, &before);
+    if (roles_change(roles, made, why, sizeof(why)) != error || why[0] == '\0') {
+        fail_msg("change %d: expected %s, got '%s'", made->kind, err_name(error), why);
+    }
+    roles_encode(roles, &after);
+    assert_true(bytes_equal(buf_view(&before), buf_view(&after)));
+    buf_deinit(&before);
+    buf_deinit(&after);
+}
+
+static void test_malformed_credential_or_quota_changes_nothing(void **state)
+{
+    struct roles *roles = *state;
+    static const uint8_t zeros[ROLES_PREFIX_BYTES_MAX + 1];
+    const struct bytes token = bytes_of(zeros, ROLES_TOKEN_BYTES);
+    const struct bytes too_long = bytes_of(zeros, sizeof(zeros));
+    const struct {
+        int error;
+        struct roles_change change;
+    } cases[] = {
+        {ERR_INVALID, {.kind = ROLES_USER_TOKEN, .user = "bob", .token = bytes_of(zeros, 1)}},
+        {ERR_INVALID, {.kind = ROLES_USER_TOKEN_TTL, .user = "bob", .ttl_ms = 1}},
+        {ERR_INVALID, {.kind = ROLES_USER_TOKEN_TTL, .user = "bob", .token = token}},
+        {ERR_INVALID,
+         {.kind = ROLES_USER_TOKEN_TTL, .user = "bob", .token = token, .ttl_ms = UINT64_MAX}},
+        {ERR_EXISTS, {.kind = ROLES_USER_GRANT, .user = "bob", .role = "r"}},
+        {ERR_INVALID, {.kind = ROLES_ROLE_ADD, .role = "two words"}},
+        {ERR_TOO_LARGE,
+         {.kind = ROLES_ROLE_GRANT, .role = "r", .rights = RIGHT_READ, .prefix = too_long}},
+        {ERR_INVALID, {.kind = ROLES_CERTIFICATE_REVOKE, .certificate = bytes_of("\1Z\0", 3)}},
+        {ERR_INVALID, {.kind = ROLES_CERTIFICATE_REVOKE, .certificate = bytes_of("\0020A\0", 4)}},
+        {ERR_INVALID, {.kind = ROLES_SET_HOSTS, .hosts = bytes_of("\2\1b\1\0\1a\1\0", 9)}},
+        {ERR_INVALID, {.kind = ROLES_SET_HOSTS, .hosts = bytes_of("\1\3a\0b\1\0", 7)}},
+        {ERR_INVALID, {.kind = ROLES_QUOTA_SET, .user = "bob", .prefix = token, .bytes = 1}},
+        {ERR_TOO_LARGE, {.kind = ROLES_QUOTA_SET, .prefix = too_long, .bytes = 1}},
+        {ERR_INVALID, {.kind = ROLES_QUOTA_SET, .operations = QUOTA_OPERATIONS_MAX + 1}},
+        {ERR_INVALID, {.kind = ROLES_QUOTA_SET, .bytes = QUOTA_BYTES_MAX + 1}},
+        {ERR_INVALID, {.kind = ROLES_QUOTA_SET, .bytes = QUOTA_NONE}},
+    };
+    assert_int_equal(change(roles, ROLES_USER_ADD, (struct asked){.user = "bob"}), 0);
+    assert_int_equal(change(roles, ROLES_ROLE_ADD, (struct asked){.role = "r"}), 0);
+    assert_int_equal(change(roles, ROLES_USER_GRANT, (struct asked){.user = "bob", .role = "r"}),
+                     0);
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        expect_refusal(roles, &cases[i].change, cases[i].error);
+    }
+}
+
+/* Beyond a limit, the state could no longer be decoded. */
+static void test_change_beyond_a_limit_changes_nothing(void **state)
+{
+    struct roles *roles = *state;
+    char name[16];
+    char why[256];
+    assert_int_equal(change(roles, ROLES_USER_ADD, (struct asked){.user = "bob"}), 0);
+    for (int i = 0; i < ROLES_OF_USER_MAX; i++) {
+        snprintf(name, sizeof(name), "r%d", i);
+        assert_int_equal(change(roles, ROLES_ROLE_ADD, (struct asked){.role = name}), 0);
+        assert_int_equal(
+            change(roles, ROLES_USER_GRANT, (struct asked){.user = "bob", .role = name}), 0);
+    }
+    for (int i = 0; i < ROLES_PERMISSIONS_MAX; i++) {
+        snprintf(name, sizeof(name), "%d/", i);
+        const struct asked asked = {.role = "r0", .rights = RIGHT_READ, .prefix = name};
+        assert_int_equal(change(roles, ROLES_ROLE_GRANT, asked), 0);
+    }
+    for (int i = 0; i < QUOTAS_MAX; i++) {
+        snprintf(name, sizeof(name), "%d/", i);
+        assert_int_equal(
+            quotas_set(&roles->quotas, "", bytes_of_string(name), 1, 1, why, sizeof(why)), 0);
+    }
+    const struct roles_change changes[] = {
+        {.kind = ROLES_USER_GRANT, .user = "bob", .role = ROLES_ADMIN},
+        {.kind = ROLES_ROLE_GRANT, .role = "r0", .rights = RIGHT_READ},
+        {.kind = ROLES_QUOTA_SET, .user = "bob", .bytes = 1},
+    };
+    for (size_t i = 0; i < sizeof(changes) / sizeof(changes[0]); i++) {
+        expect_refusal(roles, &changes[i], ERR_TABLE_FULL);
+    }
+}
+
+static void test_range_at_the_edge_of_a_binary_prefix(void **state)
+{
+    (void)state;
+#define B(text) bytes_of(text, sizeof(text) - 1)
+    const struct {
+        struct bytes prefix, after, before;
+        bool within;
+    } cases[] = {
+        {B("a\xff"), B("a\xff"), B("b"), true},
+        {B("a\xff"), B("a\xff"), B("b\0"), false},
+        {B("a\xff"), B("a\xff"), B("c"), false},
+        {B("a\0"), B("a"), B("a\1"), true},
+        {B("a\0"), B("A"), B("a\1"), false},
+        {B("a\0\0"), B("a"), B("a\0\1"), false},
+    };
+#undef B
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        const struct roles_range range = {.after = cases[i].after, .before = cases[i].before};
+        if (roles_range_is_within(&range, cases[i].prefix) != cases[i].within) {
+            fail_msg("case %zu", i);
+        }
+    }
+}
+
+static void test_restore_of_an_older_state_readmits_no_host(void **state)
+{
+    struct roles *roles = *state;
+    struct roles older = {.version = 100, .foundation = 2, .secret = 1};
+    hosts_add_address(&older.hosts, "gone:1", 1);
+    *roles = (struct roles){.version = 200, .foundation = 2, .secret = 2};
+    hosts_add_address(&roles->hosts, "gone:1", 1);
+    hosts_add_address(&roles->hosts, "new:1", 1);
+    roles->hosts.items[0].left_version = 150;
+    assert_int_equal(restore(roles, &older, 0), 0);
+    assert_int_equal(roles->hosts.count, 2);
+    assert_string_equal(roles->hosts.items[0].name, "gone");
+    assert_int_equal(roles->hosts.items[0].left_version, 150);
+    assert_int_equal(roles->secret, 2);
+    roles_deinit(&older);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -295,6 +422,10 @@ int main(void)
         TEST(test_encoding_gives_the_same_back_and_refuses_what_is_cut),
         TEST(test_controllers_that_forgot_are_followed_only_after_a_restore),
         TEST(test_restore_of_what_is_cut_or_has_no_admin_changes_nothing),
+        TEST(test_malformed_credential_or_quota_changes_nothing),
+        TEST(test_change_beyond_a_limit_changes_nothing),
+        TEST(test_range_at_the_edge_of_a_binary_prefix),
+        TEST(test_restore_of_an_older_state_readmits_no_host),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

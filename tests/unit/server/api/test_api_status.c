@@ -2,6 +2,7 @@
 #include "base/clock.h"
 #include "server/api/compression.h"
 #include "server/api/status.h"
+#include "server/api/unary/call.h"
 #include "support/base_test.h"
 
 #include <stdlib.h>
@@ -82,6 +83,37 @@ static void test_decompression_refuses_truncated_and_oversized_input(void **stat
     assert_int_equal(round_trip(4 * limit, 0), ERR_TOO_LARGE);
 }
 
+static void test_operation_beyond_a_limit_is_refused(void **state)
+{
+    (void)state;
+    uint8_t *data = mem_calloc((size_t)SKV_VALUE_BYTES_MAX + 1, 1);
+    const struct bytes key = bytes_of(data, SKV_KEY_BYTES_MAX);
+    const struct bytes value = bytes_of(data, (size_t)SKV_VALUE_BYTES_MAX);
+    const struct {
+        int code;
+        struct msg_api_operation operation;
+    } cases[] = {
+        {SKV_OK,
+         {.kind = MSG_API_PUT,
+          .key = key,
+          .value = value,
+          .ttl_ms = SKV_TTL_MS_MAX,
+          .request_id = bytes_of(data, 64)}},
+        {SKV_INVALID, {.kind = MSG_API_NONE, .key = key}},
+        {SKV_TOO_LARGE, {.kind = MSG_API_PUT, .key = bytes_of(data, key.size + 1)}},
+        {SKV_TOO_LARGE, {.kind = MSG_API_PUT, .key = key, .value = bytes_of(data, value.size + 1)}},
+        {SKV_INVALID, {.kind = MSG_API_PUT, .key = key, .ttl_ms = SKV_TTL_MS_MAX + 1}},
+        {SKV_INVALID, {.kind = MSG_API_PUT, .key = key, .request_id = bytes_of(data, 65)}},
+        {SKV_INVALID, {.kind = MSG_API_TOUCH, .key = key}},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        const char *why = NULL;
+        assert_int_equal(api_operation_check(&cases[i].operation, &why), cases[i].code);
+        assert_int_equal(why == NULL, cases[i].code == SKV_OK);
+    }
+    free(data);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -90,6 +122,7 @@ int main(void)
         cmocka_unit_test(test_timeout_ends_before_the_deadline),
         cmocka_unit_test(test_budget_refusal_reserves_nothing),
         cmocka_unit_test(test_decompression_refuses_truncated_and_oversized_input),
+        cmocka_unit_test(test_operation_beyond_a_limit_is_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -4,14 +4,19 @@
 #include "support/keywords.h"
 #include "support/base_test.h"
 
+#include "server/auth/audit.h"
 #include "server/auth/auth.h"
+#include "server/auth/request.h"
+#include "server/auth/rules_file.h"
 #include "server/auth/token.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
+#include "proto/messages/messages_json.h"
 #include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 struct fixture {
@@ -161,6 +166,7 @@ static void test_servers_are_known_by_the_hosts_of_their_certificates(void **sta
         {"x", "*.example", true},       {"x", "*.xample", false},    {"x", "*", false},
         {"x", "0:0:0:0:0:0:0:1", true}, {"x", "10.0.0.3", true},     {"x", "10.0.0.30", false},
         {"db1.example", "x", false},    {"db1.example", NULL, true}, {"", "example", false},
+        {"x", "db1.example.", true},    {"x", ".", false},           {"x", "", false},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         struct rpc_caller caller = named(cases[i].common_name, "");
@@ -229,6 +235,102 @@ static void test_who_reads_all_keys_is_told_apart(void **state)
     assert_true(auth_reads_all(fixture->auth, &eve));
 }
 
+static void test_unreadable_certificate_is_denied(void **state)
+{
+    struct rpc_caller root = named("root", "");
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    root.certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    for (int i = 0; i < 2; i++) { /* the second call would find it in the cache */
+        assert_int_equal(ask(*state, METHOD_KV_GET, root, "k/1", text), ERR_DENIED);
+        assert_keywords(text, "certificate & unreadable");
+    }
+}
+
+static void test_malformed_request_is_not_admitted(void **state)
+{
+    const struct fixture *fixture = *state;
+    static const char *const methods[] = {METHOD_KV_GET, METHOD_KV_PUT, METHOD_KV_SCAN,
+                                          METHOD_KV_FILL, METHOD_KV_SNAPSHOT};
+    struct rpc_guard *guard = auth_guard(fixture->auth);
+    const struct rpc_caller bob = named("bob", "");
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++) {
+        if (guard->admit(guard->context, methods[i], &bob, bytes_of_string("\x0a\x7f"), NULL,
+                         text) == 0) {
+            fail_msg("%s", methods[i]);
+        }
+    }
+}
+
+static void test_rules_that_cannot_be_saved_are_not_trusted_after_a_restart(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct vfs *vfs = vfs_system();
+    char check[VFS_PATH_BYTES_MAX];
+    struct roles loaded;
+    roles_init(&loaded);
+    /* A directory in its place makes both the save and the usual invalidation fail. */
+    assert_int_equal(vfs_path(check, fixture->dir, "roles.check"), 0);
+    assert_int_equal(unlink(check), 0);
+    assert_int_equal(mkdir(check, 0700), 0);
+    tell(fixture, ROLES_USER_DELETE, "bob", "");
+    assert_int_equal(ask(fixture, METHOD_KV_GET, named("bob", ""), "k/1", NULL), ERR_DENIED);
+    assert_int_equal(rmdir(check), 0);
+    assert_int_not_equal(rules_file_load(vfs, fixture->dir, &loaded), RULES_FILE_VALID);
+    assert_null(roles_find_user(&loaded, "bob"));
+    roles_deinit(&loaded);
+}
+
+static void test_audit_log_that_cannot_be_opened_stops_the_start(void **state)
+{
+    const struct fixture *fixture = *state;
+    const struct auth_options options = {
+        .vfs = vfs_system(), .dir = fixture->dir, .audit_log = fixture->dir};
+    struct auth *auth = NULL;
+    char why[256] = "";
+    assert_int_equal(auth_create(&options, &auth, why, sizeof(why)), ERR_IO);
+    assert_null(auth);
+    assert_non_null(strstr(why, fixture->dir));
+}
+
+static void test_audit_log_follows_a_rotation_and_escapes_names(void **state)
+{
+    const struct fixture *fixture = *state;
+    char path[VFS_PATH_BYTES_MAX];
+    char rotated[VFS_PATH_BYTES_MAX];
+    char why[256];
+    struct audit *audit = NULL;
+    struct buf text = {0};
+    assert_int_equal(vfs_path(path, fixture->dir, "audit"), 0);
+    assert_int_equal(vfs_path(rotated, fixture->dir, "audit.1"), 0);
+    assert_int_equal(audit_open(path, &audit, why, sizeof(why)), 0);
+    assert_int_equal(rename(path, rotated), 0);
+    audit_write(audit, &(struct audit_event){.event = "refused",
+                                             .user = "a\",\"b\\\n",
+                                             .peer = "",
+                                             .method = "",
+                                             .error = ERR_DENIED});
+    audit_close(audit);
+    assert_int_equal(vfs_read_all(vfs_system(), path, 4096, &text), 0);
+    buf_append(&text, "", 1);
+    assert_non_null(strstr((const char *)text.data, "\"user\":\"a\\\",\\\"b\\\\\\u000a\","));
+    buf_deinit(&text);
+}
+
+static void test_audit_description_omits_keys(void **state)
+{
+    (void)state;
+    struct buf request = {0};
+    char what[256];
+    msg_json_request_encode(&(struct msg_json_request){.json = bytes_of_string(
+                                                           "{\"ttl_ms\":5,\"token_key\":\"s3\"}")},
+                            &request);
+    request_describe(request_method_find(METHOD_CONTROLLER_CHANGE_NODES), buf_view(&request), what,
+                     sizeof(what));
+    assert_string_equal(what, "{\"ttl_ms\":5,\"token_key\"");
+    buf_deinit(&request);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -239,6 +341,12 @@ int main(void)
         TEST(test_rules_survive_a_restart_and_older_ones_change_nothing),
         TEST(test_a_block_is_judged_by_operation),
         TEST(test_who_reads_all_keys_is_told_apart),
+        TEST(test_unreadable_certificate_is_denied),
+        TEST(test_malformed_request_is_not_admitted),
+        TEST(test_rules_that_cannot_be_saved_are_not_trusted_after_a_restart),
+        TEST(test_audit_log_that_cannot_be_opened_stops_the_start),
+        TEST(test_audit_log_follows_a_rotation_and_escapes_names),
+        TEST(test_audit_description_omits_keys),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
