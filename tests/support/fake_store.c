@@ -40,6 +40,7 @@ struct store_view {
 };
 
 struct store_iterator {
+    int error;
     struct map *map;
     size_t at;  /* of the rows that are left the first, */
     size_t end; /* and the place behind the last */
@@ -57,6 +58,7 @@ struct fake_store {
     size_t written_capacity;
     uint32_t fail_after;
     uint32_t fail_count;
+    uint32_t failing_read; /* counts down */
     size_t batch_rows_max;
     uint8_t lies_about; /* rows of this space; 0: none */
 };
@@ -270,10 +272,18 @@ static void written_clear(struct fake_store *fake)
 
 /* ---- reading ---- */
 
+static bool read_fails(struct fake_store *fake)
+{
+    return fake->failing_read > 0 && --fake->failing_read == 0;
+}
+
 static int fake_get(void *store, const struct store_view *view, struct bytes key,
                     struct store_value *out)
 {
     struct fake_store *fake = store;
+    if (read_fails(fake)) {
+        return ERR_IO;
+    }
     const struct map *map = view == NULL ? fake->live : view->map;
     size_t at = map_lower_bound(map, key);
     if (!map_has_at(map, at, key)) {
@@ -344,6 +354,8 @@ static struct store_iterator *iterate(void *store, const struct store_view *view
     iterator->end = to.size == 0 ? iterator->map->count : map_lower_bound(iterator->map, to);
     iterator->backward = backward;
     iterator->lies_about = fake->lies_about;
+    iterator->error = read_fails(fake) ? ERR_IO : 0;
+    iterator->end = iterator->error != 0 ? iterator->at : iterator->end;
     skip_left_out(iterator);
     return iterator;
 }
@@ -384,8 +396,7 @@ static void iterator_next(struct store_iterator *iterator)
 
 static int iterator_error(const struct store_iterator *iterator)
 {
-    (void)iterator;
-    return 0;
+    return iterator->error;
 }
 
 static void iterator_destroy(struct store_iterator *iterator)
@@ -625,6 +636,13 @@ void fake_store_crash(struct fake_store *fake, size_t keep)
     map_unref(fake->durable);
     fake->durable = map_ref(fake->live);
     written_clear(fake);
+}
+
+bool fake_store_fail_read(struct fake_store *fake, uint32_t nth)
+{
+    bool was_pending = fake->failing_read > 0;
+    fake->failing_read = nth;
+    return was_pending;
 }
 
 void fake_store_fail(struct fake_store *fake, uint32_t after, uint32_t count)

@@ -22,6 +22,9 @@ size_t fake_store_unflushed(const struct fake_store *fake);
 void fake_store_crash(struct fake_store *fake, size_t keep);
 /* The next `count` writes or flushes fail with ERR_IO after `after` more have succeeded. */
 void fake_store_fail(struct fake_store *fake, uint32_t after, uint32_t count);
+/* The n-th get or iterator from now (1: the next; 0: none) fails with ERR_IO. Returns whether the
+ * previous call's fault was still pending. */
+bool fake_store_fail_read(struct fake_store *fake, uint32_t nth);
 /* A disk that lies: from now on iterators leave out every fourth row or so whose key begins with `space`,
  * and say that all is well; gets do not. 0: it tells the truth again. */
 void fake_store_lie(struct fake_store *fake, uint8_t space);

@@ -1,4 +1,6 @@
 /* What a replica's directory may look like when it starts, and log time over restarts. */
+#include "base/codec.h"
+#include "base/crc32c.h"
 #include "base/log.h"
 #include "support/keywords.h"
 #include "support/node/kv_ask.h"
@@ -457,6 +459,120 @@ static void test_recover_leader_with_a_stalled_disk_is_not_ahead_of_its_log(void
     }
 }
 
+enum { KEYS = 12 };
+
+/* A crashed replica whose next start applies KEYS entries, the first of them from the disk. */
+static struct harness *alone_with_unflushed_entries(void)
+{
+    struct harness_options options = harness_options_default(20);
+    options.machine = kv_machine_for_harness();
+    options.slot_count = 1;
+    options.member_count = 1;
+    options.replica.cache_bytes_max = 4096;
+    struct harness *harness = harness_create(&options);
+    harness_start_all(harness);
+    assert_true(kv_put_many(harness, "k", KEYS, 1000, LIMIT_NS));
+    harness_crash(harness, 0, FAKE_CRASH_LOSE);
+    return harness;
+}
+
+/* The replica either continues, or stops without declaring its data corrupt. Returns whether the
+ * fault has occurred. */
+static bool restart_with_fault(enum fake_op op, uint64_t nth)
+{
+    struct harness *harness = alone_with_unflushed_entries();
+    struct fake_vfs *disk = harness_disk(harness, 0);
+    fake_vfs_fail(disk, op, nth, ERR_IO);
+    int error = harness_start(harness, 0);
+    assert_true(error == 0 || error == ERR_IO);
+    harness_run_for(harness, SIM_S);
+    bool failed = fake_vfs_fault_count(disk) > 0;
+    fake_vfs_fail(disk, op, 0, 0);
+    if (!harness_is_up(harness, 0)) {
+        assert_true(failed);
+        assert_string_not_equal(harness_why(harness, 0), "");
+        assert_false(has_keywords(harness_why(harness, 0), "corrupt"));
+        fake_vfs_crash_as(disk, FAKE_CRASH_LOSE, NULL);
+        harness_start_all(harness);
+    }
+    assert_true(kv_put(harness, "last", "l", LIMIT_NS));
+    assert_int_equal(kv_machine_count(harness_machine_of(harness, 0)), KEYS + 1);
+    harness_destroy(harness);
+    return failed;
+}
+
+static void test_recover_disk_error_at_any_call_loses_nothing(void **state)
+{
+    (void)state;
+    uint32_t faults = 0;
+    for (enum fake_op op = 0; op < FAKE_OP_COUNT; op++) {
+        for (uint64_t nth = 1; restart_with_fault(op, nth); nth++) {
+            faults++;
+        }
+    }
+    assert_true(faults >= 15);
+}
+
+static void test_recover_unreadable_identity_is_refused_and_kept(void **state)
+{
+    (void)state;
+    enum { CRC_AT = 8, VERSION_AT = 12 };
+    static const struct {
+        size_t padding;
+        uint32_t version;
+        int error;
+        const char *what, *advice;
+    } cases[] = {
+        {0, 99, ERR_UNSUPPORTED, "identity & newer version", "use that version"},
+        {1, 2, ERR_CORRUPT, "identity is corrupt", "nothing was changed"},
+        {5000, 2, ERR_CORRUPT, "identity is corrupt", "nothing was changed"},
+    };
+    struct harness *harness = group(21, 1);
+    harness_start_all(harness);
+    assert_true(kv_put(harness, "a", "1", LIMIT_NS));
+    harness_crash(harness, 0, FAKE_CRASH_KEEP);
+    struct fake_vfs *disk = harness_disk(harness, 0);
+    const struct vfs *vfs = fake_vfs_vfs(disk);
+    struct buf original = {0};
+    assert_true(fake_vfs_file_bytes(disk, "replica/identity", &original));
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        struct buf file = {0};
+        struct buf after = {0};
+        buf_append_bytes(&file, buf_view(&original));
+        for (size_t j = 0; j < cases[i].padding; j++) {
+            put_u8(&file, 0);
+        }
+        store_u32(file.data + VERSION_AT, cases[i].version);
+        store_u32(file.data + CRC_AT,
+                  crc32c_extend(0, file.data + VERSION_AT, file.size - VERSION_AT));
+        assert_int_equal(vfs_write_atomic(vfs, "replica", "identity", buf_view(&file)), 0);
+        assert_start_fails(harness, 0, cases[i].error, cases[i].what, cases[i].advice);
+        assert_true(fake_vfs_file_bytes(disk, "replica/identity", &after));
+        assert_true(bytes_equal(buf_view(&after), buf_view(&file)));
+        buf_deinit(&after);
+        buf_deinit(&file);
+    }
+    assert_int_equal(vfs_write_atomic(vfs, "replica", "identity", buf_view(&original)), 0);
+    harness_start_all(harness);
+    assert_true(kv_put(harness, "b", "2", LIMIT_NS));
+    assert_true(kv_holds(harness, 0, "a", "1"));
+    buf_deinit(&original);
+    harness_destroy(harness);
+}
+
+static void test_recover_entry_that_is_corrupt_when_applied_stops_the_replica(void **state)
+{
+    (void)state;
+    struct harness *harness = alone_with_unflushed_entries();
+    harness_start_all(harness);
+    struct fake_vfs *disk = harness_disk(harness, 0);
+    assert_true(fake_vfs_flip_bit(disk, "replica/wal/0000000000000002.wal", (uint64_t)8 * 3000));
+    harness_run_for(harness, 5 * SIM_S);
+    assert_false(harness_is_up(harness, 0));
+    assert_true(has_keywords(harness_why(harness, 0), "reading entry & corrupt"));
+    harness_destroy(harness);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -477,6 +593,9 @@ int main(void)
         cmocka_unit_test(test_log_time_does_not_leap_past_a_snapshot),
         cmocka_unit_test(test_log_time_travels_with_a_snapshot),
         cmocka_unit_test(test_recover_leader_with_a_stalled_disk_is_not_ahead_of_its_log),
+        cmocka_unit_test(test_recover_disk_error_at_any_call_loses_nothing),
+        cmocka_unit_test(test_recover_unreadable_identity_is_refused_and_kept),
+        cmocka_unit_test(test_recover_entry_that_is_corrupt_when_applied_stops_the_replica),
     };
     log_set_level(getenv("TEST_LOG") == NULL ? (enum log_level)(LOG_ERROR + 1) : LOG_INFO);
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -372,6 +372,35 @@ static void test_snapshot_paced_speeds_up_before_the_log_outruns_it(void **state
     harness_destroy(harness);
 }
 
+/* Returns whether the fault has occurred. */
+static bool transfer_with_fault(enum fake_op op, uint64_t nth)
+{
+    uint32_t away;
+    struct harness *harness = group_with_one_behind(30, &away);
+    struct fake_vfs *disk = harness_disk(harness, away);
+    assert_int_equal(harness_start(harness, away), 0);
+    fake_vfs_fail(disk, op, nth, ERR_IO);
+    (void)harness_run_until(harness, has_restored, NULL, 3 * SIM_S);
+    bool failed = fake_vfs_fault_count(disk) > 0;
+    fake_vfs_fail(disk, op, 0, 0);
+    assert_all_well(harness);
+    harness_destroy(harness);
+    return failed;
+}
+
+static void test_snapshot_arrives_after_a_failed_read_or_rename(void **state)
+{
+    (void)state;
+    const enum fake_op ops[] = {FAKE_READ, FAKE_RENAME};
+    for (size_t i = 0; i < sizeof(ops) / sizeof(ops[0]); i++) {
+        uint64_t nth = 1;
+        while (transfer_with_fault(ops[i], nth)) {
+            nth++;
+        }
+        assert_true(nth > 1);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -389,6 +418,7 @@ int main(void)
         cmocka_unit_test(test_snapshot_paced_takes_its_time_and_arrives_once),
         cmocka_unit_test(test_snapshot_paced_survives_a_stop_of_its_sender),
         cmocka_unit_test(test_snapshot_paced_speeds_up_before_the_log_outruns_it),
+        cmocka_unit_test(test_snapshot_arrives_after_a_failed_read_or_rename),
     };
     log_set_level(getenv("TEST_LOG") == NULL ? (enum log_level)(LOG_ERROR + 1) : LOG_INFO);
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -394,6 +394,41 @@ static void test_failed_call_while_opening_is_told(void **state)
     written_destroy(&written);
 }
 
+/* An entry that exceeds the read window takes a path of its own. */
+static void test_read_of_a_large_entry_reports_each_fault_and_recovers(void **state)
+{
+    (void)state;
+    static const uint8_t payload[300 * 1024] = {1, 2, 3};
+    struct written written = written_create();
+    struct wal_recovery recovery;
+    struct wal *wal = written_open(&written, &recovery);
+    const struct raft_entry entries[] = {
+        {.position = {1, 1}, .kind = RAFT_ENTRY_COMMAND, .data = bytes_of(payload, 8)},
+        {.position = {2, 1},
+         .kind = RAFT_ENTRY_COMMAND,
+         .data = bytes_of(payload, sizeof(payload))},
+        {.position = {3, 1}, .kind = RAFT_ENTRY_COMMAND, .data = bytes_of(payload, 8)}};
+    assert_int_equal(wal_write(wal, &(struct wal_append){.entries = entries, .entry_count = 3}), 0);
+    assert_int_equal(wal_sync(wal), 0);
+    struct raft_entry *read = NULL;
+    size_t count = 0;
+    assert_true(fake_vfs_flip_bit(written.fake, SECOND_SEGMENT, 8 * sizeof(payload) / 2));
+    assert_int_equal(wal_read(wal, 1, 3, UINT64_MAX, &read, &count), ERR_CORRUPT);
+    assert_true(fake_vfs_flip_bit(written.fake, SECOND_SEGMENT, 8 * sizeof(payload) / 2));
+    for (uint64_t nth = 1; nth <= 3; nth++) {
+        fake_vfs_fail(written.fake, FAKE_READ, nth, ERR_IO);
+        assert_int_equal(wal_read(wal, 1, 3, UINT64_MAX, &read, &count), ERR_IO);
+    }
+    assert_int_equal(wal_read(wal, 1, 3, UINT64_MAX, &read, &count), 0);
+    assert_int_equal(count, 3);
+    for (size_t i = 0; i < count; i++) {
+        assert_true(bytes_equal(read[i].data, entries[i].data));
+    }
+    wal_entries_free(read, count);
+    damaged_close(wal, &recovery);
+    written_destroy(&written);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -410,6 +445,7 @@ int main(void)
         cmocka_unit_test(test_read_of_a_damaged_entry_is_corrupt),
         cmocka_unit_test(test_entry_over_limit_on_disk_is_damage),
         cmocka_unit_test(test_failed_call_while_opening_is_told),
+        cmocka_unit_test(test_read_of_a_large_entry_reports_each_fault_and_recovers),
     };
     log_set_level((enum log_level)(LOG_ERROR + 1)); /* every flip would be a line */
     return cmocka_run_group_tests(tests, NULL, NULL);

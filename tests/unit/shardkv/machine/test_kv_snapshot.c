@@ -438,6 +438,109 @@ static void test_kv_flush_makes_durable_what_was_applied(void **state)
     assert_int_equal(sm->ops->durable(sm->sm).index, fixture->sender.log.last_index);
 }
 
+/* A state machine whose files are on a fake disk. */
+struct faulty {
+    struct fake_vfs *disk;
+    struct fake_store *fake;
+    struct store store;
+    struct kv_machine *machine;
+    struct state_machine sm;
+};
+
+static void faulty_open(struct faulty *faulty)
+{
+    char why[256] = "";
+    faulty->disk = fake_vfs_create(1);
+    const struct vfs *vfs = fake_vfs_vfs(faulty->disk);
+    faulty->fake = fake_store_create(vfs);
+    faulty->store = fake_store_as_store(faulty->fake);
+    const struct kv_machine_options options = {.group_id = 1, .store = &faulty->store, .vfs = vfs};
+    assert_int_equal(kv_machine_create(&options, &faulty->machine, why, sizeof(why)), 0);
+    faulty->sm = kv_machine_ops(faulty->machine);
+    assert_int_equal(vfs_make_dirs(vfs, "first"), 0);
+    assert_int_equal(vfs_make_dirs(vfs, "second"), 0);
+}
+
+static void faulty_close(struct faulty *faulty)
+{
+    kv_machine_destroy(faulty->machine);
+    fake_store_destroy(faulty->fake);
+    fake_vfs_destroy(faulty->disk);
+}
+
+static int faulty_receive(struct faulty *faulty, const char *dir, struct bytes stream)
+{
+    struct sm_snapshot_writer *writer = NULL;
+    int error = faulty->sm.ops->receive_open(faulty->sm.sm, dir, &writer);
+    if (error == 0) {
+        error = faulty->sm.ops->receive_write(writer, stream);
+        error = error != 0 ? error : faulty->sm.ops->receive_finish(writer);
+        faulty->sm.ops->receive_close(writer);
+    }
+    return error;
+}
+
+static int faulty_send(struct faulty *faulty, const char *dir, struct buf *stream)
+{
+    struct sm_snapshot_reader *reader = NULL;
+    struct raft_position position;
+    uint64_t size = 0;
+    int error = faulty->sm.ops->snapshot_open(faulty->sm.sm, dir, &position, &size, &reader);
+    if (error == 0) {
+        buf_clear(stream);
+        error = faulty->sm.ops->snapshot_read(reader, 0, buf_reserve(stream, size), size);
+        stream->size = size;
+        faulty->sm.ops->snapshot_close(reader);
+    }
+    return error;
+}
+
+/* Receives `stream` and sends it on. Returns whether the fault has occurred. */
+static bool relay_with_fault(struct bytes stream, bool sending, enum fake_op op, uint64_t nth)
+{
+    struct faulty faulty;
+    struct buf sent = {0};
+    faulty_open(&faulty);
+    if (sending) {
+        assert_int_equal(faulty_receive(&faulty, "first", stream), 0);
+        assert_int_equal(faulty.sm.ops->restore(faulty.sm.sm, "first"), 0);
+    }
+    fake_vfs_fail(faulty.disk, op, nth, ERR_IO);
+    int error =
+        sending ? faulty_send(&faulty, "second", &sent) : faulty_receive(&faulty, "second", stream);
+    bool failed = fake_vfs_fault_count(faulty.disk) > 0;
+    fake_vfs_fail(faulty.disk, op, 0, 0);
+    assert_int_equal(error, failed ? ERR_IO : 0);
+    if (!sending) {
+        assert_int_equal(faulty_receive(&faulty, "first", stream), 0);
+        assert_int_equal(faulty.sm.ops->restore(faulty.sm.sm, "first"), 0);
+    }
+    assert_int_equal(vfs_make_dirs(fake_vfs_vfs(faulty.disk), "third"), 0);
+    assert_int_equal(faulty_send(&faulty, "third", &sent), 0);
+    assert_true(bytes_equal(buf_view(&sent), stream));
+    buf_deinit(&sent);
+    faulty_close(&faulty);
+    return failed;
+}
+
+static void test_kv_snapshot_disk_error_is_reported_and_the_next_attempt_works(void **state)
+{
+    struct fixture *fixture = *state;
+    struct buf stream = {0};
+    fill(fixture, 10, 100);
+    read_stream(fixture, 65536, &stream);
+    for (int sending = 0; sending <= 1; sending++) {
+        uint32_t faults = 0;
+        for (enum fake_op op = 0; op < FAKE_OP_COUNT; op++) {
+            for (uint64_t nth = 1; relay_with_fault(buf_view(&stream), sending, op, nth); nth++) {
+                faults++;
+            }
+        }
+        assert_true(faults >= 8);
+    }
+    buf_deinit(&stream);
+}
+
 int main(void)
 {
 #define BOTH(name)                                                                                 \
@@ -455,6 +558,9 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_kv_snapshot_received_is_durable, set_up_fake,
                                         tear_down),
         BOTH(test_kv_flush_makes_durable_what_was_applied),
+        cmocka_unit_test_setup_teardown(
+            test_kv_snapshot_disk_error_is_reported_and_the_next_attempt_works, set_up_fake,
+            tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
