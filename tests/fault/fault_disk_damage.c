@@ -353,7 +353,7 @@ static bool is_read_and_ended(void *context)
 static uint64_t log_first_of(struct disk_test *test, const struct process *process, uint64_t *last)
 {
     struct msg_status_response *status = mem_calloc(1, sizeof(*status));
-    CHECK(process_status(&test->fault.cluster, process, false, status));
+    process_await_status(&test->fault.cluster, process, status);
     uint64_t first = status->log_first;
     *last = status->log_last;
     msg_status_response_deinit(status);

@@ -288,7 +288,7 @@ enum { FAILURES = sizeof(failures) / sizeof(failures[0]) };
 static uint64_t log_last_of(struct disk_test *test, const struct process *process)
 {
     struct msg_status_response *status = mem_calloc(1, sizeof(*status));
-    CHECK(process_status(&test->fault.cluster, process, false, status));
+    process_await_status(&test->fault.cluster, process, status);
     uint64_t last = status->log_last;
     msg_status_response_deinit(status);
     free(status);

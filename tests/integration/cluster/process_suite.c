@@ -437,6 +437,7 @@ static void *disturb_client(void *context)
     (void)context;
     for (uint32_t i = 0; atomic_load(&client_runs); i++) {
         char key[16], shard[16];
+        sleep(i / 8); /* otherwise a slow client would do little but wait for the next leader */
         snprintf(key, sizeof(key), "log %u", i % 8);
         snprintf(shard, sizeof(shard), "%u", shard_of_key(bytes_of_string(key), SHARDS));
         for (uint32_t group = 2; group > 0; group--) {

@@ -146,8 +146,8 @@ assert refused.header.code != 0 and refused.header.message, refused
 logs = [f"log {i}".encode() for i in range(8)]  # in several shards
 moved, lost, count = newest_config().number + 8, broken + 3, 0
 end = time.monotonic() + 100
-while newest_config().number < moved or broken < lost or count < 100:
-    assert time.monotonic() < end, f"config {newest_config().number} and {broken} broken calls: nobody disturbs"
+while (undisturbed := newest_config().number < moved or broken < lost) or count < 100:
+    assert not undisturbed or time.monotonic() < end, f"config {newest_config().number} and {broken} broken calls: nobody disturbs"
     for log in logs:
         done = kv("Append", pb.AppendRequest(header=header(), key=log, value=b"%d;" % count))
         assert done.header.code == 0, done

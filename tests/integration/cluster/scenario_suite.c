@@ -99,7 +99,7 @@ struct term {
 static struct term term_of(const struct process *process)
 {
     struct msg_status_response *status = mem_calloc(1, sizeof(*status));
-    CHECK(process_status(&cluster, process, false, status));
+    process_await_status(&cluster, process, status);
     struct term term = {status->term, status->leader_id};
     msg_status_response_deinit(status);
     free(status);

@@ -125,6 +125,9 @@ struct msg_status_response;
 /* What the process says of itself, within a second. Into a zeroed *out; deinit it on true. */
 bool process_status(struct cluster *cluster, const struct process *process, bool with_hash,
                     struct msg_status_response *out);
+/* As process_status, for a process that must be running: it waits out a stall of the machine. */
+void process_await_status(struct cluster *cluster, const struct process *process,
+                          struct msg_status_response *out);
 /* One unary call to this process, past proxies and routing. takes `request`'s memory on OK.
  * 0 or an enum err. */
 int process_call(struct cluster *cluster, const struct process *process, const char *method,

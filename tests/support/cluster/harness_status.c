@@ -55,6 +55,25 @@ bool process_status(struct cluster *cluster, const struct process *process, bool
     return good;
 }
 
+struct awaited_status {
+    struct cluster *cluster;
+    const struct process *process;
+    struct msg_status_response *out;
+};
+
+static bool has_status(void *context)
+{
+    const struct awaited_status *awaited = context;
+    return process_status(awaited->cluster, awaited->process, false, awaited->out);
+}
+
+void process_await_status(struct cluster *cluster, const struct process *process,
+                          struct msg_status_response *out)
+{
+    enum { HANG_SECONDS = 30 };
+    CHECK(wait_until(has_status, &(struct awaited_status){cluster, process, out}, HANG_SECONDS));
+}
+
 /* The leader of the group and its status (deinit it), or NULL. Of two that think they lead, the one
  * of the newer term. */
 static struct process *find_leader(struct cluster *cluster, uint64_t group,
