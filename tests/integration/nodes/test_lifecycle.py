@@ -131,7 +131,7 @@ class Lifecycle(NodesTest):
             for number in (1, 2, 3):
                 cluster[number].start(f"--join={cluster.join}")  # the token is no longer needed
             self.assert_rows(cluster)
-            self.assertTrue(cluster.ctl("status").startswith(("healthy", "degraded")))
+            wait_for(lambda: cluster.run("status").stdout.startswith(("healthy", "degraded")), "heartbeats report the new leaders")
             self.assert_placed(cluster, copies=3, up=3)
 
     def test_InitCreatesOneCluster(self):
