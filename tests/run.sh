@@ -82,7 +82,8 @@ test_long_and_threaded() {
 # test_processes BUILD CTEST_SELECTION...: nodes keep the normal priority, so they too run only beside each other.
 test_processes() {
     run_tests "$1" $((cores * 2)) "${@:2}" -LE 'threaded|normal-priority'
-    run_tests "$1" $((cores + 1)) "${@:2}" -L normal-priority
+    # Three sanitized clusters of nodes overload two cores, so that health checks time out.
+    run_tests "$1" "$([ "$1" = release ] && echo $((cores + 1)) || echo "$cores")" "${@:2}" -L normal-priority
 }
 
 test_dependencies() {
