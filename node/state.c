@@ -30,6 +30,13 @@ static json_int_t checksum_of(const json_t *state)
     return checksum;
 }
 
+/* Without a record of the switch to TLS, a restart would serve in plaintext or create another CA. */
+static bool may_save_later(const struct agent *agent)
+{
+    return json_uint(agent->saved_state, "cluster_uid") != 0 &&
+           strcmp(json_text(agent->saved_state, "tls"), json_text(agent->state, "tls")) == 0;
+}
+
 bool agent__save_state(struct agent *agent)
 {
     if (json_equal(agent->state, agent->saved_state)) {
@@ -46,7 +53,7 @@ bool agent__save_state(struct agent *agent)
     if (error == 0) {
         json_decref(agent->saved_state);
         agent->saved_state = json_deep_copy(agent->state);
-    } else if (json_uint(agent->saved_state, "cluster_uid") != 0) {
+    } else if (may_save_later(agent)) {
         /* The replicas must keep serving on a full disk, and the next heartbeat tries again. */
         agent__set_problem(agent, "node.state_not_saved", "cannot write " STATE_FILE ": %s",
                            err_text(error));

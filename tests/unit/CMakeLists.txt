@@ -109,6 +109,7 @@ unit_tests(raft/runtime test-node-fixture)
 unit_tests(server server)
 unit_tests(base/interpose server test-rpc-world)
 unit_tests(server/monitor server-monitor test-rpc-world)
+unit_tests(node node)
 unit_tests(node/web node-web)
 unit_tests(client test-fake-cluster)
 unit_tests(server/api server-api PkgConfig::ZLIB)
@@ -141,6 +142,10 @@ target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
 target_link_options(test_redis_credentials PRIVATE
     -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=skv_open_login,--wrap=skv_get,--wrap=skv_close)
+target_link_options(test_redis_login PRIVATE
+    -Wl,--wrap=gateway_options,--wrap=loop_monotonic_ms,--wrap=fiber_offload,--wrap=fiber_start,--wrap=cluster_time_is_synchronized
+    -Wl,--wrap=store_create,--wrap=store_ref,--wrap=store_unref,--wrap=store_client,--wrap=sweeper_add_store,--wrap=sweeper_remove_store)
+target_link_options(test_agent_state PRIVATE -Wl,--wrap=vfs_system)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
 add_dependencies(test-ctl-run shardctl-bin)
 
