@@ -136,6 +136,16 @@ static void put(struct disk_test *test, const char *key, const char *value)
     skv_result_free(&result);
 }
 
+static void signal_followers(struct disk_test *test, const struct process *leader, int signal)
+{
+    for (uint32_t i = 0; i < test->fault.cluster.process_count; i++) {
+        struct process *other = &test->fault.cluster.processes[i];
+        if (other->group == 1 && other != leader) {
+            process_signal(other, signal);
+        }
+    }
+}
+
 /* Its clock stands nearly still, so that to itself its lease never ends. */
 void j12_planted(void)
 {
@@ -150,7 +160,10 @@ void j12_planted(void)
     CHECK_EQ(get_from(test, leader, "read", value), 0);
     CHECK(strcmp(value, "old") == 0);
     shim_clock_rate(disk_shim(test, leader), 0.01);
+    /* Its heartbeats have stopped, and no follower may depose it before the cut is in effect. */
+    signal_followers(test, leader, SIGSTOP);
     cut_off(test, leader);
+    signal_followers(test, leader, SIGCONT);
     put(test, "read", "new"); /* by another leader */
     value[0] = '\0';
     int error = get_from(test, leader, "read", value);
