@@ -16,7 +16,7 @@ catch_up() { until_true 60 reaches "$(now)" || fail "the journal does not advanc
 # One step of "if session is present, put cart new" (proto/transaction.h). The library would send FINISH at once.
 send_part() { # prepare | decide, ADDRESS, NUMBER of the transaction
     python3 - "$@" <<'PY' || fail "cannot $1"
-import socket, struct, sys
+import socket, struct, sys, time
 
 def sized(data):
     return bytes([len(data)]) + data
@@ -43,16 +43,33 @@ fields = {":method": "POST", ":scheme": "http", ":authority": sys.argv[2], ":pat
           "content-type": "application/grpc", "te": "trailers"}
 block = b"".join(b"\x00" + sized(name.encode()) + sized(value.encode()) for name, value in fields.items())
 host, port = sys.argv[2].split(":")
-with socket.create_connection((host, int(port)), timeout=20) as server:
-    server.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"") + frame(HEADERS, END_HEADERS, 1, block)
-                   + frame(DATA, END_STREAM, 1, struct.pack(">BI", 0, len(request)) + request))
-    replies = server.makefile("rb")
-    for _ in range(100):
-        head = replies.read(9)
-        replies.read(int.from_bytes(head[:3], "big"))
-        if head[3] == HEADERS and head[4] & END_STREAM:
-            sys.exit(0)
-sys.exit(1)
+
+def call():
+    with socket.create_connection((host, int(port)), timeout=20) as server:
+        server.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"") + frame(HEADERS, END_HEADERS, 1, block)
+                       + frame(DATA, END_STREAM, 1, struct.pack(">BI", 0, len(request)) + request))
+        replies = server.makefile("rb")
+        for _ in range(100):
+            head = replies.read(9)
+            payload = replies.read(int.from_bytes(head[:3], "big"))
+            if head[3] == DATA:
+                return payload[5:]
+    sys.exit("no response")
+
+def code_of(response):  # the first field of the header, which is the first field of the response
+    if response[:1] != b"\x0a" or response[1] == 0:
+        return 0
+    fields = response[2:] if response[1] < 0x80 else response[3:]
+    return fields[1] if fields[0] == 0x08 else 0
+
+# The follower's snapshots pause writes briefly. BUSY means that nothing was executed.
+BUSY = 5
+for _ in range(400):
+    response = call()
+    if code_of(response) != BUSY:
+        break
+    time.sleep(0.01)
+sys.exit(f"refused: {response}" if code_of(response) else 0)
 PY
 }
 expect_restored() { # UNIX_MS VALUE [NOTE]
