@@ -6,7 +6,7 @@
  *
  * FINISH is repeated for each chunk of a large transaction. One whose client holds its lease is left alone,
  * unless it has to yield to a writer: then a second ASK ends the lease. Only a home of version 0.4 gets that one.
- * What fails is left, and begun anew at a later tick, as the machine still has it. That includes a FINISH
+ * A failed call is retried at a later tick, because the machine still lists it. That includes a FINISH
  * that the leader delays with BUSY: it must not occupy a slot that another transaction needs. */
 #include "shardkv/move/txn_settler.h"
 
