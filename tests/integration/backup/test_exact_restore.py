@@ -19,7 +19,7 @@ BUILD = pathlib.Path(sys.argv.pop(1)).resolve()
 sys.path[:0] = [str(ROOT / "tests/support/python"), str(ROOT / "client/python")]
 os.environ.setdefault("SHARDKV_LIBRARY", str(BUILD / "lib/libshardkv.so"))
 
-from cluster import CLUSTER, free_ports  # noqa: E402
+from cluster import CLUSTER, free_ports, wait_until  # noqa: E402
 from two_groups import TwoGroups  # noqa: E402
 
 import shardkv  # noqa: E402
@@ -166,11 +166,11 @@ class ExactRestore(unittest.TestCase):
         self.servers.migrate(2)  # which adds the time in transit
         self.assertTrue(sent_ms - 2 <= change_ms() < sent_ms + outage_ms)
 
-    def check_newest_point_after_a_step_back(self, step_ms):
+    def check_newest_point_after_a_step_back(self, step_ms, await_point):
         self.servers.slow_ms = step_ms
         self.servers.follow()
         self.servers.set_back("follower")
-        time.sleep(1.5)  # a point of the idle cluster has the new time
+        await_point()  # a point of the idle cluster has the new time
         self.write(0)
         self.servers.end("follower", terminate=True)
         self.write(0)
@@ -178,10 +178,12 @@ class ExactRestore(unittest.TestCase):
         self.assertEqual((result.returncode, self.db.get(KEYS[1]).value), (0, b"3"), result)
 
     def test_newest_point_follows_a_small_step_back(self):
-        self.check_newest_point_after_a_step_back(4500)
+        self.check_newest_point_after_a_step_back(4500, lambda: time.sleep(1.5))
 
     def test_newest_point_follows_a_large_step_back(self):
-        self.check_newest_point_after_a_step_back(60000)
+        log = pathlib.Path(self.servers.work, "follower.log")
+        self.check_newest_point_after_a_step_back(
+            60000, lambda: wait_until(lambda: "starting a new journal" in log.read_text(), "the follower notices the step"))
 
     def test_ttl_counts_by_the_followers_clock(self):
         """The backup's machine and a leader are 20 minutes slow. The leader's change arrives in a migrated history."""
@@ -200,6 +202,7 @@ class ExactRestore(unittest.TestCase):
         subprocess.run([os.path.join(servers.bin_dir, "shardctl"), "backup", servers.place],
                        env=servers.with_clock("backup"), check=True, capture_output=True, timeout=100)
         time.sleep(3)
+        sent_ms = now_ms()
         self.db.put(KEYS[1], "in the journal", ttl=600)
         put_ms = now_ms()
         servers.migrate(2)
@@ -210,7 +213,7 @@ class ExactRestore(unittest.TestCase):
         result = servers.ctl("restore", servers.place, f"--until={int(put_ms) + 1}")
         self.assertEqual(result.returncode, 0, result)
         self.assertTrue(500 < self.db.ttl(KEYS[0]) <= 597)
-        self.assertGreater(self.db.ttl(KEYS[1]), 599.9 - (now_ms() - put_ms) / 1000)
+        self.assertGreater(self.db.ttl(KEYS[1]), 599.9 - (now_ms() - sent_ms) / 1000)
 
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()
