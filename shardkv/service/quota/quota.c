@@ -362,12 +362,12 @@ static enum room room_for_chunk(struct entry *entry, struct txn_id id, uint64_t 
 {
     struct waiting_txn *waiting = &entry->waiting;
     bool has_turn = waiting->state != WAITING_NONE && txn_id_equal(waiting->id, id);
-    if (entry->quota.bytes == 0 || !entry->is_counted ||
-        used_bytes(entry) + entry->prepared + entry->chunked + grows <= entry->quota.bytes) {
+    uint64_t needed = used_bytes(entry) + entry->prepared + entry->chunked + grows;
+    if (entry->quota.bytes == 0 || (entry->is_counted && needed <= entry->quota.bytes)) {
         return ROOM_ENOUGH;
     }
     if (has_turn) {
-        return waiting->state == WAITING_COUNTED ? ROOM_NONE : ROOM_UNKNOWN;
+        return entry->is_counted && waiting->state == WAITING_COUNTED ? ROOM_NONE : ROOM_UNKNOWN;
     }
     if (waiting->state == WAITING_NONE ||
         (waiting->state == WAITING_COUNTED && now_ns >= entry->counted_ns + TURN_NS)) {
@@ -655,6 +655,14 @@ static bool is_due(const struct entry *entry, uint64_t now_ns)
             now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
 }
 
+/* The oldest count is repeated first. Among first counts, one that a transaction waits for leads. */
+static bool is_more_urgent(const struct entry *entry, const struct entry *other)
+{
+    return entry->counted_ns != other->counted_ns ? entry->counted_ns < other->counted_ns
+                                                  : entry->waiting.state == WAITING_FOR_COUNT &&
+                                                        other->waiting.state != WAITING_FOR_COUNT;
+}
+
 bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quota_count *out)
 {
     struct entry *next = NULL;
@@ -662,7 +670,7 @@ bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quot
     refresh(gate);
     for (uint32_t i = 0; i < gate->count && !gate->counting; i++) {
         struct entry *entry = &gate->entries[i];
-        if (is_due(entry, now_ns) && (next == NULL || entry->counted_ns < next->counted_ns)) {
+        if (is_due(entry, now_ns) && (next == NULL || is_more_urgent(entry, next))) {
             next = entry;
         }
     }

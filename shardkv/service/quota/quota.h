@@ -10,7 +10,8 @@
  *               place of former values. So a put costs neither a scan nor a look at the old value.
  *   chunks      of large transactions must fit beside the rows and the other prepared chunks. One
  *               that seems not to fit waits for a new count, which omits what has since been
- *               canceled or overwritten. Only then is it refused.
+ *               canceled or overwritten. Only then is it refused. Every chunk waits for a
+ *               leader's first count.
  *
  * A user's bytes are those of all keys that he has the right to write, whoever wrote them.
  *

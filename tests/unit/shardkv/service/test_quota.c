@@ -347,6 +347,23 @@ static void test_chunk_is_refused_only_if_a_new_count_leaves_no_room(void **stat
     }
 }
 
+/* As at a new leader. No report of the other groups arrives, as when the controllers are down. */
+static void test_chunk_waits_for_the_first_count_which_precedes_the_others(void **state)
+{
+    struct fixture *fixture = *state;
+    set_quota(fixture, "", "0/", 0, 3500);
+    set_quota(fixture, "", "a/", 100, 0);
+    set_quota(fixture, "", "b/", 0, 3500);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0); /* no storage limit */
+    set_quota(fixture, "", "a/", 0, 3500);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), ERR_BUSY);
+    assert_keywords(fixture->text, "prefix 'a/' & being counted");
+    assert_int_equal(put(fixture, "a/1", 1), 0);
+    count(fixture, 0, 2000);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), 0);
+    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), ERR_NO_SPACE);
+}
+
 static void test_begin_counts_toward_a_rate_and_renew_does_not(void **state)
 {
     struct fixture *fixture = *state;
@@ -521,6 +538,7 @@ int main(void)
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
         TEST(test_between_two_counts_only_what_is_new_fills_a_quota),
         TEST(test_chunk_is_refused_only_if_a_new_count_leaves_no_room),
+        TEST(test_chunk_waits_for_the_first_count_which_precedes_the_others),
         TEST(test_begin_counts_toward_a_rate_and_renew_does_not),
         TEST(test_a_user_is_bounded_wherever_he_writes),
         TEST(test_groups_share_a_rate_by_what_is_asked_of_them),
