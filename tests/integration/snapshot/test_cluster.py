@@ -110,11 +110,14 @@ class Dates(Case):
         self.finish(self.backup())
         for i in range(200):
             self.db.put(f"row{i}", "x" * 4000)
+        ballast = f"{{{self.keys_of(2)[-1]}}}ballast"  # at this rate, group 2 takes 20 s until it is deleted
+        self.db.put_many({f"{ballast}{i}": "x" * 40000 for i in range(200)})
         backup = self.backup("--rate=400kB/s")
         harness.wait_until(lambda: len(glob.glob(os.path.join(self.saved, "*", "shard-*"))) >= 3, "the backup is in progress")
         backup.send_signal(signal.SIGSTOP)
         self.stop_second(signal.SIGTERM)  # after a crash, the replay of the log would pin the view again
         self.start_second()
+        self.db.delete_prefix(ballast)
         sent_ms = now_ms()
         self.db.put(self.key, "late")
         backup.send_signal(signal.SIGCONT)
