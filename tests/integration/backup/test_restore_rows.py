@@ -64,6 +64,7 @@ class ReadBack(RestoreTest):
                 time.sleep(0.05)
                 restore.send_signal(signal.SIGSTOP)
                 wait_until(lambda: is_stopped(restore.pid), "the restore is paused")
+                db.delete("{a}absent")  # while writes stall, the restore must not use up its steps
                 return db.count(prefix="{a}z") >= 20
             try:
                 wait_until(has_begun_after_a_step, "the first rows are restored")
