@@ -22,6 +22,7 @@ static const char *const stand_names[] = {"done", "rises", "kept", "older", "sil
 struct group_stand {
     uint64_t id; /* 0: the controllers */
     enum stand stand;
+    bool has_leader;
     uint32_t level;
     uint32_t reads;      /* what all members that answer can read */
     uint64_t replica_id; /* that it hangs on; 0: none */
@@ -48,6 +49,7 @@ static struct group_stand look_at(const struct view *view, uint64_t group_id)
     if (leader == NULL) {
         return group;
     }
+    group.has_leader = true;
     group.level = leader->status->level;
     group.stand = group.level < group.reads ? STAND_RISES : STAND_DONE;
     for (size_t i = 0; i < view->count; i++) {
@@ -87,8 +89,11 @@ static const char *describe(const struct group_stand *group, char out[200])
                        group->version);
         return out;
     case STAND_SILENT:
+        if (!group->has_leader) {
+            return "no leader, so the versions of the replicas are unknown";
+        }
         (void)snprintf(out, 200,
-                       replica == 0 ? "no leader, so the versions of the replicas are unknown"
+                       replica == 0 ? "a replica does not answer, so its version is unknown"
                                     : "replica %llu does not answer, so its version is unknown",
                        replica);
         return out;
@@ -163,6 +168,23 @@ static int finish_group(struct ctl *ctl, const struct group_stand *group)
     return code == CTL_DONE && error != 0 ? ctl_fail_error(ctl, error, false, text) : code;
 }
 
+/* The group that prevents finalizing, or NULL. One with an older replica comes first, then one with a
+ * silent replica, then one without a leader. */
+static const struct group_stand *find_blocker(const struct group_stand *groups, size_t count)
+{
+    const struct group_stand *blocker = NULL;
+    for (size_t i = 0; i < count; i++) {
+        if (groups[i].stand == STAND_OLDER) {
+            return &groups[i];
+        }
+        if (groups[i].stand == STAND_SILENT &&
+            (blocker == NULL || (!blocker->has_leader && groups[i].has_leader))) {
+            blocker = &groups[i];
+        }
+    }
+    return blocker;
+}
+
 /* Tells each leader until its group's level has risen: one may lose its office in between. */
 static int finish(struct ctl *ctl)
 {
@@ -174,16 +196,17 @@ static int finish(struct ctl *ctl)
         size_t left = 0;
         char text[200], name[32];
         int code = take_stands(ctl, &groups, &count);
-        for (size_t i = 0; i < count && code == CTL_DONE; i++) { /* all of them before any */
-            if (groups[i].stand >= STAND_OLDER) {
-                code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", group_name(&groups[i], name),
-                                describe(&groups[i], text));
-            }
+        bool is_late = clock_now_ns(ctl->clock) >= deadline_ns;
+        const struct group_stand *blocker = find_blocker(groups, count);
+        /* A group without a leader may be in an election or a transfer, so it gets time. */
+        if (blocker != NULL && (blocker->has_leader || is_late)) {
+            code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", group_name(blocker, name),
+                            describe(blocker, text));
         }
         for (size_t i = 0; i < count && code == CTL_DONE; i++) {
             left += groups[i].stand != STAND_DONE;
             /* The controllers first: until then they ignore a group that says that it can take jobs. */
-            bool has_turn = i == 0 || groups[0].stand == STAND_DONE;
+            bool has_turn = blocker == NULL && (i == 0 || groups[0].stand == STAND_DONE);
             code = has_turn && groups[i].stand == STAND_KEPT ? finish_group(ctl, &groups[i])
                                                              : CTL_DONE;
         }
@@ -194,7 +217,7 @@ static int finish(struct ctl *ctl)
         if (code != CTL_DONE || left == 0) {
             return code;
         }
-        if (clock_now_ns(ctl->clock) >= deadline_ns) {
+        if (is_late) {
             return ctl_fail(
                 ctl, CTL_UNKNOWN,
                 "%zu group%s not finalized the upgrade yet; see 'shardctl upgrade status'", left,

@@ -11,10 +11,11 @@ fi
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=counters SHARDKV_CONTROLLERS
 
+replica() { start g1 "$1/shardkv" --group 1 --id 1 --peers "1=$(at 1)" ${old:+--keep-way-back}; } # BIN_DIR
 restart() { # BIN_DIR
     for name in "${!process[@]}"; do end "$name" TERM; done
     start ctl "$1/shardctrler" --id 1 --peers "1=$(at 0)" --shards 4 ${old:+--keep-way-back}
-    start g1 "$1/shardkv" --group 1 --id 1 --peers "1=$(at 1)" ${old:+--keep-way-back}
+    replica "$1"
 }
 prints() { # TEXT arguments...
     expect 0 "" "$ctl" "${@:2}"
@@ -38,7 +39,15 @@ if [ -n "$old" ]; then
         expect 4 "" "$ctl" get new --json
         has old 1 1
     done
-    until_true 60 "$ctl" upgrade finish || fail "the upgrade is not finalized"
+    echo "== 'upgrade finish' waits for a group without a leader, and finalizes nothing meanwhile"
+    end g1 TERM
+    expect 1 "group 1: & no leader" "$ctl" upgrade finish
+    json '[g["state"] for g in o["groups"]] == ["kept", "silent"]' "$ctl" upgrade status
+    "$ctl" upgrade finish --timeout=60s >"$work/out" 2>"$work/err" &
+    finish=$!
+    sleep 0.5 # the outage; the result must not depend on its length
+    replica "$bin"
+    wait $finish || fail "the upgrade is not finalized"
     prints 2 incr old
     has old 2 1
 fi
