@@ -24,14 +24,18 @@ def reset(client):
 class AbandonedPops(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cluster = Cluster(BIN_DIR)
+        # A group of one replica keeps its leader while the tests pause it or block its syncs.
+        cls.cluster = cluster = cls.enterClassContext(Cluster(BIN_DIR, groups=False))
+        cluster.peers = f"1={cluster.replicas[0]}"
         cls.stall_file = Path(cluster.work, "stall")
-        plain = cluster.environment
-        cluster.environment = plain | {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"),
-                                       "STALL_SYNC_FILE": str(cls.stall_file)}
-        cls.stalling_environment = cluster.environment
-        cls.cluster = cls.enterClassContext(cluster)
-        cluster.environment = plain
+        cls.start_replica()
+        await_value(lambda: cluster.ctl("join", cluster.peers, "--wait").returncode, 0)
+
+    @classmethod
+    def start_replica(cls):
+        stalling = {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"), "STALL_SYNC_FILE": str(cls.stall_file)}
+        with mock.patch.dict(cls.cluster.environment, stalling):
+            cls.cluster.start_replica(1)
 
     def start(self, *flags):
         self.gateway = self.enterContext(MeteredGateway(self.cluster, "--sweep-interval=24h", *flags))
@@ -51,7 +55,7 @@ class AbandonedPops(unittest.TestCase):
 
     @contextlib.contextmanager
     def commit_in_flight(self, command):
-        """Gives a client whose pop has read its key, but cannot commit because no replica can sync its log."""
+        """Gives a client whose pop has read its key, but cannot commit because the replica cannot sync its log."""
         client = self.enterContext(self.gateway.client())
         before = self.gateway.metric("cluster_write_total")
         self.stall_file.touch()
@@ -125,18 +129,15 @@ class AbandonedPops(unittest.TestCase):
             wait_until(lambda: self.gateway.metric("row_read_total") > reads, "the gateway reads the list")
             self.assertEqual(self.client("PING"), "PONG")
             self.pause_gateway()
-        # The replicas answer that read before this write, but die before they see the commit.
+        # The replica answers that read before this write, but dies before it sees the commit.
         self.cluster.ctl("put", "marker", "x").check_returncode()
         with self.cluster.stopped_group():
             self.gateway.process.send_signal(signal.SIGCONT)
             wait_until(lambda: self.gateway.metric("cluster_write_total") > writes, "the gateway commits the batch")
             self.assertRaises(ConnectionError, writer.read)
             self.pause_gateway()
-            for number in (1, 2, 3):
-                self.cluster.kill(number)
-        with mock.patch.object(self.cluster, "environment", self.stalling_environment):
-            for number in (1, 2, 3):
-                self.cluster.start_replica(number)
+            self.cluster.kill(1)
+        self.start_replica()
         with Gateway(self.cluster) as other, other.client() as client:
             await_value(lambda: client("SET", "{tag}x", "new"), "OK")
             self.gateway.process.send_signal(signal.SIGCONT)
