@@ -103,8 +103,7 @@ class Lifecycle(NodesTest):
             cluster.create(3)
             self.put_rows(cluster)
             with cluster.load():
-                machine = cluster.holders(0)[0]
-                other = cluster.holders(0)[1]
+                machine, other = cluster.holders(0)[:2]
                 self.assertIn("safe to restart", cluster.ctl("node", "drain", machine.host))
                 self.assertEqual(cluster.node(machine)["leaders"], 0)
                 self.assertNotEqual(cluster.holders(0)[0], machine)
@@ -115,7 +114,11 @@ class Lifecycle(NodesTest):
                 self.assertFalse(any(map(is_alive, children)))
                 wait_for(lambda: cluster.run("status").stdout.startswith(f"degraded: node {machine.address}")
                          or "\n  node " + machine.address in cluster.run("status").stdout, "status names the node")
-                self.assertEqual(json.loads(cluster.ctl("status", "--json"))["health"], "degraded")
+
+                def is_degraded():  # a group that is electing a leader makes the cluster unavailable for a moment
+                    status = json.loads(cluster.ctl("status", "--json"))
+                    return status["health"] == "degraded" and any(f"node {machine.address}" in reason for reason in status["reasons"])
+                wait_for(is_degraded, "the cluster is degraded because of the node")
                 machine.start()
                 wait_for(lambda: cluster.run("health", machine.address).returncode == 0, "the node is healthy")
                 report = self.assert_placed(cluster, copies=3, up=3)
@@ -217,9 +220,9 @@ class Lifecycle(NodesTest):
             with grpc.insecure_channel(f"{machine.host}:7402", OPTIONS) as channel:
                 heartbeat = channel.unary_unary("/shardkv.v1.Controller/Heartbeat")
                 wait_for(lambda: b"another process" in heartbeat(request, timeout=60)
-                         and f"claims to be node {machine.address}" in cluster.run("status").stdout,
-                         "the clone is refused and named")
-            self.assertEqual(cluster.node(machine)["state"], "up")
+                         and f"claims to be node {machine.address}" in cluster.run("status").stdout
+                         and cluster.node(machine)["state"] == "up",
+                         "the clone is refused and named, and the original is up")
 
     def test_MemoryAndMetrics(self):
         with self.cluster() as cluster:

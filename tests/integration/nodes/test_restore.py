@@ -2,6 +2,7 @@
 import json
 
 from fixture import NodesTest, main
+from nodes import wait_for
 
 
 class Restore(NodesTest):
@@ -30,6 +31,7 @@ class Restore(NodesTest):
             (old.work / "token").write_text(old.ctl("user", "token", "root"))
             old.ctl_flags = flags_of(old, "ann")
             old.ctl("user", "revoke-role", "root", "admin")
+            wait_for(lambda: json.loads(old.ctl("auth", "status", "--json"))["servers_behind"] == 0, "every server knows ann")
             old.ctl("backup", without_root)
             old[1].kill()
 
