@@ -105,28 +105,48 @@ void j12_lease(void)
 
 /* ---- planted ---- */
 
-/* Asks this very process, whoever leads by now. 0: it answered, into `value`. */
-static int get_from(struct disk_test *test, const struct process *process, const char *key,
-                    char value[32])
+struct direct_read {
+    struct disk_test *test;
+    const char *key;
+    struct process *process;
+    int error;
+    char value[32];
+};
+
+/* Asks this very process, whoever leads by now. False: the call timed out without an answer. */
+static bool get_from(void *context)
 {
-    struct msg_get_request request = {.key = bytes_of(key, strlen(key))};
+    struct direct_read *get = context;
+    struct msg_get_request request = {.key = bytes_of(get->key, strlen(get->key))};
     struct msg_get_response *response = mem_calloc(1, sizeof(*response));
     struct buf bytes, reply;
     buf_init(&bytes);
     buf_init(&reply);
     msg_get_request_encode(&request, &bytes);
-    int error = process_call(&test->fault.cluster, process, METHOD_KV_GET, &bytes, 0.3, &reply);
+    get->value[0] = '\0';
+    int error =
+        process_call(&get->test->fault.cluster, get->process, METHOD_KV_GET, &bytes, 0.3, &reply);
+    bool timed_out = error == ERR_TIMEOUT;
     if (error == 0) {
         error = msg_get_response_decode(buf_view(&reply), response);
     }
     if (error == 0) {
         error = (int)response->header.error;
-        snprintf(value, 32, "%.*s", (int)response->value.size, (const char *)response->value.data);
+        snprintf(get->value, sizeof(get->value), "%.*s", (int)response->value.size,
+                 (const char *)response->value.data);
     }
     buf_deinit(&bytes);
     buf_deinit(&reply);
     free(response);
-    return error;
+    get->error = error;
+    return !timed_out;
+}
+
+static bool leader_answers(void *context)
+{
+    struct direct_read *get = context;
+    get->process = disk_leader(get->test);
+    return get_from(get) && get->error == 0;
 }
 
 static void put(struct disk_test *test, const char *key, const char *value)
@@ -155,20 +175,19 @@ void j12_planted(void)
         &(struct disk_options){
             .shims = true, .group_flag = "--lease-reads", .own_network = true, .no_load = true});
     put(test, "read", "old");
-    struct process *leader = disk_leader(test);
-    char value[32] = "";
-    CHECK_EQ(get_from(test, leader, "read", value), 0);
-    CHECK(strcmp(value, "old") == 0);
+    struct direct_read get = {.test = test, .key = "read"};
+    CHECK(wait_until(leader_answers, &get, 30));
+    CHECK(strcmp(get.value, "old") == 0);
+    struct process *leader = get.process;
     shim_clock_rate(disk_shim(test, leader), 0.01);
     /* Its heartbeats have stopped, and no follower may depose it before the cut is in effect. */
     signal_followers(test, leader, SIGSTOP);
     cut_off(test, leader);
     signal_followers(test, leader, SIGCONT);
     put(test, "read", "new"); /* by another leader */
-    value[0] = '\0';
-    int error = get_from(test, leader, "read", value);
-    printf("the cut-off leader answers \"%s\", error %d\n", value, error);
-    if (error != 0 || strcmp(value, "old") != 0) {
+    bool answered = wait_until(get_from, &get, 10);
+    printf("the cut-off leader answers \"%s\", error %d\n", get.value, get.error);
+    if (!answered || get.error != 0 || strcmp(get.value, "old") != 0) {
         FAIL("a lease held by a clock that stands still went unnoticed");
     }
     heal(test);
