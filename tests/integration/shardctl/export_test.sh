@@ -10,8 +10,8 @@ group="$(at 1),$(at 2),$(at 3)"
 SHARDKV_CONTROLLERS=$(at 0)
 export SHARDKV_CLUSTER=export SHARDKV_CONTROLLERS
 
-# No scrub: it would find the missing row first.
-replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --scrub-rate=0; }
+# No scrub: it would find the missing row first. The long election timeout keeps the chosen leader on a busy machine.
+replica() { start "r$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --scrub-rate=0 --election-timeout=2s; }
 single() {
     start single env LD_PRELOAD="$stall_sync" STALL_SYNC_FILE="$work/stall" \
         "$bin/shardkv" --group 2 --id 1 --peers "1=$(at 4)"
