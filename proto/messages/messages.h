@@ -721,6 +721,7 @@ struct msg_frame {
     uint32_t listen_port;
     uint64_t committed_term;
     uint64_t committed_index;
+    uint32_t committed_checksum;
     uint64_t last_term;
     uint64_t last_index;
     uint64_t to_stored_term;

@@ -48,6 +48,7 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.listen_port = message->listen_port;
     pb.committed_term = message->committed_term;
     pb.committed_index = message->committed_index;
+    pb.committed_checksum = message->committed_checksum;
     pb.last_term = message->last_term;
     pb.last_index = message->last_index;
     pb.to_stored_term = message->to_stored_term;
@@ -165,6 +166,7 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->listen_port = pb.listen_port;
     out->committed_term = pb.committed_term;
     out->committed_index = pb.committed_index;
+    out->committed_checksum = pb.committed_checksum;
     out->last_term = pb.last_term;
     out->last_index = pb.last_index;
     out->to_stored_term = pb.to_stored_term;

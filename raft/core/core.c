@@ -11,6 +11,7 @@
  * what truncation left of it. */
 #include "raft/core/core_internal.h"
 
+#include "base/mutant.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -562,6 +563,19 @@ size_t raft_core_entries(const struct raft_core *core, uint64_t from, uint64_t b
 uint64_t raft_core_term_at(const struct raft_core *core, uint64_t index)
 {
     return core__log_term_at(&core->log, index);
+}
+
+uint32_t raft_core_checksum_at(const struct raft_core *core, uint64_t index)
+{
+    return core__log_checksum_at(&core->log, index);
+}
+
+bool raft_core_forks_at(const struct raft_core *core, struct raft_position position,
+                        uint32_t checksum)
+{
+    uint32_t own = core__log_checksum_at(&core->log, position.index);
+    return own != 0 && checksum != 0 && own != checksum &&
+           core__log_term_at(&core->log, position.index) == position.term && !MUTANT(fork_unnoticed);
 }
 
 /* --- end of life; its beginning is in create.c --- */

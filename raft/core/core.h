@@ -60,6 +60,8 @@ struct raft_core_options {
      * earlier. A voter then counts these ticks as if they had followed the message, and stops
      * waiting for the leader that much too soon. Every lease is shorter by as much. */
     uint32_t late_ticks_max;
+    /* Messages have checksums once the membership has this level, because older versions refuse them. */
+    uint32_t checksum_level;
 };
 
 /* Sensible values for everything but id and seed: election_ticks 10, heartbeat_ticks 1, no leases. */
@@ -88,6 +90,9 @@ struct raft_core_state {
      * references. */
     const struct raft_entry *tail;
     size_t tail_count;
+    /* raft_entry_checksum of the newest entries, consecutive, ending at log_last; may be empty. */
+    const uint32_t *checksums;
+    size_t checksum_count;
 };
 
 /* gives *out. ERR_CORRUPT with a message in `why` (why_size bytes) when `state` contradicts itself. */
@@ -163,6 +168,10 @@ void raft_core_step_down(struct raft_core *core);
  * led this term: no other replica has counted its copies toward a commit. It may have lost entries of
  * the term, and appended others at their positions. */
 void raft_core_discard_uncommitted(struct raft_core *core);
+/* A peer has committed the entry with this position and checksum. If this log has another, uncommitted
+ * entry with the same index and term, becomes a follower, truncates the log there and returns true. */
+bool raft_core_discard_fork(struct raft_core *core, struct raft_position committed,
+                            uint32_t checksum);
 /* While `avoid` is set, the replica votes and replicates, but refuses leadership transfers and lets
  * several election timeouts pass before it campaigns. It must campaign eventually, because its log
  * may be the only one that can win. */
@@ -333,6 +342,11 @@ size_t raft_core_entries(const struct raft_core *core, uint64_t from, uint64_t b
 
 /* Term of an index between log_start and last, 0 when it is not known any more. */
 uint64_t raft_core_term_at(const struct raft_core *core, uint64_t index);
+/* The same for its raft_entry_checksum. */
+uint32_t raft_core_checksum_at(const struct raft_core *core, uint64_t index);
+/* Whether the log is known to have another entry with this index and term. */
+bool raft_core_forks_at(const struct raft_core *core, struct raft_position position,
+                        uint32_t checksum);
 
 /* The membership in force at `index` (log_start <= index <= last): for the maker of a snapshot and
  * for the log's base record when it is compacted. False when the index is outside. */

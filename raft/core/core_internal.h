@@ -20,6 +20,7 @@
 #define RAFT_CORE_CORE_INTERNAL_H
 
 #include "base/assert.h"
+#include "base/containers/array.h"
 #include "base/rng.h"
 #include "raft/core/core.h"
 
@@ -56,6 +57,7 @@ struct core_log {
     struct raft_position *runs;
     size_t run_count;
     size_t run_capacity;
+    ARRAY(uint32_t) checksums; /* consecutive, ending at last; none before start */
     struct raft_entry *slots; /* the cache is slots[head .. head + count) */
     size_t head;
     size_t count;
@@ -69,6 +71,9 @@ struct core_log {
 void core__log_init(struct core_log *log, struct raft_position start);
 void core__log_deinit(struct core_log *log);
 uint64_t core__log_term_at(const struct core_log *log, uint64_t index);
+uint32_t core__log_checksum_at(const struct core_log *log, uint64_t index); /* 0: unknown */
+/* For a log without checksums: `checksums` end at its last entry. */
+void core__log_set_checksums(struct core_log *log, const uint32_t *checksums, size_t count);
 /* First index of the run of equal terms that `index` (start < index <= last) is in. */
 uint64_t core__log_run_first(const struct core_log *log, uint64_t index);
 /* Last index <= at_most whose term is `term`; 0: none. */
@@ -233,6 +238,7 @@ struct core_incoming {
     bool chunk_waits; /* `chunk` is to go into the next write */
     uint64_t term;    /* of the leader that began it */
     struct raft_snapshot snapshot;
+    uint32_t checksum; /* of its last entry */
     uint64_t offset; /* next byte wanted; counts a chunk that waits or is being written */
     uint64_t chunk_offset;
     struct bytes chunk;
@@ -357,6 +363,7 @@ bool core__quorum_active(const struct raft_core *core, uint32_t ticks);
 
 /* replicate_leader.c */
 void core__leader_tick(struct raft_core *core);
+uint32_t core__checksum_to_send(const struct raft_core *core, uint64_t index);
 void core__leader_flush(struct raft_core *core); /* makes what is due to followers; at ready */
 void core__append_own(struct raft_core *core, enum raft_entry_kind kind, struct bytes data,
                       struct blob *owner);

@@ -135,6 +135,7 @@ static void load_log(struct raft_core *core, const struct raft_core_state *state
         core__log_push_run(log, run);
     }
     log->last = state->log_last;
+    core__log_set_checksums(log, state->checksums, state->checksum_count);
     log->durable = state->log_last.index;
     log->unwritten = state->log_last.index + 1;
     for (size_t i = 0; i < state->tail_count; i++) {

@@ -8,6 +8,7 @@
  * be handed out as one pointer. */
 #include "raft/core/core_internal.h"
 
+#include "base/crc32c.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -33,6 +34,7 @@ void core__log_deinit(struct core_log *log)
     unref_slots(log, log->head, log->count);
     free(log->slots);
     free(log->runs);
+    ARRAY_DEINIT(&log->checksums);
     *log = (struct core_log){.unwritten = 1};
 }
 
@@ -71,6 +73,37 @@ uint64_t core__log_term_at(const struct core_log *log, uint64_t index)
     size_t below = runs_up_to(log, index);
     ASSERT_CMP(below, >, 0);
     return log->runs[below - 1].term;
+}
+
+uint32_t raft_entry_checksum(struct bytes payload)
+{
+    size_t size = payload.size < RAFT_CHECKSUM_BYTES ? payload.size : RAFT_CHECKSUM_BYTES;
+    return (size == 0 ? 0 : crc32c_extend(0, payload.data, size)) | 1;
+}
+
+uint32_t core__log_checksum_at(const struct core_log *log, uint64_t index)
+{
+    bool known = index <= log->last.index && log->last.index - index < log->checksums.count;
+    return known ? log->checksums.items[log->checksums.count - 1 - (log->last.index - index)] : 0;
+}
+
+static void trim_checksums(struct core_log *log)
+{
+    uint64_t kept = log->last.index - log->start.index + 1;
+    if (log->checksums.count > kept) {
+        memmove(log->checksums.items, log->checksums.items + (log->checksums.count - kept),
+                kept * sizeof(uint32_t));
+        log->checksums.count = kept;
+    }
+}
+
+void core__log_set_checksums(struct core_log *log, const uint32_t *checksums, size_t count)
+{
+    ASSERT_CMP(log->checksums.count, ==, 0);
+    for (size_t i = 0; i < count; i++) {
+        ARRAY_PUSH(&log->checksums, checksums[i]);
+    }
+    trim_checksums(log);
 }
 
 uint64_t core__log_run_first(const struct core_log *log, uint64_t index)
@@ -142,6 +175,7 @@ void core__log_append(struct core_log *log, const struct raft_entry *entry)
         core__log_push_run(log, entry->position);
     }
     log->last = entry->position;
+    ARRAY_PUSH(&log->checksums, raft_entry_checksum(entry->data));
     core__log_cache(log, entry);
 }
 
@@ -153,6 +187,7 @@ void core__log_truncate(struct core_log *log, uint64_t from)
     size_t cached = cut < log->count ? (size_t)cut : log->count;
     unref_slots(log, log->head + log->count - cached, cached);
     log->count -= cached;
+    log->checksums.count -= cut < log->checksums.count ? (size_t)cut : log->checksums.count;
 
     uint64_t last = from - 1;
     log->last = (struct raft_position){last, core__log_term_at(log, last)};
@@ -177,6 +212,7 @@ void core__log_reset(struct core_log *log, struct raft_position position)
     log->head = 0;
     log->count = 0;
     log->run_count = 0;
+    log->checksums.count = 0;
     log->start = position;
     log->last = position;
     log->unwritten = position.index + 1;
@@ -204,6 +240,7 @@ void core__log_compact(struct core_log *log, uint64_t index)
         drop_front(log, (size_t)(index + 1 - first));
     }
     log->start = start;
+    trim_checksums(log);
     if (index == log->last.index) {
         log->run_count = 0;
         return;

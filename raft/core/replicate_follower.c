@@ -3,8 +3,8 @@
  * Appends may be lost, repeated and reordered. What keeps that harmless:
  *   1. everything up to `commit` is identical to the leader's log, so the part of an append that lies there is skipped
  *      unread, and nothing at or below `commit` is ever cut;
- *   2. an entry is cut only when the append holds another term at its index: an append that ends earlier than our log
- *      says nothing about the rest;
+ *   2. an entry is cut only when the append has another term or checksum at its index: an append that ends earlier than
+ *      our log says nothing about the rest;
  *   3. what an append lets us commit ends with its own last entry, whatever the leader's commit index: only up to
  *      there do we know the logs to be equal;
  *   4. an acceptance names exactly that last entry and leaves when it is durable. */
@@ -80,6 +80,20 @@ void raft_core_discard_uncommitted(struct raft_core *core)
     }
 }
 
+bool raft_core_discard_fork(struct raft_core *core, struct raft_position committed,
+                            uint32_t checksum)
+{
+    if (committed.index <= core->commit || core->incoming.installing ||
+        !raft_core_forks_at(core, committed, checksum)) {
+        return false;
+    }
+    if (core->state != RAFT_FOLLOWER) {
+        core__become_follower(core, core->term, 0);
+    }
+    truncate(core, committed.index);
+    return true;
+}
+
 /* Refuses with where the logs may agree: before our whole run of the conflicting term. */
 static void refuse(struct raft_core *core, const struct raft_message *message)
 {
@@ -96,7 +110,9 @@ static void refuse(struct raft_core *core, const struct raft_message *message)
     if (first <= core->commit) {
         first = core->commit + 1; /* committed entries match */
     }
-    reply->hint = (struct raft_position){first, core__log_term_at(&core->log, previous)};
+    /* If only the checksums differ, the leader must not skip to its last entry of that term. */
+    uint64_t term = core__log_term_at(&core->log, previous);
+    reply->hint = (struct raft_position){first, term != message->position.term ? term : 0};
 }
 
 void core__accept_up_to(struct raft_core *core, const struct raft_message *message, uint64_t index)
@@ -112,9 +128,10 @@ static bool take_entries(struct raft_core *core, const struct raft_message *mess
 {
     size_t first_new = 0;
     while (first_new < message->entry_count) {
-        struct raft_position position = message->entries[first_new].position;
-        if (position.index > core->commit &&
-            core__log_term_at(&core->log, position.index) != position.term) {
+        const struct raft_entry *entry = &message->entries[first_new];
+        if (entry->position.index > core->commit &&
+            (core__log_term_at(&core->log, entry->position.index) != entry->position.term ||
+             raft_core_forks_at(core, entry->position, raft_entry_checksum(entry->data)))) {
             break;
         }
         first_new++;
@@ -157,7 +174,8 @@ void core__on_append(struct raft_core *core, const struct raft_message *message)
     }
     if (previous > core->commit &&
         (previous > core->log.last.index ||
-         core__log_term_at(&core->log, previous) != message->position.term)) {
+         core__log_term_at(&core->log, previous) != message->position.term ||
+         raft_core_forks_at(core, message->position, message->checksum))) {
         refuse(core, message);
         return;
     }

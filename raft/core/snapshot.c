@@ -129,6 +129,7 @@ void core__snapshot_flush(struct raft_core *core, struct core_progress *progress
     }
     struct raft_message *message = core__send(core, RAFT_MSG_SNAPSHOT, progress->id);
     message->snapshot = &progress->snapshot->snapshot;
+    message->checksum = core__checksum_to_send(core, message->snapshot->position.index);
     message->chunk_offset = progress->chunk_offset;
     message->chunk_repeated = progress->chunk_overdue;
     progress->chunk_out = true;
@@ -262,7 +263,8 @@ static bool have_it(struct raft_core *core, const struct raft_message *message)
 {
     struct raft_position position = message->snapshot->position;
     if (position.index > core->commit) {
-        if (core__log_term_at(&core->log, position.index) != position.term) {
+        if (core__log_term_at(&core->log, position.index) != position.term ||
+            raft_core_forks_at(core, position, message->checksum)) {
             return false;
         }
         core__commit_to(core, position.index);
@@ -303,6 +305,7 @@ static bool settle_stream(struct raft_core *core, const struct raft_message *mes
     core__incoming_drop(core);
     incoming->active = true;
     incoming->snapshot = *snapshot;
+    incoming->checksum = message->checksum;
     incoming->term = message->term;
     TRACE(core, "snapshot.receiving index=%llu bytes=%llu",
           (unsigned long long)snapshot->position.index, (unsigned long long)snapshot->size_bytes);
@@ -382,6 +385,7 @@ void core__snapshot_installed(struct raft_core *core)
     ASSERT(incoming->installing);
     ASSERT_CMP(position.index, >, core->commit);
     core__log_reset(&core->log, position);
+    core__log_set_checksums(&core->log, &incoming->checksum, 1);
     core__writes_clamp(core, position.index);
     if (!MUTANT(snapshot_without_membership)) {
         core__members_reset(core, &incoming->snapshot.membership);

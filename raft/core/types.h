@@ -50,6 +50,12 @@ static inline size_t raft_entry_bytes(const struct raft_entry *entry)
     return entry->data.size + RAFT_ENTRY_OVERHEAD_BYTES;
 }
 
+/* A leader that is resumed from a memory snapshot may create a second entry with the same index and
+ * term. This checksum tells the two apart. It covers the start of the payload, which has the time of
+ * the proposal in microseconds. Never 0, which stands for an unknown checksum. */
+enum { RAFT_CHECKSUM_BYTES = 64 };
+uint32_t raft_entry_checksum(struct bytes payload);
+
 enum raft_role { RAFT_VOTER = 1, RAFT_LEARNER = 2 };
 
 struct raft_member {
@@ -129,6 +135,7 @@ struct raft_message {
      * accepted: the last entry known to match; rejected: the `previous` that was refused (so that a
      * stale rejection is recognised). */
     struct raft_position position;
+    uint32_t checksum; /* APPEND: of the entry at `position`; SNAPSHOT: of its last entry; 0: unknown */
     /* APPEND, HEARTBEAT: the leader's commit, for HEARTBEAT clamped to what this follower is known
      * to hold. */
     uint64_t commit;

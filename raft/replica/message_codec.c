@@ -15,7 +15,7 @@ enum {
     ENTRY_BYTES_MIN = 1 + 1 + 1,
     /* version, kind, fields, and the fixed and varint fields at their longest; entries, membership
      * and chunk are counted by their own size. */
-    HEAD_BYTES_MAX = 4 + VARINT_BYTES_MAX * 18 + 8 * 2 + CHECKSUM_BYTES,
+    HEAD_BYTES_MAX = 4 + VARINT_BYTES_MAX * 18 + 8 * 2 + 4 + CHECKSUM_BYTES,
 };
 
 enum message_field {
@@ -30,7 +30,8 @@ enum message_field {
     FIELD_SNAPSHOT_ID = 1 << 8,
     FIELD_OFFSET = 1 << 9,
     FIELD_CHUNK = 1 << 10,
-    FIELDS_ALL = (1 << 11) - 1,
+    FIELD_CHECKSUM = 1 << 11,
+    FIELDS_ALL = (1 << 12) - 1,
 };
 
 static bool is_zero(struct raft_position position)
@@ -52,6 +53,7 @@ static uint16_t fields_of(const struct raft_message *message)
     fields |= message->snapshot_id == 0 ? 0 : FIELD_SNAPSHOT_ID;
     fields |= message->chunk_offset == 0 ? 0 : FIELD_OFFSET;
     fields |= message->chunk.size == 0 ? 0 : FIELD_CHUNK;
+    fields |= message->checksum == 0 ? 0 : FIELD_CHECKSUM;
     return (uint16_t)fields;
 }
 
@@ -134,6 +136,9 @@ void message_encode(const struct raft_message *message, struct buf *out)
     }
     if (fields & FIELD_CHUNK) {
         put_sized(out, message->chunk);
+    }
+    if (fields & FIELD_CHECKSUM) {
+        put_u32(out, message->checksum);
     }
     put_u32(out, crc32c_extend(0, out->data + start, out->size - start));
 }
@@ -227,6 +232,9 @@ static int get_fields(struct reader *reader, unsigned fields, struct blob *owner
     if (fields & FIELD_CHUNK) {
         message->chunk = get_sized(reader, reader_left(reader));
         message->chunk_owner = owner;
+    }
+    if (fields & FIELD_CHECKSUM) {
+        message->checksum = get_u32(reader);
     }
     if (error == 0 && !reader_done(reader)) {
         error = ERR_PROTOCOL;

@@ -34,7 +34,8 @@ struct outbox_sender {
     uint64_t log_time_ms;
     uint16_t listen_port;
     char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
-    struct raft_position committed;       /* see replica_loss.c, as for the next two */
+    struct raft_position committed;       /* see replica_loss.c, as for the next three */
+    uint32_t committed_checksum;
     struct raft_position last;
     uint64_t loss_id;
     uint32_t peer_count;

@@ -355,6 +355,7 @@ static void take_ready(struct replica *replica)
     }
     raft_core_status(replica->core, &replica->status);
     replica->loss.has_known_leader = replica->loss.has_known_leader || replica->status.leader != 0;
+    replica->loss.has_ever_known_leader |= replica->loss.has_known_leader;
     if (replica->status.state == RAFT_LEADER) {
         replica->loss.led_term = replica->status.term;
     }

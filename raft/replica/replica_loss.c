@@ -15,7 +15,8 @@
  * A leader that is reverted with its memory continues in its term. It may append other entries at the
  * positions of the lost ones, so it compares the evidence with its commit index instead. A peer that
  * has more entries of that term than the leader is evidence too. Without evidence, the driver notices
- * that the connections are gone, and calls replica_abandon_term.
+ * that the connections are gone, and calls replica_abandon_term. If such entries survive all that, as
+ * when the leader restarts first, their checksums show that the logs *fork* (raft_entry_checksum).
  *
  * Peers forget this evidence when they restart. So in addition, no replica supports a candidate that
  * lacks an entry which any peer reports as committed. With intact disks, no such candidate could win.
@@ -95,6 +96,7 @@ void replica__loss_stamp(struct replica *replica)
     struct raft_progress progress[RAFT_MEMBERS_MAX];
     size_t progress_count = raft_core_progress(replica->core, progress);
     sender->committed = committed_up_to(replica, replica->status.durable);
+    sender->committed_checksum = raft_core_checksum_at(replica->core, sender->committed.index);
     sender->last = replica->status.last;
     sender->loss_id = replica->loss.id;
     for (uint32_t i = 0; i < replica->seen_count; i++) {
@@ -158,12 +160,17 @@ static bool forgot_own_entry(const struct replica *replica, struct raft_position
     return now.term == term;
 }
 
-static void discard_uncommitted(struct replica *replica)
+static void note_discarded(struct replica *replica)
 {
-    raft_core_discard_uncommitted(replica->core);
     raft_core_status(replica->core, &replica->status);
     /* By the next poll, the lost entries may be back at the positions that the proposals await. */
     replica__waiters_fail_lost(replica);
+}
+
+static void discard_uncommitted(struct replica *replica)
+{
+    raft_core_discard_uncommitted(replica->core);
+    note_discarded(replica);
 }
 
 static void note_loss(struct replica *replica, struct raft_position lost, uint64_t peer)
@@ -243,6 +250,12 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
     }
     if (forgot_own_commit(replica, stored)) {
         discard_uncommitted(replica);
+    }
+    /* A forked log that was read from disk must not win an election. Later, appends find a fork. */
+    if (!loss->has_ever_known_leader && !MUTANT(forked_log_is_elected) &&
+        raft_core_discard_fork(replica->core, committed, frame->committed_checksum)) {
+        note_discarded(replica);
+        advance(&stored, committed);
     }
     if (lacks(replica, stored)) {
         note_loss(replica, stored, frame->from);
@@ -348,20 +361,34 @@ static bool may_answer_candidate(const struct replica *replica, const struct msg
 
 /* ---- replication ---- */
 
-/* The core skips the part of an append that is committed here without comparing it. */
-static bool contradicts_commit(const struct replica *replica, const struct raft_message *append)
+/* Whether a leader of `term` has an entry that must not replace this replica's: because that one is
+ * committed, or because the same leader has sent it before it was reverted. */
+static bool contradicts_entry(const struct replica *replica, uint64_t term,
+                              struct raft_position theirs, uint32_t checksum)
 {
-    uint64_t previous = append->position.index;
-    uint64_t commit = replica->status.commit;
-    if (append->term < replica->status.term || previous > commit) {
+    bool is_committed = theirs.index <= replica->status.commit;
+    uint64_t own_term = raft_core_term_at(replica->core, theirs.index);
+    if (own_term != theirs.term) {
+        return own_term != 0 && is_committed;
+    }
+    return (is_committed || theirs.term == term) &&
+           raft_core_forks_at(replica->core, theirs, checksum);
+}
+
+/* The core skips the part of an append that is committed here without comparing it. */
+static bool contradicts_log(const struct replica *replica, const struct raft_message *append)
+{
+    if (append->term < replica->status.term) {
         return false;
     }
-    uint64_t overlap =
-        commit - previous < append->entry_count ? commit - previous : append->entry_count;
-    struct raft_position theirs =
-        overlap == 0 ? append->position : append->entries[overlap - 1].position;
-    uint64_t term = raft_core_term_at(replica->core, theirs.index);
-    return term != 0 && term != theirs.term;
+    bool contradicts = contradicts_entry(replica, append->term, append->position, append->checksum);
+    for (size_t i = 0; i < append->entry_count && !contradicts &&
+                       append->entries[i].position.index <= replica->status.last.index;
+         i++) {
+        contradicts = contradicts_entry(replica, append->term, append->entries[i].position,
+                                        raft_entry_checksum(append->entries[i].data));
+    }
+    return contradicts;
 }
 
 /* A follower answers an append below its commit index with its last committed entry. */
@@ -407,7 +434,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     case RAFT_MSG_TIMEOUT_NOW:
         return loss->id == 0;
     case RAFT_MSG_APPEND:
-        if (contradicts_commit(replica, message) && !MUTANT(diverged_replica_follows)) {
+        if (contradicts_log(replica, message) && !MUTANT(diverged_replica_follows)) {
             note_divergence(replica, message);
             return false;
         }

@@ -397,6 +397,7 @@ static struct raft_core_options core_options(struct replica *replica)
         options->append_bytes_max != 0 ? options->append_bytes_max : core.append_bytes_max;
     core.lease_reads = options->lease_reads;
     core.late_ticks_max = REPLICA_LATE_TICKS(options->election_ticks);
+    core.checksum_level = NODE_LEVEL_V0_4;
     return core;
 }
 
@@ -419,6 +420,8 @@ static int start_core(struct recovery *r)
         .applied = replica->sm.ops->applied(replica->sm.sm).index,
         .tail = r->log.tail,
         .tail_count = r->log.tail_count,
+        .checksums = r->log.checksums,
+        .checksum_count = r->log.checksum_count,
     };
     if (state->hard_state.commit < state->applied) {
         state->hard_state.commit = state->applied; /* what was applied was committed */
@@ -463,6 +466,7 @@ int replica__recover(struct replica *replica, const struct replica_options *opti
     r->wal_options = wal_options_default();
     r->wal_options.segment_bytes = options->segment_bytes;
     r->wal_options.prewrite = options->prewrite_segments;
+    r->wal_options.entry_checksum = attached_log_checksum;
     uint64_t free_at_once = options->flush_log_bytes / options->segment_bytes + 1;
     r->wal_options.recycled_max = free_at_once > REPLICA_LOG_RECYCLED_MAX ? REPLICA_LOG_RECYCLED_MAX
                                   : free_at_once < r->wal_options.spare_segments

@@ -34,7 +34,11 @@ struct wal_options {
     /* For the segments' salts; 0: from the system. A simulator must give another seed at every
      * open, because a salt that comes twice does not protect. */
     uint64_t seed;
+    /* For wal_recovery.checksums; NULL: there are none. The entry's data is cut off after
+     * WAL_CHECKSUM_INPUT_BYTES. */
+    uint32_t (*entry_checksum)(const struct raft_entry *entry);
 };
+enum { WAL_CHECKSUM_INPUT_BYTES = 2 * RAFT_CHECKSUM_BYTES };
 struct wal_options wal_options_default(void);
 
 /* What the log held when it was opened: what raft_core_create needs. The caller's; free with
@@ -53,6 +57,9 @@ struct wal_recovery {
     /* The newest entries, at most tail_bytes_max, consecutive up to last. */
     struct raft_entry *tail;
     size_t tail_count;
+    /* Of all entries from base (if it is still stored) or earlier, consecutive up to last. */
+    uint32_t *checksums;
+    size_t checksum_count;
     /* > 0: a torn tail was cut (physically, before anything is appended). */
     uint64_t torn_bytes_cut;
 };

@@ -3,6 +3,7 @@
 #define RAFT_WAL_WAL_INTERNAL_H
 
 #include "base/rng.h"
+#include "base/containers/array.h"
 #include "raft/wal/wal.h"
 #include "raft/wal/wal_format.h"
 #include "raft/wal/wal_index.h"
@@ -159,6 +160,8 @@ struct wal_replay {
     size_t tail_end;
     size_t tail_capacity;
     uint64_t tail_bytes;
+    uint32_t (*entry_checksum)(const struct raft_entry *entry); /* as in wal_options */
+    ARRAY(uint32_t) checksums;                                  /* consecutive, ending at last */
     const char *what; /* why the last step failed with ERR_CORRUPT */
     uint64_t bad_at;
 };

@@ -245,6 +245,9 @@ static int wal_opening_tell(struct wal_opening *opening, bool fresh, struct wal_
     out->memberships = replay->memberships;
     out->membership_count = replay->membership_count;
     replay->memberships = NULL;
+    out->checksums = replay->checksums.items;
+    out->checksum_count = replay->checksums.count;
+    replay->checksums.items = NULL;
     size_t tail_count = replay->tail_end - replay->tail_head;
     if (tail_count == 0) {
         return 0;
@@ -319,6 +322,7 @@ void wal_recovery_free(struct wal_recovery *recovery)
 {
     free(recovery->term_runs);
     free(recovery->memberships);
+    free(recovery->checksums);
     wal_entries_free(recovery->tail, recovery->tail_count);
     *recovery = (struct wal_recovery){0};
 }

@@ -309,6 +309,7 @@ int wal__opening_log(struct wal_opening *opening, const struct wal_base *base,
     struct wal *wal = opening->wal;
     wal__replay_init(&opening->replay, base, &wal->index, tail_bytes_max,
                      wal->segments[0]->header.start);
+    opening->replay.entry_checksum = wal->options.entry_checksum;
     for (size_t i = 0; i < wal->segment_count; i++) {
         struct wal_segment *segment = wal->segments[i];
         int error = i + 1 < wal->segment_count

@@ -29,6 +29,7 @@ void wal__replay_deinit(struct wal_replay *replay)
 {
     free(replay->memberships);
     free(replay->tail_sizes);
+    ARRAY_DEINIT(&replay->checksums);
     replay->memberships = NULL;
     replay->tail_sizes = NULL;
 }
@@ -98,6 +99,8 @@ static int wal_replay_truncate(struct wal_replay *replay, uint64_t from, uint64_
     if (from <= base) {
         replay->base_term = 0; /* until the entry comes again */
     }
+    uint64_t cut = replay->last.index + 1 - from;
+    replay->checksums.count -= cut < replay->checksums.count ? cut : replay->checksums.count;
     replay->last.index = from - 1;
     replay->last.term = from - 1 > base ? wal_index_term_at(index, from - 1) : 0;
     return 0;
@@ -128,6 +131,20 @@ static int wal_replay_membership(struct wal_replay *replay, struct wal_stream *s
     membership->position = (struct raft_position){header->index, header->term};
     replay->membership_count++;
     return 0;
+}
+
+static int wal_replay_checksum(struct wal_replay *replay, struct wal_stream *stream,
+                               const struct wal_record_header *header, uint64_t at)
+{
+    struct raft_entry entry = {.kind = (enum raft_entry_kind)header->kind};
+    entry.data.size = header->payload_bytes < WAL_CHECKSUM_INPUT_BYTES ? header->payload_bytes
+                                                                       : WAL_CHECKSUM_INPUT_BYTES;
+    int error =
+        wal__stream_view(stream, at + WAL_RECORD_HEADER_BYTES, entry.data.size, &entry.data.data);
+    if (error == 0) {
+        ARRAY_PUSH(&replay->checksums, replay->entry_checksum(&entry));
+    }
+    return error;
 }
 
 static int wal_replay_entry(struct wal_replay *replay, struct wal_stream *stream,
@@ -187,6 +204,9 @@ int wal__replay_group(struct wal_replay *replay, struct wal_stream *stream,
         switch (header.type) {
         case WAL_RECORD_ENTRY:
             error = wal_replay_entry(replay, stream, &header, segment->sequence, at);
+            if (error == 0 && replay->entry_checksum != NULL) {
+                error = wal_replay_checksum(replay, stream, &header, at);
+            }
             break;
         case WAL_RECORD_TRUNCATE:
             error = MUTANT(wal_truncation_not_replayed)

@@ -741,6 +741,7 @@ static void fill_frame(void *message, struct rng *rng)
     frame->refused_echo = number(rng);
     frame->committed_term = number(rng);
     frame->committed_index = number(rng);
+    frame->committed_checksum = (uint32_t)number(rng);
     frame->last_term = number(rng);
     frame->last_index = number(rng);
     frame->to_stored_term = number(rng);

@@ -156,6 +156,12 @@ struct bytes attached_log_head(const struct raft_entry *entry)
     return is_stub(entry) ? stub_of(entry).head : entry->data;
 }
 
+uint32_t attached_log_checksum(const struct raft_entry *entry)
+{
+    struct bytes head = attached_log_head(entry);
+    return is_stub(entry) && head.size < RAFT_CHECKSUM_BYTES ? 0 : raft_entry_checksum(head);
+}
+
 /* Makes a stub the entry that it stands for. */
 static int attach(const struct attached_log *log, struct raft_entry *entry)
 {

@@ -36,6 +36,8 @@ int attached_log_read(const struct attached_log *log, uint64_t from, uint64_t to
                       uint64_t bytes_max, struct raft_entry **entries, size_t *count) MUST_USE;
 /* Of an entry as the wal itself gives it: the beginning of its payload, with its time. */
 struct bytes attached_log_head(const struct raft_entry *entry);
+/* For wal_options.entry_checksum: that of the whole entry, or 0 if the attachment begins too early. */
+uint32_t attached_log_checksum(const struct raft_entry *entry);
 /* After wal_open: leaves of the tail what is behind the last entry with an attachment. */
 void attached_log_cut_tail(struct wal_recovery *recovery);
 /* After wal_open, wal_compact and wal_reset: removes the files that no entry can need any more. */

@@ -63,6 +63,7 @@ static void open_log(struct fixture *fixture)
     options.segment_bytes = 64 * 1024;
     options.prewrite = false;
     options.seed = ++fixture->opened;
+    options.entry_checksum = attached_log_checksum;
     fixture->log = (struct attached_log){.vfs = fake_vfs_vfs(fixture->disk),
                                          .dir = DIR,
                                          .sm = &machine,
@@ -211,6 +212,26 @@ static void test_time_of_an_entry_is_known_without_its_file(void **state)
     end(&fixture);
 }
 
+/* The head of these attached entries is too short, and a wrong checksum would look like a fork. */
+static void test_recovered_checksums_are_those_of_the_whole_entries_or_unknown(void **state)
+{
+    (void)state;
+    struct fixture fixture;
+    begin(&fixture, 1);
+    assert_int_equal(write_entries(&fixture, (struct raft_position){1, 1}, 9), 0);
+    assert_int_equal(write_entries(&fixture, (struct raft_position){5, 2}, 3), 0);
+    close_log(&fixture);
+    open_log(&fixture);
+    assert_int_equal(fixture.found.checksum_count, 7);
+    for (uint64_t index = 1; index <= 7; index++) {
+        struct raft_entry entry = entry_at((struct raft_position){index, index < 5 ? 1 : 2});
+        assert_int_equal(fixture.found.checksums[index - 1],
+                         has_attachment(index) ? 0 : raft_entry_checksum(entry.data));
+        blob_unref(entry.owner);
+    }
+    end(&fixture);
+}
+
 static void test_files_go_with_the_beginning_of_the_log(void **state)
 {
     (void)state;
@@ -303,6 +324,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_attached_bytes_are_on_the_disk_once_and_come_back),
         cmocka_unit_test(test_time_of_an_entry_is_known_without_its_file),
+        cmocka_unit_test(test_recovered_checksums_are_those_of_the_whole_entries_or_unknown),
         cmocka_unit_test(test_files_go_with_the_beginning_of_the_log),
         cmocka_unit_test(test_file_that_is_changed_cut_or_gone_is_damage),
         cmocka_unit_test(test_power_loss_at_any_step_leaves_a_whole_log),

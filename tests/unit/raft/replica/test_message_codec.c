@@ -53,6 +53,7 @@ static void samples_init(struct samples *s)
         {.kind = RAFT_MSG_APPEND,
          .term = 9,
          .position = {40, 6},
+         .checksum = 0xc0ffee01,
          .commit = 39,
          .read_round = 300,
          .entries = s->entries,
@@ -111,6 +112,7 @@ static void assert_message_equal(const struct raft_message *a, const struct raft
     assert_true(a->to == b->to);
     assert_true(a->term == b->term);
     assert_position_equal(a->position, b->position);
+    assert_int_equal(a->checksum, b->checksum);
     assert_true(a->commit == b->commit);
     assert_int_equal(a->reject, b->reject);
     assert_int_equal(a->leader_transfer, b->leader_transfer);
