@@ -724,6 +724,7 @@ struct msg_frame {
     uint32_t committed_checksum;
     uint64_t last_term;
     uint64_t last_index;
+    uint32_t last_checksum;
     uint64_t to_stored_term;
     uint64_t to_stored_index;
     uint64_t loss_id;

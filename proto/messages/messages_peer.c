@@ -51,6 +51,7 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.committed_checksum = message->committed_checksum;
     pb.last_term = message->last_term;
     pb.last_index = message->last_index;
+    pb.last_checksum = message->last_checksum;
     pb.to_stored_term = message->to_stored_term;
     pb.to_stored_index = message->to_stored_index;
     pb.loss_id = message->loss_id;
@@ -169,6 +170,7 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->committed_checksum = pb.committed_checksum;
     out->last_term = pb.last_term;
     out->last_index = pb.last_index;
+    out->last_checksum = pb.last_checksum;
     out->to_stored_term = pb.to_stored_term;
     out->to_stored_index = pb.to_stored_index;
     out->loss_id = pb.loss_id;

@@ -168,9 +168,9 @@ void raft_core_step_down(struct raft_core *core);
  * led this term: no other replica has counted its copies toward a commit. It may have lost entries of
  * the term, and appended others at their positions. */
 void raft_core_discard_uncommitted(struct raft_core *core);
-/* A peer has committed the entry with this position and checksum. If this log has another, uncommitted
+/* The entry with this position and checksum takes precedence. If this log has another, uncommitted
  * entry with the same index and term, becomes a follower, truncates the log there and returns true. */
-bool raft_core_discard_fork(struct raft_core *core, struct raft_position committed,
+bool raft_core_discard_fork(struct raft_core *core, struct raft_position position,
                             uint32_t checksum);
 /* While `avoid` is set, the replica votes and replicates, but refuses leadership transfers and lets
  * several election timeouts pass before it campaigns. It must campaign eventually, because its log

@@ -75,10 +75,11 @@ uint64_t core__log_term_at(const struct core_log *log, uint64_t index)
     return log->runs[below - 1].term;
 }
 
-uint32_t raft_entry_checksum(struct bytes payload)
+uint32_t raft_entry_checksum(const struct raft_entry *entry)
 {
-    size_t size = payload.size < RAFT_CHECKSUM_BYTES ? payload.size : RAFT_CHECKSUM_BYTES;
-    return (size == 0 ? 0 : crc32c_extend(0, payload.data, size)) | 1;
+    bool is_whole = entry->kind != RAFT_ENTRY_COMMAND || entry->data.size < RAFT_CHECKSUM_BYTES;
+    size_t size = is_whole ? entry->data.size : RAFT_CHECKSUM_BYTES;
+    return (size == 0 ? 0 : crc32c_extend(0, entry->data.data, size)) | 1;
 }
 
 uint32_t core__log_checksum_at(const struct core_log *log, uint64_t index)
@@ -175,7 +176,7 @@ void core__log_append(struct core_log *log, const struct raft_entry *entry)
         core__log_push_run(log, entry->position);
     }
     log->last = entry->position;
-    ARRAY_PUSH(&log->checksums, raft_entry_checksum(entry->data));
+    ARRAY_PUSH(&log->checksums, raft_entry_checksum(entry));
     core__log_cache(log, entry);
 }
 

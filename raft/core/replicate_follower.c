@@ -80,17 +80,17 @@ void raft_core_discard_uncommitted(struct raft_core *core)
     }
 }
 
-bool raft_core_discard_fork(struct raft_core *core, struct raft_position committed,
+bool raft_core_discard_fork(struct raft_core *core, struct raft_position position,
                             uint32_t checksum)
 {
-    if (committed.index <= core->commit || core->incoming.installing ||
-        !raft_core_forks_at(core, committed, checksum)) {
+    if (position.index <= core->commit || core->incoming.installing ||
+        !raft_core_forks_at(core, position, checksum)) {
         return false;
     }
     if (core->state != RAFT_FOLLOWER) {
         core__become_follower(core, core->term, 0);
     }
-    truncate(core, committed.index);
+    truncate(core, position.index);
     return true;
 }
 
@@ -131,7 +131,7 @@ static bool take_entries(struct raft_core *core, const struct raft_message *mess
         const struct raft_entry *entry = &message->entries[first_new];
         if (entry->position.index > core->commit &&
             (core__log_term_at(&core->log, entry->position.index) != entry->position.term ||
-             raft_core_forks_at(core, entry->position, raft_entry_checksum(entry->data)))) {
+             raft_core_forks_at(core, entry->position, raft_entry_checksum(entry)))) {
             break;
         }
         first_new++;

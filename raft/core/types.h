@@ -51,10 +51,10 @@ static inline size_t raft_entry_bytes(const struct raft_entry *entry)
 }
 
 /* A leader that is resumed from a memory snapshot may create a second entry with the same index and
- * term. This checksum tells the two apart. It covers the start of the payload, which has the time of
- * the proposal in microseconds. Never 0, which stands for an unknown checksum. */
+ * term. This checksum tells the two apart. It covers a whole membership, or the start of a
+ * command, which has the time of the proposal in microseconds. Never 0, which stands for unknown. */
 enum { RAFT_CHECKSUM_BYTES = 64 };
-uint32_t raft_entry_checksum(struct bytes payload);
+uint32_t raft_entry_checksum(const struct raft_entry *entry);
 
 enum raft_role { RAFT_VOTER = 1, RAFT_LEARNER = 2 };
 

@@ -15,7 +15,7 @@
 _Static_assert(NODE_COMMAND_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX,
                "the largest entry fits a frame of its own");
 
-enum { SENDER_BYTES_MAX = 448 }; /* what a frame says besides its messages */
+enum { SENDER_BYTES_MAX = 456 }; /* what a frame says besides its messages */
 
 void outbox_init(struct outbox *outbox)
 {
@@ -133,6 +133,7 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.committed_checksum = sender->committed_checksum;
         about.last_term = sender->last.term;
         about.last_index = sender->last.index;
+        about.last_checksum = sender->last_checksum;
         about.loss_id = sender->loss_id;
         struct outbox_peer receiver = peer_of(sender, frame->peer);
         about.to_incarnation = receiver.incarnation;

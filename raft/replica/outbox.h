@@ -34,9 +34,10 @@ struct outbox_sender {
     uint64_t log_time_ms;
     uint16_t listen_port;
     char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
-    struct raft_position committed;       /* see replica_loss.c, as for the next three */
+    struct raft_position committed;       /* see replica_loss.c, as for the next four */
     uint32_t committed_checksum;
     struct raft_position last;
+    uint32_t last_checksum;
     uint64_t loss_id;
     uint32_t peer_count;
     struct outbox_peer peers[2 * RAFT_MEMBERS_MAX];

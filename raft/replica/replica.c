@@ -354,11 +354,7 @@ static void take_ready(struct replica *replica)
         raft_core_accept(replica->core);
     }
     raft_core_status(replica->core, &replica->status);
-    replica->loss.has_known_leader = replica->loss.has_known_leader || replica->status.leader != 0;
-    replica->loss.has_ever_known_leader |= replica->loss.has_known_leader;
-    if (replica->status.state == RAFT_LEADER) {
-        replica->loss.led_term = replica->status.term;
-    }
+    replica__loss_note_role(replica);
 }
 
 static void send_frame(void *context, uint64_t peer, struct buf *frame, enum frame_kind kind)

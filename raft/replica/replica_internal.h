@@ -139,6 +139,7 @@ struct entry_loss {
     uint64_t diverged_leader;
     struct raft_position abandoned; /* where the log ended before replica_abandon_term */
     uint64_t led_term;     /* the last in which this process was the leader; 0: none */
+    uint64_t led_before_start; /* the same for earlier processes */
     uint64_t heard_tick;   /* when the last frame came from any peer */
     uint64_t joined_tick;  /* when its last isolation ended; 0: the start of this process */
     bool has_known_leader; /* since joined_tick */
@@ -392,8 +393,9 @@ enum node_attention replica__attention(const struct replica *replica, uint64_t *
 void replica__heal_tick(struct replica *replica);
 
 /* replica_loss.c */
-/* Reads the loss marker. Before any worker runs. */
+/* Reads the loss markers. Before any worker runs. */
 int replica__loss_recover(struct replica *replica);
+void replica__loss_note_role(struct replica *replica); /* after the status was refreshed */
 /* Takes the evidence in a frame that counts, before its messages. `seen` is its sender. */
 void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
                            struct peer_seen *seen);
@@ -403,7 +405,6 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
 /* Puts the current evidence into `sender`. */
 void replica__loss_stamp(struct replica *replica);
 void replica__loss_tick(struct replica *replica);
-/* A connection to `peer` has failed, so elections do not wait long for its report. */
 
 /* replica_lag.c */
 uint64_t replica__group_commit(const struct replica *replica);

@@ -35,6 +35,7 @@
 #include "raft/replica/storage/loss_marker.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 
 /* In election timeouts. */
 enum {
@@ -69,13 +70,65 @@ static uint64_t new_loss_id(struct replica *replica)
 
 int replica__loss_recover(struct replica *replica)
 {
-    int error =
-        loss_marker_load(replica->env.vfs, replica->dir, &replica->identity, &replica->loss.lost);
+    int error = loss_marker_load(replica->env.vfs, replica->dir, LOSS_MARKER_LOST,
+                                 &replica->identity, &replica->loss.lost);
     if (error == 0 && !MUTANT(loss_forgotten_at_restart)) {
         replica->loss.id = new_loss_id(replica);
         replica->persist.has_loss_marker = true;
     }
+    if (error == 0 || error == ERR_NOT_FOUND) {
+        struct raft_position led;
+        error = loss_marker_load(replica->env.vfs, replica->dir, LOSS_MARKER_LED,
+                                 &replica->identity, &led);
+        replica->loss.led_before_start = led.term;
+    }
     return error == ERR_NOT_FOUND ? 0 : error;
+}
+
+struct led_job {
+    struct replica_job base;
+    struct identity identity;
+    struct raft_position last;
+};
+
+/* The vfs logs a failure. It must not stop a leader whose disk is full. */
+static void led_run(struct replica_job *base)
+{
+    const struct led_job *job = (const struct led_job *)base;
+    const struct replica *replica = base->replica;
+    int error = loss_marker_store(replica->env.vfs, replica->dir, LOSS_MARKER_LED, &job->identity,
+                                  job->last);
+    (void)error;
+}
+
+static void led_done(struct replica_job *job)
+{
+    (void)job;
+}
+
+static void led_release(struct replica_job *job)
+{
+    free(job);
+}
+
+void replica__loss_note_role(struct replica *replica)
+{
+    static const struct replica_job_ops ops = {
+        .run = led_run, .done = led_done, .release = led_release};
+    struct entry_loss *loss = &replica->loss;
+    const struct raft_status *status = &replica->status;
+    if (status->leader != 0) {
+        loss->has_known_leader = true;
+        loss->has_ever_known_leader = true;
+    }
+    if (status->state == RAFT_LEADER && loss->led_term != status->term) {
+        loss->led_term = status->term;
+        struct led_job *job = mem_alloc(sizeof(*job));
+        replica__job_init(&job->base, replica, REPLICA_BACKGROUND, "led-term", &ops);
+        job->identity = replica->identity;
+        job->last = status->last;
+        replica__submit(replica, &job->base);
+    }
 }
 
 /* ---- evidence ---- */
@@ -98,6 +151,7 @@ void replica__loss_stamp(struct replica *replica)
     sender->committed = committed_up_to(replica, replica->status.durable);
     sender->committed_checksum = raft_core_checksum_at(replica->core, sender->committed.index);
     sender->last = replica->status.last;
+    sender->last_checksum = raft_core_checksum_at(replica->core, sender->last.index);
     sender->loss_id = replica->loss.id;
     for (uint32_t i = 0; i < replica->seen_count; i++) {
         struct peer_seen *seen = &replica->seen[i];
@@ -171,6 +225,26 @@ static void discard_uncommitted(struct replica *replica)
 {
     raft_core_discard_uncommitted(replica->core);
     note_discarded(replica);
+}
+
+/* A forked log that was read from disk must not win an election; later, appends find a fork. It yields
+ * to a committed entry. The former leader of a term yields to any entry of that term, because it has
+ * sent that entry before it was reverted. Returns the entry that this replica lacks, or zero. */
+static struct raft_position discard_fork(struct replica *replica, const struct msg_frame *frame)
+{
+    const struct raft_position committed = {frame->committed_index, frame->committed_term};
+    const struct raft_position last = {frame->last_index, frame->last_term};
+    if (replica->loss.has_ever_known_leader) {
+        return (struct raft_position){0};
+    }
+    bool has_led = last.term == replica->loss.led_before_start &&
+                   last.term == replica->status.term && !MUTANT(former_leader_keeps_its_fork);
+    bool at_last = has_led && raft_core_discard_fork(replica->core, last, frame->last_checksum);
+    bool at_commit = raft_core_discard_fork(replica->core, committed, frame->committed_checksum);
+    if (at_last || at_commit) {
+        note_discarded(replica);
+    }
+    return at_last ? last : at_commit ? committed : (struct raft_position){0};
 }
 
 static void note_loss(struct replica *replica, struct raft_position lost, uint64_t peer)
@@ -251,12 +325,7 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
     if (forgot_own_commit(replica, stored)) {
         discard_uncommitted(replica);
     }
-    /* A forked log that was read from disk must not win an election. Later, appends find a fork. */
-    if (!loss->has_ever_known_leader && !MUTANT(forked_log_is_elected) &&
-        raft_core_discard_fork(replica->core, committed, frame->committed_checksum)) {
-        note_discarded(replica);
-        advance(&stored, committed);
-    }
+    advance(&stored, discard_fork(replica, frame));
     if (lacks(replica, stored)) {
         note_loss(replica, stored, frame->from);
     }
@@ -386,7 +455,7 @@ static bool contradicts_log(const struct replica *replica, const struct raft_mes
                        append->entries[i].position.index <= replica->status.last.index;
          i++) {
         contradicts = contradicts_entry(replica, append->term, append->entries[i].position,
-                                        raft_entry_checksum(append->entries[i].data));
+                                        raft_entry_checksum(&append->entries[i]));
     }
     return contradicts;
 }

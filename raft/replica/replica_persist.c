@@ -236,7 +236,7 @@ static int run_install(struct replica *replica, struct persist_job *job)
     struct persist_worker *worker = &replica->persist;
     const struct raft_snapshot *snapshot = job->install;
     if (MUTANT(log_reset_before_snapshot) &&
-        wal_reset(worker->wal, snapshot->position, &snapshot->membership, false) != 0) {
+        wal_reset(worker->wal, snapshot->position, &snapshot->membership) != 0) {
         return ERR_IO;
     }
     int error = snapshot_staging_finish(&worker->staging, snapshot, &job->ready_path);
@@ -255,7 +255,7 @@ static int run_install(struct replica *replica, struct persist_job *job)
     if (error == 0) {
         error = MUTANT(log_kept_after_snapshot)
                     ? 0
-                    : wal_reset(worker->wal, snapshot->position, &snapshot->membership, false);
+                    : wal_reset(worker->wal, snapshot->position, &snapshot->membership);
         worker->unsynced = false; /* a reset is durable and nothing older is left */
     }
     const struct attached_log log = replica__log(replica);
@@ -354,9 +354,10 @@ static bool run_identity(struct replica *replica, struct persist_job *job)
     memcpy(stored->peers, job->peers, sizeof(stored->peers));
     int error = identity_store(replica->env.vfs, replica->dir, stored);
     if (error == 0 && job->has_lost_entries) {
-        error = loss_marker_store(replica->env.vfs, replica->dir, stored, job->lost);
+        error = loss_marker_store(replica->env.vfs, replica->dir, LOSS_MARKER_LOST, stored,
+                                  job->lost);
     } else if (error == 0 && replica->persist.has_loss_marker) {
-        error = loss_marker_remove(replica->env.vfs, replica->dir);
+        error = loss_marker_remove(replica->env.vfs, replica->dir, LOSS_MARKER_LOST);
     }
     replica->persist.has_loss_marker = job->has_lost_entries;
     if (error != 0) {
@@ -370,7 +371,7 @@ static bool run_identity(struct replica *replica, struct persist_job *job)
 static bool run_found(struct replica *replica, struct persist_job *job)
 {
     struct persist_worker *worker = &replica->persist;
-    int error = wal_reset(worker->wal, (struct raft_position){0, 0}, &job->first_members, false);
+    int error = wal_reset(worker->wal, (struct raft_position){0, 0}, &job->first_members);
     worker->unsynced = false;
     if (error == 0) {
         worker->stored.foundation = job->first_members.foundation;

@@ -2,7 +2,8 @@
  * Blocks on the disk; runs in replica_create, before any worker.
  *
  *     <dir>/identity       written last on the first start: where it is, the log was complete once
- *     <dir>/lost-entries   see loss_marker.h
+ *     <dir>/lost-entries   see loss_marker.h, also for the next
+ *     <dir>/led-term
  *     <dir>/wal/           the log
  *     <dir>/snapshot/      see snapshot_store.h
  *
@@ -14,9 +15,7 @@
  *   no identity, log with something in it  damage: the identity was lost
  *   identity, no log                       damage: the log was lost, and with it votes and entries
  *                                          we promised
- *   ready snapshot after the log's base    the reset did not happen: do it (what follows the
- *                                          snapshot's position in the log, if it agrees there, is
- *                                          kept), then restore
+ *   ready snapshot after the log's base    the reset did not happen: do it, then restore
  *   ready snapshot after what is applied   restore it
  *   ready snapshot otherwise               it was restored; delete it
  *   log begins after what is applied       damage: the state machine lost what it had made durable
@@ -241,7 +240,7 @@ static int reset_log(struct recovery *r)
         error = identity_store(replica->env.vfs, replica->dir, &replica->identity);
     }
     if (error == 0) {
-        error = wal_reset(replica->persist.wal, snapshot->position, &snapshot->membership, true);
+        error = wal_reset(replica->persist.wal, snapshot->position, &snapshot->membership);
     }
     if (error != 0) {
         return complain(r, error, "cannot begin the log after the staged snapshot",
@@ -324,7 +323,7 @@ static int recover_loss(struct recovery *r)
 {
     int error = replica__loss_recover(r->replica);
     return error == 0 ? 0
-                      : complain(r, error, "cannot read the file `lost-entries`", err_text(error));
+                      : complain(r, error, "cannot read the file `lost-entries` or `led-term`", err_text(error));
 }
 
 static int sweep_attachments(struct recovery *r)

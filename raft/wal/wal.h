@@ -35,10 +35,10 @@ struct wal_options {
      * open, because a salt that comes twice does not protect. */
     uint64_t seed;
     /* For wal_recovery.checksums; NULL: there are none. The entry's data is cut off after
-     * WAL_CHECKSUM_INPUT_BYTES. */
+     * WAL_CHECKSUM_INPUT_BYTES, which is more than any membership. */
     uint32_t (*entry_checksum)(const struct raft_entry *entry);
 };
-enum { WAL_CHECKSUM_INPUT_BYTES = 2 * RAFT_CHECKSUM_BYTES };
+enum { WAL_CHECKSUM_INPUT_BYTES = sizeof(struct raft_membership) };
 struct wal_options wal_options_default(void);
 
 /* What the log held when it was opened: what raft_core_create needs. The caller's; free with
@@ -99,10 +99,9 @@ int wal_mark(struct wal *wal) MUST_USE;
 int wal_prepare_spares(struct wal *wal) MUST_USE;
 
 /* Forgets everything and starts after `position`, because a snapshot was installed; durable and
- * atomic. With keep_suffix, entries after `position` are kept if the log has a matching entry at
- * `position`. */
+ * atomic. */
 int wal_reset(struct wal *wal, struct raft_position position,
-              const struct raft_membership *membership, bool keep_suffix) MUST_USE;
+              const struct raft_membership *membership) MUST_USE;
 
 /* Entries up to `base.index` may go: whole segments below it are recycled; the new base and the
  * membership in force there are made durable first. */

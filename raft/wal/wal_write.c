@@ -473,15 +473,14 @@ static int wal_reset_all(struct wal *wal, struct raft_position position,
 }
 
 int wal_reset(struct wal *wal, struct raft_position position,
-              const struct raft_membership *membership, bool keep_suffix)
+              const struct raft_membership *membership)
 {
     int error = wal__failed(wal);
     if (error != 0) {
         return error;
     }
-    bool held = wal_index_term_at(&wal->index, position.index) == position.term &&
-                position.index >= wal->index.base.index && position.index <= wal->index.last.index;
-    if ((keep_suffix || MUTANT(wal_reset_keeps_suffix)) && held) {
+    if (MUTANT(wal_reset_keeps_suffix) &&
+        wal_index_term_at(&wal->index, position.index) == position.term) {
         return wal_compact(wal, position, membership);
     }
     error = wal_reset_all(wal, position, membership);

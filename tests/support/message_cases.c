@@ -744,6 +744,7 @@ static void fill_frame(void *message, struct rng *rng)
     frame->committed_checksum = (uint32_t)number(rng);
     frame->last_term = number(rng);
     frame->last_index = number(rng);
+    frame->last_checksum = (uint32_t)number(rng);
     frame->to_stored_term = number(rng);
     frame->to_stored_index = number(rng);
     frame->loss_id = number(rng);

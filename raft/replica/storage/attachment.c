@@ -158,8 +158,8 @@ struct bytes attached_log_head(const struct raft_entry *entry)
 
 uint32_t attached_log_checksum(const struct raft_entry *entry)
 {
-    struct bytes head = attached_log_head(entry);
-    return is_stub(entry) && head.size < RAFT_CHECKSUM_BYTES ? 0 : raft_entry_checksum(head);
+    const struct raft_entry head = {.kind = entry->kind, .data = attached_log_head(entry)};
+    return is_stub(entry) && head.data.size < RAFT_CHECKSUM_BYTES ? 0 : raft_entry_checksum(&head);
 }
 
 /* Makes a stub the entry that it stands for. */

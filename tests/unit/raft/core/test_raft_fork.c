@@ -3,7 +3,8 @@
 
 static uint32_t checksum_of(const char *payload)
 {
-    return raft_entry_checksum(bytes_of_string(payload));
+    const struct raft_entry entry = pump_entry(1, 1, payload);
+    return raft_entry_checksum(&entry);
 }
 
 static void test_append_after_a_forked_entry_is_refused_down_to_the_commit(void **state)
@@ -56,6 +57,17 @@ static void test_snapshot_at_a_forked_entry_does_not_commit_it(void **state)
     pump_destroy(pump);
 }
 
+static void test_memberships_that_differ_in_their_last_byte_have_different_checksums(void **state)
+{
+    (void)state;
+    uint8_t payload[4 * RAFT_CHECKSUM_BYTES] = {0};
+    const struct raft_entry entry = {.kind = RAFT_ENTRY_MEMBERSHIP,
+                                     .data = bytes_of(payload, sizeof(payload))};
+    uint32_t first = raft_entry_checksum(&entry);
+    payload[sizeof(payload) - 1] = 1;
+    assert_int_not_equal(raft_entry_checksum(&entry), first);
+}
+
 static void checksums_from_a_later_level(struct raft_core_options *options)
 {
     options->checksum_level = UINT32_MAX;
@@ -82,6 +94,7 @@ int main(void)
         cmocka_unit_test(test_append_after_a_forked_entry_is_refused_down_to_the_commit),
         cmocka_unit_test(test_append_replaces_a_forked_entry),
         cmocka_unit_test(test_snapshot_at_a_forked_entry_does_not_commit_it),
+        cmocka_unit_test(test_memberships_that_differ_in_their_last_byte_have_different_checksums),
         cmocka_unit_test(test_appends_have_checksums_only_from_their_level_on),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

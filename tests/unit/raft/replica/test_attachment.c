@@ -226,7 +226,7 @@ static void test_recovered_checksums_are_those_of_the_whole_entries_or_unknown(v
     for (uint64_t index = 1; index <= 7; index++) {
         struct raft_entry entry = entry_at((struct raft_position){index, index < 5 ? 1 : 2});
         assert_int_equal(fixture.found.checksums[index - 1],
-                         has_attachment(index) ? 0 : raft_entry_checksum(entry.data));
+                         has_attachment(index) ? 0 : raft_entry_checksum(&entry));
         blob_unref(entry.owner);
     }
     end(&fixture);
@@ -309,7 +309,7 @@ static void test_power_loss_at_any_step_leaves_a_whole_log(void **state)
             assert_int_equal(
                 read_entries(&fixture, fixture.found.base.index + 1, fixture.found.last.index), 0);
             assert_int_equal(wal_reset(fixture.log.wal, (struct raft_position){9, 3},
-                                       &(struct raft_membership){0}, false),
+                                       &(struct raft_membership){0}),
                              0);
             assert_int_equal(attached_log_sweep(&fixture.log), 0);
             assert_int_equal(file_count(&fixture), 0);

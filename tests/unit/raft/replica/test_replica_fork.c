@@ -1,5 +1,6 @@
 /* A leader that is resumed from a memory snapshot creates second entries with the same index and term. */
 #include "base/log.h"
+#include "raft/replica/storage/loss_marker.h"
 #include "revert_group.h"
 
 enum { LOST_COUNT = 4, VALUE_BYTES = 20 * 1024 /* so that each put is an entry of its own */ };
@@ -57,7 +58,8 @@ static void test_restarted_leader_replaces_its_forked_entries(void **state)
     }
 }
 
-/* Only the leader and the follower had the writes, and no newer term exists. */
+/* Only the leader and the follower had the writes, and no newer term exists. The leader has no
+ * record of its term, as after a full disk. */
 static void test_longer_forked_log_is_not_elected(void **state)
 {
     (void)state;
@@ -68,10 +70,32 @@ static void test_longer_forked_log_is_not_elected(void **state)
         put_lost(&group);
         crash(&group, group.leader);
         resume_and_fork(&group, image, 2 * LOST_COUNT);
+        const struct vfs *disk = fake_vfs_vfs(harness_disk(group.harness, group.leader));
+        assert_int_equal(disk->remove(disk->context, HARNESS_DIR "/" LOSS_MARKER_LED), 0);
         if (seed % 2 == 0) {
             crash(&group, group.follower);
         }
         harness_start_all(group.harness);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
+/* The follower has restarted too, and its disk does not say that the only write is committed. */
+static void test_former_leader_yields_to_an_entry_that_seems_uncommitted(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = start_group(seed);
+        struct harness_image *image = take_image_with_memory(&group, group.leader, seed);
+        crash(&group, group.other);
+        assert_true(kv_put(group.harness, "new", "2", LIMIT_NS));
+        crash(&group, group.leader);
+        crash(&group, group.follower);
+        resume_and_fork(&group, image, seed);
+        harness_start_all(group.harness);
+        const struct raft_status follower = status_of(&group, group.follower).raft;
+        assert_true(follower.commit < follower.last.index);
         assert_repaired(&group);
         end_group(&group);
     }
@@ -114,6 +138,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_restarted_leader_replaces_its_forked_entries),
         cmocka_unit_test(test_longer_forked_log_is_not_elected),
+        cmocka_unit_test(test_former_leader_yields_to_an_entry_that_seems_uncommitted),
         cmocka_unit_test(test_committed_fork_is_reported_and_its_writes_are_kept),
     };
     log_set_level(LOG_ERROR);

@@ -162,20 +162,15 @@ static int life_reset(struct life *life)
 {
     struct wal_model *after = life_push(life);
     uint64_t member = rng_between(&life->rng, 1, 100);
-    bool keep = rng_chance(&life->rng, 1, 2);
     uint64_t index = rng_between(&life->rng, after->base.index + 1, after->last.index + 20);
     uint64_t term = index <= after->last.index ? after->terms[index] : after->last.term + 1;
     if (rng_chance(&life->rng, 1, 3)) {
         term = after->last.term + 1;
     }
     struct raft_position position = {index, term};
-    if (keep && index <= after->last.index && after->terms[index] == term) {
-        wal_model_compact(after, index, member);
-    } else {
-        wal_model_reset(after, position, member);
-    }
+    wal_model_reset(after, position, member);
     struct raft_membership membership = wal_test_membership(member);
-    int error = wal_reset(life->wal, position, &membership, keep);
+    int error = wal_reset(life->wal, position, &membership);
     if (error == 0) {
         life->floor = life->state_count - 1;
     }

@@ -278,7 +278,7 @@ static void test_older_base_is_refused(void **state)
     struct wal_recovery recovery;
     struct wal *wal = written_open(&written, &recovery);
     struct raft_membership membership = wal_test_membership(3);
-    assert_int_equal(wal_reset(wal, (struct raft_position){90, 9}, &membership, false), 0);
+    assert_int_equal(wal_reset(wal, (struct raft_position){90, 9}, &membership), 0);
     wal_model_reset(written_now(&written), (struct raft_position){90, 9}, 3);
     written_append(&written, wal, 0, 5, 9);
     assert_int_equal(wal_sync(wal), 0);

@@ -349,7 +349,7 @@ static void test_reset_forgets_all_but_the_hard_state(void **state)
     struct raft_position position = {500, 4};
     struct raft_membership membership = wal_test_membership(9);
     wal_model_reset(&fixture.model, position, 9);
-    assert_int_equal(wal_reset(fixture.wal, position, &membership, true), 0);
+    assert_int_equal(wal_reset(fixture.wal, position, &membership), 0);
     struct raft_entry *entries;
     size_t count;
     assert_int_equal(wal_read(fixture.wal, 50, 60, 1000, &entries, &count), ERR_NOT_FOUND);
@@ -360,22 +360,19 @@ static void test_reset_forgets_all_but_the_hard_state(void **state)
     fixture_close(&fixture);
 }
 
-static void test_reset_keeps_a_matching_suffix_only_when_asked(void **state)
+static void test_reset_discards_the_suffix_even_if_its_term_matches(void **state)
 {
     (void)state;
     struct fixture fixture = fixture_open();
     fixture_append(&fixture, 0, 100, 2);
     struct raft_membership membership = wal_test_membership(9);
-    wal_model_compact(&fixture.model, 40, 9);
-    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){40, 2}, &membership, true), 0);
-    fixture_expect_after(&fixture, FAKE_CRASH_LOSE);
     /* Another term at the position: the suffix belongs to another history. */
     wal_model_reset(&fixture.model, (struct raft_position){60, 3}, 9);
-    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){60, 3}, &membership, true), 0);
+    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){60, 3}, &membership), 0);
     fixture_expect_after(&fixture, FAKE_CRASH_LOSE);
     fixture_append(&fixture, 0, 30, 4);
     wal_model_reset(&fixture.model, (struct raft_position){70, 4}, 9);
-    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){70, 4}, &membership, false), 0);
+    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){70, 4}, &membership), 0);
     fixture_expect_after(&fixture, FAKE_CRASH_LOSE);
     fixture_close(&fixture);
 }
@@ -400,7 +397,7 @@ static void test_reset_cut_short_over_an_unsynced_segment_recovers(void **state)
     } while (stats.segment_count < 2);
     fake_vfs_set_crash_point(fixture.fake, stop_at_base_rename, NULL);
     struct raft_membership membership = wal_test_membership(9);
-    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){5000, 4}, &membership, false),
+    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){5000, 4}, &membership),
                      ERR_IO);
     fake_vfs_set_crash_point(fixture.fake, NULL, NULL);
     fixture_expect_after(&fixture, FAKE_CRASH_LOSE);
@@ -492,7 +489,7 @@ static void test_failed_write_is_final(void **state)
     assert_int_equal(wal_sync(fixture.wal), ERR_IO);
     struct raft_membership membership = wal_test_membership(1);
     assert_int_equal(wal_compact(fixture.wal, (struct raft_position){5, 1}, &membership), ERR_IO);
-    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){90, 2}, &membership, false),
+    assert_int_equal(wal_reset(fixture.wal, (struct raft_position){90, 2}, &membership),
                      ERR_IO);
     assert_int_equal(wal_prepare_spares(fixture.wal), ERR_IO);
     assert_int_equal(fake_vfs_count(fixture.fake, FAKE_WRITE), writes);
@@ -699,7 +696,7 @@ int main(void)
         cmocka_unit_test(test_compact_frees_segments_and_reuses_them),
         cmocka_unit_test(test_compact_truncated_history_below_base_is_accepted),
         cmocka_unit_test(test_reset_forgets_all_but_the_hard_state),
-        cmocka_unit_test(test_reset_keeps_a_matching_suffix_only_when_asked),
+        cmocka_unit_test(test_reset_discards_the_suffix_even_if_its_term_matches),
         cmocka_unit_test(test_reset_cut_short_over_an_unsynced_segment_recovers),
         cmocka_unit_test(test_read_holds_its_segment_against_recycling),
         cmocka_unit_test(test_failed_write_is_final),
