@@ -8,6 +8,8 @@
 
 enum {
     CALLS = 4, /* for one sample; the fastest request and the fastest reply set its precision */
+    CALLS_MAX = 16,    /* while the sample is much less precise than the previous one */
+    PRECISE_US = 2000, /* a restore does not mention a shorter interval */
     BOOT_READS_MAX = 10,
     BOOT_PRECISION_NS = 50 * 1000,
 };
@@ -65,12 +67,34 @@ static void narrow(struct clock_sample *sample, const struct clock_sample *earli
     }
 }
 
-static void sample_group(struct skv_client *client, const struct clock *clock,
-                         const struct asked_group *group, struct clock_samples *out)
+static uint64_t width_us(const struct clock_sample *sample)
 {
+    return sample->latest_us - sample->earliest_us;
+}
+
+/* The widest sample that needs no further calls. A distant group is always slow, so its previous
+ * sample sets the standard. */
+static uint64_t wanted_width_us(const struct clock_samples *previous, uint64_t group)
+{
+    for (size_t i = 0; i < previous->list.count; i++) {
+        if (previous->list.items[i].group == group) {
+            return 2 * width_us(&previous->list.items[i]) + PRECISE_US;
+        }
+    }
+    return UINT64_MAX;
+}
+
+static void sample_group(struct skv_client *client, const struct clock *clock,
+                         const struct asked_group *group, uint64_t wanted_us,
+                         struct clock_samples *out)
+{
+    uint64_t end_ns = clock_now_ns(clock) + NS_PER_S;
     struct clock_sample best = {0};
     int error = 0;
-    for (uint32_t i = 0; i < CALLS && error == 0; i++) {
+    for (uint32_t i = 0; i < CALLS_MAX && error == 0; i++) {
+        if (i >= CALLS && (width_us(&best) <= wanted_us || clock_now_ns(clock) >= end_ns)) {
+            break;
+        }
         struct clock_sample sample;
         error = call(client, clock, group, &sample);
         if (error == 0) {
@@ -92,8 +116,8 @@ void clock_samples_take(struct skv_client *client, const struct clock *clock, ui
 {
     uint64_t *asked = mem_calloc(shard_count, sizeof(*asked));
     uint32_t asked_count = 0;
-    out->list.count = 0;
-    out->unsupported = false;
+    struct clock_samples previous = *out;
+    *out = (struct clock_samples){0};
     for (uint32_t shard = 0; shard < shard_count; shard++) {
         struct asked_group *group;
         if (client__group_use(client, shard, shard_count, &group) != 0) {
@@ -105,10 +129,11 @@ void clock_samples_take(struct skv_client *client, const struct clock *clock, ui
         }
         if (i == asked_count) {
             asked[asked_count++] = group->id;
-            sample_group(client, clock, group, out);
+            sample_group(client, clock, group, wanted_width_us(&previous, group->id), out);
         }
         client__group_release(client, group, shard, 0, NULL);
     }
+    ARRAY_DEINIT(&previous.list);
     free(asked);
 }
 

@@ -12,7 +12,8 @@ struct clock_samples {
 };
 
 /* Replaces *out, which is zeroed or was filled before. Omits a group that does not answer within a
- * second. Blocks. */
+ * second. While a group's sample is much less precise than its previous one in *out, keeps calling
+ * that group, but starts no call after a second. Blocks. */
 void clock_samples_take(struct skv_client *client, const struct clock *clock, uint32_t shard_count,
                         struct clock_samples *out);
 /* The sample of that group and term, or NULL. */

@@ -540,6 +540,7 @@ static int open_watch(struct follower *follower, const struct config *config)
     follower->mark.versions = mem_calloc(config->shard_count, sizeof(*follower->mark.versions));
     clock_samples_take(follower->client, follower->ctl->clock, config->shard_count,
                        &follower->clocks);
+    clock_samples_copy(&follower->clocks, &follower->mark.clocks); /* the first mark's standard */
     fprintf(stderr, "every change %s%s is recorded in %s/" JOURNAL_FOLDER "\n",
             goes_on ? "since " : "from now on",
             goes_on ? past_time_text(follower->now.whole_ms, until) : "", follower->address->path);
