@@ -116,9 +116,12 @@ disown
 until_true 60 grep -q "rows of 3 shards" "$work/follow.log" || fail "there is no backup: $(cat "$work/follow.log")"
 expect 0 "" "$ctl" put row7 then
 moment=$(date -u +%FT%T.%3NZ)
+sleep 0.01
+later_ms=$(date +%s%3N) # the next write may be restored only if the printed interval reaches this
 expect 0 "" "$ctl" put row7 later
 end follow TERM
-json 'o["different"] == 1 and o["absent"] == 0' "$ctl" restore s3://bucket/z --until "$moment" --prefix=row --dry-run
+json "o['different'] in ((1,) if o['latest_unix_ms'] < $later_ms else (0, 1)) and o['absent'] == 0" \
+    "$ctl" restore s3://bucket/z --until "$moment" --prefix=row --dry-run
 
 # ---- what is broken there
 

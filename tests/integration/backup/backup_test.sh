@@ -138,7 +138,10 @@ end follow KILL
 expect 0 "" "$ctl" put moment before
 expect 0 "" "$ctl" delete row5
 moment=$(date -u +%FT%T.%3NZ)
+sleep 0.01
+after_ms=$(date +%s%3N)
 expect 0 "" "$ctl" put moment after
+again_ms=$(date +%s%3N)
 expect 0 "" "$ctl" put row5 again
 follow
 until_true 30 followed_until "$(date +%s%3N)" || fail "the journal does not go on: $(cat "$work/follow.log")"
@@ -313,8 +316,9 @@ expect 0 "" "$ctl" join "1=$(at 6)" --wait
 expect 2 "--until=yesterday: give a point in time" "$ctl" restore "$work/followed" --until yesterday
 expect 1 "journal & from 20" "$ctl" restore "$work/followed" --until "2001-01-01T00:00Z"
 json 'o["outcome"] == "done" and o["equal"] == o["rows"] == o["put"]' "$ctl" restore "$work/followed" --until "$moment"
+cp "$work/out" "$work/printed"
 expect 0 "" "$ctl" export --output "$work/past"
-python3 - "$work" <<'P' || fail "the rows are not those of $moment"
+python3 - "$work" "$after_ms" "$again_ms" <<'P' || fail "the rows are not those of $moment"
 import base64, json, sys
 def part(row, name):
     return base64.b64decode(row[name + "_base64"]) if name + "_base64" in row else row[name].encode()
@@ -327,7 +331,12 @@ for n in (1, 2):
     saved[b"added%d" % n] = b"%d" % n
     del saved[b"row%d" % (30 * n + 4)]
 del saved[b"row5"]
-assert past.pop(b"moment") == b"before"
+# A later write may be restored only if it was sent within the printed interval.
+latest_ms = json.load(open(sys.argv[1] + "/printed"))["latest_unix_ms"]
+states = [(b"before", None), (b"after", None), (b"after", b"again")]
+allowed = states[:1 + sum(int(sent_ms) <= latest_ms for sent_ms in sys.argv[2:])]
+state = past.pop(b"moment"), past.pop(b"row5", None)
+assert state in allowed, (state, latest_ms, sys.argv[2:])
 assert past.pop(b"ends") == b"slowly"
 first, last = (int(past.pop(b"{m}" + end)) for end in (b"a", b"z"))
 assert first - last in (0, 1), (first, last)

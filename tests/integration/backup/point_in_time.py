@@ -3,6 +3,7 @@
 point_in_time.py transfer SHARDCTL WORK    transfers while WORK/running exists; logs to WORK/transfers
 point_in_time.py choose WORK FROM TO       prints times, in Unix ms, at which a transfer was half applied
 point_in_time.py check WORK TIME LATEST    checks the export in WORK/restored against the printed times
+point_in_time.py uncertainty WORK          prints by how many ms the journal's clock samples may misdate a change
 """
 
 import collections
@@ -41,8 +42,8 @@ def transfer(shardctl, work):
         list(pool.map(writer, range(WRITERS)))
 
 
-def journal_changes(path):
-    """Yields (time, value) for each change; backup/files/journal_file.h has the format."""
+def journal_items(path):
+    """Yields (kind, number, time, value) for each item; backup/files/journal_file.h has the format."""
     data = path.read_bytes()
 
     def varint():
@@ -70,16 +71,27 @@ def journal_changes(path):
         for _ in range(count):
             kind = data[at]
             at += 1
-            _shard, _number, time_ms = varint(), varint(), varint()
+            _shard, number, time_ms, value = varint(), varint(), varint(), b""
             if kind <= 3:
                 _ttl, _key, value = varint(), sized(), sized()
-                yield time_ms, value.decode()
+            yield kind, number, time_ms, value.decode(errors="replace")
+
+
+def uncertainty_ms(work):
+    """The width of the widest clock sample, rounded up."""
+    whole, field, earliest, latest = 8, 1, 4, 5
+    fields = collections.defaultdict(list)
+    for path in (work / "backup" / "journal").glob("*.log"):
+        for kind, number, name, _ in journal_items(path):
+            if kind == whole and number & 3 == field:
+                fields[name].append(number >> 2)
+    return max(to_us - from_us for from_us, to_us in zip(fields[earliest], fields[latest], strict=True)) // 1000 + 1
 
 
 def choose(work, from_ms, to_ms):
     times = collections.defaultdict(list)
     for path in (work / "backup" / "journal").glob("*.log"):
-        for time_ms, ledger in journal_changes(path):
+        for _, _, time_ms, ledger in journal_items(path):
             if ledger:
                 times[ledger.split(";")[-2].split(":")[0]].append(time_ms)
     slowest = sorted((max(t) - min(t), min(t)) for t in times.values() if from_ms <= min(t) <= to_ms)[-3:]
@@ -108,5 +120,7 @@ if __name__ == "__main__":
     command, *arguments = sys.argv[1:]
     if command == "transfer":
         transfer(arguments[0], pathlib.Path(arguments[1]))
+    elif command == "uncertainty":
+        print(uncertainty_ms(pathlib.Path(arguments[0])))
     else:
         {"choose": choose, "check": check}[command](pathlib.Path(arguments[0]), *map(int, arguments[1:]))

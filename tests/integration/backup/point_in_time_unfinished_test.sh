@@ -78,6 +78,23 @@ expect_restored() { # UNIX_MS VALUE [NOTE]
     ! grep -q warning "$work/err" || fail "a needless warning at $1"
     [ "$("$ctl" get cart)" = "$2" ] || fail "cart is not '$2' at $1"
 }
+# The next transaction began 100 ms after that time. Only a clock sample that is as wide can put it into the cut, and
+# restore must then print an interval.
+expect_restored_before_txn() { # UNIX_MS VALUE
+    local uncertainty_ms
+    uncertainty_ms=$(python3 "$(dirname "$0")/point_in_time.py" uncertainty "$work") || fail "no clock samples"
+    if [ "${uncertainty_ms:-0}" -lt 95 ]; then
+        expect_restored "$1" "$2"
+        return
+    fi
+    expect 0 "" "$ctl" del cart
+    expect 0 "" "$ctl" restore "$work/backup" --overwrite --until "$1"
+    case $("$ctl" get cart) in
+    "$2") ;;
+    new) json "o['latest_unix_ms'] >= $1 + 100" "$ctl" restore "$work/backup" --dry-run --until "$1" ;;
+    *) fail "cart is neither '$2' nor 'new' at $1" ;;
+    esac
+}
 
 export SHARDKV_CLUSTER=unfinished SHARDKV_CONTROLLERS
 SHARDKV_CONTROLLERS=$(at 0)
@@ -134,8 +151,8 @@ catch_up
 end follow TERM
 
 expect_restored "$committed" new "real point is between"
-expect_restored "$before" old
+expect_restored_before_txn "$before" old
 expect_restored "$in_outage" new "real point is between"
 expect_restored "$before_outage" older
-expect_restored "$after_outage" oldest
+expect_restored_before_txn "$after_outage" oldest
 [ "$failures" -eq 0 ]

@@ -99,6 +99,7 @@ class Schedule:
         self.round.new_binaries_since = now()
         self.episode(["migration", "kill"])
         with self.round.disturbance(), self.faults.injecting("upgrade", "finish"):
+            self.round.finishing_since = now()
             cluster.ctl.until_done("upgrade", "finish")
         self.round.upgraded_since = now()
         if self.round.gateways is not None:

@@ -114,6 +114,7 @@ class Round:
         self.watchers_away = False  # watches must disconnect
         upgrading = cluster.server_bin_dir != cluster.bin_dir
         self.new_binaries_since = math.inf if upgrading else 0.0
+        self.finishing_since = math.inf if upgrading else 0.0  # when `upgrade finish` was started
         self.upgraded_since = math.inf if upgrading else 0.0
         self.restore_lock = threading.Lock()  # one scratch cluster at a time
         self._keep_going = keep_going

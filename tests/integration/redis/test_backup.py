@@ -15,6 +15,10 @@ from redis_gateway import BIN_DIR, Gateway
 WINDOW = 2000
 
 
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
 def member(number):
     return b"%0100d" % number
 
@@ -40,13 +44,16 @@ class Backup(unittest.TestCase):
 
         def write():
             while not stop.wait(0.002):
+                sent_ms = now_ms()
                 replies = client.pipeline([("MULTI",), *append(self.last + 1), ("LPOP", "load:list"), ("ZPOPMIN", "load:zset"), ("EXEC",)])
                 self.assertEqual(replies[-1][:3], ["OK", WINDOW + 1, 1])
                 self.last += 1
+                self.times[self.last] = sent_ms, now_ms()
 
         with gateway.client() as client, ThreadPoolExecutor() as pool:
             run_all(client, [command for number in range(1, WINDOW + 1) for command in append(number)])
             self.last = WINDOW
+            self.times = {}  # when each transaction was sent and acknowledged
             writer = pool.submit(write)
             try:
                 yield
@@ -59,19 +66,28 @@ class Backup(unittest.TestCase):
         wait_for(lambda: self.last >= wanted, "the writer makes progress")
 
     def record(self, gateway, take_point):
-        """Returns the flag that selects the point, the fixed keys, and the possible positions of the window."""
-        first = self.last
+        """Returns the flag that selects the point, the fixed keys, and the bounds of the interval that restore may print."""
         self.await_writes()
-        flag = take_point()
+        began_ms = now_ms()
+        flag, ended_ms = take_point()
         self.await_writes()
-        positions = range(first, self.last + 2)
-        return flag, dump_fixed(gateway), positions
+        return flag, dump_fixed(gateway), (began_ms, ended_ms)
 
-    def assert_restored(self, cluster, fixed, positions):
+    def assert_restores(self, cluster, destination, point, *flags):
+        flag, fixed, (began_ms, ended_ms) = point
+        done = cluster.ctl("restore", destination, flag, *flags, "--json")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        printed = json.loads(done.stdout)
+        earliest_ms, point_ms, latest_ms = (printed[f"{name}_unix_ms"] for name in ("earliest", "point", "latest"))
+        self.assertTrue(began_ms <= earliest_ms <= point_ms <= latest_ms <= ended_ms, f"outside {began_ms}..{ended_ms}: {done}")
+        if flag.startswith("--until"):
+            self.assertEqual(flag, f"--until={point_ms}")
+        required = max(number for number, (_, acknowledged_ms) in self.times.items() if acknowledged_ms < point_ms)
+        allowed = max(number for number, (sent_ms, _) in self.times.items() if sent_ms <= latest_ms)
         with Gateway(cluster) as gateway, gateway.client() as client:
-            self.assertEqual(differing_keys(fixed, dump_fixed(gateway)), [])
+            self.assertEqual(differing_keys(fixed, dump_fixed(gateway)), [], done)
             last = int(client("GET", "load:last"))
-            self.assertIn(last, positions)
+            self.assertIn(last, range(required, allowed + 1), done)
             window = {member(number): b"%d" % number for number in range(last - WINDOW + 1, last + 1)}
             self.assertTrue(client("LRANGE", "load:list", 0, -1) == list(window))
             self.assertTrue(pairs(client("ZRANGE", "load:zset", 0, -1, "WITHSCORES")) == window)
@@ -87,11 +103,21 @@ class Backup(unittest.TestCase):
 
         def take_backup():
             self.ctl(cluster, "backup", destination, "--rate=none")
-            return f"--backup={listing()['backups'][-1]['backup']}"
+            return f"--backup={listing()['backups'][-1]['backup']}", now_ms()
 
         def await_journal():
-            now_ms = int(time.time() * 1000)
-            wait_for(lambda: any(span["to_unix_ms"] > now_ms for span in listing()["journal"]), "the journal reaches the present")
+            """Returns the time of a consistent point that is later than the call."""
+            began_ms = now_ms()
+
+            def end_ms():
+                return max((span["to_unix_ms"] for span in listing()["journal"]), default=0)
+
+            wait_for(lambda: end_ms() > began_ms, "the journal reaches the present")
+            return end_ms()
+
+        def take_time():
+            """A cut may extend to the next consistent point, so the fixed keys must not change before that."""
+            return f"--until={now_ms()}", await_journal()
 
         with Gateway(cluster) as gateway, gateway.client() as client, self.write_load(gateway):
             write_all_types(client, b"fixed:large:", 3000, EXPIRY_MS)
@@ -105,17 +131,14 @@ class Backup(unittest.TestCase):
             await_journal()
             client("SELECT", 9)
             write_all_types(client, b"fixed:later:", 1000, EXPIRY_MS)
-            points.append(self.record(gateway, lambda: f"--until={int(time.time() * 1000)}"))
+            points.append(self.record(gateway, take_time))
             run_all(client, [("FLUSHDB",), ("SET", "fixed:too-late", 1)])
-            await_journal()
+        await_journal()
 
-        for (flag, *expected), shards in zip(points, (8, 3, 13), strict=True):
-            with self.subTest(flag), Cluster(BIN_DIR, shards=shards) as new:
-                self.ctl(new, "restore", destination, flag)
-                self.assert_restored(new, *expected)
-        flag, *expected = points[0]
-        self.ctl(cluster, "restore", destination, flag, "--rollback", "--prefix=redis:", "--yes")
-        self.assert_restored(cluster, *expected)
+        for point, shards in zip(points, (8, 3, 13), strict=True):
+            with self.subTest(point[0]), Cluster(BIN_DIR, shards=shards) as new:
+                self.assert_restores(new, destination, point)
+        self.assert_restores(cluster, destination, points[0], "--rollback", "--prefix=redis:", "--yes")
 
 
 if __name__ == "__main__":

@@ -78,8 +78,9 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
         expect(result.code == 0, f"{source} in {place} cannot be restored: {result}")
         printed = json.loads(result.out)
         point, latest = (printed[field] / 1000 - time.time() + now() for field in ("point_unix_ms", "latest_unix_ms"))
-        if upgraded and printed["journal"]:
+        if latest > round_.finishing_since and printed["journal"]:  # earlier, the cut is by the leaders' clocks alone
             ended = max(ended, latest + CLOCK_S)
+        if upgraded and printed["journal"]:
             round_.count("points within 10 ms" if latest - point <= CLOCK_S else "points with a wider interval")
         if upgraded and round_.timed:
             began, ended = max(began, point - CLOCK_S), min(ended, latest + CLOCK_S)
