@@ -217,7 +217,9 @@ static int print_value(const struct ctl *ctl, enum encoding encoding, struct byt
         return CTL_DONE;
     }
     encoding_encode(encoding, value, &text);
-    (void)fwrite(text.data, 1, text.size, stdout);
+    if (text.size > 0) {
+        (void)fwrite(text.data, 1, text.size, stdout);
+    }
     /* Into a file or a pipe go the value's bytes and nothing else. */
     if (isatty(STDOUT_FILENO) || encoding != ENCODING_PLAIN) {
         (void)fputc('\n', stdout);
