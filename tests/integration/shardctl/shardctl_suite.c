@@ -194,9 +194,12 @@ static void scan(const struct process *process, const struct msg_scan_request *s
 static void scan_led(uint64_t group, const struct msg_scan_request *request, struct buf *reply,
                      struct msg_scan_response *response)
 {
+    static const struct process *leader; /* a search for it costs more than the scan */
     double limit = now_seconds() + 40;
-    for (;;) {
-        const struct process *leader = cluster_leader(&cluster, group, 20);
+    for (;; leader = NULL) {
+        if (leader == NULL || leader->group != group) {
+            leader = cluster_leader(&cluster, group, 20);
+        }
         CHECK(leader != NULL);
         scan(leader, request, reply, response);
         int error = response->header.error;
