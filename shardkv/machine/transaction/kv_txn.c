@@ -459,7 +459,7 @@ static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_
         return CHANGE_LOCKED_UNKNOWN;
     }
     uint64_t now_ms = machine->time_ms;
-    uint64_t locked_ms = now_ms > entry->since_ms ? now_ms - entry->since_ms : entry->part.large;
+    uint64_t locked_ms = now_ms > entry->since_ms ? now_ms - entry->since_ms : 1; /* 0: not prepared */
     return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
 }
 

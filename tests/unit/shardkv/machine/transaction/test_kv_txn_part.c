@@ -589,6 +589,17 @@ static void test_finished_change_has_the_time_since_the_prepare(void **state)
     assert_in_range(finish_locked_ms(fixture), LOCKED_MS, LOCKED_MS + ENTRIES_MS);
 }
 
+/* 0 would tell a restore that the change is the transaction's decision. */
+static void test_change_finished_in_the_millisecond_of_its_prepare_was_locked(void **state)
+{
+    struct fixture *fixture = *state;
+    struct txn_step step = put_of(fixture->here[0], "new");
+    fixture->single.log.time_ms += ENTRIES_MS;
+    assert_int_equal(part(fixture, TXN_PREPARE, 1, 0, &step).error, 0);
+    fixture->single.log.time_ms -= ENTRIES_MS; /* the machine's time stalls */
+    assert_int_equal(finish_locked_ms(fixture), 1);
+}
+
 /* The transaction is prepared for LOCKED_MS at each group. The destination's log time is an hour later. */
 static uint32_t locked_ms_after_migration(struct fixture *from, bool with_clock)
 {
@@ -708,6 +719,7 @@ int main(void)
         TEST(test_group_scan_waits_only_for_a_lock_within_its_page),
         TEST(test_moves_with_its_shard),
         TEST(test_finished_change_has_the_time_since_the_prepare),
+        TEST(test_change_finished_in_the_millisecond_of_its_prepare_was_locked),
         TEST(test_time_since_the_prepare_is_unknown_after_a_migration),
         TEST(test_time_since_the_prepare_is_unknown_without_the_shard_clock),
         TEST(test_too_many_locked_steps_wait),
