@@ -4,6 +4,7 @@
 #include "backup/restore/clock_skew.h"
 #include "base/assert.h"
 #include "base/mutant.h"
+#include "proto/row_sum.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -29,6 +30,9 @@ struct cut_entry {
     uint32_t locked_ms;
     uint64_t earliest_us, latest_us; /* of the proposal */
     uint64_t locked_us;              /* the keys were locked no earlier */
+    size_t first_key, key_count;     /* in time_cut.keys */
+    /* The last other write to one of the keys, as a time and as a log time of this group; 0: none. */
+    uint64_t previous_us, previous_log_us;
 };
 
 /* A group's entries are [next, end), once those in the cut have been passed. */
@@ -85,6 +89,7 @@ void time_cut_deinit(struct time_cut *cut)
     free(cut->closing.versions);
     ARRAY_DEINIT(&cut->samples);
     ARRAY_DEINIT(&cut->entries);
+    ARRAY_DEINIT(&cut->keys);
     ARRAY_DEINIT(&cut->groups);
     *cut = (struct time_cut){0};
 }
@@ -224,32 +229,161 @@ static void narrow_bounds(struct time_cut *cut)
     }
 }
 
+/* ---- transactions ---- */
+
+struct key_write {
+    uint64_t key; /* a collision can only make the cut later */
+    struct cut_entry *entry;
+};
+
+static int by_key(const void *a, const void *b)
+{
+    const struct key_write *one = a;
+    const struct key_write *other = b;
+    return one->key != other->key ? compare_numbers(one->key, other->key)
+                                  : compare_numbers(one->entry->first_key, other->entry->first_key);
+}
+
+static void find_previous_writes(struct time_cut *cut)
+{
+    struct key_write *writes = mem_calloc(cut->keys.count, sizeof(*writes));
+    for (size_t i = 0; i < cut->entries.count; i++) {
+        struct cut_entry *entry = &cut->entries.items[i];
+        for (size_t j = entry->first_key; j < entry->first_key + entry->key_count; j++) {
+            writes[j] = (struct key_write){cut->keys.items[j], entry};
+        }
+    }
+    qsort(writes, cut->keys.count, sizeof(*writes), by_key);
+    for (size_t i = 1; i < cut->keys.count; i++) {
+        const struct cut_entry *previous = writes[i - 1].entry;
+        struct cut_entry *entry = writes[i].entry;
+        if (writes[i - 1].key != writes[i].key || previous->txn == entry->txn) {
+            continue;
+        }
+        /* Log times do not compare across a migration, so the write then counts as late as it may be. */
+        bool migrated = previous->group != entry->group;
+        entry->previous_us =
+            max_of(entry->previous_us, migrated ? previous->latest_us : previous->earliest_us);
+        entry->previous_log_us =
+            max_of(entry->previous_log_us, migrated ? 0 : previous->stamp.time_us);
+    }
+    free(writes);
+}
+
+/* Whether the entry is the commit itself, at the coordinator shard. */
+static bool decides(const struct cut_entry *entry)
+{
+    return entry->locked_ms == 0;
+}
+
+/* The entry's transaction committed no earlier. */
+static uint64_t commit_bound_us(const struct cut_entry *entry)
+{
+    return decides(entry) ? entry->earliest_us : entry->locked_us;
+}
+
+/* The same as a log time of its group. locked_ms is a difference of whole milliseconds, or 1 instead of 0. */
+static uint64_t commit_bound_log_us(const struct cut_entry *entry)
+{
+    uint64_t time_ms = entry->stamp.time_us / US_PER_MS;
+    if (entry->locked_ms == CHANGE_LOCKED_UNKNOWN || entry->locked_ms > time_ms) {
+        return 0;
+    }
+    return decides(entry) ? entry->stamp.time_us : (time_ms - entry->locked_ms) * US_PER_MS;
+}
+
 static int by_txn(const void *a, const void *b)
 {
-    return compare_numbers(((const struct cut_entry *)a)->txn, ((const struct cut_entry *)b)->txn);
+    int order =
+        compare_numbers(((const struct cut_entry *)a)->txn, ((const struct cut_entry *)b)->txn);
+    return order != 0 ? order : by_entry(a, b);
+}
+
+/* Whether entries with the same number, in log order, can be those of one transaction. It commits after all its locks
+ * and the previous writes of its keys, and no later than its first change. If it has a deciding entry, it has only one,
+ * and is small, so it changes each shard once. `last_of_shard` is kept between calls. */
+static bool is_one_transaction(const struct cut_entry *entries, size_t count,
+                               const struct cut_entry **last_of_shard)
+{
+    const struct cut_entry *first_of_group = entries;
+    const struct cut_entry *deciding = NULL;
+    uint64_t earliest_us = 0;
+    uint64_t latest_us = UINT64_MAX;
+    bool large = false;
+    for (const struct cut_entry *entry = entries; entry < entries + count; entry++) {
+        const struct cut_entry *last = last_of_shard[entry->shard];
+        last_of_shard[entry->shard] = entry;
+        large = large || (last != NULL && last->txn == entry->txn && by_entry(last, entry) != 0);
+        first_of_group = first_of_group->group == entry->group ? first_of_group : entry;
+        if (max_of(commit_bound_log_us(entry), entry->previous_log_us) >
+                first_of_group->stamp.time_us ||
+            (decides(entry) && deciding != NULL && by_entry(deciding, entry) != 0)) {
+            return false;
+        }
+        deciding = decides(entry) ? entry : deciding;
+        earliest_us = max_of(earliest_us, max_of(commit_bound_us(entry), entry->previous_us));
+        latest_us = min_of(latest_us, entry->latest_us);
+    }
+    return earliest_us <= latest_us && (deciding == NULL || !large);
 }
 
 /* A transaction whose coordinator shard made no change committed after its last lock and before its first change.
- * Adds an entry of COMMITS for each. */
+ * Returns false if it made one. */
+static bool date_commit(const struct cut_entry *entries, size_t count, struct cut_entry *commit)
+{
+    *commit = (struct cut_entry){.group = COMMITS, .latest_us = UINT64_MAX};
+    for (size_t i = 0; i < count; i++) {
+        if (decides(&entries[i])) {
+            return false;
+        }
+        commit->earliest_us = max_of(commit->earliest_us, entries[i].locked_us);
+        commit->latest_us = min_of(commit->latest_us, entries[i].latest_us);
+    }
+    return !MUTANT(restore_omits_unfinished_txn);
+}
+
+/* Transactions with the same number are restored together, so they count as one commit that spans them all. */
+static struct cut_entry span_commits(const struct cut_entry *entries, size_t count)
+{
+    struct cut_entry commit = {.group = COMMITS, .earliest_us = UINT64_MAX};
+    for (size_t i = 0; i < count; i++) {
+        commit.earliest_us = min_of(commit.earliest_us, commit_bound_us(&entries[i]));
+        commit.latest_us = max_of(commit.latest_us, entries[i].latest_us);
+    }
+    return commit;
+}
+
+/* Adds an entry of COMMITS for each transaction number that no entry dates. */
 static void add_commits(struct time_cut *cut)
 {
+    const struct cut_entry **last_of_shard =
+        mem_calloc(cut->shard_count, sizeof(const struct cut_entry *));
     size_t count = cut->entries.count;
-    qsort(cut->entries.items, count, sizeof(*cut->entries.items), by_txn);
-    for (size_t i = 0; i < count;) {
-        struct cut_entry commit = {
-            .group = COMMITS, .txn = cut->entries.items[i].txn, .latest_us = UINT64_MAX};
-        bool all_prepared = true;
-        for (; i < count && cut->entries.items[i].txn == commit.txn; i++) {
-            const struct cut_entry *entry = &cut->entries.items[i];
-            all_prepared = all_prepared && entry->locked_ms != 0;
-            commit.earliest_us = max_of(commit.earliest_us, entry->locked_us);
-            commit.latest_us = min_of(commit.latest_us, entry->latest_us);
+    size_t commits_max = 0;
+    for (size_t i = 0; i < count; i++) {
+        commits_max += cut->entries.items[i].txn > CHANGE_TXN_NONE;
+    }
+    ARRAY_RESERVE(&cut->entries, commits_max); /* so that pointers stay valid */
+    struct cut_entry *entries = cut->entries.items;
+    qsort(entries, count, sizeof(*entries), by_txn);
+    for (size_t first = 0, end = 0; first < count; first = end) {
+        while (end < count && entries[end].txn == entries[first].txn) {
+            end++;
+        }
+        if (entries[first].txn <= CHANGE_TXN_NONE) {
+            continue;
+        }
+        struct cut_entry commit;
+        if (!is_one_transaction(&entries[first], end - first, last_of_shard) &&
+            !MUTANT(restore_trusts_txn_id)) {
+            commit = span_commits(&entries[first], end - first);
+        } else if (!date_commit(&entries[first], end - first, &commit)) {
+            continue;
         }
         commit.stamp.time_us = commit.earliest_us; /* orders the commits */
-        if (all_prepared && !MUTANT(restore_omits_unfinished_txn)) {
-            ARRAY_PUSH(&cut->entries, commit);
-        }
+        ARRAY_PUSH(&cut->entries, commit);
     }
+    free(last_of_shard);
     qsort(cut->entries.items, cut->entries.count, sizeof(*cut->entries.items), by_entry);
 }
 
@@ -309,9 +443,14 @@ static void measure_skew(struct time_cut *cut)
 static void keep_entries(struct time_cut *cut, const struct cut_point *point, bool in_point)
 {
     size_t kept = 0;
+    cut->keys.count = 0;
     for (size_t i = 0; i < cut->entries.count; i++) {
-        const struct cut_entry *entry = &cut->entries.items[i];
+        struct cut_entry *entry = &cut->entries.items[i];
         if ((entry->number <= point->versions[entry->shard]) == in_point) {
+            memmove(&cut->keys.items[cut->keys.count], &cut->keys.items[entry->first_key],
+                    entry->key_count * sizeof(*cut->keys.items));
+            entry->first_key = cut->keys.count;
+            cut->keys.count += entry->key_count;
             cut->entries.items[kept++] = *entry;
         }
     }
@@ -372,6 +511,7 @@ static void close_window(struct time_cut *cut)
         return;
     }
     narrow_bounds(cut);
+    find_previous_writes(cut);
     add_commits(cut);
     find_cut(cut);
 }
@@ -383,16 +523,23 @@ static void take_change(struct time_cut *cut, const struct journal_item *change)
                                     .txn = change->txn,
                                     .number = change->number,
                                     .shard = change->shard,
-                                    .locked_ms = change->locked_ms};
+                                    .locked_ms = change->locked_ms,
+                                    .first_key = cut->keys.count};
     const struct cut_entry *last =
         cut->entries.count > 0 ? &cut->entries.items[cut->entries.count - 1] : NULL;
     bool repeats = last != NULL && entry.stamp.term != 0 && by_entry(last, &entry) == 0 &&
-                   last->txn == entry.txn && last->locked_ms == entry.locked_ms;
+                   last->txn == entry.txn && last->locked_ms == entry.locked_ms &&
+                   (decides(&entry) || last->shard == entry.shard);
     cut->saw_user = cut->saw_user || change->txn / CHANGE_TXN_WITH_USER == 1;
     cut->saw_no_user = cut->saw_no_user || change->txn >= CHANGE_TXN_WITHOUT_USER;
-    if (!repeats && change->number > cut->opening.versions[change->shard]) {
+    if (change->number <= cut->opening.versions[change->shard]) {
+        return;
+    }
+    if (!repeats) {
         ARRAY_PUSH(&cut->entries, entry);
     }
+    ARRAY_PUSH(&cut->keys, row_sum(change->key, 0, BYTES_EMPTY));
+    cut->entries.items[cut->entries.count - 1].key_count++;
 }
 
 bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions)

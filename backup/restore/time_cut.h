@@ -7,11 +7,12 @@
  * set of entries such that
  *
  *   1. it has every entry that may have been proposed by the requested time,
- *   2. with an entry, it has the earlier ones of its group, and every entry of another group that may be earlier, and
- *   3. it has a change of every transaction that may have committed by any of these times.
+ *   2. with an entry, it has the earlier ones of its group, and every entry of another group that may be earlier,
+ *   3. it has a change of every transaction that may have committed by any of these times, and
+ *   4. if such changes cannot be one transaction's, because a client reused an ID, it has all with that ID.
  *
  * Without bounds for some entry, the cut is the closing point. txn_cut.h completes the transactions that the cut has
- * begun. Pure; one thread. Memory grows with the window's entries and transactions. */
+ * begun. Pure; one thread. Memory grows with the window's changes. */
 #ifndef BACKUP_RESTORE_TIME_CUT_H
 #define BACKUP_RESTORE_TIME_CUT_H
 
@@ -48,6 +49,7 @@ struct time_cut {
     bool saw_user, saw_no_user; /* in the numbers of cross-shard transactions */
     ARRAY(struct clock_sample) samples;
     ARRAY(struct cut_entry) entries;
+    ARRAY(uint64_t) keys; /* a hash for each change of the entries, in the journal's order */
     ARRAY(struct cut_group) groups;
 };
 

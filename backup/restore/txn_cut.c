@@ -69,10 +69,19 @@ void txn_cut_defer(struct txn_cut *cut, struct past_change *change, uint64_t txn
                (struct deferred_change){.txn = txn, .change = change, .lock = lock});
 }
 
+static bool is_in_point(const struct deferred_change *deferred, const uint64_t *versions)
+{
+    return deferred->change->number <= versions[deferred->change->shard];
+}
+
 void txn_cut_pass_point(struct txn_cut *cut, const uint64_t *versions)
 {
-    if (cut->deferred.count > 0 || cut->deferred_unknown) {
-        return; /* a deferred change may belong to any of them */
+    bool deferred = cut->deferred_unknown;
+    for (size_t i = 0; i < cut->deferred.count && !deferred; i++) {
+        deferred = is_in_point(&cut->deferred.items[i], versions);
+    }
+    if (deferred) {
+        return; /* that change may belong to any of them */
     }
     size_t kept = 0;
     for (size_t i = 0; i < cut->included.count; i++) {
@@ -157,17 +166,15 @@ static void select_txn(struct txn_cut *cut, uint64_t txn, struct selection *sele
     }
 }
 
-/* Rule 3. Of a transaction after the point, some changes may not have been read. */
-static void select_locked(struct txn_cut *cut, const uint64_t *point, struct selection *selection)
+/* Rule 3. */
+static void select_locked(struct txn_cut *cut, struct selection *selection)
 {
     for (size_t i = 0; i < cut->deferred.count;) {
         uint64_t txn = cut->deferred.items[i].txn;
         bool wanted = !cut->deferred.items[i].selected;
         bool undated = false;
         for (; i < cut->deferred.count && cut->deferred.items[i].txn == txn; i++) {
-            const struct past_change *change = cut->deferred.items[i].change;
-            wanted = wanted && cut->deferred.items[i].lock != TXN_CUT_UNLOCKED &&
-                     change->number <= point[change->shard];
+            wanted = wanted && cut->deferred.items[i].lock != TXN_CUT_UNLOCKED;
             undated = undated || cut->deferred.items[i].lock == TXN_CUT_LOCK_UNKNOWN;
         }
         if (wanted) {
@@ -177,9 +184,26 @@ static void select_locked(struct txn_cut *cut, const uint64_t *point, struct sel
     }
 }
 
+/* A change after the point belongs to a later transaction, whatever its ID, which may have been read only in part. */
+static void drop_after(struct txn_cut *cut, const uint64_t *point)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < cut->deferred.count; i++) {
+        if (is_in_point(&cut->deferred.items[i], point)) {
+            cut->deferred.items[kept++] = cut->deferred.items[i];
+        } else {
+            free(cut->deferred.items[i].change);
+        }
+    }
+    cut->deferred.count = kept;
+}
+
 bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restore_fn *restore,
                       void *context)
 {
+    if (point != NULL) {
+        drop_after(cut, point);
+    }
     struct selection selection = {.items = mem_calloc(cut->deferred.count + 1, sizeof(size_t))};
     if (cut->deferred.count > 0) {
         index_deferred(cut);
@@ -191,7 +215,7 @@ bool txn_cut_complete(struct txn_cut *cut, const uint64_t *point, txn_cut_restor
     }
     if (point != NULL) {
         if (!MUTANT(restore_omits_unfinished_txn)) {
-            select_locked(cut, point, &selection);
+            select_locked(cut, &selection);
         }
     }
     for (size_t i = 0; i < selection.count; i++) { /* the selection grows meanwhile */

@@ -8,6 +8,8 @@
  *   2. a restored change of a key follows every transaction that changed the key before it, and
  *   3. a transaction in the consistent point is restored if all keys that it changes were locked at the cut.
  *
+ * Changes on different sides of a consistent point are of different transactions, even if a client reused an ID.
+ *
  * A transaction locks its keys before it makes its first change. So rule 2 selects a further transaction only if the
  * servers' clocks disagree. No clock affects rules 1 and 2.
  *

@@ -26,6 +26,7 @@ struct options {
     uint32_t upgrade_step;
     /* Every other transfer has a coordinator shard without writes, so its commit makes no change. */
     bool silent_commits;
+    bool reused_ids; /* every transfer has the same ID */
 };
 
 struct change {
@@ -155,7 +156,7 @@ static void run_clients(struct bank *bank)
     uint8_t to = random_account(bank);
     if (from != to && bank->locked_by[from] == 0 && bank->locked_by[to] == 0) {
         int64_t amount = 1 + (int64_t)rng_below(&bank->rng, 1000000);
-        uint64_t txn = CHANGE_TXN_MAX - bank->step;
+        uint64_t txn = CHANGE_TXN_MAX - (bank->options.reused_ids ? 0 : bank->step);
         bank->committed[from] -= amount;
         bank->committed[to] += amount;
         bank->locked_by[to] = txn;
@@ -381,6 +382,20 @@ static void test_restore_of_such_transactions_with_skew_splits_nothing(void **st
     assert_int_equal(restore_all(*state, &options).warned, 0);
 }
 
+static void test_restore_with_reused_ids_splits_nothing(void **state)
+{
+    struct bank *bank = *state;
+    struct catalog catalog;
+    run_bank(bank, &(struct options){.seed = 9, .reused_ids = true});
+    assert_true(catalog_read(bank->place, &catalog));
+    for (uint32_t step = 0; step < 150; step++) {
+        struct restored restored = restore(&catalog, step);
+        assert_false(restored.may_split);
+        assert_int_equal(restored.total, 0);
+    }
+    catalog_deinit(&catalog);
+}
+
 static void test_restore_with_small_skew_splits_nothing(void **state)
 {
     struct tally tally = restore_all(*state, &(struct options){.seed = 2, .skew_ms = {-9, 0, 14}});
@@ -425,6 +440,7 @@ int main(void)
         TEST(test_restore_with_synchronized_clocks_is_exact),
         TEST(test_restore_has_transactions_that_committed_without_a_change),
         TEST(test_restore_of_such_transactions_with_skew_splits_nothing),
+        TEST(test_restore_with_reused_ids_splits_nothing),
         TEST(test_restore_with_small_skew_splits_nothing),
         TEST(test_restore_with_large_skew_splits_nothing),
         TEST(test_restore_completes_transactions_of_a_torn_backup),

@@ -7,7 +7,10 @@
 #include <cmocka.h>
 
 #include "backup/restore/time_cut.h"
+#include "backup/restore/txn_cut.h"
 #include "base/rng.h"
+
+#include <string.h>
 
 enum {
     GROUPS = 3, /* group g + 1 serves shard g */
@@ -26,6 +29,7 @@ struct options {
     bool one_group;
     bool transactions;  /* half of them have a coordinator shard that makes no change */
     bool two_ids;       /* the coordinator and the participant report different transactions */
+    bool reused_ids;    /* the client has only three, and pauses before each transaction */
     bool outage;        /* the log time of group 1 stalls from FAULT_MS on, and a new term begins */
     bool follower_away; /* it takes only the first and the last point */
     bool clock_step;    /* the follower's clock is set back by 5 ms at FAULT_MS */
@@ -46,6 +50,9 @@ struct model {
     uint64_t versions[GROUPS];
     uint64_t effect_us[WRITES_MAX];
     uint32_t write_count;
+    uint32_t keys[WRITES_MAX]; /* of the changes */
+    uint32_t next_key;         /* 0: the next change has a key of its own */
+    bool migrated;             /* group 3 serves shard 0 too */
     ARRAY(struct model_item) items;
 };
 
@@ -79,15 +86,21 @@ static uint64_t step_us(const struct model *model)
 static void add_change(struct model *model, uint32_t shard, uint64_t txn, uint32_t locked_ms)
 {
     bool stamped = !model->options.unstamped || shard != 0;
+    uint32_t owner = model->migrated && shard == 0 ? 2 : shard;
+    assert_true(model->items.count < WRITES_MAX);
+    uint32_t *key = &model->keys[model->items.count];
+    *key = model->next_key != 0 ? model->next_key : UINT32_MAX - (uint32_t)model->items.count;
+    model->next_key = 0;
     ARRAY_PUSH(&model->items,
                (struct model_item){
                    .item = {.kind = JOURNAL_PUT,
                             .shard = shard,
                             .number = ++model->versions[shard],
+                            .key = bytes_of(key, sizeof(*key)),
                             .txn = txn,
                             .locked_ms = locked_ms,
-                            .group = shard + 1,
-                            .stamp = stamped ? stamp_now(model, shard) : (struct entry_stamp){0}},
+                            .group = owner + 1,
+                            .stamp = stamped ? stamp_now(model, owner) : (struct entry_stamp){0}},
                    .write = model->write_count - 1});
 }
 
@@ -115,6 +128,10 @@ static void run_put(struct model *model)
 static void run_transaction(struct model *model)
 {
     uint64_t txn = CHANGE_TXN_MAX - model->write_count;
+    if (model->options.reused_ids) {
+        txn = CHANGE_TXN_MAX - rng_below(&model->rng, 3);
+        model->now_us += 1000;
+    }
     uint64_t locked_ms = stamp_now(model, 0).time_us / 1000;
     model->now_us += 1000;
     take_effect(model);
@@ -203,6 +220,40 @@ static void read_window(const struct model *model, uint64_t at_ms, struct time_c
     assert_true(cut->selects);
 }
 
+static void include_write(void *included, struct past_change *change)
+{
+    ((bool *)included)[change->value_at] = true;
+    free(change);
+}
+
+/* Adds the transactions that have the number of an included change, as the restore does. */
+static void complete_transactions(const struct model *model, const struct time_cut *cut,
+                                  bool included[WRITES_MAX])
+{
+    struct txn_cut txns;
+    txn_cut_init(&txns, GROUPS);
+    for (size_t i = 0; i < model->items.count; i++) {
+        const struct journal_item *item = &model->items.items[i].item;
+        if (!journal_is_change(item->kind) || item->txn == CHANGE_TXN_NONE) {
+            continue;
+        }
+        if (time_cut_includes(cut, item)) {
+            txn_cut_include(&txns, item);
+            txn_cut_pass_point(&txns, cut->opening.versions);
+            continue;
+        }
+        struct past_change *change = mem_alloc(sizeof(*change) + item->key.size);
+        *change = (struct past_change){.shard = item->shard,
+                                       .number = item->number,
+                                       .key_size = (uint32_t)item->key.size,
+                                       .value_at = model->items.items[i].write};
+        memcpy(change->key, item->key.data, item->key.size);
+        txn_cut_defer(&txns, change, item->txn, TXN_CUT_UNLOCKED);
+    }
+    assert_true(txn_cut_complete(&txns, cut->closing.versions, include_write, included));
+    txn_cut_deinit(&txns);
+}
+
 /* Returns how much later than the requested time the cut says it may be. */
 static uint64_t check_cut(const struct model *model, uint64_t at_ms)
 {
@@ -220,6 +271,9 @@ static uint64_t check_cut(const struct model *model, uint64_t at_ms)
         if (journal_is_change(item->item.kind)) { /* txn_cut.h could not add the other part */
             assert_int_equal(time_cut_includes(&cut, &item->item), included[item->write]);
         }
+    }
+    if (model->options.reused_ids) {
+        complete_transactions(model, &cut, included);
     }
     uint32_t count = 0;
     while (count < model->write_count && included[count]) {
@@ -355,6 +409,186 @@ static void test_cut_reports_a_leader_with_another_clock(void **state)
     }
 }
 
+static void test_cut_with_reused_ids_is_a_prefix(void **state)
+{
+    (void)state;
+    (void)check_all((struct options){
+        .write_every_us = 1500, .sample_error_us = 50, .transactions = true, .reused_ids = true});
+}
+
+/* ---- scripts, in which all transactions have one ID ---- */
+
+enum { SCRIPT_MS = 50, KEY = 7, LOCK_UNKNOWN = -1 };
+
+enum action {
+    END,
+    PUT,
+    DECIDE, /* commits a transaction with a change in the coordinator shard */
+    COMMIT, /* commits one without */
+    FINISH, /* of the transaction that committed last */
+    MIGRATE,
+};
+
+struct event {
+    uint32_t at_us; /* after the start */
+    enum action action;
+    uint32_t shard;
+    int32_t locked_at_us; /* of a FINISH */
+    uint32_t key;         /* as model.next_key */
+};
+
+static void run_finish(struct model *model, const struct event *event, uint32_t write)
+{
+    uint64_t time_us = stamp_now(model, event->shard).time_us;
+    uint64_t locked_us = time_us - (event->at_us - (uint32_t)event->locked_at_us);
+    uint32_t locked_ms = (uint32_t)(time_us / 1000 - locked_us / 1000);
+    locked_ms = locked_ms > 0 ? locked_ms : 1;
+    add_change(model, event->shard, CHANGE_TXN_MAX,
+               event->locked_at_us == LOCK_UNKNOWN ? CHANGE_LOCKED_UNKNOWN : locked_ms);
+    model->items.items[model->items.count - 1].write = write;
+}
+
+/* Checks every cut, and returns the longest interval in milliseconds. */
+static uint64_t check_script(const struct event *event)
+{
+    struct model *model = mem_calloc(1, sizeof(*model));
+    uint32_t committed = 0;
+    uint64_t late_ms = 0;
+    model->options.reused_ids = true;
+    model->now_us = START_MS * 1000ULL;
+    rng_init(&model->rng, 1);
+    take_point(model);
+    for (; event->action != END; event++) {
+        model->now_us = START_MS * 1000ULL + event->at_us;
+        model->next_key = event->key;
+        model->migrated = model->migrated || event->action == MIGRATE;
+        if (event->action == DECIDE || event->action == COMMIT) {
+            committed = model->write_count;
+            take_effect(model);
+        }
+        if (event->action == PUT) {
+            take_effect(model);
+            add_change(model, event->shard, CHANGE_TXN_NONE, 0);
+        } else if (event->action == DECIDE) {
+            add_change(model, event->shard, CHANGE_TXN_MAX, 0);
+        } else if (event->action == FINISH) {
+            run_finish(model, event, committed);
+        }
+    }
+    model->now_us = (START_MS + SCRIPT_MS) * 1000ULL;
+    take_point(model);
+    for (uint64_t at_ms = START_MS + 1; at_ms < START_MS + SCRIPT_MS; at_ms++) {
+        uint64_t interval_ms = check_cut(model, at_ms);
+        late_ms = interval_ms > late_ms ? interval_ms : late_ms;
+    }
+    ARRAY_DEINIT(&model->items);
+    free(model);
+    return late_ms;
+}
+
+#define SCRIPT(...) check_script((const struct event[]){__VA_ARGS__, {0}})
+#define AT(time_us, ...)                                                                           \
+    {                                                                                              \
+        .at_us = (time_us), .action = __VA_ARGS__                                                  \
+    }
+
+static void test_reused_id_with_two_decisions(void **state)
+{
+    (void)state;
+    /* The interval ends with the second transaction, and not at the closing point. */
+    assert_int_equal(SCRIPT(AT(10000, DECIDE, .shard = 0), AT(20000, PUT, .shard = 2),
+                            AT(30500, DECIDE, .shard = 1), AT(40000, PUT, .shard = 2)),
+                     21);
+    /* The second decision belongs to a later transaction, although the clocks cannot show it. */
+    (void)SCRIPT(AT(10000, DECIDE, .shard = 0), AT(10001, DECIDE, .shard = 1),
+                 AT(20000, PUT, .shard = 0), AT(30000, COMMIT),
+                 AT(30500, FINISH, .shard = 2, .locked_at_us = LOCK_UNKNOWN));
+}
+
+static void test_reused_id_with_a_lock_after_the_first_change(void **state)
+{
+    (void)state;
+    (void)SCRIPT(AT(10000, DECIDE, .shard = 0), AT(20000, PUT, .shard = 2), AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 1, .locked_at_us = 15000));
+    /* Only the log times of the group show this one. */
+    (void)SCRIPT(AT(10000, COMMIT), AT(10800, FINISH, .shard = 0, .locked_at_us = 9000),
+                 AT(20000, PUT, .shard = 2), AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 0, .locked_at_us = 10900));
+}
+
+static void test_reused_id_with_a_decision_and_two_changes_of_a_shard(void **state)
+{
+    (void)state;
+    (void)SCRIPT(AT(10000, DECIDE, .shard = 0), AT(11000, FINISH, .shard = 1, .locked_at_us = 9000),
+                 AT(20000, PUT, .shard = 2), AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 1, .locked_at_us = LOCK_UNKNOWN));
+}
+
+static void test_reused_id_with_a_write_to_a_key_that_should_be_locked(void **state)
+{
+    (void)state;
+    (void)SCRIPT(AT(10000, DECIDE, .shard = 0), AT(20000, PUT, .shard = 1, .key = KEY),
+                 AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 1, .locked_at_us = LOCK_UNKNOWN, .key = KEY));
+    /* The write follows the first change too closely for the clocks, here and across a migration. */
+    (void)SCRIPT(AT(10000, COMMIT), AT(10998, FINISH, .shard = 0, .locked_at_us = 9000),
+                 AT(10999, PUT, .shard = 0, .key = KEY), AT(20000, PUT, .shard = 1),
+                 AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 0, .locked_at_us = LOCK_UNKNOWN, .key = KEY));
+    (void)SCRIPT(AT(10000, COMMIT), AT(10998, FINISH, .shard = 0, .locked_at_us = 9000),
+                 AT(10999, PUT, .shard = 0, .key = KEY), AT(15000, MIGRATE),
+                 AT(20000, PUT, .shard = 1), AT(30000, COMMIT),
+                 AT(31000, FINISH, .shard = 0, .locked_at_us = LOCK_UNKNOWN, .key = KEY));
+}
+
+static void test_reused_id_hides_no_commit(void **state)
+{
+    (void)state;
+    (void)SCRIPT(AT(10000, COMMIT), AT(20000, FINISH, .shard = 1, .locked_at_us = 9000),
+                 AT(30000, DECIDE, .shard = 0));
+    (void)SCRIPT(AT(10000, COMMIT), AT(20000, FINISH, .shard = 1, .locked_at_us = 9000),
+                 AT(30000, COMMIT), AT(31000, FINISH, .shard = 2, .locked_at_us = 29000));
+}
+
+/* The journal has the second transaction, which is not in the cut, before the opening point. */
+static void test_reused_id_is_not_joined_across_a_point(void **state)
+{
+    (void)state;
+    const uint64_t opening[GROUPS] = {1};
+    const uint64_t closing[GROUPS] = {2};
+    bool included[1] = {false};
+    struct txn_cut txns;
+    struct past_change *change = mem_calloc(1, sizeof(*change));
+    change->number = 2;
+    txn_cut_init(&txns, GROUPS);
+    txn_cut_include(&txns, &(struct journal_item){.number = 1, .txn = CHANGE_TXN_MAX});
+    txn_cut_defer(&txns, change, CHANGE_TXN_MAX, TXN_CUT_UNLOCKED);
+    txn_cut_pass_point(&txns, opening);
+    assert_true(txn_cut_complete(&txns, closing, include_write, included));
+    assert_false(included[0]);
+    txn_cut_deinit(&txns);
+}
+
+static void test_cut_within_one_slow_transaction_is_at_the_requested_time(void **state)
+{
+    (void)state;
+    /* Its participants fail over or migrate. */
+    assert_in_range(SCRIPT(AT(5000, PUT, .shard = 0, .key = KEY), AT(10000, DECIDE, .shard = 1),
+                           AT(15000, MIGRATE), AT(20000, PUT, .shard = 2),
+                           AT(30000, FINISH, .shard = 0, .locked_at_us = LOCK_UNKNOWN, .key = KEY),
+                           AT(40000, FINISH, .shard = 2, .locked_at_us = LOCK_UNKNOWN)),
+                    0, 1);
+    /* It is large, and one key fills two chunks. */
+    assert_in_range(SCRIPT(AT(2000, PUT, .shard = 0, .key = KEY), AT(10000, COMMIT),
+                           AT(10500, FINISH, .shard = 1, .locked_at_us = 9900),
+                           AT(15000, FINISH, .shard = 0, .locked_at_us = 3000, .key = KEY),
+                           AT(20000, PUT, .shard = 0),
+                           AT(25000, FINISH, .shard = 0, .locked_at_us = 3000, .key = KEY),
+                           AT(30000, PUT, .shard = 0, .key = KEY),
+                           AT(40000, FINISH, .shard = 0, .locked_at_us = LOCK_UNKNOWN)),
+                    0, 2);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -368,6 +602,14 @@ int main(void)
         cmocka_unit_test(test_cut_across_a_clock_step_is_a_prefix),
         cmocka_unit_test(test_cut_with_unstamped_changes_is_the_closing_point),
         cmocka_unit_test(test_cut_reports_a_leader_with_another_clock),
+        cmocka_unit_test(test_cut_with_reused_ids_is_a_prefix),
+        cmocka_unit_test(test_reused_id_with_two_decisions),
+        cmocka_unit_test(test_reused_id_with_a_lock_after_the_first_change),
+        cmocka_unit_test(test_reused_id_with_a_decision_and_two_changes_of_a_shard),
+        cmocka_unit_test(test_reused_id_with_a_write_to_a_key_that_should_be_locked),
+        cmocka_unit_test(test_reused_id_hides_no_commit),
+        cmocka_unit_test(test_reused_id_is_not_joined_across_a_point),
+        cmocka_unit_test(test_cut_within_one_slow_transaction_is_at_the_requested_time),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
