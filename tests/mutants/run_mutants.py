@@ -139,6 +139,9 @@ def run(command: Command, mutant: str | None, timeout_s: float) -> Result:
     env.update(command.env, CMOCKA_TEST_ABORT="1")  # stop at the first failed assertion
     if mutant is not None:
         env["SHARDKV_MUTANT"] = mutant
+        # A sanitizer's report kills the mutant. In the caller's report directory, it would fail the whole run.
+        for options in ("ASAN_OPTIONS", "UBSAN_OPTIONS"):
+            env[options] = env.get(options, "") + ":log_path=stderr"
     started = time.monotonic()
     # A test that aborts leaves its files behind, so each run gets its own TMPDIR.
     with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryFile() as output:

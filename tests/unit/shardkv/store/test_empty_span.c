@@ -59,9 +59,8 @@ static struct bytes key_of(uint32_t number)
     return bytes_of(text, (size_t)snprintf(text, sizeof(text), "k%06u", number));
 }
 
-static void set(uint32_t number, bool there)
+static void set_in(const struct store *store, uint32_t number, bool there)
 {
-    const struct store *store = &world.buffer;
     struct store_batch *batch = store->ops->batch_create(store->store);
     if (there) {
         store->ops->batch_put(batch, key_of(number), bytes_of_string("value"));
@@ -71,6 +70,11 @@ static void set(uint32_t number, bool there)
     assert_int_equal(store->ops->write(store->store, batch), 0);
     store->ops->batch_destroy(batch);
     world.there[number] = there;
+}
+
+static void set(uint32_t number, bool there)
+{
+    set_in(&world.buffer, number, there);
 }
 
 static void carry_down(void)
@@ -142,13 +146,13 @@ static void test_empty_span_is_not_known_among_many_deleted_rows(void **state)
     struct buf next = {0};
     world_open(*state);
     for (uint32_t number = 0; number < KEYS; number++) {
-        set(number, number == KEYS - 1);
+        set_in(&world.rocksdb, number, number == KEYS - 1); /* so that no cache answers for it */
     }
-    carry_down();
     assert_false(world.rocksdb.ops->next_key(world.rocksdb.store, key_of(0), &next));
     assert_true(world.rocksdb.ops->next_key(world.rocksdb.store, key_of(KEYS - 9), &next));
     assert_true(bytes_equal(buf_view(&next), key_of(KEYS - 1)));
     check(0, 3 * EMPTY_SPAN_MISSES_MIN);
+    assert_int_not_equal(world.questions, 0);
     check(KEYS - 1, KEYS);
     buf_deinit(&next);
     world_close();
