@@ -165,7 +165,7 @@ dependencies)
 full)
     if [ ${#parts[@]} = 0 ] && [ $sanitized = coverage ]; then
         rm -rf build/coverage/profiles
-        mapfile -t parts < <(all_parts | grep -vx -e release -e dependencies -e 'mutants-.*')
+        mapfile -t parts < <(all_parts | grep -vx -e release -e dependencies -e mutants)
     elif [ ${#parts[@]} = 0 ] && ! remembers_parts; then
         mapfile -t parts < <(all_parts)
     elif [ ${#parts[@]} = 0 ]; then

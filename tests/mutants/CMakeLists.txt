@@ -1,6 +1,4 @@
 skv_test(mutants.Catalogue default NO_SANITIZER COMMAND ${tests}/mutants.sh --check)
 if(SHARDKV_MUTANTS)
-    set(run_mutants ${tests}/mutants.sh --build ${CMAKE_BINARY_DIR} --jobs 2)
-    skv_test(mutants.FirstHalf full TIMEOUT 1800 COMMAND ${run_mutants} --half 1)
-    skv_test(mutants.SecondHalf full TIMEOUT 1800 COMMAND ${run_mutants} --half 2)
+    skv_test(mutants.All full TIMEOUT 1800 COMMAND ${tests}/mutants.sh --build ${CMAKE_BINARY_DIR} --jobs 2)
 endif()

@@ -219,7 +219,6 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--jobs", type=int, default=os.cpu_count() or 1, metavar="N", help="default: one per core"
     )
-    parser.add_argument("--half", type=int, choices=(1, 2), help="run only the first or the second half of the mutants")
     parser.add_argument("--verbose", action="store_true", help="show how each test failed")
     parser.add_argument("names", nargs="*", metavar="NAME", help="mutants to run (default: all)")
     arguments = parser.parse_args()
@@ -240,9 +239,6 @@ def main() -> int:
             print(f"{len(mutants)} mutants: the catalogue matches the sources")
             return 0
         selected = [mutants[name] for name in arguments.names or mutants]
-        if arguments.half:
-            middle = (len(selected) + 1) // 2
-            selected = selected[:middle] if arguments.half == 1 else selected[middle:]
         return 0 if run_mutants(selected, arguments.build, arguments.jobs, arguments.verbose) else 1
     except SetupError as error:
         print(f"error: {error}", file=sys.stderr)
