@@ -113,7 +113,7 @@ struct direct_read {
     char value[32];
 };
 
-/* Asks this very process, whoever leads by now. False: the call timed out without an answer. */
+/* Asks this process, even if it no longer leads. False: the call timed out without an answer. */
 static bool get_from(void *context)
 {
     struct direct_read *get = context;
