@@ -22,6 +22,7 @@ skv_test_library(test-cluster SOURCES cluster/harness*.c cluster/append_load.c c
     USES client test-suite PkgConfig::JANSSON)
 skv_test_program(lose_row SOURCES cluster/lose_row.c USES RocksDB::rocksdb-shared)
 skv_preload_library(shift-wall-clock cluster/shift_wall_clock.c)
+skv_preload_library(stall-sleep cluster/stall_sleep.c)
 skv_preload_library(stall-sync cluster/stall_sync.c)
 skv_preload_library(stall-server cluster/stall_server.c)
 

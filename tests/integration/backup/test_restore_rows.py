@@ -3,11 +3,8 @@
 test_restore_rows.py BUILD_DIR [unittest arguments]
 """
 import os
-import signal
 import struct
-import subprocess
 import sys
-import time
 import unittest
 from pathlib import Path
 
@@ -15,12 +12,13 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 os.environ["SHARDKV_LIBRARY"] = os.path.abspath(f"{sys.argv[1]}/lib/libshardkv.so")
 from checks import keywords, run_tests
-from cluster import Cluster, is_stopped, wait_until
+from cluster import Cluster, wait_until
 
 import shardkv
 
 BUILD = Path(sys.argv[1]).resolve()
 HOUR = 3600
+OTHER_ROWS = 300
 INTENT_TTL = 100 * 365 * 24 * HOUR
 
 
@@ -50,33 +48,25 @@ class ReadBack(RestoreTest):
     """All keys are in one shard, so the restore writes them in order: the test's key comes first."""
 
     def save(self, key, ttl=None):
-        db.put_many({f"{{a}}z{number}": "x" * 1000 for number in range(300)})
+        db.put_many({f"{{a}}z{number}": "x" * 1000 for number in range(OTHER_ROWS)})
         db.put(key, "saved", ttl=ttl)
         self.ctl("backup", self.destination)
         self.clear()
 
-    def restore_around(self, action, *flags):
-        """Runs `action` after the first rows were written, and before the last."""
-        command = ["setpriv", "--pdeathsig=KILL", f"{BUILD}/bin/shardctl", "restore", self.destination, "--rate=200KB/s", *flags]
-        with subprocess.Popen(command, env=cluster.environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as restore:
-            def has_begun_after_a_step():
-                restore.send_signal(signal.SIGCONT)
-                time.sleep(0.05)
-                restore.send_signal(signal.SIGSTOP)
-                wait_until(lambda: is_stopped(restore.pid), "the restore is paused")
-                db.delete("{a}absent")  # while writes stall, the restore must not use up its steps
-                return db.count(prefix="{a}z") >= 20
-            try:
-                wait_until(has_begun_after_a_step, "the first rows are restored")
-                action()
-                restore.send_signal(signal.SIGCONT)
-                output = restore.communicate(timeout=120)[0]
-            finally:
-                restore.kill()
+    def restore_around(self, action, written="{a}key", compared=0):
+        """Runs `action` once the key `written` exists, while the restore is paused after its second row.
+
+        `compared` is the number of rows that the restore reads first, because the cluster is not empty.
+        """
+        with cluster.paused_ctl(compared + 2, "restore", self.destination, "--rate=1B/s") as (restore, resume):
+            wait_until(lambda: db.exists(written), "the first rows are restored")
+            action()
+            resume()
+            output = "".join(restore.communicate(timeout=120))
         return restore.returncode, output
 
-    def assert_noticed(self, action, *words):
-        code, output = self.restore_around(action)
+    def assert_noticed(self, action, *words, compared=0):
+        code, output = self.restore_around(action, compared=compared)
         self.assertEqual(code, 1, output)
         self.assertRegex(output, keywords(*words))
 
@@ -95,17 +85,17 @@ class ReadBack(RestoreTest):
         db.put("{a}repaired", "saved", ttl=HOUR)
         self.save("{a}key")
         db.put("{a}repaired", "saved", ttl=5 * HOUR)
-        self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key")
+        self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key", compared=OTHER_ROWS + 2)
 
     def test_expired_row_passes(self):
         self.save("{a}key", 4)
-        code, output = self.restore_around(self.await_expiry)
+        code, output = self.restore_around(self.await_expiry, written="{a}z0")
         self.assertEqual(code, 0, output)
 
     def test_deleted_page_is_written_again(self):
         page = b"{a}key\0\1p" + b"0" * 24
         self.save(page)
-        code, output = self.restore_around(lambda: db.delete(page))
+        code, output = self.restore_around(lambda: db.delete(page), written=page)
         self.assertEqual(code, 0, output)
         self.assertRegex(output, keywords("1 pages", "read back"))
         self.assertEqual(db.get(page).value, b"saved")

@@ -3,7 +3,6 @@
 test_cluster.py BIN_DIR CUT_PROBE [unittest's arguments]
 """
 
-import glob
 import json
 import os
 import signal
@@ -76,8 +75,8 @@ class Dates(Case):
         self.saved = os.path.join(self.cluster.work, "saved")
         self.key = self.keys_of(1)[0]
 
-    def backup(self, *more):
-        return self.spawn(os.path.join(BIN_DIR, "shardctl"), "--timeout=60s", "--json", "backup", self.saved, *more)
+    def backup(self):
+        return self.spawn(os.path.join(BIN_DIR, "shardctl"), "--timeout=60s", "--json", "backup", self.saved)
 
     def check_date(self, summary, earliest_ms):
         """Returns the backup's entry in `backup ls`."""
@@ -110,17 +109,13 @@ class Dates(Case):
         self.finish(self.backup())
         for i in range(200):
             self.db.put(f"row{i}", "x" * 4000)
-        ballast = f"{{{self.keys_of(2)[-1]}}}ballast"  # at this rate, group 2 takes 20 s until it is deleted
-        self.db.put_many({f"{ballast}{i}": "x" * 40000 for i in range(200)})
-        backup = self.backup("--rate=400kB/s")
-        harness.wait_until(lambda: len(glob.glob(os.path.join(self.saved, "*", "shard-*"))) >= 3, "the backup is in progress")
-        backup.send_signal(signal.SIGSTOP)
+        # The first five pages leave shards of both groups unread.
+        backup, resume = self.enterContext(self.cluster.paused_ctl(5, "--timeout=60s", "--json", "backup", self.saved, "--rate=100B/s"))
         self.stop_second(signal.SIGTERM)  # after a crash, the replay of the log would pin the view again
         self.start_second()
-        self.db.delete_prefix(ballast)
         sent_ms = now_ms()
         self.db.put(self.key, "late")
-        backup.send_signal(signal.SIGCONT)
+        resume()
         out, errors = self.finish(backup)
         self.assertIn("starting over", errors)
         listed = self.check_date(json.loads(out), sent_ms)

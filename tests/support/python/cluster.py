@@ -101,6 +101,25 @@ class Cluster:
             for process in group:
                 process.send_signal(signal.SIGCONT)
 
+    @contextlib.contextmanager
+    def paused_ctl(self, sleeps: int, *arguments: str) -> Iterator[tuple[subprocess.Popen[str], Callable[[], None]]]:
+        """Runs shardctl until its --rate makes it sleep for the `sleeps`th time; see support/cluster/stall_sleep.c.
+
+        Yields the process, and a function that lets it finish at full speed.
+        """
+        marker = os.path.join(tempfile.mkdtemp(dir=self.work), "paused")
+        environment = self.environment | {"LD_PRELOAD": os.path.join(self.bin_dir, "../tests/libstall-sleep.so"),
+                                          "STALL_SLEEP_FILE": marker, "STALL_SLEEP_NUMBER": str(sleeps)}
+        command = ["setpriv", "--pdeathsig=KILL", os.path.join(self.bin_dir, "shardctl"), *arguments]
+        with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                              stderr=subprocess.PIPE, text=True) as process:
+            try:
+                wait_until(lambda: os.path.exists(marker) or process.poll() is not None, "shardctl is paused")
+                assert process.poll() is None, process.communicate()
+                yield process, lambda: os.remove(marker)
+            finally:
+                process.kill()
+
     def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [os.path.join(self.bin_dir, "shardctl"), *arguments],
