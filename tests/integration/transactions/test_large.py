@@ -34,6 +34,7 @@ from shardkv import (
 BIN_DIR = os.path.abspath(sys.argv[1])
 MIB = 1 << 20
 TIMEOUT_S = 240
+LEASE_S = 5  # of a large transaction, and the timeout of each FINISH
 
 
 def wait_until(condition, what):
@@ -122,9 +123,12 @@ class Semantics(Base):
         steps = [then_put(f"all/{i}", "1") for i in range(5000)]
         self.assertEqual(self.failed_step([*steps[:4321], if_present("all/7"), *steps[4321:]]), (4321, shardkv.Code.VERSION_MISMATCH))
         self.assertEqual(self.values("all/"), [])
+        began = time.monotonic()
         version = self.db.txn(*steps, then_delete("all/0"), if_absent("all/1"))
+        outlasted_lease = time.monotonic() - began >= LEASE_S
         self.assertEqual(self.values("all/"), [b"1"] * 4999)
-        self.assertEqual(version, self.db.get("all/4999").version)
+        if version != 0 or not outlasted_lease:  # 0 means unknown: the servers finished the transaction for the client
+            self.assertEqual(version, self.db.get("all/4999").version)
 
     def test_few_steps_in_more_than_256_shards(self):
         self.db.txn(*[then_put(f"wide/{i}", "1") for i in range(1000)])
