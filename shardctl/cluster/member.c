@@ -99,34 +99,40 @@ struct wish {
     const char *moved;   /* see take_view */
 };
 
-static bool is_reached(struct ctl *ctl, uint64_t group_id, const struct wish *wish, char *why,
-                       size_t why_size)
+enum wish_state { WISH_REACHED, WISH_NOT_REACHED, WISH_NO_LEADER };
+
+/* `asked`: the addresses that the request went to. The config may no longer list the leader's. */
+static enum wish_state look_at_wish(struct ctl *ctl, uint64_t group_id, const struct wish *wish,
+                                    const char *asked, char *why, size_t why_size)
 {
     struct view view;
-    bool yes = false;
+    enum wish_state state = WISH_NO_LEADER;
     ctl->quiet = true;
-    if (take_view(ctl, group_id, wish->moved, &view) == CTL_DONE) {
+    if (take_view(ctl, group_id, asked, &view) == CTL_DONE) {
         const struct view_replica *leader = view_leader(&view, group_id);
-        yes = leader != NULL && wish->reached(leader->status, wish->wanted);
-        if (leader != NULL && !yes) {
+        if (leader != NULL && wish->reached(leader->status, wish->wanted)) {
+            state = WISH_REACHED;
+        } else if (leader != NULL) {
+            state = WISH_NOT_REACHED;
             wish->explain(leader->status, wish->wanted, why, why_size);
         }
     }
     ctl->quiet = false;
     view_deinit(&view);
-    return yes;
+    return state;
 }
 
-int ctl_call_group(struct ctl *ctl, uint64_t group_id, const char *moved, const char *method,
-                   struct buf *request, int *error, char *text, size_t text_size)
+/* As ctl_call_group, and appends the addresses that it uses to `addresses`. */
+static int call_addresses(struct ctl *ctl, uint64_t group_id, const char *moved, const char *method,
+                          struct buf *request, struct buf *addresses, int *error, char *text,
+                          size_t text_size)
 {
     struct controller_client *group = NULL;
-    struct buf addresses = {0};
     struct buf reply = {0};
     uint64_t instance_id = 0;
-    int code = group_addresses(ctl, group_id, moved, &addresses, &instance_id);
+    int code = group_addresses(ctl, group_id, moved, addresses, &instance_id);
     if (code == CTL_DONE) {
-        *error = controller_client_create(ctl->rpc, ctl->clock, (const char *)addresses.data,
+        *error = controller_client_create(ctl->rpc, ctl->clock, (const char *)addresses->data,
                                           ctl->cluster_id, rng_seed_from_system(), &group, text,
                                           text_size);
         if (*error == 0) {
@@ -136,9 +142,18 @@ int ctl_call_group(struct ctl *ctl, uint64_t group_id, const char *moved, const 
         }
     }
     controller_client_destroy(group);
-    buf_deinit(&addresses);
     buf_deinit(&reply);
     buf_deinit(request);
+    return code;
+}
+
+int ctl_call_group(struct ctl *ctl, uint64_t group_id, const char *moved, const char *method,
+                   struct buf *request, int *error, char *text, size_t text_size)
+{
+    struct buf addresses = {0};
+    int code =
+        call_addresses(ctl, group_id, moved, method, request, &addresses, error, text, text_size);
+    buf_deinit(&addresses);
     return code;
 }
 
@@ -158,6 +173,26 @@ static int tell_outcome(struct ctl *ctl, int error, const char *why, const char 
     return CTL_DONE;
 }
 
+/* A leader refuses a change that it has already made, so the refusal may answer a retry. Returns 0 if
+ * the change is in effect. The leader refuses so only when its members are committed. */
+static int check_refusal(struct ctl *ctl, uint64_t group_id, const struct wish *wish,
+                         const char *asked, char *why, size_t why_size)
+{
+    const uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    for (;;) {
+        enum wish_state state = look_at_wish(ctl, group_id, wish, asked, why, why_size);
+        if (state != WISH_NO_LEADER) {
+            return state == WISH_REACHED ? 0 : ERR_MEMBERSHIP_BAD;
+        }
+        if (clock_now_ns(ctl->clock) >= deadline_ns) {
+            (void)snprintf(why, why_size,
+                           "no leader confirms the change; check 'shardctl member list'");
+            return ERR_LEADER_LOST;
+        }
+        (void)nanosleep(&(struct timespec){.tv_nsec = 100 * (long)NS_PER_MS}, NULL);
+    }
+}
+
 /* takes `request`'s memory. Sends it to the group's leader, again and again until it is answered.
  * These requests have no sequence, so after an answer that was lost the next one may say that there
  * is nothing to do: what counts is whether the group is as it was wanted. That makes them harmless
@@ -167,17 +202,17 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
 {
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
     int error = 0;
-    int code =
-        ctl_call_group(ctl, group_id, wish->moved, method, request, &error, text, sizeof(text));
+    struct buf addresses = {0};
+    int code = call_addresses(ctl, group_id, wish->moved, method, request, &addresses, &error, text,
+                              sizeof(text));
     if (code == CTL_DONE) {
-        /* A leader tells of members that may never be committed. It refuses a change as bad only
-         * when the one before is. */
-        bool looks_done = error == ERR_MEMBERSHIP_BAD;
-        bool explains = looks_done || error == ERR_BUSY;
-        bool already =
-            explains && is_reached(ctl, group_id, wish, text, sizeof(text)) && looks_done;
-        if (already) {
-            error = 0;
+        const char *asked = (const char *)addresses.data;
+        bool already = false;
+        if (error == ERR_MEMBERSHIP_BAD) {
+            error = check_refusal(ctl, group_id, wish, asked, text, sizeof(text));
+            already = error == 0;
+        } else if (error == ERR_BUSY) { /* only for the explanation */
+            (void)look_at_wish(ctl, group_id, wish, asked, text, sizeof(text));
         }
         if (error == ERR_PROTOCOL && wish->moved != NULL) {
             (void)snprintf(text, sizeof(text),
@@ -186,6 +221,7 @@ static int call_group(struct ctl *ctl, uint64_t group_id, const char *method, st
         }
         code = tell_outcome(ctl, error, text, already ? wish->already : NULL);
     }
+    buf_deinit(&addresses);
     return code;
 }
 

@@ -1,4 +1,4 @@
-/* health, status and scrub against servers that say of themselves what the test wants.
+/* health, status, scrub and member against servers that say of themselves what the test wants.
  *   test_ctl_health PATH_OF_SHARDCTL */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -36,8 +36,11 @@ struct world {
     pthread_mutex_t mutex;
     struct server servers[SERVERS];
     uint32_t difference; /* which shard of replica 3 the next comparison finds; 0: none */
+    void (*on_change)(void); /* runs under the mutex before a membership change is refused */
+    bool is_unlisted;        /* the config has a dead address for replica 1 */
 };
 
+static const char DEAD_ADDRESS[] = "127.0.0.1:1";
 static struct world world; /* each test makes it anew */
 
 static void answer_status(void *context, struct rpc_call *call, struct bytes request,
@@ -85,6 +88,23 @@ static void answer_scrub(void *context, struct rpc_call *call, struct bytes requ
     rpc_call_reply(call, &bytes);
 }
 
+/* As a leader answers the retry of a change that it has already made. */
+static void refuse_change(void *context, struct rpc_call *call, struct bytes request,
+                          struct blob *owner)
+{
+    struct msg_admin_response response = {0};
+    struct buf bytes = {0};
+    (void)context;
+    (void)request;
+    (void)owner;
+    pthread_mutex_lock(&world.mutex);
+    world.on_change();
+    pthread_mutex_unlock(&world.mutex);
+    msg_response_header_set(&response.header, ERR_MEMBERSHIP_BAD, NULL);
+    msg_admin_response_encode(&response, &bytes);
+    rpc_call_reply(call, &bytes);
+}
+
 static void answer_query(void *context, struct rpc_call *call, struct bytes request,
                          struct blob *owner)
 {
@@ -103,6 +123,11 @@ static void answer_query(void *context, struct rpc_call *call, struct bytes requ
         replica->id = i;
         memcpy(replica->address, world.servers[i].address, sizeof(replica->address));
     }
+    pthread_mutex_lock(&world.mutex);
+    if (world.is_unlisted) {
+        (void)strcpy(config->groups[0].replicas[0].address, DEAD_ADDRESS);
+    }
+    pthread_mutex_unlock(&world.mutex);
     for (uint32_t i = 0; i < SHARDS; i++) {
         config->owners[i] = 1;
     }
@@ -119,6 +144,8 @@ static void listen_on(struct server *server, bool knows_scrub)
     ASSERT(rpc_server_create(world.rpc, &options, &server->server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_STATUS, answer_status, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_CONTROLLER_QUERY, answer_query, server) ==
+           0);
+    ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_CHANGE_MEMBER, refuse_change, NULL) ==
            0);
     if (knows_scrub) {
         ASSERT(rpc_server_add_unary(server->server, METHOD_ADMIN_SCRUB, answer_scrub, server) == 0);
@@ -377,6 +404,40 @@ static void test_scrub_of_older_servers_is_refused_in_words(void **state)
     world_end();
 }
 
+static void unlist_the_leader(void)
+{
+    world.is_unlisted = true;
+    for (uint32_t i = 1; i < SERVERS; i++) {
+        (void)strcpy(world.servers[i].status.members[0].address, DEAD_ADDRESS);
+    }
+}
+
+static void test_member_change_is_confirmed_by_a_leader_that_is_no_longer_listed(void **state)
+{
+    (void)state;
+    world_begin(true);
+    world.on_change = unlist_the_leader;
+    expect_out_keywords(RUN("member", "set-address", "--force", "1", "1=127.0.0.1:1"), "OK");
+    world_end();
+}
+
+static void lose_the_leader(void)
+{
+    for (uint32_t i = 1; i < SERVERS; i++) {
+        (void)strcpy(world.servers[i].status.role, "candidate");
+        world.servers[i].status.leader_id = 0;
+    }
+}
+
+static void test_member_change_that_no_leader_confirms_is_unknown(void **state)
+{
+    (void)state;
+    world_begin(true);
+    world.on_change = lose_the_leader;
+    expect_error(RUN("member", "remove", "--timeout=2s", "1", "3"), 3, "outcome unknown");
+    world_end();
+}
+
 int main(int argc, char **argv)
 {
     const struct CMUnitTest tests[] = {
@@ -388,6 +449,8 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_status_shows_what_needs_attention),
         cmocka_unit_test(test_scrub_waits_and_says_what_was_found),
         cmocka_unit_test(test_scrub_of_older_servers_is_refused_in_words),
+        cmocka_unit_test(test_member_change_is_confirmed_by_a_leader_that_is_no_longer_listed),
+        cmocka_unit_test(test_member_change_that_no_leader_confirms_is_unknown),
     };
     if (argc != 2) {
         fprintf(stderr, "want the path of shardctl\n");
