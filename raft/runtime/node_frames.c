@@ -67,10 +67,8 @@ static bool admit(struct node *node, const struct msg_frame *frame,
 {
     bool counts = frame->from == 0 || frame->from == node->options.replica_id ||
                   claims_admit(&node->claims, frame, arrival);
-    if (arrival->route == CLAIM_AT_FLAG && counts) {
-        transport_accept(node->transport, origin);
-    } else if (arrival->route == CLAIM_AT_FLAG) {
-        transport_hang_up(node->transport, frame->from);
+    if (arrival->route == CLAIM_AT_FLAG) {
+        transport_settle(node->transport, origin, counts);
     }
     return counts;
 }
@@ -162,6 +160,8 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
         return true;
     }
     const struct claim_arrival arrival = arrival_of(node, &frame, event);
+    /* Also for a frame that will be held: the proof may need a ticket to leave on its stream. */
+    bool counts = admit(node, &frame, origin, &arrival);
     if (!continuity_admit(&node->continuity, &frame, origin->first_heard, arrival.ticket,
                           arrival.now_ns) &&
         !MUTANT(resumed_leader_continues)) {
@@ -170,7 +170,6 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
         node->held_end = &event->next;
         return false;
     }
-    bool counts = admit(node, &frame, origin, &arrival);
     if (counts) {
         release_withheld(node, &frame, origin->serial);
         *from = deliver(node, bytes);

@@ -639,14 +639,19 @@ void transport_answer(struct transport *transport, uint64_t id, struct rpc_strea
     buf_deinit(frame);
 }
 
-void transport_accept(struct transport *transport, const struct transport_origin *origin)
+void transport_settle(struct transport *transport, const struct transport_origin *origin,
+                      bool is_right)
 {
     pthread_mutex_lock(&transport->lock);
     struct peer *peer = peer_locked(transport, origin->peer);
-    if (peer != NULL && peer->serial == origin->serial) {
+    bool is_current = peer != NULL && peer->serial == origin->serial;
+    if (is_current && is_right) {
         peer->gets_tickets = true;
     }
     pthread_mutex_unlock(&transport->lock);
+    if (is_current && !is_right) {
+        transport_hang_up(transport, origin->peer);
+    }
 }
 
 void transport_hang_up(struct transport *transport, uint64_t id)

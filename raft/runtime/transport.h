@@ -83,9 +83,11 @@ void transport_greet(struct transport *transport, uint64_t id, struct buf *frame
 /* Sends on a stream that `id` opened, whether or not it counts. takes `frame`'s memory. */
 void transport_answer(struct transport *transport, uint64_t id, struct rpc_stream *stream,
                       struct buf *frame);
-/* The right process has answered at the second address, on this stream: it gets tickets from now on. */
-void transport_accept(struct transport *transport, const struct transport_origin *origin);
-/* Closes the data stream to `id`, as when the wrong process has answered at the second address. */
+/* A process has answered at the second address, on this stream. If it is the right one, the stream
+ * carries tickets from now on. Otherwise the stream is closed. */
+void transport_settle(struct transport *transport, const struct transport_origin *origin,
+                      bool is_right);
+/* Closes the data stream to `id`. */
 void transport_hang_up(struct transport *transport, uint64_t id);
 
 /* Who is to be reached where. Streams to members that are gone, or elsewhere, are cancelled. */

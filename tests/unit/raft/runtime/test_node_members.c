@@ -176,6 +176,64 @@ static void test_node_that_has_moved_is_not_looked_for_at_a_strangers(void **sta
     wait_applied(fixture, moved, put(fixture, "d", "4"));
 }
 
+static atomic_bool has_got_ticket;
+
+/* Whether replica 1 gets a ticket from a leader that has registered a dead address for it. */
+static bool note_ticket(void *context, struct bytes bytes)
+{
+    const _Atomic uint64_t *change_index = context;
+    struct msg_frame frame;
+    if (msg_frame_decode(bytes, &frame) == 0 && frame.to == 1 && frame.ticket != 0 &&
+        frame.members_index >= *change_index) {
+        has_got_ticket = true;
+    }
+    return true;
+}
+
+/* The leader finds its only follower at the address in --peers. No other peer can prove that stream. */
+static void test_node_leader_survives_a_dead_address_for_its_only_follower(void **state)
+{
+    static _Atomic uint64_t change_index = UINT64_MAX;
+    struct fixture *fixture = *state;
+    fixture->hooks = (struct node_frame_hooks){.context = &change_index, .received = note_ticket};
+    server_start(fixture, 0);
+    server_start(fixture, 1);
+    char why[512] = "";
+    struct node_options options = options_of(fixture, 2);
+    options.election_ticks = 1000; /* so that a busy machine does not make it step down */
+    assert_int_equal(node_up(fixture, 2, &options, why, sizeof(why)), 0);
+    struct node *leader = fixture->servers[2].node;
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (!node_is_leader(leader) && now_ns() < end_ns) {
+        struct call call;
+        call_init(&call);
+        wait_applied(fixture, 2, put(fixture, "a", "1"));
+        assert_int_equal(
+            node_transfer(fixture->servers[wait_leader(fixture)].node, 3, change_done, &call), 0);
+        call_wait(&call);
+        call_deinit(&call);
+    }
+    uint64_t applied = put(fixture, "b", "2");
+    wait_applied(fixture, 0, applied);
+    wait_applied(fixture, 2, applied);
+    server_stop(fixture, 1);
+    struct node_status before;
+    node_status(leader, &before);
+    assert_int_equal(before.raft.state, RAFT_LEADER);
+
+    change_index = applied + 1;
+    set_address(fixture, 0, fixture->servers[NODES - 1].address);
+    end_ns = now_ns() + LIMIT_NS;
+    while (!has_got_ticket && now_ns() < end_ns) {
+        nap();
+    }
+    assert_true(has_got_ticket);
+    wait_applied(fixture, 0, put(fixture, "c", "3"));
+    struct node_status after;
+    node_status(leader, &after);
+    assert_int_equal(after.raft.term, before.raft.term);
+}
+
 /* Nobody is where the group's log has them, and each finds another one there. What they are started with
  * says where they are. */
 static void test_node_group_that_moves_as_a_whole_finds_itself(void **state)
@@ -510,6 +568,7 @@ int main(void)
         NODE_TEST(test_node_new_member_waits_is_added_and_follows),
         NODE_TEST(test_node_that_has_moved_counts_once_its_address_is_given),
         NODE_TEST(test_node_that_has_moved_is_not_looked_for_at_a_strangers),
+        NODE_TEST(test_node_leader_survives_a_dead_address_for_its_only_follower),
         NODE_TEST(test_node_group_that_moves_as_a_whole_finds_itself),
         NODE_TEST(test_node_cloned_with_its_memory_is_refused_and_named),
         NODE_TEST(test_node_backlog_before_the_echo_is_delivered),
