@@ -331,7 +331,8 @@ static bool note_loss_locked(struct transport *transport)
 /* Nobody answers as this member at the address that we have. */
 static bool is_astray(const struct peer *peer)
 {
-    return peer->astray && !atomic_load_explicit(&peer->answered, memory_order_relaxed);
+    return peer->hung_up ||
+           (peer->astray && !atomic_load_explicit(&peer->answered, memory_order_relaxed));
 }
 
 void transport_learn(struct transport *transport, uint64_t from, struct rpc_stream *stream)
@@ -816,8 +817,8 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
             text);
     pthread_mutex_lock(&transport->lock);
     if (peer->ours == stream) {
-        bool needless =
-            peer->theirs != NULL && is_astray(peer); /* all has left on the other one, too */
+        /* All has left on the other one, too. */
+        bool needless = peer->theirs != NULL && !peer->hung_up && is_astray(peer);
         former = peer->ours;
         peer->ours = NULL;
         peer->astray =
