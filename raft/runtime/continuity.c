@@ -60,9 +60,11 @@ static enum continuity_action await_proof(struct continuity *continuity,
 enum continuity_action continuity_poll(struct continuity *continuity,
                                        const struct continuity_state *state)
 {
+    continuity->is_alone = state->has_one_voter ||
+                           (continuity->is_alone && state->is_leader && state->is_changing_members);
     /* A new term comes from a peer, so from a proven stream. */
-    if (state->term != continuity->term || state->has_one_voter) {
-        continuity->term = state->is_leader && !state->has_one_voter ? state->term : 0;
+    if (state->term != continuity->term || continuity->is_alone) {
+        continuity->term = state->is_leader && !continuity->is_alone ? state->term : 0;
         continuity->proven = state->ticket;
     }
     return continuity->awaited == 0 ? CONTINUITY_NONE : await_proof(continuity, state);

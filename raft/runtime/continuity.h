@@ -10,6 +10,9 @@
  *   - The replica stays the leader for three election timeouts, so the proven streams have a quorum.
  *   - It has stepped down, and has no proof after an election timeout. Continuity is **broken**.
  *
+ * A group's only voter needs no proof, and has no stream that could prove its first peer's. That lasts
+ * until it has committed the addition of a second voter.
+ *
  * Streams are named by the serial number of their first frame (transport_origin.first_heard).
  * No I/O; one thread at a time. */
 #ifndef RAFT_RUNTIME_CONTINUITY_H
@@ -27,12 +30,14 @@ struct continuity {
     uint64_t awaited; /* frames are held until this one is proven; 0: none are held */
     uint64_t awaited_since_ns;
     uint64_t greeted_ns;
+    bool is_alone; /* the only committed voter */
 };
 
 struct continuity_state {
     uint64_t term;
     bool is_leader;
     bool has_one_voter;
+    bool is_changing_members; /* the newest membership is not committed */
     uint64_t ticket; /* this replica's current one */
     uint64_t now_ns;
 };

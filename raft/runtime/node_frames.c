@@ -193,6 +193,7 @@ struct node_event *node__continuity_check(struct node *node)
         .term = status->term,
         .is_leader = status->state == RAFT_LEADER,
         .has_one_voter = raft_membership_voter_count(&status->membership) == 1,
+        .is_changing_members = status->membership.position.index > status->commit,
         .ticket = tickets_current(&node->tickets),
         .now_ns = clock_now_ns(node->options.clock),
     };

@@ -208,6 +208,7 @@ static void whole_group_moves(void)
 static void slips_do_no_harm(void)
 {
     begin("slips", 2, NULL);
+    CHECK(cluster_wait_healthy(&cluster, LIMIT_SECONDS)); /* every server must answer the probe */
     struct append_load *load = start_load();
     struct process *one = cluster_find(&cluster, 1, 1);
     char own[PROCESS_ADDRESS_BYTES], other[PROCESS_ADDRESS_BYTES], nobody[PROCESS_ADDRESS_BYTES];

@@ -104,6 +104,23 @@ static void test_only_voter_needs_no_proof(void **state)
     assert_true(admits(NEWER, 0));
 }
 
+static void test_second_voter_needs_proofs_once_it_is_committed(void **state)
+{
+    (void)state;
+    now.has_one_voter = true;
+    assert_int_equal(poll_after(0), CONTINUITY_NONE);
+    now.has_one_voter = false;
+    now.is_changing_members = true;
+    assert_int_equal(poll_after(0), CONTINUITY_NONE);
+    now.ticket = NEWER;
+    assert_true(admits(NEWER, 0));
+    now.is_changing_members = false;
+    assert_int_equal(poll_after(0), CONTINUITY_NONE);
+    assert_true(admits(NEWER, 0));
+    now.ticket = NEWER + 1;
+    assert_false(admits(NEWER + 1, 0));
+}
+
 static void test_peer_of_an_earlier_version_needs_no_proof(void **state)
 {
     (void)state;
@@ -120,6 +137,7 @@ int main(void)
         cmocka_unit_test_setup(test_lasting_quorum_is_a_proof, set_up),
         cmocka_unit_test_setup(test_new_term_releases_the_frames, set_up),
         cmocka_unit_test_setup(test_only_voter_needs_no_proof, set_up),
+        cmocka_unit_test_setup(test_second_voter_needs_proofs_once_it_is_committed, set_up),
         cmocka_unit_test_setup(test_peer_of_an_earlier_version_needs_no_proof, set_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

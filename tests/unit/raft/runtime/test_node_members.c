@@ -12,10 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-static void test_node_new_member_waits_is_added_and_follows(void **state)
+static void add_fourth_server_as_voter(struct fixture *fixture, uint32_t member_count)
 {
-    struct fixture *fixture = *state;
-    start_members(fixture);
     put(fixture, "a", "1");
     server_start(fixture, 3);
     struct raft_change change = {
@@ -46,9 +44,30 @@ static void test_node_new_member_waits_is_added_and_follows(void **state)
         node_fill_status(fixture->servers[3].node, response);
     } while (strcmp(response->role, "follower") != 0 && now_ns() < end_ns);
     assert_string_equal(response->role, "follower");
-    assert_int_equal(response->member_count, 4);
+    assert_int_equal(response->member_count, member_count);
     assert_int_equal(response->replica_id, 4);
     free(response);
+}
+
+static void test_node_new_member_waits_is_added_and_follows(void **state)
+{
+    start_members(*state);
+    add_fourth_server_as_voter(*state, 4);
+}
+
+/* The leader has no earlier stream that could prove the first one from its new peer. */
+static void test_node_only_voter_adds_a_second(void **state)
+{
+    struct fixture *fixture = *state;
+    char why[512] = "";
+    struct node_options options = options_of(fixture, 0);
+    options.member_count = 1;
+    options.election_ticks = 1000; /* so that a busy machine does not make it step down */
+    assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), 0);
+    add_fourth_server_as_voter(fixture, 2);
+    struct node_status status;
+    node_status(fixture->servers[0].node, &status);
+    assert_int_equal(status.raft.term, 1);
 }
 
 static void set_address(struct fixture *fixture, uint32_t i, const char *address)
@@ -232,6 +251,7 @@ static void test_node_leader_survives_a_dead_address_for_its_only_follower(void 
     struct node_status after;
     node_status(leader, &after);
     assert_int_equal(after.raft.term, before.raft.term);
+    server_stop(fixture, 2); /* while it has a successor, or it would wait for one */
 }
 
 /* Nobody is where the group's log has them, and each finds another one there. What they are started with
@@ -566,6 +586,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         NODE_TEST(test_node_new_member_waits_is_added_and_follows),
+        NODE_TEST(test_node_only_voter_adds_a_second),
         NODE_TEST(test_node_that_has_moved_counts_once_its_address_is_given),
         NODE_TEST(test_node_that_has_moved_is_not_looked_for_at_a_strangers),
         NODE_TEST(test_node_leader_survives_a_dead_address_for_its_only_follower),
