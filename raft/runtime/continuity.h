@@ -38,7 +38,7 @@ struct continuity_state {
     bool is_leader;
     bool has_one_voter;
     bool is_changing_members; /* the newest membership is not committed */
-    uint64_t ticket; /* this replica's current one */
+    uint64_t ticket;          /* this replica's current one */
     uint64_t now_ns;
 };
 
