@@ -27,10 +27,9 @@ fail() {
     exit 1
 }
 
-# The base image: here, pulled, or made of Debian's packages.
+# The base image: already present, or made of Debian's packages.
 find_base() {
     docker image inspect "$1" >/dev/null 2>&1 && return
-    timeout 60 docker pull -q "$1" >/dev/null 2>&1 && return
     command -v debootstrap >/dev/null && [ "$(id -u)" = 0 ] || return 1
     debootstrap --variant=minbase bookworm "$work/bookworm" >"$work/debootstrap.log" 2>&1 &&
         tar -C "$work/bookworm" -c . | docker import - "$1" >/dev/null && images+=("$1")
@@ -57,7 +56,7 @@ trap 'echo "FAIL: line $LINENO: $BASH_COMMAND"' ERR
 command -v docker >/dev/null && command -v docker-compose >/dev/null || skip "docker and docker-compose are not installed"
 docker info >/dev/null 2>&1 || skip "no Docker engine answers; with one (dockerd, as root) this test runs"
 base=$(sed -n 's/^FROM \([^ ]*\).*/\1/p' "$source_dir/deploy/Dockerfile" | sort -u | head -n 1)
-find_base "$base" || skip "the image $base is not here, cannot be pulled, and cannot be made by debootstrap"
+find_base "$base" || skip "the image $base is missing, and debootstrap cannot make it; pull it first"
 ! (exec 3<>/dev/tcp/127.0.0.1/7051) 2>/dev/null || skip "port 7051 is taken: a cluster of the compose file runs here already"
 
 up() { # FILE
