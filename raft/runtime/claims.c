@@ -164,6 +164,13 @@ static uint64_t confirmation_ns(const struct claims *claims, const struct refuse
            (backlog * NS_PER_S / SLOWEST_LINK_BYTES_PER_S);
 }
 
+const char *claims_address(const struct claims *claims, const struct claim *claim)
+{
+    const struct raft_member *member = raft_membership_find(&claims->members, claim->id);
+    return member == NULL || claim->newer_address[0] != '\0' ? claim->newer_address
+                                                             : member->address;
+}
+
 const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
 {
     for (size_t i = 0; i < CLAIMS_PEERS_MAX; i++) {
@@ -172,7 +179,7 @@ const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns)
         if (stream->serial != 0 &&
             now_ns - stream->last_ns <= EXPIRES_AFTER_ELECTIONS * claims->election_ns &&
             stream->last_ns - stream->first_ns >= confirmation_ns(claims, stream) &&
-            raft_membership_find(&claims->members, claim->id) != NULL) {
+            claims_address(claims, claim)[0] != '\0') {
             return claim;
         }
     }

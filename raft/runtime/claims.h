@@ -78,5 +78,7 @@ const struct claim *claims_next_to_verify(struct claims *claims, uint64_t now_ns
 /* A process that has claimed to be a member for longer than a confirmation takes, or NULL. That
  * includes the time to connect to its address, and to receive its backlog over a slow link. */
 const struct claim *claims_refused(const struct claims *claims, uint64_t now_ns);
+/* Where the peer must be reachable, by the newest known membership; "" if it is not a member. */
+const char *claims_address(const struct claims *claims, const struct claim *claim);
 
 #endif

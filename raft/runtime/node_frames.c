@@ -247,7 +247,7 @@ void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX])
     if (claim == NULL) {
         return;
     }
-    const char *address = raft_membership_find(&node->claims.members, claim->id)->address;
+    const char *address = claims_address(&node->claims, claim);
     if (snprintf(out, TEXT_BYTES_MAX,
                  "refuses a second process, at %s, that claims to be replica %" PRIu64 " (%s). "
                  "Stop it if it runs on a copied disk; if the replica has moved, run 'shardctl "

@@ -153,6 +153,15 @@ static void test_member_of_a_newer_membership_is_verified_at_its_address(void **
     assert_false(admit(COPY, 0, CLAIM_UNVERIFIED));
 }
 
+/* As a new replica sees a leader whose registered address it cannot reach. */
+static void test_unreachable_member_of_a_newer_membership_is_named(void **state)
+{
+    (void)state;
+    claims_set_members(&claims, &(struct raft_membership){0});
+    assert_true(is_named_within(ORIGINAL + 1, 6000));
+    assert_string_equal(claims_address(&claims, claims_refused(&claims, now_ns)), "c:1");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -165,6 +174,7 @@ int main(void)
         cmocka_unit_test_setup(test_copy_at_a_former_address_in_the_flags_is_refused, set_up),
         cmocka_unit_test_setup(test_member_of_a_newer_membership_is_verified_at_its_address,
                                set_up),
+        cmocka_unit_test_setup(test_unreachable_member_of_a_newer_membership_is_named, set_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
