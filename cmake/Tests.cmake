@@ -59,8 +59,7 @@ set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|st
     "^abuse.(WrongCalls|Resets|MoreConnectionsThanFiles)$")
 list(JOIN dependency_pattern "|" dependency_pattern)
 add_custom_target(dependency_tests)
-add_dependencies(dependency_tests shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin libshardkv-shared
-    libshardkv-static application-wc lincheck)
+add_dependencies(dependency_tests programs libshardkv-shared libshardkv-static lincheck stall-server)
 
 # A change in base/ relinks 200 test programs, which gold does three times as fast as the default linker.
 include(CheckLinkerFlag)
