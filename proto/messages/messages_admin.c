@@ -329,7 +329,9 @@ static int status_take_hot_key(void *context, struct bytes element)
         struct msg_hot_key *hot = &message->hot_keys[message->hot_key_count++];
         hot->per_mille = pb.per_mille;
         hot->key_size = (uint16_t)key.view.size;
-        memcpy(hot->key, key.view.data, key.view.size);
+        if (key.view.size > 0) {
+            memcpy(hot->key, key.view.data, key.view.size);
+        }
     }
     return error;
 }
@@ -359,7 +361,9 @@ static int status_take_slow_call(void *context, struct bytes element)
     call->shard = pb.shard;
     if (key.view.size > 0) { /* else there are no bytes to point at */
         call->key_size = (uint16_t)key.view.size;
-        memcpy(call->key, key.view.data, key.view.size);
+        if (key.view.size > 0) {
+            memcpy(call->key, key.view.data, key.view.size);
+        }
     }
     call->has_parts = pb.has_parts;
     call->parts = (struct msg_slow_parts){.gathered_ms = pb.parts.gathered_ms,

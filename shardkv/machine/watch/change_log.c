@@ -276,9 +276,6 @@ static void append(struct change_log *log, const uint8_t *at, struct blob *owner
 static void publish(struct change_log *log, struct blob *owner, const uint8_t *from,
                     const uint8_t *to)
 {
-    if (from == to) {
-        return;
-    }
     pthread_mutex_lock(&log->mutex);
     for (const uint8_t *at = from; at < to; at += size_of(head_at(at))) {
         append(log, at, owner);
@@ -292,8 +289,10 @@ static void publish(struct change_log *log, struct blob *owner, const uint8_t *f
 
 static void publish_waiting(struct change_log *log)
 {
-    publish(log, log->chunk, log->chunk_data + log->published, log->chunk_data + log->used);
-    log->published = log->used;
+    if (log->used > log->published) {
+        publish(log, log->chunk, log->chunk_data + log->published, log->chunk_data + log->used);
+        log->published = log->used;
+    }
 }
 
 bool change_log_publish(struct change_log *log)
