@@ -279,19 +279,22 @@ const char *__wrap_rpc_call_peer(const struct rpc_call *call)
     return "fuzz";
 }
 
-/* Nobody has a certificate here. */
+/* As rpc describes a plaintext client. */
+static const struct rpc_caller caller = {
+    .peer = "ipv4:127.0.0.1:1", .common_name = "", .token = "", .certificate = ""};
+
 const struct rpc_caller *__wrap_rpc_call_caller(struct rpc_call *call);
 const struct rpc_caller *__wrap_rpc_call_caller(struct rpc_call *call)
 {
     (void)call;
-    return NULL;
+    return &caller;
 }
 
 const struct rpc_caller *__wrap_rpc_stream_caller(struct rpc_stream *stream);
 const struct rpc_caller *__wrap_rpc_stream_caller(struct rpc_stream *stream)
 {
     (void)stream;
-    return NULL;
+    return &caller;
 }
 
 void service_host_call(struct rpc_server *server, uint32_t method, struct bytes request,
