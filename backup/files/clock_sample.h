@@ -15,4 +15,19 @@ struct clock_sample {
     uint64_t boot_us;
 };
 
+/* A point that comes later than this after the previous one may hide an outage. The follower
+ * records samples with such a point, and whenever they show a pause. */
+enum { CLOCK_SAMPLE_LATE_POINT_MS = 2500 };
+
+/* How much more time passed on the caller's clock than in log time between two samples of one group,
+ * at most. Returns 0 unless that certainly exceeds what a failover loses. */
+static inline uint64_t clock_sample_pause_ms(const struct clock_sample *earlier,
+                                             const struct clock_sample *later)
+{
+    enum { IGNORED_US = 10 * 1000 };
+    uint64_t log_us = later->stamp.time_us - earlier->stamp.time_us;
+    bool paused = (int64_t)(later->earliest_us - earlier->latest_us - log_us) > IGNORED_US;
+    return paused ? (later->latest_us - earlier->earliest_us - log_us) / 1000 + 1 : 0;
+}
+
 #endif

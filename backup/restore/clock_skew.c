@@ -39,20 +39,14 @@ void clock_skew_take(struct clock_skew *skew, const struct manifest *backup,
                      const struct clock_sample *sample)
 {
     compare_with_backup(skew, &backup->clock, sample);
-    for (size_t i = 0; i < skew->newest.count; i++) {
-        if (skew->newest.items[i].group == sample->group) {
-            skew->newest.items[i] = *sample;
-            return;
-        }
-    }
-    ARRAY_PUSH(&skew->newest, *sample);
+    clock_samples_set(&skew->newest, sample);
 }
 
 uint64_t clock_skew_time_ms(const struct clock_skew *skew, const struct journal_item *change)
 {
     int64_t slowest_ms = 0;
-    for (size_t i = 0; i < skew->newest.count; i++) {
-        const struct clock_sample *sample = &skew->newest.items[i];
+    for (size_t i = 0; i < skew->newest.list.count; i++) {
+        const struct clock_sample *sample = &skew->newest.list.items[i];
         if (sample->group == change->group && sample->stamp.term == change->stamp.term) {
             return change->time_ms;
         }
@@ -64,6 +58,6 @@ uint64_t clock_skew_time_ms(const struct clock_skew *skew, const struct journal_
 
 void clock_skew_deinit(struct clock_skew *skew)
 {
-    ARRAY_DEINIT(&skew->newest);
+    ARRAY_DEINIT(&skew->newest.list);
     *skew = (struct clock_skew){0};
 }

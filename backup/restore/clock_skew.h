@@ -5,7 +5,7 @@
 
 #include "backup/files/journal_file.h"
 #include "backup/files/manifest.h"
-#include "base/containers/array.h"
+#include "backup/write/clock_sampler.h"
 
 /* Clocks that differ by no more than this count as equal. */
 enum { CLOCK_SKEW_IGNORED_MS = 10 };
@@ -13,9 +13,9 @@ enum { CLOCK_SKEW_IGNORED_MS = 10 };
 /* How far the leader's wall clock was ahead of the follower's, at most; negative: behind. 0: they count as equal. */
 int64_t clock_skew_of_leader_ms(const struct clock_sample *sample);
 
-struct clock_skew {                    /* {0}: no sample yet */
-    ARRAY(struct clock_sample) newest; /* of each group */
-    int64_t backup_behind_ms;          /* how far the backup's clock was behind the follower's */
+struct clock_skew {              /* {0}: no sample yet */
+    struct clock_samples newest; /* of each group */
+    int64_t backup_behind_ms;    /* how far the backup's clock was behind the follower's */
     uint64_t backup_distance_us; /* between the two samples that were compared for that; 0: none */
 };
 

@@ -162,7 +162,6 @@ static struct past_change *change_create(struct past *past, const struct journal
                                          uint64_t time_ms)
 {
     uint64_t value_at = past->value_bytes;
-    time_ms = time_ms < past->at_ms ? time_ms : past->at_ms;
     if (!keep_value(past, item->value)) {
         return NULL;
     }
@@ -172,7 +171,8 @@ static struct past_change *change_create(struct past *past, const struct journal
                                    .value_size = (uint32_t)item->value.size,
                                    .gone = item->kind != JOURNAL_PUT,
                                    .number = item->number,
-                                   .end_ms = item->ttl_ms != 0 ? time_ms + item->ttl_ms : 0,
+                                   .time_ms = time_ms,
+                                   .ttl_ms = item->ttl_ms,
                                    .value_at = value_at};
     memcpy(change->key, item->key.data, item->key.size);
     return change;
@@ -188,6 +188,7 @@ static void forget(struct past *past)
     past->value_bytes = 0;
     past->completed = 0;
     past->backup_behind_ms = 0;
+    ttl_pauses_deinit(&past->pauses);
     saved_policy_deinit(&past->policy);
 }
 
@@ -358,10 +359,13 @@ static enum found walk_changes(struct reading *reading, struct journal_walk *wal
         txn_cut_include_unknown(&reading->cut, walk->now.places);
     }
     bool backup_suffices = has_reached_time(reading, walk) && reading->behind == 0;
+    ttl_pauses_init(&past->pauses, &walk->now);
     while (found == FOUND && (!has_reached_time(reading, walk) || reading->behind > 0) &&
            journal_walk_next(walk, &item)) {
+        ttl_pauses_take(&past->pauses, &walk->now, &item);
         found = take_item(reading, &walk->now, &item, why, why_size);
     }
+    ttl_pauses_finish(&past->pauses);
     if (found == FOUND) {
         const uint64_t *point = reading->closed ? reading->point : NULL;
         bool whole = txn_cut_complete(&reading->cut, point, add_completing, past) && point != NULL;

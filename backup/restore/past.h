@@ -8,6 +8,7 @@
 
 #include "backup/files/journal.h"
 #include "backup/files/shard_rows.h"
+#include "backup/restore/ttl_pauses.h"
 #include "backup/restore/txn_cut.h"
 
 struct past {
@@ -23,6 +24,7 @@ struct past {
     /* Transactions that were added although they may have committed after `at_ms`: see txn_cut.undated_count. */
     uint64_t undated;
     int64_t backup_behind_ms; /* as in struct clock_skew */
+    struct ttl_pauses pauses;
     struct saved_policy policy; /* at `at_ms` */
     size_t count;
     size_t capacity;
@@ -60,6 +62,7 @@ bool past__read_value(const struct past *past, const struct past_change *change,
 /* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */
 struct past_rows {
     const struct past *past;
+    uint32_t shard;
     struct shard_rows before;
     struct shard_row row; /* the backup's next, */
     enum shard_step step; /* if this says that there is one */

@@ -31,7 +31,7 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
                     const struct catalog_entry *entry, uint32_t shard)
 {
     const struct manifest *manifest = &entry->manifest;
-    *rows = (struct past_rows){.past = past, .used = true, .step = SHARD_FILE_ROW};
+    *rows = (struct past_rows){.past = past, .shard = shard, .used = true, .step = SHARD_FILE_ROW};
     if (past != NULL) {
         rows->next = find_shard(past, shard);
         rows->end = find_shard(past, shard + 1);
@@ -46,12 +46,24 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
     return true;
 }
 
+/* Reduces a TTL from `time_ms` to what is left at the point. False: the key has expired. */
+static bool run_down(const struct past_rows *rows, uint64_t time_ms, uint64_t *ttl_ms)
+{
+    if (rows->past == NULL || *ttl_ms == 0) {
+        return true;
+    }
+    uint64_t elapsed_ms = ttl_pauses_elapsed_ms(&rows->past->pauses, rows->shard,
+                                                (struct ttl_period){time_ms, rows->past->at_ms});
+    *ttl_ms = *ttl_ms > elapsed_ms ? *ttl_ms - elapsed_ms : 0;
+    return *ttl_ms > 0;
+}
+
 /* The change's row. False: there is none at the point. */
 static bool take_changed(struct past_rows *rows, const struct past_change *change,
                          struct shard_row *row)
 {
-    uint64_t at_ms = rows->past->at_ms;
-    if (change->gone || (change->end_ms != 0 && change->end_ms <= at_ms)) {
+    uint64_t ttl_ms = change->ttl_ms;
+    if (change->gone || !run_down(rows, change->time_ms, &ttl_ms)) {
         return false;
     }
     if (!past__read_value(rows->past, change, &rows->value)) {
@@ -61,7 +73,7 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
     }
     *row = (struct shard_row){.key = bytes_of(change->key, change->key_size),
                               .version = change->number,
-                              .ttl_ms = change->end_ms != 0 ? change->end_ms - at_ms : 0,
+                              .ttl_ms = ttl_ms,
                               .value = buf_view(&rows->value)};
     return true;
 }
@@ -70,13 +82,7 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
 static bool take_before(struct past_rows *rows, struct shard_row *row)
 {
     *row = rows->row;
-    if (rows->past != NULL && row->ttl_ms != 0) {
-        uint64_t end_ms = rows->held_ms + row->ttl_ms;
-        uint64_t at_ms = rows->past->at_ms;
-        row->ttl_ms = end_ms > at_ms ? end_ms - at_ms : 0;
-        return end_ms > at_ms;
-    }
-    return true;
+    return run_down(rows, rows->held_ms, &row->ttl_ms);
 }
 
 enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)

@@ -31,7 +31,8 @@ struct past_change {
     uint32_t value_size;
     bool gone;
     uint64_t number;
-    uint64_t end_ms; /* from then on there is no such key; 0: never */
+    uint64_t time_ms;
+    uint64_t ttl_ms; /* at that time; 0: none */
     uint64_t value_at;
     uint8_t key[];
 };

@@ -149,6 +149,17 @@ const struct clock_sample *clock_samples_find(const struct clock_samples *sample
     return NULL;
 }
 
+void clock_samples_set(struct clock_samples *samples, const struct clock_sample *sample)
+{
+    for (size_t i = 0; i < samples->list.count; i++) {
+        if (samples->list.items[i].group == sample->group) {
+            samples->list.items[i] = *sample;
+            return;
+        }
+    }
+    ARRAY_PUSH(&samples->list, *sample);
+}
+
 void clock_samples_copy(const struct clock_samples *samples, struct clock_samples *out)
 {
     out->list.count = 0;

@@ -21,5 +21,7 @@ const struct clock_sample *clock_samples_find(const struct clock_samples *sample
                                               uint64_t term);
 /* Replaces *out likewise. */
 void clock_samples_copy(const struct clock_samples *samples, struct clock_samples *out);
+/* Adds the sample, or replaces that of its group. */
+void clock_samples_set(struct clock_samples *samples, const struct clock_sample *sample);
 
 #endif

@@ -60,6 +60,8 @@ struct follower {
     bool broken;      /* changes are missing: `now` begins another chain */
     bool silent;      /* some group has not answered, and it was said */
     struct clock_samples clocks; /* the newest */
+    /* The previous follower's last ones. The first file repeats them, so that it shows an outage in between. */
+    struct clock_samples inherited_clocks;
     uint64_t clocks_written_ns;
 
     pthread_mutex_t mutex; /* guards the rest */
@@ -112,11 +114,10 @@ static void begin_chain(struct follower *follower)
     pthread_mutex_unlock(&follower->mutex);
 }
 
-static void put_clocks(struct follower *follower)
+static void put_clocks(struct follower *follower, const struct clock_samples *clocks)
 {
-    for (size_t i = 0; i < follower->clocks.list.count; i++) {
-        const struct journal_item item = {.kind = JOURNAL_CLOCK,
-                                          .clock = follower->clocks.list.items[i]};
+    for (size_t i = 0; i < clocks->list.count; i++) {
+        const struct journal_item item = {.kind = JOURNAL_CLOCK, .clock = clocks->list.items[i]};
         journal_writer_put(&follower->writer, &item);
     }
     follower->clocks_written_ns = clock_now_ns(follower->ctl->clock);
@@ -136,7 +137,9 @@ static void open_file(struct follower *follower)
     follower->opened_ns = clock_now_ns(follower->ctl->clock);
     follower->changes = 0;
     follower->has_point = false;
-    put_clocks(follower);
+    put_clocks(follower, &follower->inherited_clocks);
+    follower->inherited_clocks.list.count = 0;
+    put_clocks(follower, &follower->clocks);
 }
 
 static void close_file(struct follower *follower)
@@ -292,6 +295,20 @@ static void write_point(struct follower *follower, const struct mark *mark)
     free(ahead);
 }
 
+/* An idle cluster's samples are recorded rarely, unless a restore needs them for TTLs (ttl_pauses.h). */
+static bool needs_clocks(const struct follower *follower, const struct mark *mark)
+{
+    bool needed = !mark->idle || mark->time_ms > follower->now.whole_ms + CLOCK_SAMPLE_LATE_POINT_MS ||
+                  clock_now_ns(follower->ctl->clock) - follower->clocks_written_ns >= IDLE_CLOCKS_NS;
+    for (size_t i = 0; i < mark->clocks.list.count && !needed; i++) {
+        const struct clock_sample *sample = &mark->clocks.list.items[i];
+        const struct clock_sample *previous =
+            clock_samples_find(&follower->clocks, sample->group, sample->stamp.term);
+        needed = previous == NULL || clock_sample_pause_ms(previous, sample) > 0;
+    }
+    return needed;
+}
+
 static void write_mark(struct follower *follower, const struct mark *mark)
 {
     if (mark->kind != MARK_NONE) {
@@ -300,10 +317,10 @@ static void write_mark(struct follower *follower, const struct mark *mark)
     if (follower->writer.sink == NULL) {
         open_file(follower);
     }
+    bool with_clocks = needs_clocks(follower, mark);
     clock_samples_copy(&mark->clocks, &follower->clocks);
-    if (!mark->idle ||
-        clock_now_ns(follower->ctl->clock) - follower->clocks_written_ns >= IDLE_CLOCKS_NS) {
-        put_clocks(follower);
+    if (with_clocks) {
+        put_clocks(follower, &follower->clocks);
     }
     if (mark->kind != MARK_NONE) {
         write_point(follower, mark);
@@ -484,6 +501,9 @@ static bool find_end(struct follower *follower, const struct config *config)
         struct journal_walk walk;
         found = journal_walk_open(&walk, &journal, i, last + 1);
         while (found && journal_walk_next(&walk, &item)) {
+            if (item.kind == JOURNAL_CLOCK && config_find_group(config, item.clock.group) != NULL) {
+                clock_samples_set(&follower->inherited_clocks, &item.clock);
+            }
         }
         if (walk.fault == JOURNAL_FAULT_UNREADABLE) { /* resuming too early would break the chain */
             end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
@@ -525,6 +545,7 @@ static int open_watch(struct follower *follower, const struct config *config)
         return ctl_fail(follower->ctl, ctl_exit_of_result(SKV_NOT_DONE, error), "%s", why);
     }
     if (!goes_on) {
+        follower->inherited_clocks.list.count = 0;
         journal_head_deinit(&follower->now);
         follower->now = (struct journal_head){.foundation = config->foundation,
                                               .whole_ms = began_ms,
@@ -619,6 +640,7 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
         (void)fflush(stdout);
         _exit(code); /* the threads that did start use the connections */
     }
+    ARRAY_DEINIT(&follower.inherited_clocks.list);
     skv_watch_close(follower.watch);
     skv_close(follower.client);
     place_close(follower.place);

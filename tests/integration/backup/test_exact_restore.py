@@ -218,6 +218,43 @@ class ExactRestore(unittest.TestCase):
         self.assertTrue(500 < self.db.ttl(KEYS[0]) <= 597)
         self.assertGreater(self.db.ttl(KEYS[1]), 599.9 - (now_ms() - sent_ms) / 1000)
 
+    def check_ttls_pause(self, pause):
+        """Group 2 has a key in the backup and one in the journal, and each is restored with the TTL that it had left."""
+        keys = ("{cart}backup", "{cart}journal")
+        self.db.put(keys[0], "", ttl=600)
+        self.servers.follow()
+        self.db.put(keys[1], "", ttl=600)
+        self.servers.catch_up()
+        pause()
+        began_ms, before = now_ms(), [self.db.ttl(key) for key in keys]
+        self.servers.catch_up()
+        self.servers.end("follower", terminate=True)
+        for key in keys:
+            self.db.delete(key)
+        point = json.loads(self.servers.must("restore", self.servers.place, "--json", "--dry-run"))["point_unix_ms"]
+        restore_began_ms = now_ms()
+        self.servers.must("restore", self.servers.place)
+        for key, ttl in zip(keys, before):
+            restored = self.db.ttl(key) or 0
+            self.assertGreater(restored, ttl - (point - began_ms + now_ms() - restore_began_ms) / 1000 - 0.5, key)
+
+    def crash_group(self):
+        self.servers.end("g2r1", terminate=False)
+        time.sleep(2)
+        self.servers.start_member(2)
+
+    def test_ttls_pause_during_an_outage(self):
+        self.check_ttls_pause(self.crash_group)
+
+    def test_ttls_pause_during_an_outage_without_the_follower(self):
+        def pause():
+            self.servers.end("follower", terminate=True)
+            self.crash_group()
+            self.servers.migrate(2)
+            self.servers.follow()
+
+        self.check_ttls_pause(pause)
+
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()
 

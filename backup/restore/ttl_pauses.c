@@ -1,0 +1,215 @@
+/* See ttl_pauses.h. */
+#include "backup/restore/ttl_pauses.h"
+
+#include <stdlib.h>
+
+enum { US_PER_MS = 1000 };
+
+struct ttl_pause {
+    struct ttl_period within;
+    uint64_t length_ms;
+    struct clock_sample before, after; /* zeroed if the pause is only assumed */
+    bool *shards;                      /* [shard_count]: those that it affects */
+};
+
+struct sampled_group {
+    uint64_t first_ms;
+    struct clock_sample newest;
+};
+
+/* The log times of the first and the last change of one leader. */
+struct term_changes {
+    uint64_t group, term;
+    uint64_t first_us, last_us;
+};
+
+static uint64_t min_of(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t max_of(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t length_of(struct ttl_period period)
+{
+    return period.to_ms > period.from_ms ? period.to_ms - period.from_ms : 0;
+}
+
+void ttl_pauses_init(struct ttl_pauses *pauses, const struct journal_head *head)
+{
+    *pauses = (struct ttl_pauses){0};
+    journal_head_copy(head, &pauses->point);
+}
+
+void ttl_pauses_deinit(struct ttl_pauses *pauses)
+{
+    for (size_t i = 0; i < pauses->pauses.count; i++) {
+        free(pauses->pauses.items[i].shards);
+    }
+    ARRAY_DEINIT(&pauses->pauses);
+    ARRAY_DEINIT(&pauses->groups);
+    ARRAY_DEINIT(&pauses->terms);
+    journal_head_deinit(&pauses->point);
+    *pauses = (struct ttl_pauses){0};
+}
+
+static struct sampled_group *find_group(const struct ttl_pauses *pauses, uint64_t group)
+{
+    for (size_t i = 0; i < pauses->groups.count; i++) {
+        if (pauses->groups.items[i].newest.group == group) {
+            return &pauses->groups.items[i];
+        }
+    }
+    return NULL;
+}
+
+static struct term_changes *find_term(const struct ttl_pauses *pauses, uint64_t group,
+                                      struct entry_stamp stamp)
+{
+    for (size_t i = pauses->terms.count; i-- > 0;) {
+        if (pauses->terms.items[i].group == group && pauses->terms.items[i].term == stamp.term) {
+            return &pauses->terms.items[i];
+        }
+    }
+    return NULL;
+}
+
+static void take_change(struct ttl_pauses *pauses, const struct journal_item *change)
+{
+    uint64_t time_us = change->stamp.time_us;
+    struct term_changes *term = find_term(pauses, change->group, change->stamp);
+    if (term == NULL) {
+        ARRAY_PUSH(&pauses->terms,
+                   (struct term_changes){change->group, change->stamp.term, time_us, time_us});
+    } else {
+        term->first_us = min_of(term->first_us, time_us);
+        term->last_us = max_of(term->last_us, time_us);
+    }
+}
+
+static void add_pause(struct ttl_pauses *pauses, struct ttl_pause pause)
+{
+    pause.shards = mem_calloc(pauses->point.shard_count, sizeof(*pause.shards));
+    ARRAY_PUSH(&pauses->pauses, pause);
+}
+
+static void take_sample(struct ttl_pauses *pauses, const struct clock_sample *sample)
+{
+    struct sampled_group *group = find_group(pauses, sample->group);
+    if (group == NULL) {
+        ARRAY_PUSH(&pauses->groups,
+                   (struct sampled_group){sample->earliest_us / US_PER_MS, *sample});
+        return;
+    }
+    uint64_t length_ms = clock_sample_pause_ms(&group->newest, sample);
+    if (length_ms > 0) {
+        add_pause(pauses, (struct ttl_pause){.within = {group->newest.earliest_us / US_PER_MS,
+                                                        sample->latest_us / US_PER_MS + 1},
+                                             .length_ms = length_ms,
+                                             .before = group->newest,
+                                             .after = *sample});
+    }
+    group->newest = *sample;
+}
+
+/* Whether the group has samples from both ends of the period, which would show a pause. */
+static bool is_measured(const struct ttl_pauses *pauses, uint64_t id, struct ttl_period period)
+{
+    const struct sampled_group *group = find_group(pauses, id);
+    return group != NULL && group->first_ms <= period.from_ms + CLOCK_SAMPLE_LATE_POINT_MS &&
+           group->newest.latest_us / US_PER_MS >= period.to_ms;
+}
+
+/* Gives each shard the pauses of its group since the previous point. The whole period counts as a
+ * pause for a shard that migrated while a group paused, or whose groups were not measured. */
+static void take_point(struct ttl_pauses *pauses, const struct journal_head *now,
+                       const struct journal_item *point)
+{
+    const struct ttl_period period = {pauses->point.whole_ms, point->time_ms};
+    const size_t first = pauses->assigned_count;
+    const size_t end = pauses->pauses.count;
+    const bool is_late = point->exact && length_of(period) > CLOCK_SAMPLE_LATE_POINT_MS;
+    struct ttl_period whole = period;
+    for (size_t i = first; i < end; i++) {
+        whole.to_ms = max_of(whole.to_ms, pauses->pauses.items[i].within.to_ms);
+    }
+    for (uint32_t shard = 0; shard < now->shard_count; shard++) {
+        uint64_t previous = pauses->point.places[shard].group;
+        uint64_t owner = now->places[shard].group;
+        pauses->point.places[shard].group = owner;
+        bool is_unknown = (previous != owner && first < end) ||
+                          (is_late && (!is_measured(pauses, previous, period) ||
+                                       !is_measured(pauses, owner, period)));
+        if (is_unknown && pauses->pauses.count == end) {
+            add_pause(pauses, (struct ttl_pause){.within = whole, .length_ms = length_of(whole)});
+        }
+        for (size_t i = first; i < pauses->pauses.count; i++) {
+            struct ttl_pause *pause = &pauses->pauses.items[i];
+            pause->shards[shard] =
+                i == end ? is_unknown : !is_unknown && pause->after.group == owner;
+        }
+    }
+    pauses->assigned_count = pauses->pauses.count;
+    pauses->point.whole_ms = point->time_ms;
+}
+
+void ttl_pauses_take(struct ttl_pauses *pauses, const struct journal_head *now,
+                     const struct journal_item *item)
+{
+    if (journal_is_change(item->kind)) {
+        take_change(pauses, item);
+    } else if (item->kind == JOURNAL_CLOCK) {
+        take_sample(pauses, &item->clock);
+    } else if (item->kind == JOURNAL_POINT || item->kind == JOURNAL_WHOLE) {
+        take_point(pauses, now, item);
+    }
+}
+
+/* An outage lies between the last change of one leader and the first change of the other. */
+static void narrow(const struct ttl_pauses *pauses, struct ttl_pause *pause)
+{
+    const struct entry_stamp before = pause->before.stamp;
+    const struct entry_stamp after = pause->after.stamp;
+    const struct term_changes *earlier = find_term(pauses, pause->after.group, before);
+    const struct term_changes *later = find_term(pauses, pause->after.group, after);
+    if (earlier != NULL && earlier->last_us > before.time_us) {
+        pause->within.from_ms += (earlier->last_us - before.time_us) / US_PER_MS;
+    }
+    if (later != NULL && later->first_us < after.time_us) {
+        pause->within.to_ms -= (after.time_us - later->first_us) / US_PER_MS;
+    }
+}
+
+void ttl_pauses_finish(struct ttl_pauses *pauses)
+{
+    for (size_t i = 0; i < pauses->pauses.count; i++) {
+        struct ttl_pause *pause = &pauses->pauses.items[i];
+        if (pause->before.stamp.term != pause->after.stamp.term) {
+            narrow(pauses, pause);
+        }
+    }
+}
+
+uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
+                               struct ttl_period period)
+{
+    uint64_t elapsed_ms = length_of(period);
+    for (size_t i = 0; i < pauses->pauses.count; i++) {
+        const struct ttl_pause *pause = &pauses->pauses.items[i];
+        uint64_t overlap_ms =
+            length_of((struct ttl_period){max_of(period.from_ms, pause->within.from_ms),
+                                          min_of(period.to_ms, pause->within.to_ms)});
+        /* A restart sets log time back to the last entry, so a pause can exceed its period. */
+        uint64_t set_back_ms =
+            pause->length_ms - min_of(pause->length_ms, length_of(pause->within));
+        if (pause->shards[shard] && overlap_ms > 0) {
+            uint64_t paused_ms =
+                overlap_ms + (period.from_ms <= pause->within.from_ms ? set_back_ms : 0);
+            elapsed_ms -= min_of(elapsed_ms, min_of(paused_ms, pause->length_ms));
+        }
+    }
+    return elapsed_ms;
+}
