@@ -21,8 +21,8 @@ void saved_policy_update(struct saved_policy *policy, const struct saved_policy 
     bool adds_data = other->version == policy->version && policy->data.size == 0;
     if (other->recorded && (other->version > policy->version || adds_data)) {
         saved_policy_deinit(policy);
-        *policy = (struct saved_policy){
-            .recorded = true, .version = other->version, .time_ms = other->time_ms};
+        *policy = *other;
+        policy->data = (struct buf){0};
         buf_append_bytes(&policy->data, buf_view(&other->data));
     }
 }
@@ -32,6 +32,8 @@ static void encode(const struct saved_policy *policy, struct buf *out)
     put_varint(out, policy->version);
     put_varint(out, policy->time_ms);
     put_sized(out, buf_view(&policy->data));
+    put_varint(out, policy->unseen.from_ms);
+    put_varint(out, policy->unseen.to_ms);
 }
 
 /* Ignores trailing bytes, which base64 padding leaves. */
@@ -43,6 +45,8 @@ static bool decode(struct bytes record, struct saved_policy *out)
     out->time_ms = get_varint(&reader);
     buf_append_bytes(&out->data, get_sized(&reader, ROLES_BYTES_MAX));
     out->recorded = !reader.failed;
+    out->unseen.from_ms = get_varint(&reader); /* 0 after the end of an older record */
+    out->unseen.to_ms = get_varint(&reader);
     return out->recorded;
 }
 

@@ -2,7 +2,8 @@
  * This module treats the encoded policy (roles_encode) as opaque.
  *
  * A record is: varint version, varint time_ms, sized data. The manifest has one record in base64.
- * The journal has one before the first point of each file, and one after each change.
+ * The journal has one before the first point of each file, and one after each change. Since 0.4, a
+ * record ends with the two varints of `unseen`, which version 0.3 ignores.
  *
  * Version 0.2 rejects unknown journal items, but ignores the time of a JOURNAL_GROUP item. So a
  * record is split over such items, which repeat the group of shard 0. Their `time_ms` has
@@ -22,12 +23,19 @@
 struct journal_item;
 struct journal_writer;
 
+/* A period between two polls of the follower, in Unix milliseconds by its clock. Zeroed: none. */
+struct policy_gap {
+    uint64_t from_ms, to_ms;
+};
+#define POLICY_GAP_OPEN UINT64_MAX /* as `to_ms`: the controllers have not answered again yet */
+
 /* A zeroed struct means that nothing was recorded, as in a backup of version 0.2. */
 struct saved_policy {
     bool recorded;
     uint64_t version;
     uint64_t time_ms; /* the Unix time from which it applies */
     struct buf data;  /* empty: authorization was on, and the backup's user was no administrator */
+    struct policy_gap unseen; /* in which the policy changed any number of times */
 };
 
 static inline bool saved_policy_is_denied(const struct saved_policy *policy)

@@ -190,6 +190,7 @@ static void forget(struct past *past)
     past->backup_behind_ms = 0;
     ttl_pauses_deinit(&past->pauses);
     saved_policy_deinit(&past->policy);
+    past->policy_gap = (struct policy_gap){0};
 }
 
 void past_deinit(struct past *past)
@@ -311,13 +312,27 @@ static enum found take_point(struct reading *reading, const struct journal_head 
     return FOUND;
 }
 
+static void take_policy(struct reading *reading, const struct saved_policy *policy)
+{
+    struct past *past = reading->past;
+    const struct policy_gap gap = policy->unseen;
+    bool may_differ = policy->version > past->policy.version || gap.to_ms == POLICY_GAP_OPEN;
+    if (may_differ && gap.from_ms < past->at_ms && past->at_ms < gap.to_ms) {
+        past->policy_gap = gap;
+    } else if (past->policy_gap.to_ms == POLICY_GAP_OPEN) {
+        past->policy_gap = (struct policy_gap){0};
+    }
+    if (policy->time_ms <= past->at_ms || reading->has_goal) {
+        saved_policy_update(&past->policy, policy);
+    }
+}
+
 static enum found take_item(struct reading *reading, const struct journal_head *now,
                             struct journal_item *item, char *why, size_t why_size)
 {
     struct saved_policy policy = {0};
-    if (saved_policy_read(item, &reading->policy_record, &policy) &&
-        (policy.time_ms <= reading->past->at_ms || reading->has_goal)) {
-        saved_policy_update(&reading->past->policy, &policy);
+    if (saved_policy_read(item, &reading->policy_record, &policy)) {
+        take_policy(reading, &policy);
     }
     saved_policy_deinit(&policy);
     if (item->kind == JOURNAL_CLOCK) {

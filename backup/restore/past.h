@@ -26,6 +26,7 @@ struct past {
     int64_t backup_behind_ms; /* as in struct clock_skew */
     struct ttl_pauses pauses;
     struct saved_policy policy; /* at `at_ms` */
+    struct policy_gap policy_gap; /* around `at_ms`, if the policy may have changed in it */
     size_t count;
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */

@@ -35,6 +35,27 @@ static bool use_backup(struct restore_point *point, const struct catalog_entry *
     return true;
 }
 
+static void warn_of_policy_gap(struct restore_point *point)
+{
+    const struct policy_gap gap = point->past.policy_gap;
+    char from[PAST_TIME_BYTES];
+    char to[PAST_TIME_BYTES];
+    (void)past_time_text(gap.from_ms, from);
+    if (gap.to_ms == POLICY_GAP_OPEN) {
+        add_sentence(point->warning,
+                     "the users, roles and quotas are those of %s, because the follower could not "
+                     "reach the controllers after that time. Repeat any later revocation",
+                     from);
+    } else if (gap.to_ms != 0) {
+        add_sentence(point->warning,
+                     "the users, roles and quotas changed between %s and %s, and the follower did "
+                     "not see when. They are those of the %s time; check them, or choose a point "
+                     "outside this interval",
+                     from, past_time_text(gap.to_ms, to),
+                     point->past.policy.unseen.to_ms >= gap.to_ms ? "later" : "earlier");
+    }
+}
+
 /* After point->past was read. */
 static bool use_past(struct restore_point *point, bool was_read)
 {
@@ -43,6 +64,9 @@ static bool use_past(struct restore_point *point, bool was_read)
     point->time_ms = point->past.at_ms;
     point->earliest_ms = point->past.earliest_ms;
     point->latest_ms = point->past.latest_ms;
+    if (was_read) {
+        warn_of_policy_gap(point);
+    }
     return was_read;
 }
 

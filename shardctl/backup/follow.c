@@ -631,7 +631,7 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
         if (follower.broken) {
             begin_chain(&follower);
         }
-        follower.policy = policy_tracker_start(ctl);
+        follower.policy = policy_tracker_start(ctl, follower.now.whole_ms);
         if (follower.policy != NULL && pthread_create(&recorder, NULL, record, &follower) == 0 &&
             pthread_create(&marker, NULL, take_marks, &follower) == 0) {
             keep_backups(&follower);

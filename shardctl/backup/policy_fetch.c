@@ -73,13 +73,25 @@ struct policy_tracker {
     atomic_bool unreachable;
     struct saved_policy written; /* used by policy_tracker_write alone */
 
-    pthread_mutex_t poll_mutex; /* guards the next two; taken before `mutex` */
+    pthread_mutex_t poll_mutex; /* guards the next three; taken before `mutex` */
     struct ctl ctl;
     struct saved_policy newest;
+    uint64_t polled_ms; /* when the last successful poll began */
 
     pthread_mutex_t mutex; /* guards the rest */
     struct policy_changes unwritten;
 };
+
+/* Queues the newest policy for the journal. */
+static void add_record(struct policy_tracker *tracker, struct policy_gap unseen)
+{
+    struct saved_policy copy = {0};
+    saved_policy_update(&copy, &tracker->newest);
+    copy.unseen = unseen;
+    pthread_mutex_lock(&tracker->mutex);
+    ARRAY_PUSH(&tracker->unwritten.list, copy);
+    pthread_mutex_unlock(&tracker->mutex);
+}
 
 static void poll_once(struct policy_tracker *tracker)
 {
@@ -87,18 +99,24 @@ static void poll_once(struct policy_tracker *tracker)
     struct saved_policy *newest = &tracker->newest;
     bool was_recorded = newest->recorded;
     uint64_t version = newest->version;
+    uint64_t began_ms = clock_wall_ns(tracker->ctl.clock) / NS_PER_MS;
     bool failed = policy_fetch(&tracker->ctl, newest) != CTL_DONE;
-    if (!atomic_exchange(&tracker->unreachable, failed) && failed) {
+    bool had_failed = atomic_exchange(&tracker->unreachable, failed);
+    const struct policy_gap unseen = {
+        .from_ms = tracker->polled_ms < began_ms ? tracker->polled_ms : began_ms,
+        .to_ms = failed ? POLICY_GAP_OPEN : clock_wall_ns(tracker->ctl.clock) / NS_PER_MS};
+    tracker->polled_ms = failed ? tracker->polled_ms : began_ms;
+    if (failed && !had_failed) {
         (void)fprintf(stderr, "note: cannot query the controllers; changes to users, roles and "
                               "quotas are recorded when they answer again\n");
     }
     if (newest->recorded != was_recorded || newest->version != version) {
-        struct saved_policy copy = {0};
-        saved_policy_update(&copy, newest);
+        /* The controllers' clock may be slow. */
+        newest->time_ms = newest->time_ms > unseen.from_ms ? newest->time_ms : unseen.from_ms + 1;
         policy_warn_if_denied(newest);
-        pthread_mutex_lock(&tracker->mutex);
-        ARRAY_PUSH(&tracker->unwritten.list, copy);
-        pthread_mutex_unlock(&tracker->mutex);
+        add_record(tracker, unseen);
+    } else if (failed != had_failed && newest->recorded) {
+        add_record(tracker, unseen);
     }
     pthread_mutex_unlock(&tracker->poll_mutex);
 }
@@ -112,10 +130,11 @@ static void *poll_until_exit(void *context)
     return NULL;
 }
 
-struct policy_tracker *policy_tracker_start(const struct ctl *ctl)
+struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms)
 {
     struct policy_tracker *tracker = mem_calloc(1, sizeof(*tracker));
     pthread_t thread;
+    tracker->polled_ms = since_ms;
     tracker->ctl = *ctl;
     tracker->ctl.quiet = true;
     tracker->ctl.timeout_ns = POLL_TIMEOUT_NS;

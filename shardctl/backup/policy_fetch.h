@@ -14,8 +14,9 @@ void policy_warn_if_denied(const struct saved_policy *policy);
 /* Polls the policy for `backup --follow` on a thread of its own, until the process exits. */
 struct policy_tracker;
 
-/* `ctl` is connected. Returns NULL if the thread cannot be started. */
-struct policy_tracker *policy_tracker_start(const struct ctl *ctl);
+/* `ctl` is connected, and the journal has the changes up to `since_ms`. Returns NULL if the thread
+ * cannot be started. */
+struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms);
 /* Waits until every change made before the call is known. Does not wait while the controllers are
  * unreachable, so that the journal of rows continues without them. Any thread. */
 void policy_tracker_sync(struct policy_tracker *tracker);

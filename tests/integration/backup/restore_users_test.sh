@@ -66,12 +66,19 @@ catch_up
 ok user add temporary
 between=$(date +%s%3N)
 catch_up
+seen=$(date +%s%3N)
+catch_up
 ok user delete temporary
 end follow TERM
+ok user add unseen
+unseen=$(date +%s%3N)
+ok user delete unseen
 ok quota set --prefix=orders/ --ops=1/s --bytes=100 # would stall a restore of the rows
 follow
 catch_up
 end follow TERM
+json '"quotas changed between" in o["warning"]' "$ctl" restore "$backup" --dry-run --prefix=secret --until="$unseen"
+json '"warning" not in o' "$ctl" restore "$backup" --dry-run --prefix=secret --until="$seen"
 ok backup prune "$backup" --keep=1
 json 'o["has_users"]' "$ctl" backup verify "$backup"
 

@@ -8,6 +8,7 @@ group 2, and through a migration.
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import threading
@@ -254,6 +255,21 @@ class ExactRestore(unittest.TestCase):
             self.servers.follow()
 
         self.check_ttls_pause(pause)
+
+    def test_restore_warns_while_the_controllers_were_unreachable(self):
+        servers = self.servers
+        log = pathlib.Path(servers.work, "follower.log")
+        controllers = [process for name, process in servers.processes.items() if name.startswith("c")]
+        servers.follow()
+        for process in controllers:
+            process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: "cannot query the controllers" in log.read_text(), "the follower notices the outage")
+        during_ms = int(now_ms())
+        servers.catch_up()
+        for process in controllers:
+            process.send_signal(signal.SIGCONT)
+        self.assertIn("could not reach the controllers", self.restore(f"--until={during_ms}")[0]["warning"])
+        wait_until(lambda: "controllers" not in self.restore()[0].get("warning", ""), "a later point has no warning")
 
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()
