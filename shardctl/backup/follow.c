@@ -353,11 +353,11 @@ static void put_mark(struct follower *follower)
     pthread_mutex_unlock(&follower->mutex);
 }
 
-/* Somebody wants it to end: then what was acknowledged before is in the journal. The first mark may have been asked for
- * earlier. */
+/* Whether the journal has all writes that were acknowledged before a signal. That takes two marks, because the first may
+ * have begun earlier. Exits the process if they do not arrive. */
 static bool may_end(struct follower *follower, uint64_t *since_ns)
 {
-    enum { MARKS = 2, WAIT_S = 5 };
+    enum { MARKS = 2, WAIT_S = 30, UNAVAILABLE_WAIT_S = 5 };
     if (interrupted == 0) {
         return false;
     }
@@ -370,7 +370,15 @@ static bool may_end(struct follower *follower, uint64_t *since_ns)
     }
     bool there = follower->last_marks == 1;
     pthread_mutex_unlock(&follower->mutex);
-    return there || now_ns - *since_ns > WAIT_S * NS_PER_S;
+    uint64_t wait_s = follower->silent ? UNAVAILABLE_WAIT_S : WAIT_S;
+    if (!there && now_ns - *since_ns > wait_s * NS_PER_S) {
+        char until[PAST_TIME_BYTES];
+        end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE,
+                               "the journal is complete only up to %s; to record the later writes, "
+                               "run the follower again when all groups are available",
+                               past_time_text(follower->now.whole_ms, until)));
+    }
+    return there;
 }
 
 static void *record(void *context)

@@ -72,7 +72,7 @@ class Servers(TwoGroups):
     def end(self, name, terminate):
         process = self.processes.pop(name)
         (process.terminate if terminate else process.kill)()
-        process.wait()
+        return process.wait()
 
 
 class ExactRestore(unittest.TestCase):
@@ -270,6 +270,13 @@ class ExactRestore(unittest.TestCase):
             process.send_signal(signal.SIGCONT)
         self.assertIn("could not reach the controllers", self.restore(f"--until={during_ms}")[0]["warning"])
         wait_until(lambda: "controllers" not in self.restore()[0].get("warning", ""), "a later point has no warning")
+
+    def test_follower_fails_if_it_stops_before_the_last_write(self):
+        self.servers.follow()
+        self.servers.end("g2r1", terminate=False)
+        self.db.put(KEYS[0], "after the last point")
+        self.assertEqual(self.servers.end("follower", terminate=True), 1)
+        self.assertIn("complete only up to", pathlib.Path(self.servers.work, "follower.log").read_text())
 
     def test_backup_under_load_is_a_prefix(self):
         done = threading.Event()
