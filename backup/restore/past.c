@@ -478,8 +478,8 @@ static void set_interval(struct past *past, const struct time_cut *cut)
                                                                  : cut->leader_behind_ms;
     past->earliest_ms = past->by_times ? cut->opening.time_ms : past->at_ms;
     past->earliest_ms -= cut->leader_behind_ms < past->earliest_ms ? cut->leader_behind_ms : 0;
-    past->latest_ms =
-        (past->by_times ? cut->closing.time_ms : cut->latest_ms) + cut->leader_ahead_ms;
+    past->cut_ms = past->by_times ? cut->closing.time_ms : cut->latest_ms;
+    past->latest_ms = past->cut_ms + cut->leader_ahead_ms;
 }
 
 /* A leader with a slow clock can give a time before the requested one to a change after the closing point. The rest of

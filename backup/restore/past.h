@@ -17,6 +17,7 @@ struct past {
     /* The rows have every write that was acknowledged before the first time, and none that was sent after the second. */
     uint64_t earliest_ms, latest_ms;
     uint64_t opening_ms; /* the last consistent point before `at_ms` */
+    uint64_t cut_ms;     /* `latest_ms` without the skew */
     uint64_t skew_ms;    /* between the clocks of the follower and a leader; the times above allow for it */
     bool by_times;       /* the journal is from before version 0.4, so a dependency may be missing */
     bool may_split;     /* the journal lacks what is needed to keep transactions whole */

@@ -97,13 +97,16 @@ static void report_interval(const struct past *past)
                 "clocks. After an outage or with a wrong clock, a write may be restored without an "
                 "earlier one\n",
                 from, to);
-    } else if (past->skew_ms > 0) {
+        return;
+    }
+    if (past->skew_ms > 0) {
         fprintf(stderr,
                 "note: the real point is between %s and %s, because the clocks of the follower "
                 "and a leader differed by %" PRIu64 " ms. The restore point is by the follower's "
                 "clock\n",
                 from, to, past->skew_ms);
-    } else if (past->latest_ms - past->earliest_ms > RESOLUTION_MS) {
+    }
+    if (past->cut_ms > past->at_ms + RESOLUTION_MS) {
         fprintf(stderr,
                 "note: the real point is between %s and %s, because the order of the writes in "
                 "that interval is uncertain. To restore none of them, use --until='%s'\n",

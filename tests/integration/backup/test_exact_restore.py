@@ -112,6 +112,8 @@ class ExactRestore(unittest.TestCase):
             self.assertGreaterEqual(self.writes[count][1], printed["point_unix_ms"], f"a put is missing: {result}")
         if printed["latest_unix_ms"] - printed["earliest_unix_ms"] > 2:
             self.assertIn("the real point is between", result.stderr)
+        if printed["latest_unix_ms"] - printed["point_unix_ms"] > 2:  # no leader is ahead
+            self.assertIn("To restore none of them", result.stderr)
         self.assertNotIn("warning: the real point", result.stderr)
         return printed, result.stderr, count
 
