@@ -1,6 +1,7 @@
 """A scripted fault: one journal is recorded through wrong clocks, a stopped follower and the crash of a whole group."""
 from __future__ import annotations
 
+import json
 import random
 import shutil
 import signal
@@ -10,8 +11,15 @@ import time
 from backups import check_point, listed
 from cluster import PATIENCE_S, expect, wait_until
 from faults import Faults
+from keys import SHARD_WITHOUT_TTLS, key_in
+from redis_large import RedisLargeCommits
+from workload import Outcome, Write, now
+
+import shardkv
 
 NAME = "journal-faults"
+PREFIX = "paused/"
+SLOW_CLOCK_S = 0.4  # the default of support/cluster/stall_server.c
 
 
 def now_ms() -> int:
@@ -43,6 +51,30 @@ class Recording:
                f"the journal in {self.place} does not advance")
 
 
+def during_large_commit(faults: Faults) -> int | None:
+    """Waits for a gateway's next large commit. Returns a time near its end, or None if that workload does not run."""
+    large, began = faults.round.workloads.get(RedisLargeCommits.name), now()
+    if not isinstance(large, RedisLargeCommits):
+        return None
+
+    def newest() -> list[Write]:
+        return [write for write in large.wide + large.blobs[::2] if write.sent > began and write.outcome == Outcome.DONE]
+
+    expect(wait_until(newest, PATIENCE_S), "the gateways make no large commit")
+    write = newest()[0]
+    return int((0.2 * write.sent + 0.8 * write.acknowledged - now() + time.time()) * 1000)
+
+
+def put_expiring_keys(faults: Faults, group: int) -> list[str]:
+    """One of them expires every 250 ms, so that a restore loses some if it counts an outage."""
+    shards = [shard for shard, owner in enumerate(faults.cluster.owners()[:SHARD_WITHOUT_TTLS]) if owner == group]
+    keys = [key_in(shard, PREFIX, number) for shard in shards[:1] for number in range(120)]
+    if keys:
+        faults.round.workloads["ttls"].db.txn(
+            *(shardkv.then_put(key, "", ttl=1 + number / 4) for number, key in enumerate(keys)), timeout=PATIENCE_S)
+    return keys
+
+
 def run(faults: Faults, rng: random.Random) -> None:
     cluster, recording = faults.cluster, Recording(faults)
     slow, crashed = rng.sample([cluster.groups[group] for group in faults.members], 2)
@@ -53,15 +85,19 @@ def run(faults: Faults, rng: random.Random) -> None:
         time.sleep(seconds)
         return began_ms + int(rng.uniform(0.3, 0.7) * seconds * 1000)
 
+    faults.round.slow_clock_s = SLOW_CLOCK_S
     try:
         with (faults.injecting(NAME, f"the clocks of group {slow.id} are slow, and group {crashed.id} crashes"),
               cluster.stalled(slow.servers, "clock")):
             recording.start()
             recording.catch_up()
+            in_commit = during_large_commit(faults)
             recording.stop()
             without_follower = during(1.5)
             recording.start()
             recording.catch_up()
+            expiring = put_expiring_keys(faults, crashed.id)
+            recording.stop()  # so that it gets the group's last changes from the replay of its log
             before_crash = during(0.5)
             for server in crashed.servers:
                 cluster.stop(server, signal.SIGKILL)
@@ -70,12 +106,26 @@ def run(faults: Faults, rng: random.Random) -> None:
                 cluster.start(server)
             for server in crashed.servers:
                 cluster.await_healthy(server)
+            recording.start()
+            recording.catch_up()
+            after_crash = now_ms()
+            live = sum(row is not None for row in faults.round.workloads["ttls"].db.get_many(expiring, timeout=PATIENCE_S))
             recording.catch_up()
     finally:
         recording.stop()
+        time.sleep(0.2)  # until the servers' clocks are right again
+        faults.round.slow_clock_s = 0
     expect(recording.covers(without_follower), f"the journal in {recording.place} has a gap although no server failed")
+    restored = json.loads(faults.ctl.until_done("restore", recording.place, f"--until={after_crash}", f"--prefix={PREFIX}",
+                                                "--dry-run", "--json").out)["rows"]
+    # One key may expire within the width of a clock sample.
+    expect(restored >= live - 1, f"{live} keys with a TTL outlived the crash, but {recording.place} restores {restored}")
+    faults.round.count("points with TTLs after a group crash" if live else "group crashes without TTLs")
 
     def check() -> None:
+        if in_commit is not None:
+            check_point(faults.round, recording.place, in_commit)
+            faults.round.count("points in a large commit")
         check_point(faults.round, recording.place, without_follower)
         if recording.covers(before_crash):  # the group may have flushed changes that it had not delivered
             check_point(faults.round, recording.place, before_crash)

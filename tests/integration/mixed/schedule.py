@@ -35,7 +35,7 @@ class Schedule:
         for names in TOUR:
             if "txn-migration" in names and "txn-migration" in self.selected:
                 self.grow_to(3)
-            if "sst-migration" in names and "sst-migration" in self.selected:
+            if {"sst-migration", "group-crash", "journal-faults"} & set(names) & set(self.selected):
                 self.grow_to(2)
             self.episode(names)
         while now() < deadline and not self.round.aborted.is_set():

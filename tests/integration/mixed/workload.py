@@ -112,6 +112,7 @@ class Round:
         self.group_left_at = 0.0  # infinite while a group is leaving
         self.lull = False  # workloads must leave the cluster alone
         self.watchers_away = False  # watches must disconnect
+        self.slow_clock_s = 0.0  # how far a fault has set back some servers' clocks
         upgrading = cluster.server_bin_dir != cluster.bin_dir
         self.new_binaries_since = math.inf if upgrading else 0.0
         self.finishing_since = math.inf if upgrading else 0.0  # when `upgrade finish` was started

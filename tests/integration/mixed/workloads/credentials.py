@@ -65,8 +65,10 @@ class Credentials(Workload):
                 expect(not self.is_overdue(self.issued_at), "a new token is still refused")
             return False
         key, began = key_in(rng.randrange(SHARD_COUNT), self.prefix, ""), now()
+        slow_s = self.round.slow_clock_s
         allowed = is_denied(lambda: self.guest.get(key)) is False
-        expect(not (allowed and self.ending == "expiry" and began > self.ended_at), f"an expired token has read {key}")
+        expired = began - max(slow_s, self.round.slow_clock_s) > self.ended_at  # by the server's own clock
+        expect(not (allowed and self.ending == "expiry" and expired), f"an expired token has read {key}")
         overdue = began > self.ended_at and self.is_overdue(self.ended_at)
         expect(not (allowed and overdue), f"{key} is readable long after the {self.ending} of the credential")
         if not is_denied(lambda: self.watch.next(0.1)):
