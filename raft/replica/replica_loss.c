@@ -151,7 +151,9 @@ void replica__loss_stamp(struct replica *replica)
     sender->committed = committed_up_to(replica, replica->status.durable);
     sender->committed_checksum = raft_core_checksum_at(replica->core, sender->committed.index);
     sender->last = replica->status.last;
-    sender->last_checksum = raft_core_checksum_at(replica->core, sender->last.index);
+    /* An append may have replaced that entry since the last poll. */
+    bool has_last = raft_core_term_at(replica->core, sender->last.index) == sender->last.term;
+    sender->last_checksum = has_last ? raft_core_checksum_at(replica->core, sender->last.index) : 0;
     sender->loss_id = replica->loss.id;
     for (uint32_t i = 0; i < replica->seen_count; i++) {
         struct peer_seen *seen = &replica->seen[i];

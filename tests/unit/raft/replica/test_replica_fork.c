@@ -133,6 +133,37 @@ static void test_committed_fork_is_reported_and_its_writes_are_kept(void **state
     }
 }
 
+/* A greeting leaves between an append that replaces the last entry and the next poll. */
+static void test_frame_never_has_the_checksum_of_another_entry(void **state)
+{
+    (void)state;
+    struct group group = start_group(1);
+    struct replica *replica = harness_replica(group.harness, group.leader);
+    const struct raft_position previous = replica->status.last;
+    struct kv_ask put;
+    kv_ask_init(&put);
+    harness_connect(group.harness, group.leader, false);
+    kv_ask_put(group.harness, group.leader, "never", "1", &put);
+    harness_run_for(group.harness, 50 * SIM_MS);
+    assert_int_equal(replica->status.last.index, previous.index + 1);
+    const struct raft_entry entry = {.position = {previous.index + 1, previous.term + 1},
+                                     .kind = RAFT_ENTRY_NOOP};
+    const struct raft_message append = {.kind = RAFT_MSG_APPEND,
+                                        .from = group.follower + 1,
+                                        .to = group.leader + 1,
+                                        .term = entry.position.term,
+                                        .position = previous,
+                                        .entries = &entry,
+                                        .entry_count = 1};
+    raft_core_step(replica->core, &append);
+    assert_int_not_equal(raft_core_checksum_at(replica->core, entry.position.index), 0);
+    replica__sender_refresh(replica);
+    assert_int_equal(replica->sender.last.term, previous.term);
+    assert_int_equal(replica->sender.last_checksum, 0);
+    end_group(&group);
+    kv_ask_deinit(&put);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -140,6 +171,7 @@ int main(void)
         cmocka_unit_test(test_longer_forked_log_is_not_elected),
         cmocka_unit_test(test_former_leader_yields_to_an_entry_that_seems_uncommitted),
         cmocka_unit_test(test_committed_fork_is_reported_and_its_writes_are_kept),
+        cmocka_unit_test(test_frame_never_has_the_checksum_of_another_entry),
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);
