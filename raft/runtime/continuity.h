@@ -11,7 +11,7 @@
  *   - It has stepped down, and has no proof after an election timeout. Continuity is **broken**.
  *
  * A group's only voter needs no proof, and has no stream that could prove its first peer's. That lasts
- * until it has committed the addition of a second voter.
+ * until it has committed the addition of a second voter, and that voter's incarnation.
  *
  * Streams are named by the serial number of their first frame (transport_origin.first_heard).
  * No I/O; one thread at a time. */
@@ -37,7 +37,7 @@ struct continuity_state {
     uint64_t term;
     bool is_leader;
     bool has_one_voter;
-    bool is_changing_members; /* the newest membership is not committed */
+    bool is_changing_members; /* the newest membership is uncommitted or lacks an incarnation */
     uint64_t ticket;          /* this replica's current one */
     uint64_t now_ns;
 };

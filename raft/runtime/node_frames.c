@@ -186,6 +186,18 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
     return true;
 }
 
+/* An added voter cannot campaign until a second change has recorded its incarnation. */
+static bool is_changing_members(const struct raft_status *status)
+{
+    const struct raft_membership *membership = &status->membership;
+    for (uint32_t i = 0; i < membership->count && membership->foundation != 0; i++) {
+        if (membership->members[i].role == RAFT_VOTER && membership->members[i].incarnation == 0) {
+            return true;
+        }
+    }
+    return membership->position.index > status->commit;
+}
+
 struct node_event *node__continuity_check(struct node *node)
 {
     const struct raft_status *status = replica_raft_status(node->replica);
@@ -193,7 +205,7 @@ struct node_event *node__continuity_check(struct node *node)
         .term = status->term,
         .is_leader = status->state == RAFT_LEADER,
         .has_one_voter = raft_membership_voter_count(&status->membership) == 1,
-        .is_changing_members = status->membership.position.index > status->commit,
+        .is_changing_members = is_changing_members(status),
         .ticket = tickets_current(&node->tickets),
         .now_ns = clock_now_ns(node->options.clock),
     };

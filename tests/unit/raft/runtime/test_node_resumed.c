@@ -122,10 +122,57 @@ static void test_resumed_leader_reaches_a_lagging_follower_first(void **state)
     assert_replicas_agree(fixture);
 }
 
+static _Atomic uint64_t addition_index = UINT64_MAX;
+
+/* The new voter gets commands but no later membership, and its acknowledgments are lost. */
+static bool drop_after_addition(void *context, struct bytes bytes)
+{
+    (void)context;
+    struct msg_frame frame;
+    return addition_index == UINT64_MAX || msg_frame_decode(bytes, &frame) != 0 ||
+           (frame.from == 1 && frame.members_index <= addition_index);
+}
+
+/* The new voter cannot campaign before the membership names its disk. If the leader discarded an
+ * entry that this voter has, neither could win. */
+static void test_leader_keeps_its_entries_until_the_second_voter_is_identified(void **state)
+{
+    struct fixture *fixture = *state;
+    struct server *leader = &fixture->servers[0];
+    fixture->hooks = (struct node_frame_hooks){.received = drop_after_addition};
+    server_start(fixture, MEMBERS);
+    char why[512] = "";
+    struct node_options options = options_of(fixture, 0);
+    options.member_count = 1;
+    options.election_ticks = 100; /* it identifies members every 50 ticks */
+    assert_int_equal(node_up(fixture, 0, &options, why, sizeof(why)), 0);
+    uint64_t index = put(fixture, "key", "first");
+    const struct raft_change change = {
+        .kind = RAFT_ADD_VOTER, .id = NODES, .address = fixture->servers[MEMBERS].address};
+    struct call call;
+    call_init(&call);
+    assert_int_equal(node_change_member(leader->node, &change, change_done, &call), 0);
+    call_wait(&call);
+    call_deinit(&call);
+    wait_applied(fixture, 0, index + 1);
+
+    addition_index = index + 1;
+    propose_appended(leader->node);
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (node_is_leader(leader->node) && now_ns() < end_ns) {
+        nap();
+    }
+    server_stop(fixture, MEMBERS);
+    addition_index = UINT64_MAX;
+    server_start(fixture, MEMBERS);
+    wait_applied(fixture, MEMBERS, put(fixture, "key", "second"));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         NODE_TEST(test_resumed_leader_reaches_a_lagging_follower_first),
+        NODE_TEST(test_leader_keeps_its_entries_until_the_second_voter_is_identified),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
