@@ -1,5 +1,8 @@
 /* Where replicas are: some move to another address with their data, while clients go on; and a
  * cluster that speaks IPv6 alone. */
+#include "proto/messages/messages.h"
+#include "proto/methods.h"
+#include "proto/shard_hash.h"
 #include "support/cluster/append_load.h"
 #include "support/cluster/harness.h"
 #include "support/suite.h"
@@ -203,6 +206,30 @@ static void whole_group_moves(void)
     end();
 }
 
+/* `unlisted` is registered at a dead address. If an unplanned election makes it the leader, no client
+ * finds it, so it is asked directly to hand over. */
+static void put_into_group_of(const struct process *unlisted)
+{
+    const char *key = "d";
+    int code = 0;
+    json_t *config = cluster_ctl_json(&cluster, 20, &code, "query", NULL);
+    const json_t *owner = json_array_get(json_object_get(config, "owners"),
+                                         shard_of_key(bytes_of_string(key), SHARDS));
+    CHECK_EQ(json_integer_value(owner), (json_int_t)unlisted->group);
+    json_decref(config);
+    double until = now_seconds() + 30;
+    while (cluster_ctl(&cluster, 40, NULL, "put", "--timeout=5s", key, "1", NULL) != 0) {
+        CHECK(now_seconds() < until);
+        struct buf request = {0}, reply = {0};
+        msg_transfer_request_encode(
+            &(struct msg_transfer_request){.cluster_id = cluster_id_of_name(cluster.name)},
+            &request);
+        (void)process_call(&cluster, unlisted, METHOD_ADMIN_TRANSFER, &request, 5, &reply);
+        buf_deinit(&request);
+        buf_deinit(&reply);
+    }
+}
+
 /* What names the wrong server is refused, and what nobody can know to be wrong is undone. The
  * replica goes on as a member meanwhile. */
 static void slips_do_no_harm(void)
@@ -239,7 +266,7 @@ static void slips_do_no_harm(void)
     }
     process_kill(third);
     expect_set(one, nobody, true, 0, "OK");
-    CHECK_EQ(cluster_ctl(&cluster, 40, NULL, "put", "--timeout=30s", "a", "1", NULL), 0);
+    put_into_group_of(one);
     expect_set(one, own, false, 0, "OK");
     process_start(&cluster, third);
     CHECK(cluster_wait_healthy(&cluster, LIMIT_SECONDS));

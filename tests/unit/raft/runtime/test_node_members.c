@@ -222,6 +222,10 @@ static void test_node_leader_survives_a_dead_address_for_its_only_follower(void 
     options.election_ticks = 1000; /* so that a busy machine does not make it step down */
     assert_int_equal(node_up(fixture, 2, &options, why, sizeof(why)), 0);
     struct node *leader = fixture->servers[2].node;
+    uint64_t first = put(fixture, "a", "1");
+    wait_applied(fixture, 0, first);
+    wait_applied(fixture, 2, first);
+    server_stop(fixture, 1); /* or the other two could elect a leader after the transfer */
     uint64_t end_ns = now_ns() + LIMIT_NS;
     while (!node_is_leader(leader) && now_ns() < end_ns) {
         struct call call;
@@ -235,7 +239,6 @@ static void test_node_leader_survives_a_dead_address_for_its_only_follower(void 
     uint64_t applied = put(fixture, "b", "2");
     wait_applied(fixture, 0, applied);
     wait_applied(fixture, 2, applied);
-    server_stop(fixture, 1);
     struct node_status before;
     node_status(leader, &before);
     assert_int_equal(before.raft.state, RAFT_LEADER);
