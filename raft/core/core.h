@@ -164,6 +164,8 @@ void raft_core_belongs(struct raft_core *core, uint64_t foundation);
 int raft_core_transfer(struct raft_core *core, uint64_t target) MUST_USE;
 /* A leader becomes a follower in its term. Any other replica does nothing. */
 void raft_core_step_down(struct raft_core *core);
+/* Becomes a follower, and never campaigns again, even as the only voter. */
+void raft_core_retire(struct raft_core *core);
 /* Steps down and removes the uncommitted entries of the current term. Only for the process that has
  * led this term: no other replica has counted its copies toward a commit. It may have lost entries of
  * the term, and appended others at their positions. */

@@ -291,6 +291,7 @@ struct raft_core {
     struct core_reads reads;
 
     bool avoids_leadership;
+    bool is_retired;
     uint32_t campaigns_skipped; /* for that reason, since there last was a leader */
 
     uint64_t transfer_target;

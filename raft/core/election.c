@@ -227,6 +227,12 @@ void raft_core_step_down(struct raft_core *core)
     }
 }
 
+void raft_core_retire(struct raft_core *core)
+{
+    core->is_retired = true;
+    core__become_follower(core, core->term, 0);
+}
+
 void core__election_tick(struct raft_core *core)
 {
     if (core->leader_silence < CORE_ELECTION_TICKS_MAX) {

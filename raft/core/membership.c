@@ -63,6 +63,9 @@ void raft_core_belongs(struct raft_core *core, uint64_t foundation)
 bool core__may_campaign(const struct raft_core *core)
 {
     const struct core_members *members = &core->members;
+    if (core->is_retired) {
+        return false;
+    }
     if (core__votes(core)) {
         return true;
     }

@@ -239,6 +239,9 @@ enum node_attention replica__attention(const struct replica *replica, uint64_t *
     if (replica__is_empty(replica)) {
         return attention_of_newcomer(replica, peer);
     }
+    if (replica->loss.is_split) {
+        return NODE_SPLIT;
+    }
     uint64_t lately = 2 * (uint64_t)replica->options.election_ticks;
     if (replica->status.leader == 0 && replica->replaced_tick != 0 &&
         replica->tick_count - replica->replaced_tick <= lately) {

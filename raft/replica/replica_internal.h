@@ -142,6 +142,7 @@ struct entry_loss {
     uint64_t led_before_start; /* the same for earlier processes */
     uint64_t heard_tick;   /* when the last frame came from any peer */
     uint64_t joined_tick;  /* when its last isolation ended; 0: the start of this process */
+    bool is_split;         /* it was reverted to a time when it was the only voter */
     bool has_known_leader; /* since joined_tick */
     bool has_ever_known_leader; /* since the start of this process */
 };

@@ -26,7 +26,11 @@
  * as one that was down, so the waits start again when it hears a peer.
  *
  * If such a candidate has won nevertheless, a replica that has the missing entries ignores it, and
- * keeps them for the operator. */
+ * keeps them for the operator.
+ *
+ * A replica that is reverted to when it was the only voter commits entries before it hears any peer.
+ * Once a peer reports a commit that it lacks, it is *split*: it keeps its data for the operator, ignores
+ * all messages, and reports an empty log. Only an empty disk or a forced recovery ends that. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"
@@ -42,6 +46,9 @@ enum {
     WAIT_ELECTIONS = 10,    /* how long a started replica waits for a voter */
     ISOLATED_ELECTIONS = 4, /* a failover is never silent for this long */
 };
+
+/* The lost position of a split replica, also in its marker. No log reaches it. */
+static const struct raft_position LOST_BY_SPLIT = {UINT64_MAX, UINT64_MAX};
 
 static void advance(struct raft_position *position, struct raft_position to)
 {
@@ -75,6 +82,7 @@ int replica__loss_recover(struct replica *replica)
     if (error == 0 && !MUTANT(loss_forgotten_at_restart)) {
         replica->loss.id = new_loss_id(replica);
         replica->persist.has_loss_marker = true;
+        replica->loss.is_split = raft_position_equal(replica->loss.lost, LOST_BY_SPLIT);
     }
     if (error == 0 || error == ERR_NOT_FOUND) {
         struct raft_position led;
@@ -155,6 +163,11 @@ void replica__loss_stamp(struct replica *replica)
     bool has_last = raft_core_term_at(replica->core, sender->last.index) == sender->last.term;
     sender->last_checksum = has_last ? raft_core_checksum_at(replica->core, sender->last.index) : 0;
     sender->loss_id = replica->loss.id;
+    if (replica->loss.is_split) {
+        sender->committed = sender->last = (struct raft_position){0};
+        sender->committed_checksum = sender->last_checksum = 0;
+        sender->peer_count = 0; /* its evidence about peers is from its fork too */
+    }
     for (uint32_t i = 0; i < replica->seen_count; i++) {
         struct peer_seen *seen = &replica->seen[i];
         for (size_t k = 0; k < progress_count; k++) {
@@ -302,15 +315,91 @@ static void note_contact(struct replica *replica, struct peer_seen *seen)
     }
 }
 
+/* No entry is committed without the only voter, whatever its term. A follower's membership may be an
+ * old one, from the part of the log that it has received so far. */
+static bool only_voter_lacks_commit(const struct replica *replica, const struct msg_frame *frame)
+{
+    const struct raft_position committed = {frame->committed_index, frame->committed_term};
+    if (raft_membership_voter_count(&replica->status.membership) != 1 || committed.index == 0 ||
+        replica->install_pending) {
+        return false;
+    }
+    struct raft_status now;
+    raft_core_status(replica->core, &now);
+    if (raft_membership_voter_count(&now.membership) != 1 || !now.votes ||
+        (now.leader != 0 && now.leader != now.id)) {
+        return false;
+    }
+    uint64_t members_term = raft_core_term_at(replica->core, frame->members_index);
+    if (frame->members_index < now.membership.position.index &&
+        (members_term == 0 || members_term == frame->members_term)) {
+        return false; /* the sender has an earlier membership of this log, so any fork is its own */
+    }
+    if (committed.index < now.log_start.index) {
+        return frame->members_index > now.membership.position.index &&
+               frame->members_index <= committed.index;
+    }
+    return raft_core_term_at(replica->core, committed.index) != committed.term ||
+           raft_core_forks_at(replica->core, committed, frame->committed_checksum);
+}
+
+static void note_split(struct replica *replica, const struct msg_frame *frame)
+{
+    log_event(LOG_ERROR, "replica.split",
+              "group=%" PRIu64 " replica=%" PRIu64 " commit=%" PRIu64 " lacks=%" PRIu64
+              " reported_by=%" PRIu64,
+              replica->options.group_id, replica->options.replica_id, replica->status.commit,
+              frame->committed_index, frame->from);
+    raft_core_retire(replica->core);
+    replica->loss.is_split = true;
+    replica->loss.id = new_loss_id(replica);
+    replica->loss.lost = LOST_BY_SPLIT;
+    replica__identity_changed(replica);
+}
+
+/* Whether the sender has committed past a membership that is committed here, without having it. */
+static bool skipped_membership(const struct replica *replica, const struct msg_frame *frame)
+{
+    const struct raft_position committed = {frame->committed_index, frame->committed_term};
+    struct raft_membership members;
+    return frame->members_index < replica->status.membership.position.index &&
+           raft_core_membership_at(replica->core, replica->status.commit, &members) &&
+           frame->members_index < members.position.index &&
+           !raft_position_before(committed, members.position);
+}
+
+/* Withdraws what a split peer has reported before it noticed. */
+static void forget_split_peer(struct replica *replica, struct peer_seen *seen)
+{
+    struct entry_loss *loss = &replica->loss;
+    seen->stored = loss->committed = (struct raft_position){0};
+    for (uint32_t i = 0; i < replica->seen_count; i++) {
+        advance(&loss->committed, replica->seen[i].stored);
+    }
+    if (loss->diverged_leader == seen->id) {
+        loss->diverged_term = loss->diverged_leader = 0;
+    }
+}
+
 void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
                            struct peer_seen *seen)
 {
     struct entry_loss *loss = &replica->loss;
     const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    if (frame->foundation != replica->identity.foundation) {
+    if (frame->foundation != replica->identity.foundation || loss->is_split) {
+        return;
+    }
+    if (only_voter_lacks_commit(replica, frame)) {
+        note_split(replica, frame);
         return;
     }
     note_contact(replica, seen);
+    if (skipped_membership(replica, frame)) {
+        return; /* its positions are not of this log */
+    }
+    if (frame->loss_id != 0 && frame->last_index == 0 && frame->members_index != 0) {
+        forget_split_peer(replica, seen);
+    }
     seen->last = (struct raft_position){frame->last_index, frame->last_term};
     advance(&seen->stored, committed);
     advance(&loss->committed, committed);
@@ -491,7 +580,8 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     if (MUTANT(wiped_replica_campaigns)) {
         return true; /* these checks would hide that mutant */
     }
-    if (message->term == loss->diverged_term && message->from == loss->diverged_leader) {
+    if (loss->is_split ||
+        (message->term == loss->diverged_term && message->from == loss->diverged_leader)) {
         return false;
     }
     switch (message->kind) {

@@ -430,6 +430,9 @@ static int start_core(struct recovery *r)
     if (error != 0) {
         return complain(r, error, core_why, LEFT_ALONE);
     }
+    if (replica->loss.is_split) {
+        raft_core_retire(replica->core);
+    }
     replica->handed = state->applied;
     replica->commit = state->applied;
     replica->restore_index = state->applied;

@@ -104,6 +104,7 @@ enum node_attention {
     NODE_APPLY_STALLED,
     NODE_LOST_ENTRIES, /* its disk was reverted; it votes again once it has caught up */
     NODE_DIVERGED,     /* it has committed entries that its leader, attention_peer, lacks */
+    NODE_SPLIT,        /* it was reverted to a time when it was the only voter */
     NODE_BEHIND,       /* see replica_lag.c */
 };
 

@@ -103,6 +103,12 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
                  "restart it with an empty one",
                  peer);
         return;
+    case NODE_SPLIT:
+        snprintf(out, size,
+                 "has diverged: its disk was reverted to when it was the only voter. Save its data "
+                 "directory, which has any writes since the revert; then restart it with an empty "
+                 "one. If the group has no leader, see `recover --help`");
+        return;
     case NODE_BEHIND:
         snprintf(out, size,
                  "is behind: it has applied %" PRIu64 " of %" PRIu64 " log entries; if it does not "

@@ -29,7 +29,8 @@ skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFro
 skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 FULL MoneyStaysTheSame)
 skv_suite(requests SOURCES cluster/requests_suite.c TIMEOUT 400 INTEGRATION ExactlyOnce)
 skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
-skv_suite(disks SOURCES cluster/disks_suite.c INTEGRATION CopyIsRefused RevertedReplicaCatchesUp MovedReplicaCompletesAQuorum)
+skv_suite(disks SOURCES cluster/disks_suite.c
+    INTEGRATION CopyIsRefused RevertedReplicaCatchesUp FormerOnlyVoterStops MovedReplicaCompletesAQuorum)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
     INTEGRATION DeadDestinationHoldsUpNobody BalanceGoesByBytes CancelledHalfway FULL BusyShardArrives SourceGetsItsDiskBack)
 skv_suite(scan SOURCES cluster/scan_suite.c USES backup-formats TIMEOUT 420 INTEGRATION OneCallPerGroup

@@ -1,10 +1,11 @@
-/* Copied, reverted and moved data directories in a cluster that is run by hand. Each test treats a
+/* Copied, reverted and moved data directories in a cluster that is run by hand. Most tests treat a
  * controller and a data replica alike. */
 #include "support/cluster/harness.h"
 #include "support/suite.h"
 
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #define LIMIT_SECONDS 60.0
 enum { GROUPS = 2, PATH_BYTES = 512 }; /* the controllers and group 1 */
@@ -142,6 +143,57 @@ static void reverted_replica_catches_up(void)
     end();
 }
 
+static bool is_promoted(void *id)
+{
+    return cluster_ctl(&cluster, 30, NULL, "member", "promote", "2", id, NULL) == 0;
+}
+
+static bool is_reported_as_split(void *context)
+{
+    (void)context;
+    return status_has("reverted to when it was the only voter", NULL);
+}
+
+/* Group 2 grows from one replica to three, and the first one's disk is reverted to before that. */
+static void former_only_voter_stops(void)
+{
+    begin("split");
+    char spec[512];
+    cluster_add_group_of(&cluster, 2, 1);
+    struct process *first = cluster_find(&cluster, 2, 1);
+    process_start(&cluster, first);
+    cluster_group_spec(&cluster, 2, spec, sizeof(spec));
+    CHECK_EQ(cluster_ctl(&cluster, 90, NULL, "join", "--wait", "--timeout=30s", spec, NULL), 0);
+    CHECK_EQ(cluster_ctl(&cluster, 90, NULL, "leave", "--wait", "--timeout=30s", "1", NULL), 0);
+    (void)take_image(first);
+    process_start(&cluster, first);
+    put("alone");
+    for (uint32_t id = 2; id <= CLUSTER_REPLICAS; id++) {
+        char address[PROCESS_ADDRESS_BYTES];
+        process_address(cluster_add_replica(&cluster, 2, id), address);
+        (void)snprintf(spec, sizeof(spec), "%u=%s", id, address);
+        CHECK_EQ(cluster_ctl(&cluster, 90, NULL, "member", "add", "--timeout=60s", "2", spec, NULL),
+                 0);
+        (void)snprintf(spec, sizeof(spec), "%u", id);
+        CHECK(wait_until(is_promoted, spec, LIMIT_SECONDS));
+    }
+    put("grown");
+    CHECK(cluster_wait_healthy(&cluster, LIMIT_SECONDS));
+    process_kill(first);
+    first->data_root = image_root;
+    process_start(&cluster, first);
+    CHECK(wait_until(is_reported_as_split, NULL, LIMIT_SECONDS));
+    put("beside");
+    CHECK_EQ(cluster_ctl(&cluster, 90, NULL, "get", "--timeout=60s", "grown", NULL), 0);
+
+    process_kill(first);
+    (void)snprintf(image_root, sizeof(image_root), "%s/images/empty", cluster.dir);
+    CHECK_EQ(mkdir(image_root, 0700), 0);
+    process_start(&cluster, first);
+    CHECK(cluster_wait_equal(&cluster, 2, LIMIT_SECONDS));
+    end();
+}
+
 static void moved_replica_completes_a_quorum(void)
 {
     begin("quorum");
@@ -171,6 +223,7 @@ int main(int argc, char **argv)
     const struct suite_test tests[] = {
         {"CopyIsRefused", copy_is_refused},
         {"RevertedReplicaCatchesUp", reverted_replica_catches_up},
+        {"FormerOnlyVoterStops", former_only_voter_stops},
         {"MovedReplicaCompletesAQuorum", moved_replica_completes_a_quorum},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));

@@ -112,6 +112,9 @@ struct harness_image *harness_take_image_and_rewind(struct harness *harness, uin
 void harness_resume(struct harness *harness, struct harness_image *image);
 /* For a test that makes the group lose committed entries: others may be applied in their place. */
 void harness_forget_entries(struct harness *harness);
+/* For a test that reverts this slot to when it was the only voter. While its membership says so, it
+ * may lead a term that another replica leads too. */
+void harness_expect_split(struct harness *harness, uint32_t slot);
 /* NULL while the slot is down. */
 struct replica *harness_replica(struct harness *harness, uint32_t slot);
 struct state_machine *harness_machine_of(struct harness *harness, uint32_t slot);

@@ -202,9 +202,17 @@ void harness__watch(struct slot *slot)
 
 /* ---- after every step ------------------------------------------------------------------------ */
 
+void harness_expect_split(struct harness *harness, uint32_t slot)
+{
+    harness->split_id = slot + 1;
+}
+
 static void check_leader(struct slot *slot, const struct raft_status *status)
 {
     struct harness *harness = slot->harness;
+    if (status->id == harness->split_id && raft_membership_voter_count(&status->membership) == 1) {
+        return;
+    }
     if (status->term >= harness->term_capacity) {
         size_t capacity = harness->term_capacity == 0 ? 256 : harness->term_capacity;
         while (capacity <= status->term) {

@@ -56,6 +56,7 @@ struct harness {
     uint64_t newest_ns[HARNESS_SLOTS_MAX][HARNESS_SLOTS_MAX];
     struct applied_entry *applied; /* by index */
     size_t applied_capacity;
+    uint64_t split_id;        /* see harness_expect_split; 0: none */
     uint64_t *leader_of_term; /* by term: replica id, 0: none seen */
     size_t term_capacity;
     struct harness_counters counters;
