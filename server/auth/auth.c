@@ -29,6 +29,7 @@ struct who {
     bool expired_token;
     bool is_plaintext;
     bool has_left;                 /* the user's role `node` no longer applies */
+    bool joined_later;             /* see auth__joined_later */
     const char *certificate_fault; /* NULL: none */
 };
 
@@ -63,6 +64,7 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     snprintf(out->name, sizeof(out->name), "%s", out->user != NULL ? out->user->name : certified);
     out->is_server = servers_know(&rules->servers, caller);
     out->has_left = !out->is_server && auth__has_left(rules, caller, out->user);
+    out->joined_later = !out->is_server && out->user == NULL && auth__joined_later(rules, caller);
 }
 
 static uint32_t rights_of(const struct rules *rules, const struct who *who)
@@ -397,7 +399,10 @@ static int judge(const struct rules *rules, const struct who *who,
         return 0;
     }
     if (method->whom != METHOD_FOR_KEYS) {
-        if (has_right(rules, who, method->whom)) {
+        /* A former only node is its own controller, so only Raft traffic can show it a revert. */
+        bool is_later_peer = who->joined_later && !who->is_forwarded &&
+                             strcmp(method->name, METHOD_PEER_MESSAGES) == 0;
+        if (has_right(rules, who, method->whom) || is_later_peer) {
             return 0;
         }
         refuse_right(who, method->whom, method->name, text);

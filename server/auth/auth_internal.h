@@ -115,5 +115,8 @@ const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_ca
 /* The certificate names a host that left after the user received the role `node`. */
 bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
                     const struct roles_user *user);
+/* The rules list one node, and the built-in CA has certified the caller as a node that they have never
+ * listed. It therefore joined later, and this machine may have been reverted. */
+bool auth__joined_later(const struct rules *rules, const struct rpc_caller *caller);
 
 #endif

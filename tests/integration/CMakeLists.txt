@@ -103,7 +103,7 @@ nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndS
     ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics ManyShards OwnTiming
     MemoryCloneIsRefused)
 nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
-    LostMajorityNeedsTheOperator OldControllersReturn AbandonedGroup)
+    LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa)

@@ -177,6 +177,34 @@ class Repair(NodesTest):
                 wait_for(lambda: "before a recovery" in cluster.run("health", survivor.address).stderr, "the node refuses them")
                 self.assertRegex(cluster.run("health", survivor.address, "--json").stdout, '"healthy": ?false')
 
+    def test_FormerOnlyNodeStops(self):
+        """A machine is reverted to when its access rules listed no other node."""
+        with self.cluster() as cluster:
+            first, snapshot = cluster[1], cluster.work / "snapshot"
+            flags = (f"--join={first.host}", f"--token={cluster.token}")
+            others = f"{cluster[2].address},{cluster[3].address}"
+            first.start(*flags)
+            cluster.ctl("init", *flags, "--shards=4")
+            cluster.settle(1)
+            self.assertEqual(first.stop(), 0)
+            shutil.copytree(first.data, snapshot)
+            for number in (1, 2, 3):
+                cluster[number].start(*flags)
+            self.assert_placed(cluster, copies=3, up=3)
+            self.put_rows(cluster)
+            first.destroy()
+            snapshot.rename(first.data)
+            first.start()
+            for group in (0, 1):
+                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
+            (cluster.profile / "controllers").write_text(others)
+            wait_for(lambda: "has diverged" in cluster.run("status").stdout, "status names the reverted machine")
+            self.assert_rows(cluster, others)
+            first.destroy()
+            first.start(f"--join={cluster[2].host}", f"--token={cluster.token}")
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+
     def test_AbandonedGroup(self):
         with self.cluster() as cluster:
             cluster.create(4, "--repair-after=3s", "--shards=16", "--replicas=1")
