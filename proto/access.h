@@ -94,9 +94,4 @@ static inline uint32_t result_wait_ms(int error, uint64_t version)
                : 0;
 }
 
-/* The common name of the built-in CA, and the beginning of those that it gives to nodes. A user's name
- * has no spaces, so a node's never selects a user. */
-#define ISSUER_CA_NAME     "shardkv CA"
-#define ISSUER_NODE_PREFIX "node "
-
 #endif

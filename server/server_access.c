@@ -33,6 +33,20 @@ static bool frame_received(void *context, struct bytes frame)
     return rules_exchange_receive(access->exchange, access->instance_id, frame);
 }
 
+static void stream_opening(void *context, uint64_t peer, struct buf *vouchers)
+{
+    const struct access *access = context;
+    vouchers_present(auth_vouchers(access->server->auth), peer, vouchers);
+}
+
+static void save(struct auth *auth, const struct raft_membership *membership)
+{
+    auth_save(auth);
+    vouchers_save(auth_vouchers(auth),
+                  (struct vouchers_membership){membership->position.index, membership->count,
+                                               raft_membership_voter_count(membership)});
+}
+
 /* The membership replaces --peers, which may name hosts that have left. The exception is a group that
  * has moved as a whole: an entry then counts until that member's address is updated. */
 static void update_servers(const struct access *access, const struct raft_membership *membership)
@@ -67,7 +81,7 @@ static void maintain(void *context)
         update_servers(access, &status.raft.membership);
     }
     access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
-    auth_save(server->auth);
+    save(server->auth, &status.raft.membership);
 }
 
 static void prepare(struct access *access)
@@ -83,7 +97,7 @@ static void prepare(struct access *access)
     if (access->initial.count > 0 && access->initial.level < NODE_LEVEL_V0_3) {
         auth_confirm(server->auth, AUTH_OLD_RELEASE);
     }
-    auth_save(server->auth);
+    save(server->auth, &access->initial);
 }
 
 enum server_exit server_access_run(struct server *server, struct node *node, server_access_fn tick,
@@ -101,7 +115,8 @@ enum server_exit server_access_run(struct server *server, struct node *node, ser
         return SERVER_EXIT_FAILURE;
     }
     access.exchange = rules_exchange_create(server->auth, server->cluster_id);
-    node_set_frame_hooks(node, (struct node_frame_hooks){frame_sending, frame_received, &access});
+    node_set_frame_hooks(
+        node, (struct node_frame_hooks){frame_sending, frame_received, stream_opening, &access});
     rpc_set_server_check(server->rpc, auth_guard(server->auth));
     enum server_exit code = server_main_run(server, node);
     node_stop(node); /* also after a failed start, so that the hooks are no longer called */

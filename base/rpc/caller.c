@@ -41,11 +41,11 @@ static size_t keep_token(struct rpc__caller *caller, const grpc_metadata_array *
     return keep(caller, "", 0);
 }
 
-static struct bytes find_forwarded(const grpc_metadata_array *metadata)
+static struct bytes find_value(const grpc_metadata_array *metadata, const char *key)
 {
     for (size_t i = 0; i < metadata->count; i++) {
         const grpc_metadata *element = &metadata->metadata[i];
-        if (grpc_slice_str_cmp(element->key, RPC__FORWARDED_KEY) == 0) {
+        if (grpc_slice_str_cmp(element->key, key) == 0) {
             return bytes_of(GRPC_SLICE_START_PTR(element->value),
                             GRPC_SLICE_LENGTH(element->value));
         }
@@ -60,8 +60,10 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
     size_t names[NAMES_MAX];
     size_t peer_at = keep(caller, peer, strlen(peer));
     size_t token = keep_token(caller, metadata);
-    struct bytes forwarded = find_forwarded(metadata);
+    struct bytes forwarded = find_value(metadata, RPC__FORWARDED_KEY);
     size_t forwarded_at = keep(caller, forwarded.data, forwarded.size);
+    struct bytes vouchers = find_value(metadata, RPC__VOUCHERS_KEY);
+    size_t vouchers_at = keep(caller, vouchers.data, vouchers.size);
     size_t common_name = keep(caller, "", 0);
     size_t certificate = common_name;
     grpc_auth_context *context = grpc_call_auth_context(call);
@@ -96,6 +98,7 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
     caller->known.common_name = texts + common_name;
     caller->known.certificate = texts + certificate;
     caller->known.forwarded = bytes_of(texts + forwarded_at, forwarded.size);
+    caller->known.vouchers = bytes_of(texts + vouchers_at, vouchers.size);
     return caller;
 }
 

@@ -181,6 +181,8 @@ struct rpc_caller {
     const char *certificate; /* PEM */
     /* Unverified: the client for which the caller claims to act (delegate.h). Usually empty. */
     struct bytes forwarded;
+    /* Unverified: credentials that this server has given the caller earlier. Usually empty. */
+    struct bytes vouchers;
 };
 /* Asked from a handler, `opened` or `message`. What it gave may be used on any thread, until the
  * call is answered, or as long as there is a reference to the stream. */
@@ -301,6 +303,10 @@ int rpc_call_wait(struct rpc_channel *channel, const char *method, struct buf *r
 int rpc_stream_open(struct rpc_channel *channel, const char *method,
                     const struct rpc_stream_events *events, void *context, uint64_t send_bytes_max,
                     struct rpc_stream **out) MUST_USE;
+/* The same with `vouchers` (struct rpc_caller), which are copied, and sent only over TLS. */
+int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, struct bytes vouchers,
+                            const struct rpc_stream_events *events, void *context,
+                            uint64_t send_bytes_max, struct rpc_stream **out) MUST_USE;
 
 /* --- streams, both sides --- */
 

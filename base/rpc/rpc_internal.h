@@ -127,6 +127,7 @@ struct rpc {
 };
 
 #define RPC__FORWARDED_KEY "shardkv-caller-bin"
+#define RPC__VOUCHERS_KEY  "shardkv-vouchers-bin"
 void rpc__add_token(struct rpc *rpc, const char *token);
 
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc);
@@ -452,6 +453,7 @@ struct rpc_stream {
     struct rpc__tag receive;
     struct rpc__tag end;
     gpr_timespec deadline;
+    grpc_metadata *vouched; /* client: NULL, or the vouchers, and then the channel's credentials */
     grpc_metadata_array initial;
     grpc_metadata_array trailing;
     grpc_byte_buffer *received;

@@ -87,6 +87,11 @@ static struct rpc__message *queue_take_locked(struct rpc_stream *stream)
 /* What the core lent or wrote; the last user of it is gone. */
 static void core_parts_free(struct rpc_stream *stream)
 {
+    if (stream->vouched != NULL) {
+        grpc_slice_unref(stream->vouched[0].value);
+        free(stream->vouched);
+        stream->vouched = NULL;
+    }
     grpc_metadata_array_destroy(&stream->initial);
     grpc_metadata_array_destroy(&stream->trailing);
     grpc_byte_buffer_destroy(stream->received); /* NULL is fine */

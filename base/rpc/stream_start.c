@@ -2,11 +2,37 @@
  * `opened`'s return nothing is started, so what the handler sends meanwhile waits in the queue. */
 #include "base/rpc/rpc_internal.h"
 
+#include <string.h>
+
 /* --- client --- */
+
+/* `op` has a list of credentials, possibly empty, only on a connection with TLS. */
+static void add_vouchers(struct rpc_stream *stream, struct bytes vouchers, grpc_op *op)
+{
+    const grpc_metadata *credentials = op->data.send_initial_metadata.metadata;
+    if (vouchers.size == 0 || credentials == NULL) {
+        return;
+    }
+    size_t count = op->data.send_initial_metadata.count++;
+    stream->vouched = mem_calloc(count + 1, sizeof(*stream->vouched));
+    stream->vouched[0].key = grpc_slice_from_static_string(RPC__VOUCHERS_KEY);
+    stream->vouched[0].value =
+        grpc_slice_from_copied_buffer((const char *)vouchers.data, vouchers.size);
+    memcpy(stream->vouched + 1, credentials, count * sizeof(*credentials));
+    op->data.send_initial_metadata.metadata = stream->vouched;
+}
 
 int rpc_stream_open(struct rpc_channel *channel, const char *method,
                     const struct rpc_stream_events *events, void *context, uint64_t send_bytes_max,
                     struct rpc_stream **out)
+{
+    return rpc_stream_open_vouched(channel, method, BYTES_EMPTY, events, context, send_bytes_max,
+                                   out);
+}
+
+int rpc_stream_open_vouched(struct rpc_channel *channel, const char *method, struct bytes vouchers,
+                            const struct rpc_stream_events *events, void *context,
+                            uint64_t send_bytes_max, struct rpc_stream **out)
 {
     ASSERT(events->message != NULL);
     ASSERT(events->closed != NULL);
@@ -29,6 +55,7 @@ int rpc_stream_open(struct rpc_channel *channel, const char *method,
     grpc_op ops[3] = {0};
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
     rpc__channel_credentials(channel, stream->connection, &ops[0]);
+    add_vouchers(stream, vouchers, &ops[0]);
     ops[1].op = GRPC_OP_RECV_INITIAL_METADATA;
     ops[1].data.recv_initial_metadata.recv_initial_metadata = &stream->initial;
     ops[2].op = GRPC_OP_RECV_STATUS_ON_CLIENT;

@@ -135,7 +135,7 @@ void issuer_create_ca(uint64_t now_ms, struct buf *certificate, struct buf *key)
     size_t start = key->size;
     issuer_create_key(key);
     EVP_PKEY *pair = read_key(bytes_of(key->data + start, key->size - start), true);
-    X509 *ca = begin_certificate(ISSUER_CA_NAME, pair, now_ms, 3 * ISSUER_TTL_MS_MAX);
+    X509 *ca = begin_certificate("shardkv CA", pair, now_ms, 3 * ISSUER_TTL_MS_MAX);
     extend(ca, ca, NID_basic_constraints, "critical,CA:TRUE,pathlen:0");
     extend(ca, ca, NID_key_usage, "critical,keyCertSign,cRLSign");
     finish_certificate(ca, ca, pair, certificate);

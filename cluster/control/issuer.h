@@ -5,12 +5,13 @@
 
 #include "base/bytes.h"
 #include "base/error.h"
-#include "proto/access.h"
 
 #define ISSUER_DAY_MS     (UINT64_C(24) * 3600 * 1000)
 #define ISSUER_TTL_MS_MAX (3650 * ISSUER_DAY_MS)
 
 #define ISSUER_ADMIN "root" /* the user that `shardctl init` creates */
+/* Begins a node's common name. A user's name has no spaces, so that never selects a user. */
+#define ISSUER_NODE_PREFIX "node "
 
 struct issuer {
     struct bytes certificate;

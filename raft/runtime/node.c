@@ -75,6 +75,14 @@ static void transport_received(void *context, struct transport_origin origin, st
     node__pushed(node);
 }
 
+static void transport_opening(void *context, uint64_t peer, struct buf *vouchers)
+{
+    const struct node *node = context;
+    if (node->hooks.opening != NULL) {
+        node->hooks.opening(node->hooks.context, peer, vouchers);
+    }
+}
+
 static void transport_wake(void *context)
 {
     struct node *node = context;
@@ -283,6 +291,7 @@ static void create_parts(struct node *node, const struct node_options *options)
         .context = node,
         .received = transport_received,
         .wake = transport_wake,
+        .opening = transport_opening,
     };
     node->transport = transport_create(&transport);
     claims_init(&node->claims, options->tick_ns * options->election_ticks);

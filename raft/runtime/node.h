@@ -36,6 +36,8 @@ int node_add_methods(struct node *node, struct rpc_server *server) MUST_USE;
 struct node_frame_hooks {
     void (*sending)(void *context, uint64_t peer, struct buf *frame);
     bool (*received)(void *context, struct bytes frame); /* false: the frame is dropped */
+    /* Appends the vouchers for a new stream to `peer` (struct rpc_caller). Any thread. */
+    void (*opening)(void *context, uint64_t peer, struct buf *vouchers);
     void *context;
 };
 void node_set_frame_hooks(struct node *node,

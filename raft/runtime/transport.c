@@ -429,6 +429,19 @@ static void set_back_off_locked(struct peer *peer)
     peer->retry_at_ns = now_ns + backoff_jitter(&transport->rng, delay_ms * NS_PER_MS);
 }
 
+static int open_stream(struct peer *peer, struct rpc_channel *channel,
+                       const struct rpc_stream_events *events, uint64_t queue_bytes_max,
+                       struct rpc_stream **out)
+{
+    const struct transport_options *options = &peer->transport->options;
+    struct buf vouchers = {0};
+    options->opening(options->context, peer->id, &vouchers);
+    int error = rpc_stream_open_vouched(channel, METHOD_PEER_MESSAGES, buf_view(&vouchers), events,
+                                        peer, queue_bytes_max, out);
+    buf_deinit(&vouchers);
+    return error;
+}
+
 static void open_locked(struct peer *peer)
 {
     struct transport *transport = peer->transport;
@@ -449,8 +462,7 @@ static void open_locked(struct peer *peer)
     peer->gets_tickets = !is_flag;
     peer->hung_up = false;
     atomic_store_explicit(&peer->answered, false, memory_order_relaxed);
-    int error = rpc_stream_open(channel, METHOD_PEER_MESSAGES, &stream_events, peer,
-                                TRANSPORT_QUEUE_BYTES_MAX, &peer->ours);
+    int error = open_stream(peer, channel, &stream_events, TRANSPORT_QUEUE_BYTES_MAX, &peer->ours);
     if (error != 0) {
         peer->ours = NULL;
         set_back_off_locked(peer);
@@ -472,8 +484,8 @@ static void open_control_locked(struct peer *peer)
     peer->control_retry_at_ns = now_ns + CONTROL_RETRY_MS * NS_PER_MS;
     peer->control_serial = tickets_next_serial(transport->options.tickets);
     peer->control_first_heard = 0;
-    if (rpc_stream_open(peer->control_channel, METHOD_PEER_MESSAGES, &control_events, peer,
-                        CONTROL_QUEUE_BYTES_MAX, &peer->control) != 0) {
+    if (open_stream(peer, peer->control_channel, &control_events, CONTROL_QUEUE_BYTES_MAX,
+                    &peer->control) != 0) {
         peer->control = NULL;
         return;
     }

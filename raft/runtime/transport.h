@@ -62,6 +62,8 @@ struct transport_options {
                      struct blob *owner);
     /* Some stream has opened or ended: ask transport_losses() soon. */
     void (*wake)(void *context);
+    /* As in struct node_frame_hooks. It must not call the transport. */
+    void (*opening)(void *context, uint64_t peer, struct buf *vouchers);
 };
 
 struct transport *transport_create(const struct transport_options *options);

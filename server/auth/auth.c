@@ -29,7 +29,7 @@ struct who {
     bool expired_token;
     bool is_plaintext;
     bool has_left;                 /* the user's role `node` no longer applies */
-    bool joined_later;             /* see auth__joined_later */
+    bool proves_revert;            /* see vouchers.h */
     const char *certificate_fault; /* NULL: none */
 };
 
@@ -64,7 +64,8 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     snprintf(out->name, sizeof(out->name), "%s", out->user != NULL ? out->user->name : certified);
     out->is_server = servers_know(&rules->servers, caller);
     out->has_left = !out->is_server && auth__has_left(rules, caller, out->user);
-    out->joined_later = !out->is_server && out->user == NULL && auth__joined_later(rules, caller);
+    out->proves_revert = caller->vouchers.size > 0 && caller->forwarded.size == 0 &&
+                         vouchers_prove_revert(rules->auth->vouchers, caller->vouchers);
 }
 
 static uint32_t rights_of(const struct rules *rules, const struct who *who)
@@ -385,6 +386,9 @@ static int judge(const struct rules *rules, const struct who *who,
                  const struct request_method *method, struct bytes request, struct bytes *key,
                  char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
+    if (who->proves_revert && strcmp(method->name, METHOD_PEER_MESSAGES) == 0) {
+        return 0; /* the rules are outdated, and the caller brings newer ones */
+    }
     if (!rules->confirmed && !needs_no_rules(rules, who, method)) {
         return refuse_for_now(
             "this server has not received the access rules from its group or the controllers yet",
@@ -399,10 +403,7 @@ static int judge(const struct rules *rules, const struct who *who,
         return 0;
     }
     if (method->whom != METHOD_FOR_KEYS) {
-        /* A former only node is its own controller, so only Raft traffic can show it a revert. */
-        bool is_later_peer = who->joined_later && !who->is_forwarded &&
-                             strcmp(method->name, METHOD_PEER_MESSAGES) == 0;
-        if (has_right(rules, who, method->whom) || is_later_peer) {
+        if (has_right(rules, who, method->whom)) {
             return 0;
         }
         refuse_right(who, method->whom, method->name, text);
@@ -545,6 +546,11 @@ static bool guard_accepts_server(void *context, const struct rpc_caller *server)
 struct rpc_guard *auth_guard(struct auth *auth)
 {
     return &auth->guard;
+}
+
+struct vouchers *auth_vouchers(struct auth *auth)
+{
+    return auth->vouchers;
 }
 
 bool auth_audits_writes(const struct auth *auth)
@@ -715,6 +721,7 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
         auth_destroy(auth);
         return error;
     }
+    auth->vouchers = vouchers_load(auth->vfs, auth->dir, auth->clock);
     auth__load(auth);
     *out = auth;
     return 0;
@@ -733,6 +740,7 @@ void auth_destroy(struct auth *auth)
     }
     servers_deinit(&auth->former_members);
     certificate_cache_destroy(auth->certificates);
+    vouchers_destroy(auth->vouchers);
     audit_close(auth->audit);
     pthread_mutex_destroy(&auth->save_mutex);
     pthread_mutex_destroy(&auth->take_mutex);

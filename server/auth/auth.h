@@ -18,6 +18,7 @@
 #define AUTH_AUTH_H
 
 #include "server/auth/token.h"
+#include "server/auth/vouchers.h"
 #include "base/clock.h"
 #include "base/vfs/vfs.h"
 #include "cluster/policy/roles.h"
@@ -44,6 +45,7 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
 /* After the server is gone. NULL is fine. */
 void auth_destroy(struct auth *auth);
 struct rpc_guard *auth_guard(struct auth *auth);
+struct vouchers *auth_vouchers(struct auth *auth);
 
 /* What the controllers say, as roles_encode writes it. Rules that do not follow those that are
  * known (roles_follow) change nothing. */

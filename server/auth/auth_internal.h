@@ -50,6 +50,7 @@ struct auth {
     uint64_t group_id;
     enum rules_file_state loaded;
     struct certificate_cache *certificates;
+    struct vouchers *vouchers;
     _Atomic uint64_t next_expiry_ms; /* the earliest among the credentials checked lately */
     _Atomic uint64_t saved_version;
     /* The disk had no rules, and no peer has shown the same ones since. */
@@ -115,8 +116,5 @@ const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_ca
 /* The certificate names a host that left after the user received the role `node`. */
 bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
                     const struct roles_user *user);
-/* The rules list one node, and the built-in CA has certified the caller as a node that they have never
- * listed. It therefore joined later, and this machine may have been reverted. */
-bool auth__joined_later(const struct rules *rules, const struct rpc_caller *caller);
 
 #endif

@@ -3,7 +3,6 @@
 
 #include "base/crc32c.h"
 #include "base/vfs/vfs.h"
-#include "proto/access.h"
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
@@ -28,18 +27,6 @@ static bool read_id(const X509 *x509, struct certificate_id *out)
     return valid;
 }
 
-static bool is_of_node(const X509 *x509)
-{
-    char issuer[ub_common_name + 1] = "";
-    char subject[ub_common_name + 1] = "";
-    (void)X509_NAME_get_text_by_NID(X509_get_issuer_name(x509), NID_commonName, issuer,
-                                    sizeof(issuer));
-    (void)X509_NAME_get_text_by_NID(X509_get_subject_name(x509), NID_commonName, subject,
-                                    sizeof(subject));
-    return strcmp(issuer, ISSUER_CA_NAME) == 0 &&
-           strncmp(subject, ISSUER_NODE_PREFIX, strlen(ISSUER_NODE_PREFIX)) == 0;
-}
-
 bool certificate_parse(struct bytes pem, struct certificate *out)
 {
     BIO *input = pem.size <= PEM_BYTES_MAX ? BIO_new_mem_buf(pem.data, (int)pem.size) : NULL;
@@ -51,7 +38,6 @@ bool certificate_parse(struct bytes pem, struct certificate *out)
         time_t seconds = timegm(&not_after);
         out->expires_ms = seconds > 0 ? (uint64_t)seconds * 1000 : 1;
         out->is_ca = X509_check_ca(x509) != 0;
-        out->is_of_node = is_of_node(x509);
     }
     X509_free(x509);
     BIO_free(input);

@@ -8,7 +8,6 @@ struct certificate {
     struct certificate_id id;
     uint64_t expires_ms; /* Unix time */
     bool is_ca;
-    bool is_of_node; /* the built-in CA issued it to a node that had a join token */
 };
 
 /* Reads the first certificate in `pem`. False: there is none. */

@@ -11,7 +11,8 @@ enum {
     FIELD_FROM = 4,
     FIELD_INSTANCE = 8,
     FIELD_STAMP = 70,
-    FIELD_RULES = 71
+    FIELD_RULES = 71,
+    FIELD_VOUCHER = 72
 };
 enum {
     PEERS_MAX = 2 * GROUP_REPLICAS_MAX,
@@ -40,6 +41,7 @@ struct fields {
     bool has_stamp;
     struct rules_stamp stamp;
     struct bytes rules;
+    struct bytes voucher;
 };
 
 static void put_field(struct buf *message, uint64_t field, struct buf *value /* takes */)
@@ -106,6 +108,8 @@ static bool get_fields(struct bytes message, struct fields *out)
             out->has_stamp = get_stamp(value, &out->stamp);
         } else if (field == FIELD_RULES) {
             out->rules = value;
+        } else if (field == FIELD_VOUCHER) {
+            out->voucher = value;
         }
     }
     return !reader.failed;
@@ -144,6 +148,9 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
     struct rules *rules = rules_ref(auth);
     const struct rules_stamp stamp = auth__stamp(rules);
     put_stamp(frame, &stamp);
+    struct buf voucher = {0};
+    vouchers_issue(auth->vouchers, &voucher);
+    put_field(frame, FIELD_VOUCHER, &voucher);
     if (!peer->sends_no_stamps && auth__needs(auth, &peer->stamp, &stamp) &&
         (peer->sent_version != stamp.version || clock_now_ns(auth->clock) >= peer->repeat_ns)) {
         struct buf value = {0};
@@ -182,6 +189,7 @@ bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_i
     if (!trusted || !fields.has_stamp) {
         return true;
     }
+    vouchers_keep(auth->vouchers, peer->id, fields.voucher);
     if (!auth__needs(auth, &own, &fields.stamp)) {
         if (own.provisional && fields.stamp.confirmed && fields.stamp.version == own.version) {
             atomic_store(&auth->provisional, false);

@@ -5,10 +5,11 @@
  * that lack them. So a replica has the rules of every member whose entries, snapshot or vote it has
  * received, and a new leader has the newest rules of a majority.
  *
- * Both are protobuf fields appended to the encoded message, which older releases skip:
+ * These are protobuf fields appended to the encoded message, which older releases skip:
  *   70  stamp: u8 confirmed, u8 provisional, u8 enabled, varint version, u64 foundation,
  *       varint inherited_version, u64 hash of the secret
  *   71  rules: roles_encode's bytes
+ *   72  the sender's voucher (vouchers.h)
  *
  * One thread at a time. Nothing here blocks. */
 #ifndef AUTH_RULES_EXCHANGE_H

@@ -93,26 +93,6 @@ bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
     return has_left;
 }
 
-bool auth__joined_later(const struct rules *rules, const struct rpc_caller *caller)
-{
-    struct certificate certificate;
-    if (!has_certificate(caller) ||
-        !certificate_cache_parse(rules->auth->certificates, caller->certificate, &certificate) ||
-        !certificate.is_of_node) {
-        return false;
-    }
-    struct servers listed = {0};
-    uint32_t node_count = 0;
-    for (uint32_t i = 0; i < rules->roles.hosts.count; i++) {
-        const struct host *host = &rules->roles.hosts.items[i];
-        servers_add_host(&listed, host->name);
-        node_count += host->group_id == HOSTS_GROUP_NODES && host->left_version == 0;
-    }
-    bool joined_later = node_count == 1 && !servers_know(&listed, caller);
-    servers_deinit(&listed);
-    return joined_later;
-}
-
 struct review {
     struct auth *auth;
     uint64_t since_ms;

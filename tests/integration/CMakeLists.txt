@@ -106,7 +106,7 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachS
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
-nodes_tests(full test_security.py Security ReplaceBuiltInCa)
+nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
 # ---- The status page
 skv_test_program(web_host SOURCES web/web_host.c USES node-web)

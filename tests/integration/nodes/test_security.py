@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shutil
 import stat
 import subprocess
 import time
@@ -18,6 +19,14 @@ from nodes import SOURCE, wait_for
 
 def tls_flags(directory, name):
     return [f"--tls-ca={directory}/ca.pem", f"--tls-cert={directory}/{name}.pem", f"--tls-key={directory}/{name}.key"]
+
+
+def make_certificates(cluster, users, machine_count):
+    certs = cluster.work / "certs"
+    for arguments in (["authority"], *(["client", user] for user in users),
+                      *(["server", f"n{number}", cluster[number].host] for number in range(1, machine_count + 1))):
+        subprocess.run([f"{SOURCE}/deploy/certs.sh", *arguments, f"--dir={certs}"], check=True, capture_output=True, timeout=60)
+    return certs
 
 
 class Security(NodesTest):
@@ -158,11 +167,7 @@ class Security(NodesTest):
 
     def test_OwnCa(self):
         with self.cluster() as cluster:
-            certs = cluster.work / "certs"
-            for arguments in (["authority"], ["client", "ann"], ["client", "bob"],
-                              *(["server", f"n{number}", cluster[number].host] for number in (1, 2, 3, 4))):
-                subprocess.run([f"{SOURCE}/deploy/certs.sh", *arguments, f"--dir={certs}"], check=True, capture_output=True,
-                               timeout=60)
+            certs = make_certificates(cluster, ["ann", "bob"], 4)
             for number in (1, 2, 3, 4):
                 cluster[number].start(f"--join={cluster.join}", *tls_flags(certs, f"n{number}"))
             cluster.ctl_flags = [f"--controllers={cluster.addresses}", *tls_flags(certs, "ann")]
@@ -175,14 +180,38 @@ class Security(NodesTest):
             self.assert_placed(cluster, copies=3, up=4)
             self.assertFalse(cluster.profile.exists())
 
+    def test_OwnCaDetectsRevert(self):
+        """The snapshot's rules know no other node, and the others restart, so only their stored vouchers count."""
+        with self.cluster() as cluster:
+            certs, first, snapshot = make_certificates(cluster, ["ann"], 3), cluster[1], cluster.work / "snapshot"
+            cluster.ctl_flags = [f"--controllers={first.address}", *tls_flags(certs, "ann")]
+            first.start(f"--join={first.host}", *tls_flags(certs, "n1"))
+            cluster.ctl("init", "--shards=4")
+            cluster.settle(1)
+            self.assertEqual(first.stop(), 0)
+            shutil.copytree(first.data, snapshot)
+            first.start()
+            cluster.settle(1)
+            for number in (2, 3):
+                cluster.ctl("user", "add", cluster[number].host, "--role=node")
+                cluster[number].start(f"--join={first.host}", *tls_flags(certs, f"n{number}"))
+            self.assert_placed(cluster, copies=3, up=3)
+            cluster.ctl("put", "a", "b")
+            first.destroy()
+            snapshot.rename(first.data)
+            for number in (2, 3):
+                self.assertEqual(cluster[number].stop(), 0)
+            for number in (1, 2, 3):
+                cluster[number].start()
+            for group in (0, 1):
+                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
+            cluster.ctl_flags[0] = f"--controllers={cluster.addresses}"
+            self.assertEqual(cluster.ctl("get", "a", "--timeout=1m"), "b")
+
     def test_ReplaceBuiltInCa(self):
         with self.cluster() as cluster:
             cluster.create(3)
-            certs, used = cluster.work / "certs", cluster.work / "used"
-            for arguments in (["authority"], ["client", "root"],
-                              *(["server", f"n{number}", cluster[number].host] for number in (1, 2, 3))):
-                subprocess.run([f"{SOURCE}/deploy/certs.sh", *arguments, f"--dir={certs}"], check=True, capture_output=True,
-                               timeout=60)
+            certs, used = make_certificates(cluster, ["root"], 3), cluster.work / "used"
             used.mkdir()
             new_ca = (certs / "ca.pem").read_text()
             (used / "ca.pem").write_text((cluster.profile / "ca.pem").read_text() + new_ca)

@@ -9,7 +9,6 @@
 #include "server/auth/request.h"
 #include "server/auth/rules_file.h"
 #include "server/auth/token.h"
-#include "cluster/control/issuer.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
@@ -183,56 +182,6 @@ static void test_servers_are_known_by_the_hosts_of_their_certificates(void **sta
     }
 }
 
-/* The hosts become the cluster's nodes. `second` may be NULL. */
-static void list_nodes(struct fixture *fixture, const char *first, const char *second)
-{
-    struct hosts members = {0};
-    hosts_add_address(&members, first, HOSTS_GROUP_NODES);
-    if (second != NULL) {
-        hosts_add_address(&members, second, HOSTS_GROUP_NODES);
-    }
-    hosts_update(&fixture->roles.hosts, &members, fixture->roles.version);
-    hosts_deinit(&members);
-    tell(fixture, ROLES_USER_TOKEN, "bob", ""); /* publishes the rules */
-}
-
-/* Calls with a certificate of a built-in CA. */
-static int ask_as(struct fixture *fixture, const char *method, struct issuer_subject subject)
-{
-    struct buf ca = {0}, key = {0}, public_key = {0}, pem = {0};
-    uint64_t now_ms = clock_wall_ns(clock_system()) / NS_PER_MS;
-    issuer_create_ca(now_ms, &ca, &key);
-    assert_int_equal(issuer_public_key(buf_view(&key), &public_key), 0);
-    subject.public_key = buf_view(&public_key);
-    subject.ttl_ms = ISSUER_DAY_MS;
-    const struct issuer issuer = {buf_view(&ca), buf_view(&key)};
-    assert_int_equal(issuer_sign(&issuer, &subject, now_ms, &pem), 0);
-    buf_append(&pem, "", 1);
-    struct rpc_caller caller = named(subject.host, "");
-    caller.certificate = (const char *)pem.data;
-    int error = ask(fixture, method, caller, "k/1", NULL);
-    buf_deinit(&pem);
-    buf_deinit(&public_key);
-    buf_deinit(&key);
-    buf_deinit(&ca);
-    return error;
-}
-
-static void test_only_node_hears_raft_traffic_of_nodes_that_joined_later(void **state)
-{
-    const struct issuer_subject later = {.host = "c"};
-    const struct issuer_subject removed = {.host = "b"};
-    const struct issuer_subject worker = {.user = "eve", .host = "c"};
-    list_nodes(*state, "a:1", "b:1");
-    assert_int_equal(ask_as(*state, METHOD_PEER_MESSAGES, later), ERR_DENIED);
-    list_nodes(*state, "a:1", NULL);
-    assert_int_equal(ask_as(*state, METHOD_PEER_MESSAGES, later), 0);
-    assert_int_equal(ask_as(*state, METHOD_SHARD_MOVE_READ, later), ERR_DENIED);
-    assert_int_equal(ask_as(*state, METHOD_KV_GET, later), ERR_DENIED);
-    assert_int_equal(ask_as(*state, METHOD_PEER_MESSAGES, removed), ERR_DENIED);
-    assert_int_equal(ask_as(*state, METHOD_PEER_MESSAGES, worker), ERR_DENIED);
-}
-
 static void test_rules_survive_a_restart_and_older_ones_change_nothing(void **state)
 {
     struct fixture *fixture = *state;
@@ -389,7 +338,6 @@ int main(void)
         TEST(test_refusals_name_user_right_and_key),
         TEST(test_a_token_says_who_comes_whatever_the_certificate),
         TEST(test_servers_are_known_by_the_hosts_of_their_certificates),
-        TEST(test_only_node_hears_raft_traffic_of_nodes_that_joined_later),
         TEST(test_rules_survive_a_restart_and_older_ones_change_nothing),
         TEST(test_a_block_is_judged_by_operation),
         TEST(test_who_reads_all_keys_is_told_apart),

@@ -1,0 +1,46 @@
+/* Lets a replica's later peers reach it after its disk was reverted.
+ *
+ * A replica that is reverted to when it was the only voter serves alone until a peer's Raft traffic
+ * shows the revert. Its access rules may be older than all those peers, so they need another credential.
+ *
+ * Each replica has a key that never leaves its disk, and a *generation*, which it increments for each
+ * new membership with other members. Its frames carry a *voucher*: the generation, signed with the key.
+ * A peer stores the newest voucher, and presents it whenever it connects. A generation is stored before
+ * it is sent. So only a reverted replica can meet a voucher that is ahead of its own generation, and
+ * no other voucher grants anything.
+ *
+ *   voucher          u64 key ID, u64 generation, HMAC-SHA-256 of both (the first 16 bytes)
+ *   file `vouchers`  key, u64 key ID, u64 generation, u64 index of that membership,
+ *                    { u64 peer ID, voucher }..., u32 CRC-32C
+ *
+ * Thread-safe. Only vouchers_load and vouchers_save use the disk. */
+#ifndef AUTH_VOUCHERS_H
+#define AUTH_VOUCHERS_H
+
+#include "base/bytes.h"
+#include "base/clock.h"
+#include "base/vfs/vfs.h"
+
+struct vouchers;
+
+/* gives. Draws a new key if the file is missing or corrupt. The arguments must outlive the result. */
+struct vouchers *vouchers_load(const struct vfs *vfs, const char *dir, const struct clock *clock);
+void vouchers_destroy(struct vouchers *vouchers); /* NULL is fine */
+
+struct vouchers_membership {
+    uint64_t index; /* of its log entry */
+    uint32_t member_count, voter_count;
+};
+/* Stores what has changed. Call it before the replica starts, and then regularly from one thread. */
+void vouchers_save(struct vouchers *vouchers, struct vouchers_membership membership);
+
+/* Appends this replica's voucher, if it has one yet. */
+void vouchers_issue(struct vouchers *vouchers, struct buf *out);
+/* Keeps a peer's voucher, unless it is malformed or a newer one with that key is known. */
+void vouchers_keep(struct vouchers *vouchers, uint64_t peer_id, struct bytes voucher);
+/* Appends the vouchers of a peer, one for each disk that it has had. */
+void vouchers_present(struct vouchers *vouchers, uint64_t peer_id, struct buf *out);
+/* Whether this replica's group has one voter, and `presented` has a voucher of a later generation. */
+bool vouchers_prove_revert(struct vouchers *vouchers, struct bytes presented);
+
+#endif
