@@ -40,6 +40,9 @@ struct raft_core_options {
     /* a follower waits election_ticks .. 2*election_ticks - 1 ticks, drawn anew each time */
     uint32_t election_ticks;
     uint32_t heartbeat_ticks; /* < election_ticks */
+    /* After a restart, a sole voter waits this long before it campaigns. Its disk may have been
+     * reverted, and the peers that it has forgotten need time to reconnect. */
+    uint32_t sole_voter_wait_ticks;
     /* payload of one APPEND; one entry larger than it travels alone */
     uint64_t append_bytes_max;
     uint64_t inflight_bytes_max; /* unacknowledged entries per follower; >= append_bytes_max */

@@ -292,6 +292,7 @@ struct raft_core {
 
     bool avoids_leadership;
     bool is_retired;
+    uint32_t wait_ticks; /* what remains of options.sole_voter_wait_ticks */
     uint32_t campaigns_skipped; /* for that reason, since there last was a leader */
 
     uint64_t transfer_target;

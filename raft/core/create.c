@@ -205,6 +205,8 @@ int raft_core_create(const struct raft_core_options *options, const struct raft_
      * was never in any term cannot have. */
     bool may_be_held = options->lease_reads && core->term > 0;
     core->leader_silence = may_be_held ? 0 : options->election_ticks;
+    bool has_led_alone = core__is_sole_voter(core) && state->hard_state.voted_for == options->id;
+    core->wait_ticks = has_led_alone ? options->sole_voter_wait_ticks : 0;
     core__election_start(core);
     core->told = (struct core_told){.state = RAFT_FOLLOWER};
     core__evict(core);

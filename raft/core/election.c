@@ -238,6 +238,10 @@ void core__election_tick(struct raft_core *core)
     if (core->leader_silence < CORE_ELECTION_TICKS_MAX) {
         core->leader_silence++;
     }
+    if (core->wait_ticks > 0) {
+        core->wait_ticks--;
+        return;
+    }
     core->election_elapsed++;
     if (!core__may_campaign(core)) {
         if (core->state != RAFT_FOLLOWER) {

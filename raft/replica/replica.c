@@ -68,6 +68,7 @@ struct replica_options replica_options_of(const struct node_options *options)
     replica.may_found_context = options->may_found_context;
     replica.foundation = options->foundation;
     replica.election_ticks = options->election_ticks;
+    replica.sole_voter_wait_ticks = options->sole_voter_wait_ticks;
     replica.heartbeat_ticks = options->heartbeat_ticks;
     replica.lease_reads = options->lease_reads;
     replica.keeps_level = options->keeps_level;

@@ -113,6 +113,7 @@ struct replica_options {
     uint64_t foundation;
     uint32_t election_ticks;
     uint32_t heartbeat_ticks;
+    uint32_t sole_voter_wait_ticks;
     bool lease_reads;
     bool keeps_level;
     bool omits_log_time; /* for tests: its frames carry no log time, like those of version 0.2 */

@@ -28,7 +28,7 @@
  * If such a candidate has won nevertheless, a replica that has the missing entries ignores it, and
  * keeps them for the operator.
  *
- * A replica that is reverted to when it was the only voter commits entries before it hears any peer.
+ * A replica that is reverted to when it was the only voter may commit entries before it hears a peer.
  * Once a peer reports a commit that it lacks, it is *split*: it keeps its data for the operator, ignores
  * all messages, and reports an empty log. Only an empty disk or a forced recovery ends that. */
 #include "raft/replica/replica_internal.h"

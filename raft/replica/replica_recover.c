@@ -394,6 +394,7 @@ static struct raft_core_options core_options(struct replica *replica)
     core.chunk_bytes_max = options->chunk_bytes_max;
     core.append_bytes_max =
         options->append_bytes_max != 0 ? options->append_bytes_max : core.append_bytes_max;
+    core.sole_voter_wait_ticks = options->sole_voter_wait_ticks;
     core.lease_reads = options->lease_reads;
     core.late_ticks_max = REPLICA_LATE_TICKS(options->election_ticks);
     core.checksum_level = NODE_LEVEL_V0_4;

@@ -48,6 +48,7 @@ struct node_options {
     uint64_t tick_ns;         /* default 10 ms */
     uint32_t election_ticks;  /* default 30 (300 ms .. 600 ms) */
     uint32_t heartbeat_ticks; /* default 10 (100 ms): at most ten heartbeats a second */
+    uint32_t sole_voter_wait_ticks; /* as in struct raft_core_options; default 0 */
     bool lease_reads;
     /* The group's level does not rise while a member says this, so that an older version can take
      * over again, until node_finish_upgrade. A group that is founded now has the newest. */

@@ -367,6 +367,24 @@ static void test_single_voter_leads_after_its_own_sync(void **state)
     pump_destroy(pump);
 }
 
+static void test_single_voter_waits_only_after_a_restart(void **state)
+{
+    (void)state;
+    struct raft_core_options options = pump_options();
+    options.sole_voter_wait_ticks = 10 * options.election_ticks;
+    struct pump *pump = pump_create(1, &options);
+    pump_tick(pump, 1);
+    assert_int_equal(pump_status(pump, 1).state, RAFT_LEADER);
+    pump_restart(pump, 1);
+    for (uint32_t i = 0; i < options.sole_voter_wait_ticks; i++) {
+        pump_tick(pump, 1);
+        assert_int_equal(pump_status(pump, 1).state, RAFT_FOLLOWER);
+    }
+    pump_tick(pump, 1);
+    assert_int_equal(pump_status(pump, 1).state, RAFT_LEADER);
+    pump_destroy(pump);
+}
+
 static void test_messages_that_make_no_sense_change_nothing(void **state)
 {
     (void)state;
@@ -592,6 +610,7 @@ int main(void)
         cmocka_unit_test(test_prevote_changes_nothing_at_the_voter),
         cmocka_unit_test(test_vote_needs_a_log_that_is_up_to_date),
         cmocka_unit_test(test_single_voter_leads_after_its_own_sync),
+        cmocka_unit_test(test_single_voter_waits_only_after_a_restart),
         cmocka_unit_test(test_messages_that_make_no_sense_change_nothing),
         cmocka_unit_test(test_sender_of_an_old_term_is_told_the_newer_one),
         cmocka_unit_test(test_closed_leader_is_replaced_within_a_heartbeat),
