@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/min_max.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
@@ -25,7 +26,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/param.h>
 #include <unistd.h>
 
 enum {
@@ -618,7 +618,7 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.heartbeat_ticks = (uint32_t)(s->heartbeat_ns / s->tick_ns);
     /* Peers reconnect within three seconds: gRPC and the transport each back off for up to one. */
     server->node.sole_voter_wait_ticks =
-        (uint32_t)(MIN(10 * s->election_timeout_ns, 3 * NS_PER_S) / s->tick_ns);
+        (uint32_t)(min_of(10 * s->election_timeout_ns, 3 * NS_PER_S) / s->tick_ns);
     server->node.lease_reads = s->lease_reads;
     server->node.keeps_level = s->keep_way_back;
     server->node.slow_ns = s->slow_ns;

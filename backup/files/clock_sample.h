@@ -2,6 +2,7 @@
 #ifndef BACKUP_FILES_CLOCK_SAMPLE_H
 #define BACKUP_FILES_CLOCK_SAMPLE_H
 
+#include "base/containers/array.h"
 #include "proto/messages/messages.h"
 
 /* A reading of a leader's log time (Kv.Clock), in Unix microseconds by the caller's clock. */
@@ -14,6 +15,19 @@ struct clock_sample {
      * step of its clock, or on different machines, and cannot be compared. */
     uint64_t boot_us;
 };
+
+struct clock_samples {
+    ARRAY(struct clock_sample) list; /* at most one for each group */
+    bool unsupported;                /* a group's cluster version is below 0.4 */
+};
+
+/* The sample of that group and term, or NULL. */
+const struct clock_sample *clock_samples_find(const struct clock_samples *samples, uint64_t group,
+                                              uint64_t term);
+/* Replaces *out, which is zeroed or was filled before. */
+void clock_samples_copy(const struct clock_samples *samples, struct clock_samples *out);
+/* Adds the sample, or replaces that of its group. */
+void clock_samples_set(struct clock_samples *samples, const struct clock_sample *sample);
 
 /* A point that comes later than this after the previous one may hide an outage. The follower
  * records samples with such a point, and whenever they show a pause. */

@@ -5,7 +5,6 @@
 
 #include "backup/files/journal_file.h"
 #include "backup/files/manifest.h"
-#include "backup/write/clock_sampler.h"
 
 /* Clocks that differ by no more than this count as equal. */
 enum { CLOCK_SKEW_IGNORED_MS = 10 };

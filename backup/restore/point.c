@@ -1,6 +1,7 @@
 /* See point.h. */
 #include "backup/restore/point.h"
 
+#include "backup/restore/clock_skew.h"
 #include "backup/when.h"
 #include "proto/limits.h"
 #include <inttypes.h>
@@ -114,9 +115,25 @@ static void report_interval(const struct past *past)
     }
 }
 
+static void report_ttls(const struct past *past)
+{
+    uint64_t backup_ms =
+        manifest_time_ms(&past->backup->manifest) + (uint64_t)past->backup_behind_ms;
+    uint64_t excess_ms =
+        ttl_pauses_excess_ms(&past->pauses, (struct ttl_period){backup_ms, past->at_ms});
+    if (excess_ms > CLOCK_SKEW_IGNORED_MS) {
+        fprintf(stderr,
+                "note: restored TTLs are between 0 and %" PRIu64 " ms longer than they were at "
+                "the point. TTLs pause while a group is down, and the follower did not see exactly "
+                "when they ran\n",
+                excess_ms);
+    }
+}
+
 static void report_past(const struct past *past)
 {
     report_interval(past);
+    report_ttls(past);
     if (past->may_split) {
         fprintf(stderr,
                 "warning: a transaction that was committing at that time may be restored in part. "

@@ -3,6 +3,7 @@
 
 #include "backup/restore/clock_skew.h"
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "proto/row_sum.h"
 
@@ -42,16 +43,6 @@ struct cut_group {
     uint64_t bound_us;       /* the cut needs the entries that may have been proposed by then */
     struct entry_stamp last; /* of the last entry in the cut; zero: none */
 };
-
-static uint64_t min_of(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t max_of(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 static int compare_numbers(uint64_t a, uint64_t b)
 {

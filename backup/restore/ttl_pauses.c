@@ -1,6 +1,8 @@
 /* See ttl_pauses.h. */
 #include "backup/restore/ttl_pauses.h"
 
+#include "base/min_max.h"
+
 #include <stdlib.h>
 
 enum { US_PER_MS = 1000 };
@@ -23,19 +25,14 @@ struct term_changes {
     uint64_t first_us, last_us;
 };
 
-static uint64_t min_of(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t max_of(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 static uint64_t length_of(struct ttl_period period)
 {
     return period.to_ms > period.from_ms ? period.to_ms - period.from_ms : 0;
+}
+
+static uint64_t overlap_of(struct ttl_period a, struct ttl_period b)
+{
+    return length_of((struct ttl_period){max_of(a.from_ms, b.from_ms), min_of(a.to_ms, b.to_ms)});
 }
 
 void ttl_pauses_init(struct ttl_pauses *pauses, const struct journal_head *head)
@@ -199,9 +196,7 @@ uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
     uint64_t elapsed_ms = length_of(period);
     for (size_t i = 0; i < pauses->pauses.count; i++) {
         const struct ttl_pause *pause = &pauses->pauses.items[i];
-        uint64_t overlap_ms =
-            length_of((struct ttl_period){max_of(period.from_ms, pause->within.from_ms),
-                                          min_of(period.to_ms, pause->within.to_ms)});
+        uint64_t overlap_ms = overlap_of(period, pause->within);
         /* A restart sets log time back to the last entry, so a pause can exceed its period. */
         uint64_t set_back_ms =
             pause->length_ms - min_of(pause->length_ms, length_of(pause->within));
@@ -212,4 +207,29 @@ uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
         }
     }
     return elapsed_ms;
+}
+
+/* An assumed pause may not have occurred. A measured one is uncertain only in its position. */
+static uint64_t excess_of(const struct ttl_pause *pause, struct ttl_period period)
+{
+    uint64_t overlap_ms = overlap_of(period, pause->within);
+    if (pause->after.group == 0) {
+        return overlap_ms;
+    }
+    uint64_t paused_ms = min_of(pause->length_ms, length_of(pause->within));
+    return min_of(overlap_ms, min_of(paused_ms, length_of(pause->within) - paused_ms));
+}
+
+uint64_t ttl_pauses_excess_ms(const struct ttl_pauses *pauses, struct ttl_period period)
+{
+    uint64_t greatest_ms = 0;
+    for (uint32_t shard = 0; shard < pauses->point.shard_count; shard++) {
+        uint64_t excess_ms = 0;
+        for (size_t i = 0; i < pauses->pauses.count; i++) {
+            const struct ttl_pause *pause = &pauses->pauses.items[i];
+            excess_ms += pause->shards[shard] ? excess_of(pause, period) : 0;
+        }
+        greatest_ms = max_of(greatest_ms, excess_ms);
+    }
+    return greatest_ms;
 }

@@ -39,5 +39,8 @@ void ttl_pauses_finish(struct ttl_pauses *pauses);
 /* How far the shard's TTLs ran down during the period. */
 uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
                                struct ttl_period period);
+/* By how much that may fall short, for any shard and any period that begins within `period` and ends
+ * with it. A restored TTL is too long by at most this. */
+uint64_t ttl_pauses_excess_ms(const struct ttl_pauses *pauses, struct ttl_period period);
 
 #endif

@@ -58,6 +58,11 @@ static uint64_t elapsed_s(uint32_t shard, uint64_t from_s, uint64_t to_s)
            MS;
 }
 
+static uint64_t excess_s(uint64_t from_s, uint64_t to_s)
+{
+    return (ttl_pauses_excess_ms(&pauses, (struct ttl_period){from_s * MS, to_s * MS}) + 2) / MS;
+}
+
 static int set_up(void **state)
 {
     (void)state;
@@ -85,6 +90,7 @@ static void test_failover_and_migration_are_no_pause(void **state)
     finish_at(200);
     assert_int_equal(elapsed_s(0, 90, 200), 110);
     assert_int_equal(elapsed_s(0, 200, 90), 0);
+    assert_int_equal(excess_s(90, 200), 0);
 }
 
 static void test_outage_pauses_only_the_shards_of_its_group(void **state)
@@ -95,6 +101,9 @@ static void test_outage_pauses_only_the_shards_of_its_group(void **state)
     assert_int_equal(elapsed_s(0, 90, 200), 80);
     assert_int_equal(elapsed_s(0, 90, 99), 9);
     assert_int_equal(elapsed_s(0, 90, 110), 10);
+    assert_int_equal(excess_s(90, 99), 0);
+    assert_int_equal(excess_s(90, 110), 10);
+    assert_int_equal(excess_s(90, 200), 30);
     assert_int_equal(elapsed_s(1, 90, 200), 110);
 }
 
@@ -111,6 +120,7 @@ static void test_replayed_changes_bound_the_outage(void **state)
     assert_int_equal(elapsed_s(0, 110, 160), 30);
     assert_int_equal(elapsed_s(0, 110, 180), 40);
     assert_int_equal(elapsed_s(0, 172, 200), 28);
+    assert_int_equal(excess_s(90, 200), 1);
 }
 
 static void test_log_time_that_a_restart_lost_is_not_counted(void **state)
@@ -160,6 +170,7 @@ static void test_late_point_without_a_sample_pauses_the_whole_period(void **stat
     finish_at(200);
     assert_int_equal(elapsed_s(0, 90, 200), 10);
     assert_int_equal(elapsed_s(1, 90, 200), 110);
+    assert_int_equal(excess_s(90, 200), 100);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
