@@ -88,8 +88,8 @@ class Basics(Fixture):
         rows = self.rows(LARGE)
         self.assertGreater(self.finish(self.start(rows))["ingested"], 0)
         self.assertEqual(self.db.count(prefix=self.prefix), LARGE)
-        # The keys exist now, so a second load writes in input order.
-        self.finish(self.start([*rows[:5000], {}, *rows], "--sort-buffer=64KiB"), code=1)
+        # The keys exist now, so a second load writes in input order. Puts that are in flight together have no order.
+        self.finish(self.start([*rows[:5000], {}, *rows], "--sort-buffer=64KiB", "--outstanding=64"), code=1)
         self.check_input_order(rows[:5000])
 
     def check_input_order(self, rows: Rows) -> None:
