@@ -1,11 +1,12 @@
-/* See runs.h. The merge is a heap of runs, ordered by key and then by the order in which they were added. */
+/* See runs.h. */
 #include "mapreduce/runs.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/containers/key_merge.h"
 #include "base/crc32c.h"
+#include "base/vfs/fd_read.h"
 
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -100,21 +101,6 @@ void run_write_end(FILE *file, const struct run_extent *part)
 
 /* ---- finding a part ---- */
 
-static int read_at(int fd, uint64_t from, uint8_t *out, size_t size)
-{
-    for (size_t done = 0; done < size;) {
-        ssize_t more = pread(fd, out + done, size - done, (off_t)(from + done));
-        if (more == 0) {
-            return ERR_CORRUPT;
-        }
-        if (more < 0 && errno != EINTR) {
-            return ERR_IO;
-        }
-        done += more > 0 ? (size_t)more : 0;
-    }
-    return 0;
-}
-
 int run_locate(int fd, uint32_t part, struct run_extent *out)
 {
     struct stat stat;
@@ -124,7 +110,7 @@ int run_locate(int fd, uint32_t part, struct run_extent *out)
     }
     uint64_t size = (uint64_t)stat.st_size;
     int error =
-        size < sizeof(end) ? ERR_CORRUPT : read_at(fd, size - sizeof(end), end, sizeof(end));
+        size < sizeof(end) ? ERR_CORRUPT : fd_read_at(fd, size - sizeof(end), end, sizeof(end));
     if (error != 0) {
         return error;
     }
@@ -136,8 +122,8 @@ int run_locate(int fd, uint32_t part, struct run_extent *out)
     uint64_t index = size - RUN_END_BYTES - (uint64_t)parts * PART_INDEX_BYTES;
     /* The entry before it says where it begins; the first one begins at 0. */
     size_t known = part > 0 ? 2 * PART_INDEX_BYTES : PART_INDEX_BYTES;
-    error = read_at(fd, index + (uint64_t)(part + 1) * PART_INDEX_BYTES - known,
-                    entries + sizeof(entries) - known, known);
+    error = fd_read_at(fd, index + (uint64_t)(part + 1) * PART_INDEX_BYTES - known,
+                       entries + sizeof(entries) - known, known);
     *out = (struct run_extent){load_u64(entries), load_u64(entries + PART_INDEX_BYTES),
                                load_u32(entries + PART_INDEX_BYTES + 8)};
     return error != 0 ? error : out->from > out->to || out->to > index ? ERR_CORRUPT : 0;
@@ -146,21 +132,19 @@ int run_locate(int fd, uint32_t part, struct run_extent *out)
 /* ---- merging ---- */
 
 struct run {
+    struct key_cursor cursor;
     uint8_t *mapped;
     size_t mapped_size;
     struct reader reader;
     const uint8_t *summed; /* up to here the checksum has been made */
     uint32_t sum, wanted_sum;
-    struct bytes key;
-    size_t order;
     bool in_values; /* the key's values are not all read */
 };
 
 struct merge {
     struct run *runs;
     size_t count, capacity;
-    struct run **heap; /* runs that have a key; the lowest is the first */
-    size_t heap_count;
+    struct key_merge order;
     struct bytes key; /* the one whose values are given; in the memory of a run */
     bool started;
     uint64_t bytes;
@@ -182,7 +166,7 @@ void merge_destroy(struct merge *merge)
         (void)munmap(merge->runs[i].mapped, merge->runs[i].mapped_size);
     }
     free(merge->runs);
-    free(merge->heap);
+    key_merge_deinit(&merge->order);
     free(merge);
 }
 
@@ -194,7 +178,7 @@ int merge_add(struct merge *merge, int fd, uint32_t part)
     if (error != 0) {
         return error;
     }
-    struct run run = {.mapped_size = (size_t)extent.to + 1, .order = merge->count};
+    struct run run = {.mapped_size = (size_t)extent.to + 1, .cursor.rank = merge->count};
     run.mapped = mmap(NULL, run.mapped_size, PROT_READ, MAP_SHARED, fd, 0);
     if (run.mapped == MAP_FAILED) {
         return ERR_IO;
@@ -234,7 +218,7 @@ int merge_error(const struct merge *merge, size_t *which)
 static void note_damage(struct merge *merge, const struct run *run)
 {
     merge->error = ERR_CORRUPT;
-    merge->damaged = run->order;
+    merge->damaged = run->cursor.rank;
 }
 
 static void check_sum(struct merge *merge, struct run *run)
@@ -275,7 +259,7 @@ static bool next_key(struct merge *merge, struct run *run)
     if (merge->error != 0 || reader_left(&run->reader) == 0) {
         return false;
     }
-    run->key = get_bytes(&run->reader, get_u32(&run->reader));
+    run->cursor.key = get_bytes(&run->reader, get_u32(&run->reader));
     run->in_values = !run->reader.failed;
     if (run->reader.failed) {
         note_damage(merge, run);
@@ -283,77 +267,50 @@ static bool next_key(struct merge *merge, struct run *run)
     return run->in_values;
 }
 
-static bool is_before(const struct run *a, const struct run *b)
-{
-    int order = bytes_compare(a->key, b->key);
-    return order != 0 ? order < 0 : a->order < b->order;
-}
-
-static void sink(struct merge *merge, size_t at)
-{
-    struct run **heap = merge->heap;
-    for (;;) {
-        size_t least = at;
-        for (size_t child = 2 * at + 1; child <= 2 * at + 2 && child < merge->heap_count; child++) {
-            least = is_before(heap[child], heap[least]) ? child : least;
-        }
-        if (least == at) {
-            return;
-        }
-        struct run *run = heap[at];
-        heap[at] = heap[least];
-        heap[least] = run;
-        at = least;
-    }
-}
-
 static void start(struct merge *merge)
 {
     merge->started = true;
-    merge->heap = mem_calloc(merge->count + 1, sizeof(struct run *));
+    key_merge_init(&merge->order);
     for (size_t i = 0; i < merge->count; i++) {
         if (next_key(merge, &merge->runs[i])) {
-            merge->heap[merge->heap_count++] = &merge->runs[i];
+            key_merge_add(&merge->order, &merge->runs[i].cursor);
         }
-    }
-    for (size_t i = merge->heap_count; i > 0; i--) {
-        sink(merge, i - 1);
     }
 }
 
-/* The lowest run goes on to its next key. */
-static void advance(struct merge *merge)
+/* The first run that is still at the current key, or NULL. */
+static struct run *run_at_key(const struct merge *merge)
 {
-    if (!next_key(merge, merge->heap[0])) {
-        merge->heap[0] = merge->heap[--merge->heap_count];
-    }
-    sink(merge, 0);
+    struct run *run = key_merge_first(&merge->order);
+    return merge->error == 0 && run != NULL && bytes_equal(run->cursor.key, merge->key) ? run : NULL;
 }
 
 bool merge_next_key(struct merge *merge, struct bytes *key)
 {
+    struct run *run;
     if (!merge->started) {
         start(merge);
     } else {
-        while (merge->heap_count > 0 && bytes_equal(merge->heap[0]->key, merge->key)) {
-            advance(merge);
+        while ((run = run_at_key(merge)) != NULL) {
+            key_merge_advanced(&merge->order, next_key(merge, run));
         }
     }
-    if (merge->error != 0 || merge->heap_count == 0) {
+    run = key_merge_first(&merge->order);
+    if (merge->error != 0 || run == NULL) {
         return false;
     }
-    *key = merge->key = merge->heap[0]->key;
+    *key = merge->key = run->cursor.key;
     return true;
 }
 
 bool merge_next_value(struct merge *merge, struct bytes *value)
 {
-    while (merge->error == 0 && merge->heap_count > 0 &&
-           bytes_equal(merge->heap[0]->key, merge->key)) {
-        if (next_value(merge, merge->heap[0], value)) {
+    struct run *run;
+    while ((run = run_at_key(merge)) != NULL) {
+        if (next_value(merge, run, value)) {
             return true;
         }
-        advance(merge);
+        key_merge_advanced(&merge->order, next_key(merge, run));
     }
     return false;
 }

@@ -7,6 +7,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/mutant.h"
+#include "base/vfs/fd_read.h"
 #include <errno.h>
 #include <inttypes.h>
 #include <openssl/evp.h>
@@ -125,15 +126,11 @@ bool past__read_value(const struct past *past, const struct past_change *change,
 {
     buf_clear(out);
     uint8_t *value = buf_reserve(out, change->value_size);
-    while (out->size < change->value_size) {
-        errno = 0;
-        ssize_t got = pread(past->values, value + out->size, change->value_size - out->size,
-                            (off_t)(change->value_at + out->size));
-        if (got <= 0 && errno != EINTR) {
-            return false;
-        }
-        out->size += got > 0 ? (size_t)got : 0;
+    errno = 0;
+    if (fd_read_at(past->values, change->value_at, value, change->value_size) != 0) {
+        return false;
     }
+    out->size = change->value_size;
     crypt_value(past, change->value_at, out);
     return true;
 }

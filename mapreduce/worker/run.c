@@ -1,6 +1,7 @@
 /* See slot.h: the task's process, from the order to what came of it. */
 #include "mapreduce/worker/slot.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "mapreduce/job_permissions.h"
@@ -322,7 +323,7 @@ static int wait_for_end(struct worker *worker, struct claim *claim, struct launc
             polled.fd = -1; /* it is about to end, unless it has only closed its output */
             pause_ms = 1;
         }
-        pause_ms = pause_ms < LOOK_MS / 2 ? 2 * pause_ms : LOOK_MS;
+        pause_ms = (int)backoff_delay((uint64_t)pause_ms, LOOK_MS, 1);
     }
     int status = launch_stop(launch, ending->page);
     (void)listen_to(launch, &ending->said);

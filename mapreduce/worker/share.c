@@ -6,6 +6,7 @@
 #include "base/codec.h"
 #include "base/threads/queue.h"
 #include "base/threads/thread.h"
+#include "base/vfs/fd_read.h"
 #include "mapreduce/runs.h"
 #include "mapreduce/worker/ticket.h"
 #include "base/rpc/rpc.h"
@@ -47,20 +48,6 @@ static bool is_name(const char *name)
            strchr(slash + 1, '/') == NULL;
 }
 
-static int read_bytes(int fd, uint64_t from, size_t size, struct buf *out)
-{
-    uint8_t *at = buf_reserve(out, size);
-    for (size_t done = 0; done < size;) {
-        ssize_t more = pread(fd, at + done, size - done, (off_t)(from + done));
-        if (more == 0 || (more < 0 && errno != EINTR)) {
-            return more == 0 ? ERR_CORRUPT : ERR_IO;
-        }
-        done += more > 0 ? (size_t)more : 0;
-    }
-    out->size += size;
-    return 0;
-}
-
 static int read_part(const struct share *share, struct bytes request, struct buf *reply)
 {
     struct reader reader = reader_of(request);
@@ -94,7 +81,8 @@ static int read_part(const struct share *share, struct bytes request, struct buf
         size = size < total - from ? size : total - from;
         put_u64(reply, total);
         put_u32(reply, extent.sum);
-        error = read_bytes(fd, extent.from + from, size, reply);
+        error = fd_read_at(fd, extent.from + from, buf_reserve(reply, size), size);
+        reply->size += error == 0 ? size : 0;
     }
     (void)close(fd);
     return error;

@@ -4,14 +4,15 @@
  *   run     the records of shard 0 | those of shard 1 | ...
  *   record  u32 CRC-32C of the rest, u32 key size, u32 value size, u64 line, u64 TTL, key, value
  *
- * mapreduce/runs.h does not fit here: it maps whole files, and a read error kills the process,
- * which could then not report what it has written. */
+ * The format of mapreduce/runs.h does not fit here: it is mapped, and a read error kills the
+ * process, which could then not report what it has written. */
 #include "shardctl/import_export/row_sort.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "base/containers/heap.h"
+#include "base/containers/key_merge.h"
 #include "base/crc32c.h"
+#include "base/vfs/fd_read.h"
 #include "proto/limits.h"
 #include "proto/shard_hash.h"
 
@@ -264,6 +265,7 @@ uint64_t row_sort_first_line(const struct row_sort *sort, uint32_t shard)
 
 /* A position in one run. */
 struct cursor {
+    struct key_cursor position;
     uint64_t at, end;    /* file offsets of the current record and the end; in memory, indexes */
     uint8_t *buffer;     /* READ_BYTES; NULL for the run in memory */
     struct bytes window; /* starts at the current record, and includes at least its key */
@@ -275,27 +277,15 @@ struct row_merge {
     const struct row_sort *sort;
     const struct shard_rows *in_memory;
     struct cursor *cursors; /* oldest run first */
-    struct heap heap;
+    struct key_merge order;
     int error;
 };
 
-static bool cursor_less(const void *a, const void *b)
-{
-    const struct cursor *first = a;
-    const struct cursor *second = b;
-    int order = bytes_compare(first->row.key, second->row.key);
-    return order != 0 ? order < 0 : first < second;
-}
-
 static bool read_at(struct row_merge *merge, uint64_t offset, uint8_t *out, size_t size)
 {
-    for (size_t at = 0; at < size && merge->error == 0;) {
-        ssize_t got = pread(merge->sort->fd, out + at, size - at, (off_t)(offset + at));
-        if (got > 0) {
-            at += (size_t)got;
-        } else if (got == 0 || errno != EINTR) {
-            merge->error = got == 0 ? EBADMSG : errno;
-        }
+    int error = fd_read_at(merge->sort->fd, offset, out, size);
+    if (error != 0) {
+        merge->error = error == ERR_CORRUPT ? EBADMSG : errno;
     }
     return merge->error == 0;
 }
@@ -328,6 +318,7 @@ static bool cursor_load(struct row_merge *merge, struct cursor *cursor)
         return false;
     }
     cursor->record_bytes = row_record_decode(cursor->window.data, &cursor->row);
+    cursor->position.key = cursor->row.key;
     return true;
 }
 
@@ -336,7 +327,7 @@ struct row_merge *row_merge_open(struct row_sort *sort, uint32_t shard)
     struct row_merge *merge = mem_alloc(sizeof(*merge));
     *merge = (struct row_merge){.sort = sort, .in_memory = sort_shard(sort, shard)};
     merge->cursors = mem_calloc(sort->run_count + 1, sizeof(*merge->cursors));
-    heap_init(&merge->heap, cursor_less, NULL);
+    key_merge_init(&merge->order);
     for (size_t run = 0; run <= sort->run_count; run++) {
         struct cursor *cursor = &merge->cursors[run];
         if (run < sort->run_count) {
@@ -346,8 +337,9 @@ struct row_merge *row_merge_open(struct row_sort *sort, uint32_t shard)
         } else {
             cursor->end = merge->in_memory->offsets.count;
         }
+        cursor->position.rank = run;
         if (cursor_load(merge, cursor)) {
-            heap_push(&merge->heap, cursor);
+            key_merge_add(&merge->order, &cursor->position);
         }
     }
     return merge;
@@ -358,20 +350,20 @@ void row_merge_close(struct row_merge *merge)
     for (size_t run = 0; run < merge->sort->run_count; run++) {
         free(merge->cursors[run].buffer);
     }
-    heap_deinit(&merge->heap);
+    key_merge_deinit(&merge->order);
     free(merge->cursors);
     free(merge);
 }
 
 const struct input_row *row_merge_peek(const struct row_merge *merge)
 {
-    const struct cursor *cursor = heap_first(&merge->heap);
+    const struct cursor *cursor = key_merge_first(&merge->order);
     return cursor != NULL && merge->error == 0 ? &cursor->row : NULL;
 }
 
 bool row_merge_take(struct row_merge *merge, struct buf *out)
 {
-    struct cursor *cursor = heap_first(&merge->heap);
+    struct cursor *cursor = key_merge_first(&merge->order);
     ASSERT(cursor != NULL);
     size_t size = cursor->record_bytes;
     size_t buffered = size < cursor->window.size ? size : cursor->window.size;
@@ -387,11 +379,7 @@ bool row_merge_take(struct row_merge *merge, struct buf *out)
     out->size += size;
     cursor->window = bytes_of(cursor->window.data + buffered, cursor->window.size - buffered);
     cursor->at += cursor->buffer != NULL ? size : 1;
-    if (cursor_load(merge, cursor)) {
-        heap_update(&merge->heap, HEAP_FIRST);
-    } else {
-        heap_remove(&merge->heap, HEAP_FIRST);
-    }
+    key_merge_advanced(&merge->order, cursor_load(merge, cursor));
     return true;
 }
 
