@@ -4,6 +4,7 @@
 #include "server/recover_command.h"
 
 #include "server/auth/rules_file.h"
+#include "server/auth/vouchers.h"
 #include "base/flags/flags.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
@@ -329,6 +330,7 @@ static int force(const char *dir, recover_encode_fn encode)
     char note[VFS_PATH_BYTES_MAX];
     const struct vfs *vfs = vfs_system();
     int unmarked = rules_file_mark_outdated(vfs, dir);
+    unmarked = unmarked != 0 ? unmarked : vouchers_remove_file(vfs, dir);
     if (unmarked != 0) {
         server_main_complain("--data=%s: cannot write: %s", dir, err_text(unmarked));
         return (int)server_exit_of_error(unmarked);

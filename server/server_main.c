@@ -616,7 +616,7 @@ static void node_options_fill(struct server *server, uint64_t group_id)
     server->node.tick_ns = s->tick_ns;
     server->node.election_ticks = (uint32_t)(s->election_timeout_ns / s->tick_ns);
     server->node.heartbeat_ticks = (uint32_t)(s->heartbeat_ns / s->tick_ns);
-    /* Peers reconnect within three seconds: gRPC and the transport each back off for up to one. */
+    /* After a refused connection, gRPC and the transport each back off for up to a second. */
     server->node.sole_voter_wait_ticks =
         (uint32_t)(min_of(10 * s->election_timeout_ns, 3 * NS_PER_S) / s->tick_ns);
     server->node.lease_reads = s->lease_reads;

@@ -116,6 +116,14 @@ void vouchers_destroy(struct vouchers *vouchers)
     }
 }
 
+int vouchers_remove_file(const struct vfs *vfs, const char *dir)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    int error = vfs_path(path, dir, FILE_NAME);
+    error = error != 0 ? error : vfs->remove(vfs->context, path);
+    return error == 0 || error == ERR_NOT_FOUND ? vfs->sync_dir(vfs->context, dir) : error;
+}
+
 void vouchers_save(struct vouchers *vouchers, struct vouchers_membership membership)
 {
     uint64_t index = membership.member_count > 1 ? membership.index : vouchers->members_index;

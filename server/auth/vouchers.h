@@ -13,7 +13,7 @@
  *   file `vouchers`  key, u64 key ID, u64 generation, u64 index of that membership,
  *                    { u64 peer ID, voucher }..., u32 CRC-32C
  *
- * Thread-safe. Only vouchers_load and vouchers_save use the disk. */
+ * Thread-safe. The last four functions do not wait for the disk. */
 #ifndef AUTH_VOUCHERS_H
 #define AUTH_VOUCHERS_H
 
@@ -26,6 +26,8 @@ struct vouchers;
 /* gives. Draws a new key if the file is missing or corrupt. The arguments must outlive the result. */
 struct vouchers *vouchers_load(const struct vfs *vfs, const char *dir, const struct clock *clock);
 void vouchers_destroy(struct vouchers *vouchers); /* NULL is fine */
+/* For a forced recovery, after which the former peers must have no access. */
+int vouchers_remove_file(const struct vfs *vfs, const char *dir) MUST_USE;
 
 struct vouchers_membership {
     uint64_t index; /* of its log entry */

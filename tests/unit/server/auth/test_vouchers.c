@@ -122,6 +122,15 @@ static void test_removed_peer_gains_nothing(void **state)
     assert_int_equal(connect_as_peer(), ERR_DENIED);
 }
 
+static void test_recovery_ends_the_access_of_former_peers(void **state)
+{
+    (void)state;
+    revert();
+    assert_int_equal(vouchers_remove_file(vfs_system(), issuer_dir), 0);
+    restart();
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+}
+
 static void test_group_with_several_voters_ignores_vouchers(void **state)
 {
     (void)state;
@@ -172,6 +181,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_reverted_replica_accepts_only_raft_traffic),
         TEST(test_removed_peer_gains_nothing),
+        TEST(test_recovery_ends_the_access_of_former_peers),
         TEST(test_group_with_several_voters_ignores_vouchers),
         TEST(test_voucher_of_a_reverted_replica_replaces_no_newer_one),
         TEST(test_corrupt_file_gives_a_new_key_and_peers_keep_both),
