@@ -117,8 +117,7 @@ static void report_interval(const struct past *past)
 
 static void report_ttls(const struct past *past)
 {
-    uint64_t backup_ms =
-        manifest_time_ms(&past->backup->manifest) + (uint64_t)past->backup_behind_ms;
+    uint64_t backup_ms = past->backup->manifest.begun_ms + (uint64_t)past->backup_behind_ms;
     uint64_t excess_ms =
         ttl_pauses_excess_ms(&past->pauses, (struct ttl_period){backup_ms, past->at_ms});
     if (excess_ms > CLOCK_SKEW_IGNORED_MS) {

@@ -209,14 +209,18 @@ uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
     return elapsed_ms;
 }
 
-/* An assumed pause may not have occurred. A measured one is uncertain only in its position. */
+/* An assumed pause may not have occurred. One that is not over at the end of the period may not have
+ * begun. Any other is uncertain only in its position. */
 static uint64_t excess_of(const struct ttl_pause *pause, struct ttl_period period)
 {
     uint64_t overlap_ms = overlap_of(period, pause->within);
-    if (pause->after.group == 0) {
+    if (pause->after.group == 0 || overlap_ms == 0) {
         return overlap_ms;
     }
     uint64_t paused_ms = min_of(pause->length_ms, length_of(pause->within));
+    if (period.to_ms < pause->within.to_ms) {
+        return min_of(overlap_ms, paused_ms) + pause->length_ms - paused_ms;
+    }
     return min_of(overlap_ms, min_of(paused_ms, length_of(pause->within) - paused_ms));
 }
 

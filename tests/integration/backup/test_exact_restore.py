@@ -8,6 +8,7 @@ group 2, and through a migration.
 import json
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import sys
@@ -132,6 +133,7 @@ class ExactRestore(unittest.TestCase):
         servers.end("g2r1", terminate=False)
         quiet[self.quiet_time()] = len(self.writes)
         servers.start_member(2)
+        self.db.get(KEYS[1])  # waits for a leader
         times += self.write(0.5)
         servers.follow()
 
@@ -229,22 +231,26 @@ class ExactRestore(unittest.TestCase):
         self.db.put(keys[1], "", ttl=600)
         self.servers.catch_up()
         pause()
-        began_ms, before = now_ms(), [self.db.ttl(key) for key in keys]
+        began_ms, before, read_ms = now_ms(), [self.db.ttl(key) for key in keys], now_ms()
         self.servers.catch_up()
         self.servers.end("follower", terminate=True)
         for key in keys:
             self.db.delete(key)
         point = json.loads(self.servers.must("restore", self.servers.place, "--json", "--dry-run"))["point_unix_ms"]
         restore_began_ms = now_ms()
-        self.servers.must("restore", self.servers.place)
+        result = self.servers.ctl("restore", self.servers.place)
+        self.assertEqual(result.returncode, 0, result)
+        excess_ms = sum(map(int, re.findall(r"TTLs are between 0 and (\d+) ms longer", result.stderr)))
         for key, ttl in zip(keys, before):
             restored = self.db.ttl(key) or 0
+            self.assertLess(restored, ttl - (point - read_ms - excess_ms) / 1000 + 0.5, f"{key}: {result}")
             self.assertGreater(restored, ttl - (point - began_ms + now_ms() - restore_began_ms) / 1000 - 0.5, key)
 
     def crash_group(self):
         self.servers.end("g2r1", terminate=False)
         time.sleep(2)
         self.servers.start_member(2)
+        self.db.get(KEYS[1])  # waits for a leader
 
     def test_ttls_pause_during_an_outage(self):
         self.check_ttls_pause(self.crash_group)
@@ -254,6 +260,7 @@ class ExactRestore(unittest.TestCase):
             self.servers.end("follower", terminate=True)
             self.crash_group()
             self.servers.migrate(2)
+            time.sleep(1)  # TTLs run, but the journal cannot show it
             self.servers.follow()
 
         self.check_ttls_pause(pause)

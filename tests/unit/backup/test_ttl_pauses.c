@@ -129,6 +129,7 @@ static void test_log_time_that_a_restart_lost_is_not_counted(void **state)
     sample(130, 1, stamp(2, 99));
     finish_at(130);
     assert_int_equal(elapsed_s(0, 90, 130), 9);
+    assert_int_equal(excess_s(90, 102), 3);
 }
 
 static void test_forward_step_of_the_followers_clock_is_a_pause(void **state)
