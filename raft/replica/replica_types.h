@@ -45,9 +45,9 @@ struct node_options {
     /* Not 0: whoever starts the members has founded the group under this number, and none of them
      * asks: for tests, and for a group made of what is left of another. */
     uint64_t foundation;
-    uint64_t tick_ns;         /* default 10 ms */
-    uint32_t election_ticks;  /* default 30 (300 ms .. 600 ms) */
-    uint32_t heartbeat_ticks; /* default 10 (100 ms): at most ten heartbeats a second */
+    uint64_t tick_ns;               /* default 10 ms */
+    uint32_t election_ticks;        /* default 30 (300 ms .. 600 ms) */
+    uint32_t heartbeat_ticks;       /* default 10 (100 ms): at most ten heartbeats a second */
     uint32_t sole_voter_wait_ticks; /* as in struct raft_core_options; default 0 */
     bool lease_reads;
     /* The group's level does not rise while a member says this, so that an older version can take

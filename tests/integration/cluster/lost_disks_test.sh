@@ -94,5 +94,6 @@ refuses grep -q shards.flag.ignored "$work/ctl.log" || fail "the right number is
 end ctl TERM
 controller 9
 until_true 10 grep -q "shards.flag.ignored .*given=9 cluster=4" "$work/ctl.log" || fail "it is ignored without a word"
+until_true 30 "$ctl" query || fail "the restarted controller does not answer"
 json 'len(o["owners"]) == 4' "$ctl" query
 [ "$failures" -eq 0 ]

@@ -79,8 +79,8 @@ class Cluster:
                 command, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
-    def start_replica(self, number: int) -> None:
-        self.start(f"r{number}", "shardkv", "--group", "1", "--id", str(number), "--peers", self.peers)
+    def start_replica(self, number: int, *flags: str) -> None:
+        self.start(f"r{number}", "shardkv", "--group", "1", "--id", str(number), "--peers", self.peers, *flags)
 
     def kill(self, number: int) -> None:
         process = self.processes.pop(f"r{number}")

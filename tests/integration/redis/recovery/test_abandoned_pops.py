@@ -35,7 +35,7 @@ class AbandonedPops(unittest.TestCase):
     def start_replica(cls):
         stalling = {"LD_PRELOAD": os.path.abspath(f"{BIN_DIR}/../tests/libstall-sync.so"), "STALL_SYNC_FILE": str(cls.stall_file)}
         with mock.patch.dict(cls.cluster.environment, stalling):
-            cls.cluster.start_replica(1)
+            cls.cluster.start_replica(1, "--election-timeout=100ms", "--heartbeat=30ms")  # shortens the wait after a restart
 
     def start(self, *flags):
         self.gateway = self.enterContext(MeteredGateway(self.cluster, "--sweep-interval=24h", *flags))

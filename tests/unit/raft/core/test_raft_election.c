@@ -367,16 +367,20 @@ static void test_single_voter_leads_after_its_own_sync(void **state)
     pump_destroy(pump);
 }
 
+static void wait_as_sole_voter(struct raft_core_options *options)
+{
+    options->sole_voter_wait_ticks = 10 * options->election_ticks;
+}
+
 static void test_single_voter_waits_only_after_a_restart(void **state)
 {
     (void)state;
-    struct raft_core_options options = pump_options();
-    options.sole_voter_wait_ticks = 10 * options.election_ticks;
-    struct pump *pump = pump_create(1, &options);
+    struct pump *pump = pump_create(1, wait_as_sole_voter);
     pump_tick(pump, 1);
     assert_int_equal(pump_status(pump, 1).state, RAFT_LEADER);
+    pump_crash(pump, 1);
     pump_restart(pump, 1);
-    for (uint32_t i = 0; i < options.sole_voter_wait_ticks; i++) {
+    for (uint32_t i = 0; i < pump->nodes[1].options.sole_voter_wait_ticks; i++) {
         pump_tick(pump, 1);
         assert_int_equal(pump_status(pump, 1).state, RAFT_FOLLOWER);
     }
