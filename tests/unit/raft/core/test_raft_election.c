@@ -376,15 +376,15 @@ static void test_single_voter_waits_only_after_a_restart(void **state)
 {
     (void)state;
     struct pump *pump = pump_create(1, wait_as_sole_voter);
-    pump_tick(pump, 1);
+    pump_tick_all(pump, 1);
     assert_int_equal(pump_status(pump, 1).state, RAFT_LEADER);
     pump_crash(pump, 1);
     pump_restart(pump, 1);
     for (uint32_t i = 0; i < pump->nodes[1].options.sole_voter_wait_ticks; i++) {
-        pump_tick(pump, 1);
+        pump_tick_all(pump, 1);
         assert_int_equal(pump_status(pump, 1).state, RAFT_FOLLOWER);
     }
-    pump_tick(pump, 1);
+    pump_tick_all(pump, 1);
     assert_int_equal(pump_status(pump, 1).state, RAFT_LEADER);
     pump_destroy(pump);
 }
