@@ -195,6 +195,7 @@ static bool apply_news(void *context, bool stopping)
     if (config != NULL && !stopping) {
         auth_know_config(frontend->auth, config);
         auth_confirm(frontend->auth, AUTH_OWN_CONTROLLERS);
+        auth_defer_denials(frontend->auth, 0);
         auth_save(frontend->auth);
         api_set_config(frontend->api, config);
     }
@@ -279,6 +280,7 @@ bool agent__open_frontend(struct agent *agent)
     const struct rpc_server_options options = rpc_server_options_default(address);
     error = error != 0 ? error : rpc_server_create(agent->rpc, &options, &frontend->server);
     if (error == 0) {
+        auth_defer_denials(frontend->auth, UINT64_MAX); /* it cannot forward without a config */
         frontend->api = api_create(&(struct api_clients_options){
             .rpc = agent->rpc, .auth = frontend->auth, .controllers = agent->address});
         frontend->guard.admit = admit;

@@ -98,6 +98,10 @@ static void prepare(struct access *access)
         auth_confirm(server->auth, AUTH_OLD_RELEASE);
     }
     save(server->auth, &access->initial);
+    if (status.raft.commit > 0) { /* it has restarted, and its peers need this long to reconnect */
+        uint64_t wait_ns = server->node.sole_voter_wait_ticks * server->node.tick_ns;
+        auth_defer_denials(server->auth, clock_now_ns(clock_system()) + wait_ns);
+    }
 }
 
 enum server_exit server_access_run(struct server *server, struct node *node, server_access_fn tick,

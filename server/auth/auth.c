@@ -381,6 +381,12 @@ static int refuse_for_now(const char *reason, char text[RPC_ERROR_TEXT_BYTES_MAX
     return ERR_SHUTDOWN;
 }
 
+/* Each request on these streams passes auth_judge_block or auth_judge_read. */
+static bool is_judged_later(const struct request_method *method)
+{
+    return strcmp(method->name, METHOD_KV_BATCH) == 0 || strcmp(method->name, METHOD_KV_WATCH) == 0;
+}
+
 /* 0: let in. */
 static int judge(const struct rules *rules, const struct who *who,
                  const struct request_method *method, struct bytes request, struct bytes *key,
@@ -409,8 +415,8 @@ static int judge(const struct rules *rules, const struct who *who,
         refuse_right(who, method->whom, method->name, text);
         return ERR_DENIED;
     }
-    if (strcmp(method->name, METHOD_KV_BATCH) == 0 || strcmp(method->name, METHOD_KV_WATCH) == 0) {
-        return 0; /* what is asked for on them: auth_judge_block, auth_judge_read */
+    if (is_judged_later(method)) {
+        return 0;
     }
     struct judgement judgement = {.rules = rules, .who = who, .text = text};
     int error = request_claims(method, request, judge_claim, &judgement);
@@ -515,12 +521,24 @@ static void audit_refusal(const struct auth *auth, const struct who *who,
     }
 }
 
+void auth_defer_denials(struct auth *auth, uint64_t deadline_ns)
+{
+    atomic_store(&auth->defers_until_ns, deadline_ns);
+}
+
+static bool defers_denials(const struct auth *auth)
+{
+    uint64_t deadline_ns = atomic_load(&auth->defers_until_ns);
+    return deadline_ns != 0 && clock_now_ns(auth->clock) < deadline_ns;
+}
+
 static int guard_admit(void *context, const char *name, const struct rpc_caller *caller,
                        struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     struct auth *auth = context;
     const struct request_method *method = request_method_find(name);
     ASSERT(method != NULL); /* every server registers from the table */
+    bool defers = defers_denials(auth); /* first: newer rules are published before this ends */
     struct rules *rules = rules_ref(auth);
     struct who who;
     struct bytes key = BYTES_EMPTY;
@@ -528,6 +546,11 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     int error = judge(rules, &who, method, request, &key, text);
     if (error == ERR_DENIED) {
         audit_refusal(auth, &who, caller, name, text, key);
+    }
+    if (defers && rules->roles.enabled && who.certificate_fault == NULL &&
+        method->whom != METHOD_FOR_NODE && (error == ERR_DENIED || is_judged_later(method))) {
+        error = refuse_for_now("this server has restarted, and its access rules may be outdated",
+                               text);
     } else if (error == 0 && note != NULL && (rules->roles.enabled || auth->audit_always)) {
         *note = note_create(auth, method, &who, caller->peer, request);
     }

@@ -53,6 +53,7 @@ struct auth {
     struct vouchers *vouchers;
     _Atomic uint64_t next_expiry_ms; /* the earliest among the credentials checked lately */
     _Atomic uint64_t saved_version;
+    _Atomic uint64_t defers_until_ns; /* see auth_defer_denials */
     /* The disk had no rules, and no peer has shown the same ones since. */
     atomic_bool provisional;
     uint32_t reviewed_number; /* these two belong to auth_review_streams */

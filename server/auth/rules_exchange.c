@@ -165,6 +165,19 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
     rules_unref(rules);
 }
 
+/* False: this replica still needs the sender's rules. */
+static bool take_rules(struct auth *auth, const struct rules_stamp *own,
+                       const struct fields *fields)
+{
+    if (auth__needs(auth, own, &fields->stamp)) {
+        return fields->rules.size > 0 && auth__take_from_peer(auth, fields->rules);
+    }
+    if (own->provisional && fields->stamp.confirmed && fields->stamp.version == own->version) {
+        atomic_store(&auth->provisional, false);
+    }
+    return true;
+}
+
 bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_id,
                             struct bytes frame)
 {
@@ -186,17 +199,15 @@ bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_i
             ? fields.numbers[FIELD_INSTANCE] == instance_id
             : !rules->confirmed && !rules->awaits_leader && fields.numbers[FIELD_INSTANCE] != 0;
     rules_unref(rules);
-    if (!trusted || !fields.has_stamp) {
+    if (!trusted) {
         return true;
     }
     vouchers_keep(auth->vouchers, peer->id, fields.voucher);
-    if (!auth__needs(auth, &own, &fields.stamp)) {
-        if (own.provisional && fields.stamp.confirmed && fields.stamp.version == own.version) {
-            atomic_store(&auth->provisional, false);
-        }
-        return true;
+    if (fields.has_stamp && !take_rules(auth, &own, &fields)) {
+        return false;
     }
-    return fields.rules.size > 0 && auth__take_from_peer(auth, fields.rules);
+    auth_defer_denials(auth, 0);
+    return true;
 }
 
 void rules_exchange_stamp(struct auth *auth, struct buf *request)

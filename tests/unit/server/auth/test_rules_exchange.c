@@ -104,6 +104,30 @@ static void test_frame_without_needed_rules_is_dropped(void **state)
     assert_int_equal(auth_roles_version(emptied->auth), ENABLED.version);
 }
 
+static int call_as_stranger(struct replica *replica, const char *method)
+{
+    const struct rpc_caller caller = {
+        .peer = "", .is_certified = true, .common_name = "ann", .token = ""};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    return auth_guard(replica->auth)
+        ->admit(replica->auth, method, &caller, BYTES_EMPTY, NULL, text);
+}
+
+static void test_restarted_replica_denies_only_after_a_frame_or_its_deadline(void **state)
+{
+    struct replica *restarted = *state;
+    give(restarted + 1, ENABLED);
+    auth_defer_denials(restarted->auth, 1);
+    assert_int_equal(call_as_stranger(restarted, METHOD_ADMIN_STATUS), ERR_DENIED);
+    auth_defer_denials(restarted->auth, UINT64_MAX);
+    assert_true(deliver(restarted + 1, restarted, INSTANCE + 1));
+    assert_int_equal(call_as_stranger(restarted, METHOD_ADMIN_STATUS), ERR_SHUTDOWN);
+    assert_int_equal(call_as_stranger(restarted, METHOD_KV_BATCH), ERR_SHUTDOWN);
+    assert_true(deliver(restarted + 1, restarted, INSTANCE));
+    assert_int_equal(call_as_stranger(restarted, METHOD_ADMIN_STATUS), ERR_DENIED);
+    assert_int_equal(call_as_stranger(restarted, METHOD_KV_BATCH), 0);
+}
+
 static void test_rules_of_another_group_are_ignored(void **state)
 {
     struct replica *replicas = *state;
@@ -183,6 +207,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         TEST(test_frame_without_needed_rules_is_dropped),
+        TEST(test_restarted_replica_denies_only_after_a_frame_or_its_deadline),
         TEST(test_rules_of_another_group_are_ignored),
         TEST(test_migration_waits_for_the_rules_of_the_source),
         TEST(test_new_controllers_without_the_secret_are_overruled),
