@@ -7,6 +7,11 @@ if(SHARDKV_SANITIZE STREQUAL "address")
     skv_test(mixed.SanitizedNodes integration TIMEOUT 1500 LABELS sanitized-cluster PROPERTIES RUN_SERIAL TRUE
         COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes
             --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
+    # Fewer workloads, so that sanitized nodes meet the deadlines of a timed run.
+    skv_test(mixed.SanitizedRecovery full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes
+            --faults revert-to-alone,revert,journal-faults --workloads registers,transactions,chains,ttls,redis-large
+            --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE

@@ -195,6 +195,7 @@ class Cluster:
         self.history_dropped_at = 0.0  # when a replica last lost its change log and its pinned snapshots
         self.ca_lock = threading.Lock()  # held during a CA rotation, and while a workload needs the CA unchanged
         self.gateways: list[Process] = []
+        self.stall_library: Path | None = None  # preloaded into the servers
         self._lock = threading.RLock()
         self._workers: list[subprocess.Popen[bytes]] = []
 
@@ -280,6 +281,19 @@ class Cluster:
             with open(self.directory / "worker.log", "ab") as log:
                 self._workers.append(spawn(command, self._environment_of("worker"), log, log))
 
+    def _preload(self, server: Process) -> dict[str, str]:
+        return {"LD_PRELOAD": str(self.stall_library), "STALL_PREFIX": str(server.log)} if self.stall_library else {}
+
+    @contextlib.contextmanager
+    def stalled(self, servers: Sequence[Process], part: str) -> Iterator[None]:
+        """Blocks a part of each server, or sets its clock back; see support/cluster/stall_server.c."""
+        with contextlib.ExitStack() as stack:
+            for server in servers:
+                path = Path(f"{server.log}.stall-{part}")
+                path.touch()
+                stack.callback(path.unlink)
+            yield
+
     def check_processes(self) -> None:
         with self._lock:
             for server in [*self.servers(), *self.gateways]:
@@ -341,7 +355,6 @@ class ManualCluster(Cluster):
     def __init__(self, directory: Path, network: Network, bin_dir: Path, server_bin_dir: Path, timeout_s: float) -> None:
         super().__init__(directory, network, bin_dir, server_bin_dir, timeout_s)
         self.groups: dict[int, Group] = {}
-        self.stall_library: Path | None = None  # preloaded into the servers
         self._free_hosts = list(range(HOST_COUNT))
         self._next_group = CONTROLLERS
         self._make_certificates(self.certs)
@@ -444,9 +457,8 @@ class ManualCluster(Cluster):
             command.append(f"--metrics={server.metrics}")
             has_budget = server.bin_dir == self.bin_dir and (group.id + server.id) % 2 == 0  # 0.2 lacks --memory
             command += SMALL_BUDGET if has_budget else SMALL_CACHES
-        preload = {"LD_PRELOAD": str(self.stall_library), "STALL_PREFIX": str(server.data)} if self.stall_library else {}
         with open(server.log, "ab") as log:
-            server.process = spawn(command, self._environment_of("server") | preload, log, log)
+            server.process = spawn(command, self._environment_of("server") | self._preload(server), log, log)
 
     def stop(self, server: Server, how: signal.Signals = signal.SIGTERM) -> None:
         with self._lock:
@@ -475,16 +487,6 @@ class ManualCluster(Cluster):
         finally:
             for process in processes:
                 process.send_signal(signal.SIGCONT)
-
-    @contextlib.contextmanager
-    def stalled(self, servers: list[Server], part: str) -> Iterator[None]:
-        """Blocks a part of each server, or sets its clock back; see support/cluster/stall_server.c."""
-        with contextlib.ExitStack() as stack:
-            for server in servers:
-                path = server.data.with_suffix(f".stall-{part}")
-                path.touch()
-                stack.callback(path.unlink)
-            yield
 
 
 @contextlib.contextmanager

@@ -241,10 +241,10 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
     kind = NodeCluster if arguments.nodes else ManualCluster
     cluster = kind(directory, net, arguments.programs / "bin", (arguments.old or arguments.programs) / "bin",
                    timeout_s=PATIENCE_S if arguments.quick else 3)
-    if isinstance(cluster, ManualCluster):
-        cluster.stall_library = arguments.stall_library
-    elif arguments.quick:
-        cluster.settings = quick_nodes.SETTINGS
+    cluster.stall_library = arguments.stall_library
+    if isinstance(cluster, NodeCluster):
+        cluster.settings = quick_nodes.SETTINGS if arguments.quick else []
+        cluster.starts_alone = "revert-to-alone" in arguments.faults
     round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)
     cleanup = contextlib.ExitStack()
     try:

@@ -3,12 +3,14 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import os
 import secrets
 import shutil
 import signal
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +24,7 @@ from cluster import (
     expect,
     plain_environment,
     spawn,
+    wait_until,
 )
 from keys import SHARD_COUNT
 from network import Network
@@ -50,7 +53,7 @@ class Machine(nodes.Machine):
         self.process = None
         self.flags = []
         self.led_term = 0  # the last term in which its controller was the leader
-        self.expected_exits = 0  # of its controller
+        self.expected_exits: collections.Counter[int] = collections.Counter()  # by group
 
     def __str__(self) -> str:
         return f"{self.data.name} ({self.host})"
@@ -67,6 +70,8 @@ class NodeCluster(Cluster):
         self.controllers = ",".join(f"{network.ip(host)}:7400" for host in range(ADDRESS_COUNT))
         self.machines: list[Machine] = []
         self.settings: list[str] = []  # further ones, for all replicas
+        self.starts_alone = False
+        self.lone_image: Machine | None = None  # of the first machine, from before the others joined
         # From the logs:
         self.instance_ids: dict[int, str] = {}  # by group
         self.step_terms: dict[tuple[int, str], int] = {}  # the controllers' term in which a job first entered a step
@@ -80,13 +85,22 @@ class NodeCluster(Cluster):
         shared += ["flush-log-size=1MiB", *self.settings]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
         (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", ""]))
-        flags = ["--join=" + ",".join(map(self.network.ip, range(MACHINES_MIN))), f"--token={secrets.token_hex(16)}"]
-        for _ in range(MACHINES_MIN):
+        count = 1 if self.starts_alone else MACHINES_MIN
+        flags = ["--join=" + ",".join(map(self.network.ip, range(count))), f"--token={secrets.token_hex(16)}"]
+        for _ in range(count):
             self._add(flags)
         first = Shardctl(self.bin_dir, plain_environment("mixed", self.controllers) | {"SHARDKV_PROFILE": str(self.certs)})
         result = first("init", *flags, f"--shards={SHARDS}")
         expect(result.code == 0, f"init failed: {result}")
         self.ctl.until_done("user", "add", "shared", done_if="already")
+        if self.starts_alone:
+            self.ctl.until_done("node", "wait")
+            self.lone_image = self.take_image(self.machines[0])
+            while len(self.machines) < MACHINES_MIN:
+                self._add(flags)
+            expect(wait_until(lambda: time.sleep(0.2) or len(set(self.owners())) == MACHINES_MIN, 2 * PATIENCE_S),
+                   "the cluster does not grow")
+            self.ctl.until_done("node", "wait")
 
     def servers(self) -> list[Machine]:
         with self._lock:
@@ -112,9 +126,12 @@ class NodeCluster(Cluster):
 
     # ---- machines
 
-    def add(self) -> Machine:
+    def _join_flags(self) -> list[str]:
         token = self.ctl.json("node", "token")["token"]
-        return self._add(["--join=" + ",".join(machine.host for machine in self.servers()), f"--token={token}"])
+        return ["--join=" + ",".join(machine.host for machine in self.servers()), f"--token={token}"]
+
+    def add(self) -> Machine:
+        return self._add(self._join_flags())
 
     def _add(self, flags: list[str]) -> Machine:
         self._machine_count += 1
@@ -131,7 +148,7 @@ class NodeCluster(Cluster):
                    "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
                    f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]
         with open(machine.log, "ab") as log:
-            machine.process = spawn(command, plain_environment("mixed", ""), log, log)
+            machine.process = spawn(command, plain_environment("mixed", "") | self._preload(machine), log, log)
 
     def stop(self, machine: Machine) -> None:
         with self._lock:
@@ -163,6 +180,26 @@ class NodeCluster(Cluster):
         shutil.rmtree(machine.data)
         image.data.rename(machine.data)
         self.start(machine)
+
+    def replace_disk(self, machine: Machine) -> None:
+        self.kill(machine)
+        shutil.rmtree(machine.data)
+        machine.flags = self._join_flags()
+        self.start(machine)
+
+    @contextlib.contextmanager
+    def crashing(self, group: int) -> Iterator[None]:
+        """Freezes all replicas of a group, and kills them afterward. Their nodes restart them."""
+        replicas = {machine: pid for machine in self.servers() if (pid := machine.replicas().get(group))}
+        for pid in replicas.values():
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.history_dropped_at = time.monotonic()
+            for machine, pid in replicas.items():
+                machine.expected_exits[group] += 1
+                os.kill(pid, signal.SIGKILL)
 
     def destroy(self, machine: Machine) -> None:
         """Kills whatever runs on the machine, and deletes its disk."""
@@ -214,6 +251,6 @@ class NodeCluster(Cluster):
         elif event == "node.replica_deleted" and group != CONTROLLERS:
             self.history_dropped_at = time.monotonic()
         elif event == "node.replica_exited":
-            server.expected_exits -= 1
-            expect(group == CONTROLLERS and fields["exit_code"] == str(128 + signal.SIGKILL) and server.expected_exits >= 0,
+            server.expected_exits[group] -= 1
+            expect(fields["exit_code"] == str(128 + signal.SIGKILL) and server.expected_exits[group] >= 0,
                    f"a replica of group {group} exited by itself with {fields['exit_code']}; see {server.log}")

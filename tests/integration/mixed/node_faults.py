@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import journal_faults
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -15,8 +16,8 @@ from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
-NAMES = ["clone", "revert", "add-machine", "gateway-kill", "replication-factor", "repair-failover", "isolate", "drain", "destroy",
-         "remove-machine"]
+NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
+         "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -287,6 +288,23 @@ class NodeFaults:
             self.wait(lambda: count("replica.entries_restored") - restored >= count("replica.lost_entries") - lost > 0,
                       f"{machine} notices and repairs its loss")
             self.settle()
+
+    def revert_to_alone(self, _rng: random.Random) -> None:
+        """The first machine starts from an image of the time when it was the only one. Clients know its address."""
+        machine, image, self.cluster.lone_image = self.cluster.machines[0], self.cluster.lone_image, None
+        if image is None:  # once per round, because later faults move the machine's replicas away
+            return
+        groups = [int(path.name.split("-")[0]) for path in image.stored()]
+        with self.round.injecting("revert-to-alone", str(machine)):
+            self.cluster.revert(machine, image)
+            self.wait(lambda: all(self.cluster.group_events[group, "replica.split"] for group in groups),
+                      f"the groups {groups} stop on {machine}")
+            self.wait(lambda: "has diverged" in self.ctl("status").out, f"status names {machine}")
+            self.cluster.replace_disk(machine)
+            self.settle()
+
+    def journal_faults(self, rng: random.Random) -> None:
+        journal_faults.run(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)

@@ -137,7 +137,7 @@ class RepairFailover:
                 partition.enter_context(self.cluster.network.isolated([leader.namespace]))
                 self.await_leader(term)
             else:
-                leader.expected_exits += 1
+                leader.expected_exits[CONTROLLERS] += 1
                 os.kill(leader.replicas()[CONTROLLERS], signal.SIGKILL)
         self.await_leader(term)
 

@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import bank
 import ca_rotation
-import journal_faults
 import sst_migration
 from backups import PointInTime, check_restore
 from bulk import Bulk
@@ -23,7 +22,7 @@ from workload import Round, Write, now
 
 import shardkv
 
-NAMES = ["unwatched-join", "txn-migration", "sst-migration", "group-crash", "journal-faults", "no-owner", "lull", "ca-rotation"]
+NAMES = ["unwatched-join", "txn-migration", "sst-migration", "group-crash", "no-owner", "lull", "ca-rotation"]
 YOUNG_BACKUP = "young-backup"  # runs once, at the start of a round
 QUIET_S = 7
 
@@ -65,7 +64,7 @@ class Scenarios:
     def is_possible(self, name: str) -> bool:
         if name == "unwatched-join":
             return self.faults.is_possible("join")
-        needs_groups = {"txn-migration": 3, "sst-migration": 2, "group-crash": 2, "journal-faults": 2, "no-owner": 2}.get(name, 1)
+        needs_groups = {"txn-migration": 3, "sst-migration": 2, "group-crash": 2, "no-owner": 2}.get(name, 1)
         return len(self.faults.members) >= needs_groups and now() > self.round.upgraded_since
 
     def place(self, shard: int, group: int) -> None:
@@ -79,9 +78,6 @@ class Scenarios:
 
     def sst_migration(self, rng: random.Random) -> None:
         sst_migration.there_and_back(self.faults, rng)
-
-    def journal_faults(self, rng: random.Random) -> None:
-        journal_faults.run(self.faults, rng)
 
     def unwatched_join(self, rng: random.Random) -> None:
         """Shards migrate to a new group while every watcher is disconnected. Their changes must not be lost."""

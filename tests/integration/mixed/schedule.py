@@ -10,7 +10,7 @@ from faults import Faults
 from workload import Round, now
 
 # Ordered so that the cluster has enough groups for each step.
-TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["journal-faults"], ["no-owner"],
+TOUR = [["unwatched-join"], ["join", "pause"], ["txn-migration"], ["lull"], ["group-crash"], ["no-owner"],
         ["kill", "migration", "gateway-kill"], ["wipe", "partition"], ["blocked-log", "stuck-apply"],
         ["rolling-restart", "leave", "gateway-kill"], ["sst-migration"], ["ca-rotation"]]
 
@@ -35,7 +35,7 @@ class Schedule:
         for names in TOUR:
             if "txn-migration" in names and "txn-migration" in self.selected:
                 self.grow_to(3)
-            if {"sst-migration", "group-crash", "journal-faults"} & set(names) & set(self.selected):
+            if {"sst-migration", "group-crash"} & set(names) & set(self.selected):
                 self.grow_to(2)
             self.episode(names)
         while now() < deadline and not self.round.aborted.is_set():
