@@ -105,12 +105,13 @@ function(nodes_tests tier file class)
     endforeach()
 endfunction()
 nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
-    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics ManyShards OwnTiming
+    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics OwnTiming
     MemoryCloneIsRefused)
 nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
+nodes_tests(full test_lifecycle.py Lifecycle ManyShards)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
 # ---- The status page
@@ -175,7 +176,7 @@ skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_t
 skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
 skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${build})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
-skv_test(cluster.BackupBucketMock integration TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
+skv_test(cluster.BackupBucketMock full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
 foreach(name Requests Credentials Encryption Prune)
     skv_test(cluster.BackupStorage${name} integration COMMAND ${PYTHON3} ${here}/backup/test_storage.py ${bin} ${name})
 endforeach()

@@ -65,7 +65,8 @@ foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()
 skv_test(sim.SwarmSample default COMMAND sim_suite --test sim.Swarm --seed 1 --seeds 3)
-set(long_sim_tests sim.Swarm sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
+skv_test(sim.Swarm full TIMEOUT 600 COMMAND sim_suite --test sim.Swarm)
+set(long_sim_tests sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
     sim.JobOutlivesLeaders sim.WritersAreSlowedDown sim.TtlThroughRollingRestarts sim.ChangesAcrossHandOvers
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
@@ -77,7 +78,7 @@ skv_test(sim.ShardGoesThereAndBackSample long TIMEOUT 600 COMMAND sim_suite --te
 skv_test(sim.ShardGoesThereAndBack full TIMEOUT 600 COMMAND sim_suite --test sim.ShardGoesThereAndBack)
 skv_test(sim.AllRegistered default NO_SANITIZER
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests}
-        sim.ShardGoesThereAndBack)
+        sim.ShardGoesThereAndBack sim.Swarm)
 skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
 # It keeps a core busy, and this tier runs two tests per core.
@@ -93,4 +94,4 @@ skv_test_program(placement_sim SOURCES placement/*.c USES cluster-placement)
 skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 200)
 skv_test(placement.LostMajority default COMMAND placement_sim LostMajority --seeds 20)
 skv_test(placement.Resize default COMMAND placement_sim Resize --seeds 8)
-skv_test(placement.Thousand long COMMAND placement_sim Thousand)
+skv_test(placement.Thousand full COMMAND placement_sim Thousand)
