@@ -210,6 +210,7 @@ class Access(unittest.TestCase):
         kill(*self.controllers, *self.group)
         for server in remaining:  # its flags still name them
             server.start()
+            await_walk([server], NONE, "nobody")  # it hears no peer, and defers denials for a while
             for gone in leaving:
                 server.walk(NONE, gone.name)
         start(self.controllers[1], self.group[1])
