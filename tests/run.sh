@@ -94,6 +94,7 @@ test_dependencies() {
         return
     fi
     build release shardkv-bin # for cluster.RocksDbVersions
+    build release libshardkv-shared # for the mixed workload
     if ! build current dependency_tests; then
         failures=$((failures + 1))
         return

@@ -2,7 +2,11 @@
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
 
 # ---- Every feature at once, under faults
-skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900 COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick)
+if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, which is too old for a current gRPC
+    set(mixed_library --library ${SHARDKV_OTHER_BIN_DIR}/../lib/libshardkv.so)
+endif()
+skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})
 if(SHARDKV_SANITIZE STREQUAL "address")
     skv_test(mixed.SanitizedNodes integration TIMEOUT 1500 LABELS sanitized-cluster PROPERTIES RUN_SERIAL TRUE
         COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes
@@ -15,7 +19,7 @@ if(SHARDKV_SANITIZE STREQUAL "address")
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation)
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation ${mixed_library})
 skv_test(mixed.Nodes full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
