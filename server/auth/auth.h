@@ -65,7 +65,7 @@ enum auth_evidence {
 void auth_confirm(struct auth *auth, enum auth_evidence evidence);
 bool auth_is_confirmed(struct auth *auth);
 /* Rules from a disk may lack users and permissions that were added while it was off, or that it lost
- * in a revert. Until `deadline_ns`, a client that they would deny is told to try again instead. A frame
+ * in a revert. Until `deadline_ns`, the guard returns ERR_SHUTDOWN instead of denying a client. A frame
  * from the group ends this, and so does a call with 0. */
 void auth_defer_denials(struct auth *auth, uint64_t deadline_ns);
 /* Stores rules that are not stored yet. Call it before the replica starts, and then regularly. */

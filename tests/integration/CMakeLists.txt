@@ -3,7 +3,7 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 
 # ---- Every feature at once, under faults
 if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, which is too old for a current gRPC
-    set(mixed_library --library ${SHARDKV_OTHER_BIN_DIR}/../lib/libshardkv.so)
+    set(mixed_library --client-lib ${SHARDKV_OTHER_BIN_DIR}/../lib/libshardkv.so)
 endif()
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})

@@ -91,7 +91,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--build", type=Path, default=Path("build/release"), help="build directory with bin/ and lib/ (build/release)")
     add("--observer", type=Path, metavar="PROGRAM", help="a faster shardctl for `status`, `health` and the like (that of --build)")
-    add("--library", type=Path, metavar="FILE", help="the libshardkv.so that the workloads load (that of --build)")
+    add("--client-lib", type=Path, metavar="FILE", help="the libshardkv.so that the workloads load (that of --build)")
     add("--quick", action="store_true", help="one short round with a few fixed faults and no wall-clock bounds")
     add("--nodes", action="store_true", help="run on `shardkv node` processes, with faults of whole machines")
     add("--seed", type=int, help=f"seed of the first round (the time of day; {quick.SEED} with --quick)")
@@ -330,7 +330,7 @@ def main() -> None:
             (arguments.programs / name).parent.mkdir(exist_ok=True)
             shutil.copy(arguments.build / name, arguments.programs / name)
         shutil.copy(arguments.observer, arguments.programs / "bin" / OBSERVER)
-        os.environ["SHARDKV_LIBRARY"] = str(arguments.library or arguments.programs / PROGRAMS[-1])
+        os.environ["SHARDKV_LIBRARY"] = str(arguments.client_lib or arguments.programs / PROGRAMS[-1])
         code = 0 if run(arguments, net) else 1
     print({0: "PASSED", 1: "FAILED", 130: "INTERRUPTED"}[code], flush=True)
     os._exit(code)  # after a failure, workload threads may still be blocked in the library
