@@ -381,12 +381,30 @@ static void forget_split_peer(struct replica *replica, struct peer_seen *seen)
     }
 }
 
+static void note_peer_loss(struct replica *replica, const struct msg_frame *frame,
+                           struct peer_seen *seen)
+{
+    bool is_new_loss =
+        frame->loss_id != 0 && frame->loss_id != seen->loss_id && !MUTANT(match_survives_disk_loss);
+    if (is_new_loss && !MUTANT(match_survives_revert)) {
+        raft_core_peer_lost_entries(replica->core, frame->from);
+    }
+    seen->loss_id = frame->loss_id;
+}
+
 void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
                            struct peer_seen *seen)
 {
     struct entry_loss *loss = &replica->loss;
     const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    if (frame->foundation != replica->identity.foundation || loss->is_split) {
+    /* A disk of 0.1.0 has no foundation, although its group may have one by now. */
+    uint64_t foundation = replica->identity.foundation;
+    bool predates_it = foundation == 0 && frame->to_incarnation == replica->identity.incarnation &&
+                       !replica__is_empty(replica);
+    if (frame->foundation == 0 && foundation != 0) {
+        note_peer_loss(replica, frame, seen);
+    }
+    if ((frame->foundation != foundation && !predates_it) || loss->is_split) {
         return;
     }
     if (only_voter_lacks_commit(replica, frame)) {
@@ -403,12 +421,7 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
     seen->last = (struct raft_position){frame->last_index, frame->last_term};
     advance(&seen->stored, committed);
     advance(&loss->committed, committed);
-    bool is_new_loss =
-        frame->loss_id != 0 && frame->loss_id != seen->loss_id && !MUTANT(match_survives_disk_loss);
-    if (is_new_loss && !MUTANT(match_survives_revert)) {
-        raft_core_peer_lost_entries(replica->core, frame->from);
-    }
-    seen->loss_id = frame->loss_id;
+    note_peer_loss(replica, frame, seen);
     struct raft_position stored = stored_here(replica, frame);
     if (forgot_own_entry(replica, seen->last)) {
         advance(&stored, seen->last);

@@ -1,6 +1,7 @@
 /* How replicas come to belong to a group, and come back to it with an empty disk: a group is founded once,
  * by all of its first members, and nobody who has forgotten something counts for it. */
 #include "base/log.h"
+#include "first_release_disk.h"
 #include "support/node/kv_ask.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
@@ -513,42 +514,13 @@ test_founding_given_the_log_of_a_former_group_survives_a_crash_at_every_step(voi
 
 /* ---- disks of the first release -------------------------------------------------------------- */
 
-/* As that release left them after a first start: the first members are in the log's base, and nothing says
- * which group they are. */
-static void make_disk_of_first_release(struct harness *harness, uint32_t slot)
-{
-    const struct vfs *vfs = fake_vfs_vfs(harness_disk(harness, slot));
-    struct raft_membership members = {.count = 3};
-    for (uint32_t i = 0; i < 3; i++) {
-        members.members[i] = (struct raft_member){.id = i + 1, .role = RAFT_VOTER};
-        snprintf(members.members[i].address, RAFT_ADDRESS_BYTES_MAX, "%s",
-                 harness_address(harness, i));
-    }
-    struct wal_options options = wal_options_default();
-    options.prewrite = false;
-    options.segment_bytes = 64 * 1024;
-    options.seed = slot + 1;
-    struct wal *wal;
-    struct wal_recovery recovery;
-    char why[512];
-    assert_int_equal(vfs_make_dirs(vfs, HARNESS_DIR "/wal"), 0);
-    assert_int_equal(
-        wal_open(vfs, HARNESS_DIR "/wal", &options, &members, 0, &wal, &recovery, why, sizeof(why)),
-        0);
-    wal_recovery_free(&recovery);
-    wal_close(wal);
-    struct identity identity = {
-        .cluster_id = 0x5eed, .group_id = 7, .replica_id = slot + 1, .incarnation = 1000 + slot};
-    assert_int_equal(identity_store(vfs, HARNESS_DIR, &identity), 0);
-}
-
 static void test_founding_group_of_the_first_release_is_given_a_foundation(void **state)
 {
     (void)state;
     struct harness_options options = options_with_kv(6);
     struct harness *harness = harness_create(&options);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot);
+        make_disk_of_first_release(harness, slot, 3);
     }
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);
@@ -581,7 +553,7 @@ static void test_founding_rolled_back_removal_keeps_the_incarnation(void **state
     struct harness *harness = harness_create(&options);
     harness_set_keeps_level(harness, true);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot);
+        make_disk_of_first_release(harness, slot, 3);
     }
     harness_start_all(harness);
     assert_true(kv_put(harness, "a", "1", LIMIT_NS));
@@ -638,7 +610,7 @@ static void test_founding_level_is_what_the_oldest_member_reads(void **state)
     struct harness_options options = options_with_kv(13);
     struct harness *harness = harness_create(&options);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot);
+        make_disk_of_first_release(harness, slot, 3);
     }
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);
@@ -662,7 +634,7 @@ static void test_founding_level_is_kept_until_the_upgrade_is_finished(void **sta
     struct harness_options options = options_with_kv(14);
     struct harness *harness = harness_create(&options);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot);
+        make_disk_of_first_release(harness, slot, 3);
     }
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);
@@ -688,7 +660,7 @@ static void test_founding_two_that_are_given_an_old_log_elect_nobody(void **stat
     options.replica.flush_log_bytes = 64 * 1024 * 1024;
     struct harness *harness = harness_create(&options);
     for (uint32_t slot = 0; slot < 3; slot++) {
-        make_disk_of_first_release(harness, slot);
+        make_disk_of_first_release(harness, slot, 3);
     }
     assert_int_equal(harness_start(harness, 0), 0);
     assert_int_equal(harness_start(harness, 1), 0);

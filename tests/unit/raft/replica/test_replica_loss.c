@@ -1,5 +1,6 @@
 /* Disks that are reverted to a snapshot, and replicas that lag. */
 #include "base/log.h"
+#include "first_release_disk.h"
 #include "revert_group.h"
 
 static void test_reverted_follower_catches_up_under_the_same_leader(void **state)
@@ -513,6 +514,29 @@ static void test_lagging_follower_is_reported_steadily(void **state)
     end_group(&group);
 }
 
+static void test_image_without_an_instance_id_catches_up(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct harness_options options = harness_options_default(seed);
+        options.machine = kv_machine_for_harness();
+        struct harness *harness = harness_create(&options);
+        harness_set_keeps_level(harness, true);
+        for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+            make_disk_of_first_release(harness, slot, MEMBERS);
+        }
+        struct group group = start_group_in(harness, seed);
+        replica_finish_upgrade(harness_replica(harness, group.leader));
+        harness_run_for(harness, 2 * SIM_S);
+        assert_int_not_equal(status_of(&group, group.other).raft.membership.foundation, 0);
+        put_new(&group);
+        revert(&group, group.follower);
+        start(&group, group.follower);
+        assert_repaired(&group);
+        end_group(&group);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -538,6 +562,7 @@ int main(void)
         cmocka_unit_test(test_wait_after_a_partition_is_bounded),
         cmocka_unit_test(test_stalled_replica_campaigns_before_the_wait_ends),
         cmocka_unit_test(test_lagging_follower_is_reported_steadily),
+        cmocka_unit_test(test_image_without_an_instance_id_catches_up),
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);

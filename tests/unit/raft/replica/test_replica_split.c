@@ -1,5 +1,6 @@
 /* A disk is reverted to a time when its replica was the group's only voter. */
 #include "base/log.h"
+#include "first_release_disk.h"
 #include "revert_group.h"
 
 enum { FIRST = 0, GROWN_WRITES = 20 };
@@ -15,13 +16,18 @@ static void change_member(struct group *group, enum raft_change_kind kind, uint3
     harness_run_for(group->harness, 2 * SIM_S);
 }
 
-/* With an odd seed, the image knows the other replicas as learners. */
-static struct group grow_group(uint64_t seed)
+static struct harness *create_only_voter(uint64_t seed)
 {
     struct harness_options options = harness_options_default(seed);
     options.machine = kv_machine_for_harness();
     options.member_count = 1;
-    struct group group = start_group_in(harness_create(&options), seed);
+    return harness_create(&options);
+}
+
+/* With an odd seed, the image knows the other replicas as learners. */
+static struct group grow_group_in(struct harness *harness, uint64_t seed)
+{
+    struct group group = start_group_in(harness, seed);
     for (uint32_t slot = 1; slot < MEMBERS; slot++) {
         harness_set_waiting(group.harness, slot, true);
         start(&group, slot);
@@ -35,6 +41,11 @@ static struct group grow_group(uint64_t seed)
     assert_true(kv_put_many(group.harness, "grown", GROWN_WRITES, 10, LIMIT_NS));
     put_new(&group);
     return group;
+}
+
+static struct group grow_group(uint64_t seed)
+{
+    return grow_group_in(create_only_voter(seed), seed);
 }
 
 /* The fork is shorter than the group's log, longer, or so long that it is compacted. */
@@ -166,6 +177,28 @@ static void test_former_only_voter_does_not_stop_the_current_one(void **state)
     }
 }
 
+static void test_image_without_an_instance_id_stops(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct harness *harness = create_only_voter(seed);
+        harness_set_keeps_level(harness, true);
+        make_disk_of_first_release(harness, FIRST, 1);
+        struct group group = grow_group_in(harness, seed);
+        replica_finish_upgrade(harness_replica(harness, FIRST));
+        harness_run_for(harness, 2 * SIM_S);
+        assert_int_not_equal(status_of(&group, group.other).raft.membership.foundation, 0);
+        revert_and_fork(&group, seed);
+        assert_int_equal(status_of(&group, FIRST).raft.membership.foundation, 0);
+        for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+            harness_connect(harness, slot, true);
+        }
+        assert_stays_down(&group);
+        assert_others_serve(&group);
+        end_group(&group);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -173,6 +206,7 @@ int main(void)
         cmocka_unit_test(test_commit_of_a_former_only_voter_blocks_no_election),
         cmocka_unit_test(test_shrunk_group_serves_beside_its_removed_members),
         cmocka_unit_test(test_former_only_voter_does_not_stop_the_current_one),
+        cmocka_unit_test(test_image_without_an_instance_id_stops),
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);
