@@ -1,6 +1,7 @@
 /* See server_access.h. */
 #include "server/server_access.h"
 
+#include "base/codec.h"
 #include "base/threads/ticker.h"
 #include "server/auth/rules_exchange.h"
 #include <string.h>
@@ -39,12 +40,26 @@ static void stream_opening(void *context, uint64_t peer, struct buf *vouchers)
     vouchers_present(auth_vouchers(access->server->auth), peer, vouchers);
 }
 
-static void save(struct auth *auth, const struct raft_membership *membership)
+static void save(struct server *server, const struct raft_status *status)
 {
-    auth_save(auth);
-    vouchers_save(auth_vouchers(auth),
-                  (struct vouchers_membership){membership->position.index, membership->count,
-                                               raft_membership_voter_count(membership)});
+    const struct raft_membership *membership = &status->membership;
+    const struct raft_member *self = raft_membership_find(membership, status->id);
+    struct buf secret = {0};
+    put_u64(&secret, membership->foundation);
+    put_u64(&secret, self != NULL ? self->incarnation : 0);
+    /* While a new disk catches up, the membership may name the old one. It does not vote then. */
+    bool has_secret = status->votes && rpc_copy_tls_key(server->rpc, &secret);
+    const struct vouchers_membership summary = {
+        .index = membership->position.index,
+        .member_count = membership->count,
+        .voter_count = raft_membership_voter_count(membership),
+        .is_committed = status->commit >= membership->position.index,
+        .secret = has_secret ? buf_view(&secret) : BYTES_EMPTY,
+    };
+    auth_save(server->auth);
+    vouchers_save(auth_vouchers(server->auth), summary);
+    explicit_bzero(secret.data, secret.size);
+    buf_deinit(&secret);
 }
 
 /* The membership replaces --peers, which may name hosts that have left. The exception is a group that
@@ -81,7 +96,7 @@ static void maintain(void *context)
         update_servers(access, &status.raft.membership);
     }
     access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
-    save(server->auth, &status.raft.membership);
+    save(server, &status.raft);
 }
 
 static void prepare(struct access *access)
@@ -97,7 +112,7 @@ static void prepare(struct access *access)
     if (access->initial.count > 0 && access->initial.level < NODE_LEVEL_V0_3) {
         auth_confirm(server->auth, AUTH_OLD_RELEASE);
     }
-    save(server->auth, &access->initial);
+    save(server, &status.raft);
     if (status.raft.commit > 0) { /* it has restarted, and its peers need this long to reconnect */
         uint64_t wait_ns = server->node.sole_voter_wait_ticks * server->node.tick_ns;
         auth_defer_denials(server->auth, clock_now_ns(clock_system()) + wait_ns);

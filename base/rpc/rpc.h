@@ -69,6 +69,8 @@ int rpc_create(const struct rpc_options *options, struct rpc **out) MUST_USE; /*
 void rpc_destroy(struct rpc *rpc);
 /* Has `tls_files` read now, if there are any, and does not wait for it. Any thread. */
 void rpc_reload_tls(struct rpc *rpc);
+/* Appends the private key in use, as PEM. Returns false without TLS. Any thread. */
+bool rpc_copy_tls_key(struct rpc *rpc, struct buf *out);
 
 /* Turns. A queue's thread takes what has arrived, with a callback for each, then calls `turn_end`
  * under no lock, and only then sleeps. So whoever collects work in callbacks does it there, on

@@ -9,7 +9,7 @@
  *   70  stamp: u8 confirmed, u8 provisional, u8 enabled, varint version, u64 foundation,
  *       varint inherited_version, u64 hash of the secret
  *   71  rules: roles_encode's bytes
- *   72  the sender's voucher (vouchers.h)
+ *   72  the sender's vouchers (vouchers.h)
  *
  * One thread at a time. Nothing here blocks. */
 #ifndef AUTH_RULES_EXCHANGE_H

@@ -7,14 +7,20 @@
 #include "base/rng.h"
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
+#include <openssl/sha.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
 static const char FILE_NAME[] = "vouchers";
 #define SAVE_RETRY_NS (5 * NS_PER_S)
-enum { KEY_BYTES = 32, HELD_MAX = 32, FILE_BYTES_MAX = 4096 };
+enum { KEY_BYTES = SHA256_DIGEST_LENGTH, HELD_MAX = 64, FILE_BYTES_MAX = 4096 };
 enum { GENERATION_AT = 8, SIGNATURE_AT = 16, VOUCHER_BYTES = 32 };
+
+struct signing_key {
+    uint8_t secret[KEY_BYTES];
+    uint64_t id;
+};
 
 struct held_voucher {
     uint64_t peer_id;
@@ -25,13 +31,16 @@ struct vouchers {
     const struct vfs *vfs;
     const char *dir;
     const struct clock *clock;
-    uint8_t key[KEY_BYTES];
-    uint64_t key_id;
-    uint64_t members_index; /* this and the next belong to vouchers_save */
-    uint64_t retry_ns;
+    struct signing_key key;
+    uint64_t retry_ns; /* belongs to vouchers_save */
 
     pthread_mutex_t mutex; /* guards the rest */
     uint8_t own[VOUCHER_BYTES];
+    uint8_t derived[VOUCHER_BYTES];
+    struct signing_key derived_key; /* ID 0: none */
+    /* Of the newest membership with other members, or else of the one that the file began with. A
+     * reverted replica that changes its membership alone thus does not overtake its vouchers. */
+    uint64_t members_index;
     bool has_one_voter;
     bool is_saved;
     size_t held_count;
@@ -43,22 +52,35 @@ static uint64_t generation_of(const uint8_t *voucher)
     return load_u64(voucher + GENERATION_AT);
 }
 
-static void sign(const struct vouchers *vouchers, uint64_t generation, uint8_t out[VOUCHER_BYTES])
+static void sign(const struct signing_key *key, uint64_t generation, uint8_t out[VOUCHER_BYTES])
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
-    store_u64(out, vouchers->key_id);
+    store_u64(out, key->id);
     store_u64(out + GENERATION_AT, generation);
     const uint8_t *signature =
-        HMAC(EVP_sha256(), vouchers->key, KEY_BYTES, out, SIGNATURE_AT, hash, NULL);
+        HMAC(EVP_sha256(), key->secret, KEY_BYTES, out, SIGNATURE_AT, hash, NULL);
     ASSERT(signature != NULL);
     memcpy(out + SIGNATURE_AT, signature, VOUCHER_BYTES - SIGNATURE_AT);
+}
+
+static struct signing_key derive_key(struct bytes secret)
+{
+    struct signing_key key = {0};
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    if (secret.size > 0) {
+        bool is_hashed = SHA256(secret.data, secret.size, key.secret) != NULL &&
+                         SHA256(key.secret, KEY_BYTES, hash) != NULL;
+        ASSERT(is_hashed);
+        key.id = load_u64(hash);
+    }
+    return key;
 }
 
 static void encode(const struct vouchers *vouchers, uint64_t generation, uint64_t members_index,
                    struct buf *out)
 {
-    buf_append(out, vouchers->key, KEY_BYTES);
-    put_u64(out, vouchers->key_id);
+    buf_append(out, vouchers->key.secret, KEY_BYTES);
+    put_u64(out, vouchers->key.id);
     put_u64(out, generation);
     put_u64(out, members_index);
     for (size_t i = 0; i < vouchers->held_count; i++) {
@@ -76,9 +98,9 @@ static bool decode(struct bytes file, struct vouchers *out)
         return false;
     }
     struct reader reader = reader_of(bytes_of(file.data + KEY_BYTES, size - KEY_BYTES));
-    memcpy(out->key, file.data, KEY_BYTES);
-    out->key_id = get_u64(&reader);
-    sign(out, get_u64(&reader), out->own);
+    memcpy(out->key.secret, file.data, KEY_BYTES);
+    out->key.id = get_u64(&reader);
+    sign(&out->key, get_u64(&reader), out->own);
     out->members_index = get_u64(&reader);
     while (!reader.failed && reader_left(&reader) > 0) {
         uint64_t peer_id = get_u64(&reader);
@@ -99,11 +121,11 @@ struct vouchers *vouchers_load(const struct vfs *vfs, const char *dir, const str
                          decode(buf_view(&file), vouchers);
     buf_deinit(&file);
     if (!vouchers->is_saved) {
-        int drawn = RAND_bytes(vouchers->key, KEY_BYTES);
+        int drawn = RAND_bytes(vouchers->key.secret, KEY_BYTES);
         ASSERT(drawn == 1);
-        vouchers->key_id = rng_seed_from_system();
+        vouchers->key.id = rng_seed_from_system();
         vouchers->members_index = 0;
-        sign(vouchers, 0, vouchers->own);
+        sign(&vouchers->key, 0, vouchers->own);
     }
     return vouchers;
 }
@@ -126,13 +148,23 @@ int vouchers_remove_file(const struct vfs *vfs, const char *dir)
 
 void vouchers_save(struct vouchers *vouchers, struct vouchers_membership membership)
 {
-    uint64_t index = membership.member_count > 1 ? membership.index : vouchers->members_index;
-    bool is_new = index != vouchers->members_index;
     uint64_t now_ns = clock_now_ns(vouchers->clock);
     struct buf file = {0};
     pthread_mutex_lock(&vouchers->mutex);
+    bool is_new = membership.index > vouchers->members_index && membership.member_count > 1;
+    if (vouchers->members_index == 0 && membership.member_count == 1) {
+        vouchers->members_index = membership.index;
+        vouchers->is_saved = false;
+    }
+    uint64_t index = is_new ? membership.index : vouchers->members_index;
     uint64_t generation = generation_of(vouchers->own) + is_new;
     vouchers->has_one_voter = membership.voter_count == 1;
+    vouchers->derived_key =
+        derive_key(vouchers->members_index > 0 ? membership.secret : BYTES_EMPTY);
+    if (vouchers->derived_key.id != 0 && membership.is_committed &&
+        membership.index <= vouchers->members_index) {
+        sign(&vouchers->derived_key, membership.index, vouchers->derived);
+    }
     if ((is_new || !vouchers->is_saved) && now_ns >= vouchers->retry_ns) {
         encode(vouchers, generation, index, &file);
         vouchers->is_saved = true;
@@ -147,7 +179,7 @@ void vouchers_save(struct vouchers *vouchers, struct vouchers_membership members
     pthread_mutex_lock(&vouchers->mutex);
     if (error == 0) {
         vouchers->members_index = index;
-        sign(vouchers, generation, vouchers->own);
+        sign(&vouchers->key, generation, vouchers->own);
     } else { /* the vfs has logged it */
         vouchers->is_saved = false;
         vouchers->retry_ns = now_ns + SAVE_RETRY_NS;
@@ -160,6 +192,9 @@ void vouchers_issue(struct vouchers *vouchers, struct buf *out)
     pthread_mutex_lock(&vouchers->mutex);
     if (generation_of(vouchers->own) > 0) {
         buf_append(out, vouchers->own, VOUCHER_BYTES);
+    }
+    if (generation_of(vouchers->derived) > 0) {
+        buf_append(out, vouchers->derived, VOUCHER_BYTES);
     }
     pthread_mutex_unlock(&vouchers->mutex);
 }
@@ -180,16 +215,20 @@ static struct held_voucher *find_held(struct vouchers *vouchers, uint64_t peer_i
     return &held[vouchers->held_count++];
 }
 
-void vouchers_keep(struct vouchers *vouchers, uint64_t peer_id, struct bytes voucher)
+void vouchers_keep(struct vouchers *vouchers, uint64_t peer_id, struct bytes issued)
 {
-    if (voucher.size != VOUCHER_BYTES || generation_of(voucher.data) == 0) {
+    if (issued.size != VOUCHER_BYTES && issued.size != 2 * VOUCHER_BYTES) {
         return;
     }
     pthread_mutex_lock(&vouchers->mutex);
-    struct held_voucher *held = find_held(vouchers, peer_id, load_u64(voucher.data));
-    if (generation_of(voucher.data) > generation_of(held->bytes)) {
-        memcpy(held->bytes, voucher.data, VOUCHER_BYTES);
-        vouchers->is_saved = false;
+    for (size_t at = 0; at < issued.size && generation_of(issued.data + at) > 0;
+         at += VOUCHER_BYTES) {
+        const uint8_t *voucher = issued.data + at;
+        struct held_voucher *held = find_held(vouchers, peer_id, load_u64(voucher));
+        if (generation_of(voucher) > generation_of(held->bytes)) {
+            memcpy(held->bytes, voucher, VOUCHER_BYTES);
+            vouchers->is_saved = false;
+        }
     }
     pthread_mutex_unlock(&vouchers->mutex);
 }
@@ -205,21 +244,28 @@ void vouchers_present(struct vouchers *vouchers, uint64_t peer_id, struct buf *o
     pthread_mutex_unlock(&vouchers->mutex);
 }
 
-bool vouchers_prove_revert(struct vouchers *vouchers, struct bytes presented)
+static bool has_later_voucher(struct bytes presented, const struct signing_key *key,
+                              uint64_t generation)
 {
-    pthread_mutex_lock(&vouchers->mutex);
-    bool has_one_voter = vouchers->has_one_voter;
-    uint64_t generation = generation_of(vouchers->own);
-    pthread_mutex_unlock(&vouchers->mutex);
-    for (size_t at = 0; has_one_voter && at + VOUCHER_BYTES <= presented.size;
-         at += VOUCHER_BYTES) {
+    for (size_t at = 0; at + VOUCHER_BYTES <= presented.size; at += VOUCHER_BYTES) {
         const uint8_t *voucher = presented.data + at;
-        if (load_u64(voucher) == vouchers->key_id) {
+        if (load_u64(voucher) == key->id) {
             uint8_t expected[VOUCHER_BYTES];
-            sign(vouchers, generation_of(voucher), expected);
+            sign(key, generation_of(voucher), expected);
             return generation_of(voucher) > generation &&
                    CRYPTO_memcmp(voucher, expected, VOUCHER_BYTES) == 0;
         }
     }
     return false;
+}
+
+bool vouchers_prove_revert(struct vouchers *vouchers, struct bytes presented)
+{
+    pthread_mutex_lock(&vouchers->mutex);
+    bool proves = vouchers->has_one_voter &&
+                  (has_later_voucher(presented, &vouchers->key, generation_of(vouchers->own)) ||
+                   (vouchers->derived_key.id != 0 &&
+                    has_later_voucher(presented, &vouchers->derived_key, vouchers->members_index)));
+    pthread_mutex_unlock(&vouchers->mutex);
+    return proves;
 }

@@ -9,6 +9,10 @@
  * it is sent. So only a reverted replica can meet a voucher that is ahead of its own generation, and
  * no other voucher grants anything.
  *
+ * A snapshot from before 0.4.0 lacks that key. So a voter issues a second voucher, which needs no file.
+ * Its key is derived from the current TLS private key, and its generation is the index of a committed
+ * membership. It cannot replace the first, because the TLS key may change before the group grows.
+ *
  *   voucher          u64 key ID, u64 generation, HMAC-SHA-256 of both (the first 16 bytes)
  *   file `vouchers`  key, u64 key ID, u64 generation, u64 index of that membership,
  *                    { u64 peer ID, voucher }..., u32 CRC-32C
@@ -32,15 +36,19 @@ int vouchers_remove_file(const struct vfs *vfs, const char *dir) MUST_USE;
 struct vouchers_membership {
     uint64_t index; /* of its log entry */
     uint32_t member_count, voter_count;
+    bool is_committed;
+    /* What the second key is derived from; empty: there is none. It must differ for each disk, and
+     * change in a forced recovery. */
+    struct bytes secret;
 };
 /* Stores what has changed. Call it before the replica starts, and then regularly from one thread. */
 void vouchers_save(struct vouchers *vouchers, struct vouchers_membership membership);
 
-/* Appends this replica's voucher, if it has one yet. */
+/* Appends this replica's vouchers, if it has any yet. */
 void vouchers_issue(struct vouchers *vouchers, struct buf *out);
-/* Keeps a peer's voucher, unless it is malformed or a newer one with that key is known. */
-void vouchers_keep(struct vouchers *vouchers, uint64_t peer_id, struct bytes voucher);
-/* Appends the vouchers of a peer, one for each disk that it has had. */
+/* Keeps a peer's vouchers, except malformed ones and those whose key has signed a newer one. */
+void vouchers_keep(struct vouchers *vouchers, uint64_t peer_id, struct bytes issued);
+/* Appends the vouchers of a peer, one for each key that it has had. */
 void vouchers_present(struct vouchers *vouchers, uint64_t peer_id, struct buf *out);
 /* Whether this replica's group has one voter, and `presented` has a voucher of a later generation. */
 bool vouchers_prove_revert(struct vouchers *vouchers, struct bytes presented);

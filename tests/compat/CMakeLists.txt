@@ -22,8 +22,10 @@ skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_librar
 skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedNode integration COMMAND ${here}/released_node_test.sh ${bin} ${PROJECT_SOURCE_DIR})
-skv_test(nodes.UpgradeAndRollBack integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
-    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build})
+foreach(name UpgradeAndRollBack RevertToOldRelease)
+    skv_test(nodes.${name} integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
+        COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_${name})
+endforeach()
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1
     SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis PROPERTIES FIXTURES_REQUIRED v0_3
     COMMAND ${PYTHON3} ${here}/../integration/redis/recovery/upgrade_from_0_3.py)

@@ -253,6 +253,18 @@ void rpc_reload_tls(struct rpc *rpc)
     }
 }
 
+bool rpc_copy_tls_key(struct rpc *rpc, struct buf *out)
+{
+    struct rpc__tls *tls = rpc->tls;
+    if (tls == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&tls->lock);
+    buf_append(out, tls->watch.accepted.key.data, tls->watch.accepted.key.size);
+    pthread_mutex_unlock(&tls->lock);
+    return true;
+}
+
 static void thread_begin(struct rpc__tls *tls, const struct rpc_tls_files *files, uint64_t look_ns)
 {
     tls->ca_file = mem_strdup(files->ca);

@@ -289,12 +289,13 @@ class NodeFaults:
                       f"{machine} notices and repairs its loss")
             self.settle()
 
-    def revert_to_alone(self, _rng: random.Random) -> None:
+    def revert_to_alone(self, rng: random.Random) -> None:
         """The first machine starts from an image of the time when it was the only one. Clients know its address."""
         machine, image, self.cluster.lone_image = self.cluster.machines[0], self.cluster.lone_image, None
         if image is None:  # once per round, because later faults move the machine's replicas away
             return
         groups = [int(path.name.split("-")[0]) for path in image.stored()]
+        (rng.choice(image.stored()) / "vouchers").unlink()  # as on a disk from before 0.4.0
         with self.round.injecting("revert-to-alone", str(machine)):
             self.cluster.revert(machine, image)
             self.wait(lambda: all(self.cluster.group_events[group, "replica.split"] for group in groups),

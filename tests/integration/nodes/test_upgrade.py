@@ -1,6 +1,7 @@
-"""A rolling upgrade of nodes from release 0.3.0 (10f6be6), under load. SHARDKV_OLD_BIN_DIR has that release's programs."""
+"""Upgrades of nodes from release 0.3.0 (10f6be6). SHARDKV_OLD_BIN_DIR has that release's programs."""
 import json
 import os
+import shutil
 from pathlib import Path
 
 from fixture import NodesTest, main
@@ -11,9 +12,9 @@ OLD_LEVEL = 10
 
 
 class Upgrade(NodesTest):
-    def start(self, cluster, number, bin_dir):
+    def start(self, cluster, number, bin_dir, *flags):
         current, cluster.bin = cluster.bin, bin_dir
-        cluster[number].start()
+        cluster[number].start(*flags)
         cluster.bin = current
 
     def roll(self, cluster, numbers, bin_dir):
@@ -56,6 +57,33 @@ class Upgrade(NodesTest):
                 self.assertEqual(state, "done")
                 self.assertGreater(level, OLD_LEVEL)
             self.assert_rows(cluster)
+
+    def test_RevertToOldRelease(self):
+        """The snapshot is of the only node, and has no `vouchers` file."""
+        with self.cluster() as cluster:
+            first, snapshot = cluster[1], cluster.work / "snapshot"
+            flags = (f"--join={first.host}", f"--token={cluster.token}")
+            self.start(cluster, 1, OLD, *flags)
+            cluster.ctl("init", *flags, "--shards=4")
+            cluster.settle(1)
+            self.assertEqual(first.stop(), 0)
+            shutil.copytree(first.data, snapshot)
+            first.start()
+            cluster.settle(1)
+            cluster.ctl("upgrade", "finish")
+            for number in (2, 3):
+                cluster[number].start(*flags)
+            self.assert_placed(cluster, copies=3, up=3)
+            self.put_rows(cluster)
+            first.destroy()
+            snapshot.rename(first.data)
+            first.start()
+            for group in (0, 1):
+                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
+            others = f"{cluster[2].address},{cluster[3].address}"
+            (cluster.profile / "controllers").write_text(others)
+            wait_for(lambda: "has diverged" in cluster.run("status").stdout, "status names the reverted machine")
+            self.assert_rows(cluster, others)
 
 
 if __name__ == "__main__":

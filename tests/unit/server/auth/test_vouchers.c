@@ -11,20 +11,25 @@ enum { ISSUER = 1 };
 static char issuer_dir[64], peer_dir[64], path[VFS_PATH_BYTES_MAX];
 static struct auth *issuer;
 static struct vouchers *peer;
+static const char *secret;
+static bool is_committed;
 static struct buf snapshot; /* of the issuer's file, while it was alone */
 
 static void set_members(uint64_t index, uint32_t count)
 {
     struct buf voucher = {0};
-    vouchers_save(auth_vouchers(issuer), (struct vouchers_membership){index, count, count});
+    const struct vouchers_membership membership = {index, count, count, is_committed,
+                                                   bytes_of_string(secret)};
+    vouchers_save(auth_vouchers(issuer), membership);
+    vouchers_save(auth_vouchers(issuer), membership); /* signs the index that is now stored */
     vouchers_issue(auth_vouchers(issuer), &voucher);
     vouchers_keep(peer, ISSUER, buf_view(&voucher));
-    vouchers_save(peer, (struct vouchers_membership){index, count, count});
+    vouchers_save(peer, membership);
     buf_deinit(&voucher);
 }
 
 /* Restarts both, with the issuer as the only member. */
-static void restart(void)
+static void restart_at(uint64_t index)
 {
     const struct auth_options options = {.vfs = vfs_system(), .dir = issuer_dir};
     char why[256];
@@ -36,7 +41,12 @@ static void restart(void)
     auth_take_roles(issuer, buf_view(&roles));
     buf_deinit(&roles);
     peer = vouchers_load(vfs_system(), peer_dir, clock_system());
-    set_members(1, 1);
+    set_members(index, 1);
+}
+
+static void restart(void)
+{
+    restart_at(1);
 }
 
 static void take_snapshot(void)
@@ -85,6 +95,8 @@ static int set_up(void **state)
     assert_int_equal(vfs_path(path, issuer_dir, "vouchers"), 0);
     issuer = NULL;
     peer = NULL;
+    secret = "";
+    is_committed = true;
     restart();
     take_snapshot();
     set_members(10, 2);
@@ -174,6 +186,59 @@ static void test_unsaved_generation_is_not_issued(void **state)
     assert_int_equal(connect_as_peer(), ERR_DENIED);
 }
 
+static void grow_and_lose_the_file(void)
+{
+    secret = "TLS key";
+    set_members(20, 3);
+    assert_int_equal(vouchers_remove_file(vfs_system(), issuer_dir), 0);
+    restart();
+}
+
+static void test_snapshot_without_the_file_accepts_later_peers(void **state)
+{
+    (void)state;
+    grow_and_lose_the_file();
+    assert_int_equal(connect_as_peer(), 0);
+    assert_int_equal(call(METHOD_SHARD_MOVE_READ, SIZE_MAX), ERR_DENIED);
+    for (size_t offset = 32; offset < 64; offset++) {
+        assert_int_equal(call(METHOD_PEER_MESSAGES, offset), ERR_DENIED);
+    }
+    restart_at(30); /* it has raised its feature level alone */
+    assert_int_equal(connect_as_peer(), 0);
+}
+
+static void test_intact_log_admits_no_removed_peer(void **state)
+{
+    (void)state;
+    secret = "TLS key";
+    set_members(20, 2);
+    set_members(30, 1);
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+    assert_int_equal(vouchers_remove_file(vfs_system(), issuer_dir), 0);
+    restart_at(30);
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+}
+
+static void test_replaced_secret_grants_nothing(void **state)
+{
+    (void)state;
+    grow_and_lose_the_file();
+    secret = "";
+    set_members(1, 1);
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+    secret = "another TLS key";
+    set_members(1, 1);
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+}
+
+static void test_uncommitted_membership_proves_no_revert(void **state)
+{
+    (void)state;
+    is_committed = false;
+    grow_and_lose_the_file();
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -186,6 +251,10 @@ int main(void)
         TEST(test_voucher_of_a_reverted_replica_replaces_no_newer_one),
         TEST(test_corrupt_file_gives_a_new_key_and_peers_keep_both),
         TEST(test_unsaved_generation_is_not_issued),
+        TEST(test_snapshot_without_the_file_accepts_later_peers),
+        TEST(test_intact_log_admits_no_removed_peer),
+        TEST(test_replaced_secret_grants_nothing),
+        TEST(test_uncommitted_membership_proves_no_revert),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
