@@ -37,11 +37,13 @@ skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUI
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/../integration/shardctl/counters_test.sh ${bin} ${v0_2}/bin)
-foreach(name Secure Plaintext)
-    skv_test(nodes.Adoption${name} integration TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin
+function(adoption_test name tier)
+    skv_test(nodes.Adoption${name} ${tier} TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin
         LABELS normal-priority PROPERTIES FIXTURES_REQUIRED v0_2
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_adoption.py ${build} Adoption.test_${name})
-endforeach()
+endfunction()
+adoption_test(Secure integration)
+adoption_test(Plaintext full)
 
 if(SHARDKV_OTHER_BIN_DIR)  # programs of this version that were built with other libraries
     skv_test(cluster.RocksDbVersions full TIMEOUT 600 COMMAND ${here}/rocksdb_versions_test.sh ${bin} ${SHARDKV_OTHER_BIN_DIR})

@@ -37,7 +37,8 @@ set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
 skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 FULL MoneyStaysTheSame)
 skv_suite(requests SOURCES cluster/requests_suite.c TIMEOUT 400 INTEGRATION ExactlyOnce)
-skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm ClusterOnIPv6)
+skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm
+    FULL ClusterOnIPv6)
 skv_suite(disks SOURCES cluster/disks_suite.c
     INTEGRATION CopyIsRefused RevertedReplicaCatchesUp FormerOnlyVoterStops MovedReplicaCompletesAQuorum)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
@@ -47,7 +48,7 @@ skv_suite(scan SOURCES cluster/scan_suite.c USES backup-formats TIMEOUT 420 INTE
 skv_suite(watch SOURCES cluster/watch_suite.c TIMEOUT 420 FULL EachChangeOnce)
 skv_suite(operations SOURCES cluster/operations_suite.c INTEGRATION EveryOperationThroughEveryDoor KeysExpireForEverybody)
 skv_suite(scenario SOURCES cluster/scenario_suite.c USES test-shim
-    INTEGRATION InflatedTerm OwnSync ReadsWaitForReplay OtherDisks TornTail DroppedStaysDropped)
+    INTEGRATION InflatedTerm OwnSync ReadsWaitForReplay OtherDisks TornTail FULL DroppedStaysDropped)
 
 skv_test_program(auth_probe SOURCES cluster/auth_probe.c USES cluster-policy base-rpc)
 skv_test(cluster.Rights integration COMMAND ${here}/cluster/auth_test.sh ${bin} $<TARGET_FILE:auth_probe>)
@@ -92,9 +93,10 @@ foreach(case TenMillionKeys LargeValues)
     skv_test(memory.${case} full TIMEOUT 1800 COMMAND ${memory} ${case})
 endforeach()
 set(supervised ${PYTHON3} ${here}/cluster/supervised_test.py ${bin})
-foreach(case Memory Terminal LostData MovedSoleVoter)
+foreach(case Terminal LostData MovedSoleVoter)
     skv_test(supervised.${case} integration TIMEOUT 600 COMMAND ${supervised} ${case})
 endforeach()
+skv_test(supervised.Memory full TIMEOUT 600 COMMAND ${supervised} Memory)
 skv_test(supervised.PacedLearner full TIMEOUT 900 COMMAND ${supervised} PacedLearner)
 skv_test(cluster.EncryptedDisk full COMMAND ${here}/cluster/encrypted_test.sh ${bin})
 skv_test(cluster.NamesThatMove full COMMAND ${here}/cluster/names_test.sh ${bin})
@@ -108,14 +110,14 @@ function(nodes_tests tier file class)
             COMMAND ${PYTHON3} ${here}/nodes/${file} ${build} ${class}.test_${name})
     endforeach()
 endfunction()
-nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ClientOutlivesItsAddresses
-    ReplicationFactorAndZones DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics OwnTiming
-    MemoryCloneIsRefused)
-nodes_tests(integration test_repair.py Repair DeadMachineReturns FailoverInEachStep ReplacedDisks MassFailureWaits
+nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ReplicationFactorAndZones
+    DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics OwnTiming MemoryCloneIsRefused)
+nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks MassFailureWaits
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
-nodes_tests(full test_lifecycle.py Lifecycle ManyShards)
+nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
+nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
 # ---- The status page
@@ -175,7 +177,10 @@ skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh $
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
 skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
-skv_test(cluster.PointInTimeExact integration NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${build})
+set(exact_restore NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${build})
+skv_test(cluster.PointInTimeExact full ${exact_restore})
+skv_test(cluster.PointInTimeExactSample integration ${exact_restore} ExactRestore.test_journal_is_cut_in_causal_order
+    ExactRestore.test_ttls_pause_during_an_outage ExactRestore.test_backup_under_load_is_a_prefix)
 skv_test(cluster.RestorePoint integration COMMAND ${here}/backup/restore_point_test.sh ${bin})
 skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_test.sh ${bin})
 skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${build})
@@ -250,7 +255,8 @@ mapreduce_tests(integration test_jobs.py More Programs RowsOfAnyBytes WorkerWher
     TwoJobsOnePlace Refusals)
 mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners RowsWhileShardsMove
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
-mapreduce_tests(integration test_inputs.py Inputs EncodedFiles ProgramsThatCannotStart InternalKeys)
+mapreduce_tests(integration test_inputs.py Inputs EncodedFiles InternalKeys)
+mapreduce_tests(full test_inputs.py Inputs ProgramsThatCannotStart)
 mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)

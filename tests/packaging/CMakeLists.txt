@@ -5,6 +5,8 @@ skv_test(test_install integration COMMAND ${here}/install/test_install.sh ${SHAR
 skv_test(deploy.scripts integration COMMAND ${here}/docker/scripts_test.sh ${PROJECT_SOURCE_DIR})
 skv_test(deploy.certs integration COMMAND ${here}/docker/certs_test.sh ${bin})
 skv_test(deploy.quickstart integration TIMEOUT 600 COMMAND ${here}/quickstart_test.sh ${PROJECT_SOURCE_DIR} ${build})
+skv_test(deploy.quickstart_interrupted full TIMEOUT 600 ENV REPEAT_DEMO=1
+    COMMAND ${here}/quickstart_test.sh ${PROJECT_SOURCE_DIR} ${build})
 skv_test(cmake.Versions integration COMMAND ${here}/install/test_versions.sh ${PROJECT_SOURCE_DIR})
 skv_test(test_subproject full TIMEOUT 600
     COMMAND ${here}/install/test_subproject.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER} ${CMAKE_C_COMPILER_LAUNCHER})

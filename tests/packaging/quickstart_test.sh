@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# deploy/quickstart.sh at its default addresses, in a network of its own: the demo, a restart, an interrupted demo, and a
-# directory with explicit groups.
+# deploy/quickstart.sh at its default addresses, in a network of its own: the demo, a restart, and a directory with
+# explicit groups. With REPEAT_DEMO=1, also an interrupted demo.
 #
 #   quickstart_test.sh SOURCE_DIR BUILD_DIR
 set -euo pipefail
@@ -57,10 +57,12 @@ kill $redis
 wait $redis
 [ "$(shardctl --controllers "$documented" get greeting)" = hello ]
 
-echo "== an interrupted demo starts over"
-rm "$dir/toured"
-run start
-said "applied once"
+if [ "${REPEAT_DEMO:-}" = 1 ]; then
+    echo "== an interrupted demo starts over"
+    rm "$dir/toured"
+    run start
+    said "applied once"
+fi
 run clean
 nothing_listens
 [ ! -e "$dir" ]

@@ -1,7 +1,7 @@
 # The directories mirror the sources. Each test_*.c is a cmocka program and a test of the default tier, unless a list below names it.
 
 # In the integration tier, because they depend on real time or on the scheduler, or wait long for the disk.
-set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health test_store_damage
+set(integration test_node test_node_members test_node_resumed test_scenarios_store test_client_scan test_ctl_health
     test_store_disk_errors test_log_stderr test_large_txn)
 # Single cases that depend on real time or need root. They form the test <program>.integration of the integration tier.
 set(test_rpc_room_integration
@@ -42,6 +42,8 @@ set(test_rpc_accept_integration
 # Searches over many seeds or offsets, which take too long for the default tier.
 set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_write_buffer_tables test_backup_points
     test_router_random test_replica_random)
+# Searches that take too long for CI, which runs a sample.
+set(full test_store_damage)
 # A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
@@ -66,6 +68,8 @@ function(unit_tests directory)
             set(tier integration)
         elseif(name IN_LIST long)
             set(tier long)
+        elseif(name IN_LIST full)
+            set(tier full)
         endif()
         file(STRINGS ${source} threaded REGEX "${creates_threads}" LIMIT_COUNT 1)
         if(threaded)
@@ -151,6 +155,8 @@ target_link_options(test_redis_login PRIVATE
 target_link_options(test_agent_state PRIVATE -Wl,--wrap=vfs_system)
 target_link_libraries(test_controller_plan PRIVATE test-service-host)
 add_dependencies(test-ctl-run shardctl-bin)
+
+skv_test(test_store_damage.sample integration ENV "SHARDKV_TESTS=!*_any_bit_* !*_list_of_tables_*" COMMAND test_store_damage)
 
 skv_test_program(rpc_torture SOURCES base/rpc/torture*.c USES test-rpc-world test-unit)
 skv_test(rpc_torture integration THREADED COMMAND rpc_torture --seconds 20)

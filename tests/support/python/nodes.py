@@ -23,10 +23,11 @@ T = TypeVar("T")
 
 def wait_for(condition: Callable[[], T], what: str, seconds: float = 90) -> T:
     """Returns the first true result. The limit only ends a test that hangs."""
-    end = time.monotonic() + seconds
+    began = time.monotonic()
     while not (result := condition()):
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
-        time.sleep(0.05)
+        waited = time.monotonic() - began
+        assert waited < seconds, f"not within {seconds} s: {what}"
+        time.sleep(min(0.05 + waited / 20, 0.25))  # most conditions start shardctl, which competes with the servers
     return result
 
 
