@@ -185,11 +185,12 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     await_policies(cluster)
     if round_.gateways is not None and not arguments.old:
         round_.gateways.start()
-    loop = Workload.loop if not arguments.quick else quick_nodes.loop if arguments.nodes else quick.loop
+    loop = quick.loop if arguments.quick else Workload.loop
     round_.note("the workloads start", show=True)
     threads = [start_thread(round_, workload.name, loop, workload, thread)
                for workload in running for thread in range(workload.threads)]
     if arguments.quick and arguments.nodes:
+        round_.resting.set()  # otherwise the workloads saturate sanitized servers, and every phase takes minutes
         machines.settle()
         quick_nodes.QuickNodeSchedule(round_, running, machines).run()
     elif arguments.quick:

@@ -30,6 +30,7 @@ HANG_S = 300
 SINGLE_STEP = (Backups, PointInTime, Exports, Jobs, TenantJobs)
 WRITERS = (Registers, Appends, Bank, Ttls, Watches)
 STEPS_PER_PHASE = 10  # of each of the WRITERS
+REST = 10  # the pause of a resting workload, in lengths of its last step
 
 
 def prepare(round_: Round) -> None:
@@ -40,8 +41,8 @@ def prepare(round_: Round) -> None:
     round_.cluster.join(round_.cluster.start_group(buffer_mib=1))
 
 
-def loop(workload: Workload, thread: int, rest: float = 0) -> None:
-    """Once it has made all of its checks, a workload other than the WRITERS pauses for `rest` times the length of a step."""
+def loop(workload: Workload, thread: int) -> None:
+    """While the round is resting, a workload that has made all of its checks slows down, except for the WRITERS."""
     round_, single_step = workload.round, isinstance(workload, SINGLE_STEP)
     rng = round_.random(f"{workload.name} {thread}")
     if single_step:
@@ -50,8 +51,8 @@ def loop(workload: Workload, thread: int, rest: float = 0) -> None:
         began = now()
         if workload.attempt(rng, thread) and single_step:
             return
-        if rest and workload.is_covered() and not isinstance(workload, WRITERS):
-            round_.ending.wait(rest * (now() - began))
+        if round_.resting.is_set() and workload.is_covered() and not isinstance(workload, WRITERS):
+            round_.ending.wait(REST * (now() - began))
         round_.ending.wait(rng.uniform(0, 2 * min(2 * workload.pause_s, 1)))
 
 
@@ -70,6 +71,7 @@ class QuickSchedule:
             self.round.faults_began.set()
             self.inject_faults()
         self.await_steps()
+        self.round.resting.set()  # leaves the CPU to the restores and jobs that are still running
         self.await_workloads("has not made all of its checks", Workload, lambda workload: workload.is_covered())
 
     def await_condition(self, pending: Callable[[], str | None]) -> None:

@@ -9,11 +9,6 @@ from workload import Round, Workload
 FAULTS = ["kill", "migration", "gateway-kill", "clone"]
 # With the default timing, sanitized replicas on a busy machine would spend their time on elections.
 SETTINGS = ["heartbeat=250ms", "election-timeout=2s"]
-REST = 10  # without it, the workloads saturate sanitized servers, and every phase takes minutes
-
-
-def loop(workload: Workload, thread: int) -> None:
-    quick.loop(workload, thread, REST)
 
 
 class QuickNodeSchedule(quick.QuickSchedule):

@@ -108,6 +108,7 @@ class Round:
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
         self.faults_began = threading.Event()
+        self.resting = threading.Event()  # see quick.loop
         self.ending = threading.Event()  # the faults are over
         self.group_left_at = 0.0  # infinite while a group is leaving
         self.lull = False  # workloads must leave the cluster alone

@@ -150,8 +150,9 @@ class SlowBackups(Backups):
     name = "slow-backups"
 
     def take(self, rng: random.Random) -> Result:
+        rate = rng.choice([500, 1000, 2000]) if self.round.timed else 2000  # the quick run waits for this backup
         # A backup starts over only after waiting this long for a group that has left and was shut down.
-        return self.ctl("backup", self.place, "--whole", f"--rate={rng.choice([500, 1000, 2000])}kB/s", "--timeout=20s")
+        return self.ctl("backup", self.place, "--whole", f"--rate={rate}kB/s", "--timeout=20s")
 
 
 class InterruptedBackups(Backups):
