@@ -37,8 +37,8 @@ set_tests_properties(cluster.IdleReplicaIsSmall PROPERTIES RUN_SERIAL ON)
 skv_suite(controllers SOURCES cluster/controllers_suite.c INTEGRATION RebuiltFromTheGroups RestoredFromAFile AMajorityComesBackEmpty)
 skv_suite(across SOURCES cluster/across_suite.c TIMEOUT 400 FULL MoneyStaysTheSame)
 skv_suite(requests SOURCES cluster/requests_suite.c TIMEOUT 400 INTEGRATION ExactlyOnce)
-skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION ReplicasMoveHouse WholeGroupMoves SlipsDoNoHarm
-    FULL ClusterOnIPv6)
+skv_suite(addresses SOURCES cluster/addresses_suite.c INTEGRATION WholeGroupMoves SlipsDoNoHarm
+    FULL ReplicasMoveHouse ClusterOnIPv6)
 skv_suite(disks SOURCES cluster/disks_suite.c
     INTEGRATION CopyIsRefused RevertedReplicaCatchesUp FormerOnlyVoterStops MovedReplicaCompletesAQuorum)
 skv_suite(jobs SOURCES cluster/jobs_suite.c
@@ -77,7 +77,7 @@ endfunction()
 forwarding_tests(integration Identity Streams)
 forwarding_tests(full StaleRules Load Faults)
 skv_test(cluster.ForeignServers integration COMMAND ${here}/cluster/foreign_servers_test.sh ${bin})
-skv_test(cluster.VersionFloor integration COMMAND ${here}/cluster/version_floor_test.sh ${bin})
+skv_test(cluster.VersionFloor full COMMAND ${here}/cluster/version_floor_test.sh ${bin})
 skv_test(cluster.LostRows integration COMMAND ${here}/cluster/lost_rows_test.sh ${bin} $<TARGET_FILE:lose_row>)
 skv_test(cluster.LostDisks integration COMMAND ${here}/cluster/lost_disks_test.sh ${bin})
 set(disk_space ${PYTHON3} ${here}/cluster/disk_space_test.py ${bin} ${build}/lib/libshardkv.so)
@@ -159,7 +159,7 @@ skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh 
 skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
 skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
-skv_test(cluster.Export integration COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
+skv_test(cluster.Export full COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
 # ---- Locks and range deletion
 skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION RenewalAndLoss UnknownOutcomes FULL SurvivesMigrationAndFailover)
@@ -175,7 +175,7 @@ set_tests_properties(lock.RenewalAndLoss lock.Command lock.SlowCommand PROPERTIE
 # ---- Backups
 skv_test(cluster.Backup full TIMEOUT 420 COMMAND ${here}/backup/backup_test.sh ${bin})
 skv_test(cluster.BackupChecks integration COMMAND ${here}/backup/backup_checks_test.sh ${bin})
-skv_test(cluster.PointInTime integration COMMAND ${here}/backup/point_in_time_test.sh ${bin})
+skv_test(cluster.PointInTime full COMMAND ${here}/backup/point_in_time_test.sh ${bin})
 skv_test(cluster.PointInTimeUnfinished integration COMMAND ${here}/backup/point_in_time_unfinished_test.sh ${bin})
 set(exact_restore NO_SANITIZER COMMAND ${PYTHON3} ${here}/backup/test_exact_restore.py ${build})
 skv_test(cluster.PointInTimeExact full ${exact_restore})
@@ -262,9 +262,9 @@ mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
 mapreduce_tests(full test_security.py Security LimitedWorkerWithToken LinkedCredentials)
-mapreduce_tests(integration test_snapshots.py Bank SnapshotsUnderTransfers InterruptedReadersUnpin)
+mapreduce_tests(integration test_snapshots.py Bank InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
-    SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap)
+    SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap SnapshotsUnderTransfers)
 
 add_subdirectory(redis)
 

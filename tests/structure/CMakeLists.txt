@@ -11,7 +11,7 @@ skv_test(structure.parts long NO_SANITIZER COMMAND ${PYTHON3} ${here}/test_parts
 skv_test(structure.sanitizer_reports integration NO_SANITIZER COMMAND ${here}/test_sanitized.sh)
 skv_test(structure.help default NO_SANITIZER COMMAND ${PYTHON3} ${here}/check_help.py ${bin})
 skv_test(structure.cli_reference default NO_SANITIZER COMMAND ${PYTHON3} ${PROJECT_SOURCE_DIR}/docs/generate_cli.py ${bin} --check)
-skv_test(structure.lint integration COMMAND ${PYTHON3} ${here}/test_lint.py)
+skv_test(structure.lint full COMMAND ${PYTHON3} ${here}/test_lint.py)
 # A pattern that matches no case must fail, or a renamed case would silently stop running.
 skv_test(structure.unit_select default ENV "SHARDKV_TESTS=test_session_idle_* no_such_test" PROPERTIES WILL_FAIL ON
     COMMAND test_session)
