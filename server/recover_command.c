@@ -3,18 +3,18 @@
  * special. The file `identity` follows it. */
 #include "server/recover_command.h"
 
-#include "server/auth/rules_file.h"
-#include "server/auth/vouchers.h"
 #include "base/flags/flags.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
-#include "raft/runtime/node.h"
 #include "raft/replica/replica.h"
 #include "raft/replica/storage/attachment.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/log_entry.h"
+#include "raft/runtime/node.h"
 #include "raft/wal/wal.h"
+#include "server/auth/rules_file.h"
+#include "server/auth/vouchers.h"
 #include "server/server_main.h"
 
 #include <fcntl.h>
@@ -98,7 +98,7 @@ static int members_of_one(const struct survivor *survivor, uint64_t foundation,
                           struct raft_membership *out)
 {
     *out = *newest_members(survivor);
-    out->former = out->foundation;
+    out->former = out->foundation != 0 ? out->foundation : foundation;
     out->foundation = foundation;
     out->level = NODE_LEVEL_NEWEST;
     bool found = false;

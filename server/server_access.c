@@ -40,14 +40,15 @@ static void stream_opening(void *context, uint64_t peer, struct buf *vouchers)
     vouchers_present(auth_vouchers(access->server->auth), peer, vouchers);
 }
 
-static void save(struct server *server, const struct raft_status *status)
+static void save(struct server *server, const struct node_status *replica)
 {
+    const struct raft_status *status = &replica->raft;
     const struct raft_membership *membership = &status->membership;
-    const struct raft_member *self = raft_membership_find(membership, status->id);
     struct buf secret = {0};
-    put_u64(&secret, membership->foundation);
-    put_u64(&secret, self != NULL ? self->incarnation : 0);
-    /* While a new disk catches up, the membership may name the old one. It does not vote then. */
+    /* A recovery must change the secret. The first instance ID of a 0.1.0 group must not. */
+    put_u64(&secret, membership->former != 0 ? membership->foundation : 0);
+    put_u64(&secret, replica->incarnation);
+    /* A new disk replays old memberships while it catches up. It does not vote then. */
     bool has_secret = status->votes && rpc_copy_tls_key(server->rpc, &secret);
     const struct vouchers_membership summary = {
         .index = membership->position.index,
@@ -96,7 +97,7 @@ static void maintain(void *context)
         update_servers(access, &status.raft.membership);
     }
     access->tick(access->context, auth_review_streams(server->auth, server->rpc_server));
-    save(server, &status.raft);
+    save(server, &status);
 }
 
 static void prepare(struct access *access)
@@ -112,7 +113,7 @@ static void prepare(struct access *access)
     if (access->initial.count > 0 && access->initial.level < NODE_LEVEL_V0_3) {
         auth_confirm(server->auth, AUTH_OLD_RELEASE);
     }
-    save(server, &status.raft);
+    save(server, &status);
     if (status.raft.commit > 0) { /* it has restarted, and its peers need this long to reconnect */
         uint64_t wait_ns = server->node.sole_voter_wait_ticks * server->node.tick_ns;
         auth_defer_denials(server->auth, clock_now_ns(clock_system()) + wait_ns);

@@ -131,8 +131,8 @@ struct msg_batch_request {
     uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
     bool reads;
-    bool alone;              /* nothing follows before the answer */
-    bool wants_notices;      /* see next_bytes */
+    bool alone;         /* nothing follows before the answer */
+    bool wants_notices; /* see next_bytes */
     bool follower_read;
     uint32_t max_staleness_ms;
     struct bytes operations; /* a block: proto/command.h; its inside is not checked here */
@@ -196,8 +196,8 @@ struct msg_scan_response {
     bool end;
     uint64_t shard_version;
     struct msg_agreed_rows agreed;
-    bool ranged;   /* before_key, prefix and backward were looked at */
-    bool strained; /* of a moment: programs wait for the group longer than usual */
+    bool ranged;                 /* before_key, prefix and backward were looked at */
+    bool strained;               /* of a moment: programs wait for the group longer than usual */
     struct bytes shard_versions; /* empty: `shards` were not merged */
 };
 
@@ -262,7 +262,7 @@ struct msg_watch_keys_request {
     bool resume;       /* behind change `after`, else from now on */
     uint64_t after;
     bool cancel;
-    bool positions; /* wanted, and no watch; the fields above but cluster_id are 0 */
+    bool positions;        /* wanted, and no watch; the fields above but cluster_id are 0 */
     struct bytes progress; /* see WatchKeysRequest.progress */
     uint64_t reader_id;
 };
@@ -722,6 +722,7 @@ struct msg_frame {
     uint64_t committed_term;
     uint64_t committed_index;
     uint32_t committed_checksum;
+    uint64_t committed_members_index;
     uint64_t last_term;
     uint64_t last_index;
     uint32_t last_checksum;

@@ -49,6 +49,7 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.committed_term = message->committed_term;
     pb.committed_index = message->committed_index;
     pb.committed_checksum = message->committed_checksum;
+    pb.committed_members_index = message->committed_members_index;
     pb.last_term = message->last_term;
     pb.last_index = message->last_index;
     pb.last_checksum = message->last_checksum;
@@ -168,6 +169,7 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->committed_term = pb.committed_term;
     out->committed_index = pb.committed_index;
     out->committed_checksum = pb.committed_checksum;
+    out->committed_members_index = pb.committed_members_index;
     out->last_term = pb.last_term;
     out->last_index = pb.last_index;
     out->last_checksum = pb.last_checksum;

@@ -73,7 +73,8 @@ struct raft_membership {
     /* Which group this is: drawn when it was founded, never another one. 0: not given one yet, as on
      * disks of the first release; then no member returns or has an incarnation, and `level` is 0. */
     uint64_t foundation;
-    /* Of the group that this one was made of, when all but one of its disks were lost; 0: none. */
+    /* Of the group that this one was made of, when all but one of its disks were lost; 0: none.
+     * Equal to `foundation` if that group had no instance ID. */
     uint64_t former;
     uint32_t level; /* of the entries and snapshots that every member can read */
     uint32_t count;
@@ -135,7 +136,8 @@ struct raft_message {
      * accepted: the last entry known to match; rejected: the `previous` that was refused (so that a
      * stale rejection is recognised). */
     struct raft_position position;
-    uint32_t checksum; /* APPEND: of the entry at `position`; SNAPSHOT: of its last entry; 0: unknown */
+    uint32_t
+        checksum; /* APPEND: of the entry at `position`; SNAPSHOT: of its last entry; 0: unknown */
     /* APPEND, HEARTBEAT: the leader's commit, for HEARTBEAT clamped to what this follower is known
      * to hold. */
     uint64_t commit;

@@ -36,6 +36,7 @@ struct outbox_sender {
     char address[RAFT_ADDRESS_BYTES_MAX]; /* in its newest membership */
     struct raft_position committed;       /* see replica_loss.c, as for the next four */
     uint32_t committed_checksum;
+    uint64_t committed_members_index;
     struct raft_position last;
     uint32_t last_checksum;
     uint64_t loss_id;

@@ -21,8 +21,7 @@
 #include <string.h>
 
 METRIC(raft_election_count, COUNTER, "elections that this replica started")
-METRIC(raft_leader_change_count, COUNTER,
-       "leader changes that this replica observed")
+METRIC(raft_leader_change_count, COUNTER, "leader changes that this replica observed")
 
 struct node_options node_options_default(void)
 {
@@ -466,11 +465,10 @@ static void tell_disk(struct replica *replica)
         return;
     }
     replica->disk_handovers_told = replica->status.disk_handovers;
-    log_event(
-        LOG_WARN, "disk.slow",
-        "group=%" PRIu64 " replica=%" PRIu64 " hands_over_from_term=%" PRIu64 " "
-        "advice=this_replica_writes_its_log_more_slowly_than_its_peers:check_its_disk",
-        replica->options.group_id, replica->options.replica_id, replica->status.term);
+    log_event(LOG_WARN, "disk.slow",
+              "group=%" PRIu64 " replica=%" PRIu64 " hands_over_from_term=%" PRIu64 " "
+              "advice=this_replica_writes_its_log_more_slowly_than_its_peers:check_its_disk",
+              replica->options.group_id, replica->options.replica_id, replica->status.term);
 }
 
 /* Who is to be reached where. */
@@ -566,6 +564,7 @@ void replica_status(struct replica *replica, struct node_status *out)
              address_of(&out->raft.membership, out->raft.leader));
     out->progress_count = raft_core_progress(replica->core, out->progress);
     out->foundation = replica->identity.foundation;
+    out->incarnation = replica->identity.incarnation;
     out->group_commit = replica__group_commit(replica);
     out->attention = replica__attention(replica, &out->attention_peer);
 }

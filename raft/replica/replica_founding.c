@@ -39,6 +39,12 @@ bool replica__says_it_is_empty(const struct replica *replica)
            (!replica->data_aside || MUTANT(bootstrap_over_corrupt_data));
 }
 
+bool replica__is_other_instance(const struct replica *replica, uint64_t instance_id)
+{
+    uint64_t own = replica->identity.foundation;
+    return instance_id != 0 && own != 0 && instance_id != own && !replica__is_empty(replica);
+}
+
 static void set_foundation(struct replica *replica, uint64_t foundation)
 {
     replica->identity.foundation = foundation;
@@ -84,7 +90,7 @@ enum peer_verdict replica__judge_group(struct replica *replica, const struct msg
         return judge_as_newcomer(replica, frame);
     }
     uint64_t ours = replica->identity.foundation;
-    if (frame->foundation != 0 && ours != 0 && frame->foundation != ours) {
+    if (replica__is_other_instance(replica, frame->foundation)) {
         replica->stranger = frame->from;
         *reason = "another_foundation";
         *advice = "it_belongs_to_another_group_of_this_name:see_recover_in_the_manual";

@@ -138,12 +138,12 @@ struct entry_loss {
     uint64_t diverged_term;         /* whose leader lacks entries that are committed here */
     uint64_t diverged_leader;
     struct raft_position abandoned; /* where the log ended before replica_abandon_term */
-    uint64_t led_term;     /* the last in which this process was the leader; 0: none */
-    uint64_t led_before_start; /* the same for earlier processes */
-    uint64_t heard_tick;   /* when the last frame came from any peer */
-    uint64_t joined_tick;  /* when its last isolation ended; 0: the start of this process */
-    bool is_split;         /* it was reverted to a time when it was the only voter */
-    bool has_known_leader; /* since joined_tick */
+    uint64_t led_term;              /* the last in which this process was the leader; 0: none */
+    uint64_t led_before_start;      /* the same for earlier processes */
+    uint64_t heard_tick;            /* when the last frame came from any peer */
+    uint64_t joined_tick;       /* when its last isolation ended; 0: the start of this process */
+    bool is_split;              /* it was reverted to a time when it was the only voter */
+    bool has_known_leader;      /* since joined_tick */
     bool has_ever_known_leader; /* since the start of this process */
 };
 
@@ -163,8 +163,8 @@ struct outgoing_snapshot {
     struct sm_snapshot_reader *reader;
     uint8_t header[SNAPSHOT_HEADER_BYTES];
     uint32_t unused_ticks;
-    uint64_t last_offset;   /* of the chunk that was sent last */
-    uint64_t stalled_ticks; /* since that offset changed */
+    uint64_t last_offset;                   /* of the chunk that was sent last */
+    uint64_t stalled_ticks;                 /* since that offset changed */
     uint64_t chunk_peers[RAFT_MEMBERS_MAX]; /* whose chunk is being read; 0: free place */
     uint32_t chunk_count;
 };
@@ -199,7 +199,7 @@ struct peer_seen {
     struct raft_position last;    /* of its log; these three only from frames that count */
     struct raft_position stored;  /* the newest committed entry that this disk ever had */
     uint64_t loss_id;
-    uint32_t reads;               /* enum node_level */
+    uint32_t reads; /* enum node_level */
     bool keeps_level;
     bool little_room;
     bool apply_slow;
@@ -253,7 +253,7 @@ struct replica {
     struct apply_lag lag;
 
     /* replica_room.c */
-    enum node_room room;         /* of this replica's disk */
+    enum node_room room; /* of this replica's disk */
     uint64_t snapshot_room_bytes;
     uint64_t snapshot_warn_tick; /* no warning about a snapshot that does not fit before it */
     bool stores_no_more;         /* it leads, and refuses what would store more */
@@ -380,6 +380,7 @@ enum peer_verdict {
 };
 struct msg_frame;
 bool replica__is_empty(const struct replica *replica);
+bool replica__is_other_instance(const struct replica *replica, uint64_t instance_id);
 bool replica__says_it_is_empty(const struct replica *replica);
 /* Is it of our group, and does it mean this disk? `reason` and `advice` of a refusal. */
 enum peer_verdict replica__judge_group(struct replica *replica, const struct msg_frame *frame,
@@ -397,6 +398,8 @@ void replica__heal_tick(struct replica *replica);
 /* Reads the loss markers. Before any worker runs. */
 int replica__loss_recover(struct replica *replica);
 void replica__loss_note_role(struct replica *replica); /* after the status was refreshed */
+/* For every frame: a reverted only voter may refuse its later peers. */
+void replica__loss_check_split(struct replica *replica, const struct msg_frame *frame);
 /* Takes the evidence in a frame that counts, before its messages. `seen` is its sender. */
 void replica__loss_receive(struct replica *replica, const struct msg_frame *frame,
                            struct peer_seen *seen);

@@ -69,6 +69,19 @@ static struct raft_position committed_up_to(const struct replica *replica, uint6
     return position_at(replica, index < replica->status.commit ? index : replica->status.commit);
 }
 
+/* The position of the newest committed membership; zero if there is none. */
+static struct raft_position committed_members(const struct replica *replica)
+{
+    const struct raft_status *status = &replica->status;
+    struct raft_membership members;
+    if (status->membership.position.index <= status->commit) {
+        return status->membership.position;
+    }
+    return raft_core_membership_at(replica->core, status->commit, &members)
+               ? members.position
+               : (struct raft_position){0};
+}
+
 /* The clock makes the IDs differ when a machine resumes twice from one snapshot of its memory. */
 static uint64_t new_loss_id(struct replica *replica)
 {
@@ -158,6 +171,7 @@ void replica__loss_stamp(struct replica *replica)
     size_t progress_count = raft_core_progress(replica->core, progress);
     sender->committed = committed_up_to(replica, replica->status.durable);
     sender->committed_checksum = raft_core_checksum_at(replica->core, sender->committed.index);
+    sender->committed_members_index = committed_members(replica).index;
     sender->last = replica->status.last;
     /* An append may have replaced that entry since the last poll. */
     bool has_last = raft_core_term_at(replica->core, sender->last.index) == sender->last.term;
@@ -330,21 +344,36 @@ static bool only_voter_lacks_commit(const struct replica *replica, const struct 
         (now.leader != 0 && now.leader != now.id)) {
         return false;
     }
+    if (replica__is_other_instance(replica, frame->foundation)) {
+        return true;
+    }
     uint64_t members_term = raft_core_term_at(replica->core, frame->members_index);
     if (frame->members_index < now.membership.position.index &&
         (members_term == 0 || members_term == frame->members_term)) {
         return false; /* the sender has an earlier membership of this log, so any fork is its own */
     }
     if (committed.index < now.log_start.index) {
-        return frame->members_index > now.membership.position.index &&
-               frame->members_index <= committed.index;
+        return frame->committed_members_index > now.membership.position.index;
     }
     return raft_core_term_at(replica->core, committed.index) != committed.term ||
            raft_core_forks_at(replica->core, committed, frame->committed_checksum);
 }
 
-static void note_split(struct replica *replica, const struct msg_frame *frame)
+/* Whether the sender's group has had this disk as a member. Their instance IDs may differ: a disk of 0.1.0
+ * has none, or draws its own after the revert. Only a forced recovery leaves a group on purpose. */
+static bool is_own_group(const struct replica *replica, const struct msg_frame *frame)
 {
+    return frame->foundation == replica->identity.foundation ||
+           (frame->to_incarnation == replica->identity.incarnation &&
+            replica->status.membership.former == 0 && !replica__is_empty(replica));
+}
+
+void replica__loss_check_split(struct replica *replica, const struct msg_frame *frame)
+{
+    if (replica->loss.is_split || !is_own_group(replica, frame) ||
+        !only_voter_lacks_commit(replica, frame)) {
+        return;
+    }
     log_event(LOG_ERROR, "replica.split",
               "group=%" PRIu64 " replica=%" PRIu64 " commit=%" PRIu64 " lacks=%" PRIu64
               " reported_by=%" PRIu64,
@@ -361,11 +390,8 @@ static void note_split(struct replica *replica, const struct msg_frame *frame)
 static bool skipped_membership(const struct replica *replica, const struct msg_frame *frame)
 {
     const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    struct raft_membership members;
-    return frame->members_index < replica->status.membership.position.index &&
-           raft_core_membership_at(replica->core, replica->status.commit, &members) &&
-           frame->members_index < members.position.index &&
-           !raft_position_before(committed, members.position);
+    const struct raft_position members = committed_members(replica);
+    return frame->members_index < members.index && !raft_position_before(committed, members);
 }
 
 /* Withdraws what a split peer has reported before it noticed. */
@@ -397,18 +423,11 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
 {
     struct entry_loss *loss = &replica->loss;
     const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    /* A disk of 0.1.0 has no foundation, although its group may have one by now. */
-    uint64_t foundation = replica->identity.foundation;
-    bool predates_it = foundation == 0 && frame->to_incarnation == replica->identity.incarnation &&
-                       !replica__is_empty(replica);
-    if (frame->foundation == 0 && foundation != 0) {
+    if (frame->foundation == 0 && replica->identity.foundation != 0) {
         note_peer_loss(replica, frame, seen);
+        return; /* nothing shows that its positions are of this log */
     }
-    if ((frame->foundation != foundation && !predates_it) || loss->is_split) {
-        return;
-    }
-    if (only_voter_lacks_commit(replica, frame)) {
-        note_split(replica, frame);
+    if (!is_own_group(replica, frame) || loss->is_split) {
         return;
     }
     note_contact(replica, seen);
@@ -593,7 +612,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     if (MUTANT(wiped_replica_campaigns)) {
         return true; /* these checks would hide that mutant */
     }
-    if (loss->is_split ||
+    if (loss->is_split || skipped_membership(replica, frame) ||
         (message->term == loss->diverged_term && message->from == loss->diverged_leader)) {
         return false;
     }

@@ -121,8 +121,8 @@ static struct peer_seen *see(struct replica *replica, const struct msg_frame *fr
     bool news = before == NULL || before->incarnation != frame->from_incarnation;
     /* The node answers the greetings of a sender that uses tickets (node_frames.c). */
     bool wants_answer = news || (frame->to_incarnation == 0 && !frame->uses_tickets);
-    bool members_changed =
-        before == NULL || !raft_position_equal(before->members, members_of(frame));
+    bool members_changed = before == NULL || before->foundation != frame->foundation ||
+                           !raft_position_equal(before->members, members_of(frame));
     struct peer_seen *seen =
         before != NULL ? &replica->seen[before - replica->seen] : place_for_another(replica);
     const struct peer_seen kept =
@@ -160,6 +160,9 @@ static uint64_t incarnation_of(const struct replica *replica, uint64_t id)
 {
     const struct raft_member *member = raft_membership_find(&replica->status.membership, id);
     const struct peer_seen *seen = replica__seen(replica, id);
+    if (seen != NULL && replica__is_other_instance(replica, seen->foundation)) {
+        seen = NULL; /* naming its disk would claim it as a member */
+    }
     if (seen != NULL && replica__is_newer_membership(replica, seen->members)) {
         return seen->incarnation;
     }
@@ -366,6 +369,7 @@ uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
         return 0;
     }
     struct peer_seen *seen = see(replica, &frame);
+    replica__loss_check_split(replica, &frame);
     const char *reason = NULL;
     const char *advice = NULL;
     enum peer_verdict verdict = replica__judge_group(replica, &frame, &reason, &advice);

@@ -112,6 +112,7 @@ enum node_attention {
 struct node_status {
     struct raft_status raft;
     uint64_t foundation; /* 0: none yet */
+    uint64_t incarnation;
     enum node_attention attention;
     uint64_t attention_peer;
     uint64_t group_commit; /* the highest commit index that it has heard of */

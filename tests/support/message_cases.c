@@ -742,6 +742,7 @@ static void fill_frame(void *message, struct rng *rng)
     frame->committed_term = number(rng);
     frame->committed_index = number(rng);
     frame->committed_checksum = (uint32_t)number(rng);
+    frame->committed_members_index = number(rng);
     frame->last_term = number(rng);
     frame->last_index = number(rng);
     frame->last_checksum = (uint32_t)number(rng);

@@ -44,6 +44,20 @@ class NodesTest(unittest.TestCase):
                      f"{name} stores only {assigned}")
         return report
 
+    def assert_reverted_node_stops(self, cluster: Nodes, snapshot: Path) -> None:
+        """Reverts the first of three machines to a snapshot from when it was alone."""
+        first, others = cluster[1], f"{cluster[2].address},{cluster[3].address}"
+        self.assert_placed(cluster, copies=3, up=3)
+        self.put_rows(cluster)
+        first.destroy()
+        snapshot.rename(first.data)
+        first.start()
+        for group in (0, 1):
+            wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
+        (cluster.profile / "controllers").write_text(others)
+        wait_for(lambda: "has diverged" in cluster.run("status").stdout, "status names the reverted machine")
+        self.assert_rows(cluster, others)
+
 
 def main() -> None:
     run_tests(sys.argv[2:])

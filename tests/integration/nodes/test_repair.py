@@ -182,7 +182,6 @@ class Repair(NodesTest):
         with self.cluster() as cluster:
             first, snapshot = cluster[1], cluster.work / "snapshot"
             flags = (f"--join={first.host}", f"--token={cluster.token}")
-            others = f"{cluster[2].address},{cluster[3].address}"
             first.start(*flags)
             cluster.ctl("init", *flags, "--shards=4")
             cluster.settle(1)
@@ -190,16 +189,7 @@ class Repair(NodesTest):
             shutil.copytree(first.data, snapshot)
             for number in (1, 2, 3):
                 cluster[number].start(*flags)
-            self.assert_placed(cluster, copies=3, up=3)
-            self.put_rows(cluster)
-            first.destroy()
-            snapshot.rename(first.data)
-            first.start()
-            for group in (0, 1):
-                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
-            (cluster.profile / "controllers").write_text(others)
-            wait_for(lambda: "has diverged" in cluster.run("status").stdout, "status names the reverted machine")
-            self.assert_rows(cluster, others)
+            self.assert_reverted_node_stops(cluster, snapshot)
             first.destroy()
             first.start(f"--join={cluster[2].host}", f"--token={cluster.token}")
             self.assert_placed(cluster, copies=3, up=3)

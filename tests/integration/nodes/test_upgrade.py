@@ -73,17 +73,7 @@ class Upgrade(NodesTest):
             cluster.ctl("upgrade", "finish")
             for number in (2, 3):
                 cluster[number].start(*flags)
-            self.assert_placed(cluster, copies=3, up=3)
-            self.put_rows(cluster)
-            first.destroy()
-            snapshot.rename(first.data)
-            first.start()
-            for group in (0, 1):
-                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
-            others = f"{cluster[2].address},{cluster[3].address}"
-            (cluster.profile / "controllers").write_text(others)
-            wait_for(lambda: "has diverged" in cluster.run("status").stdout, "status names the reverted machine")
-            self.assert_rows(cluster, others)
+            self.assert_reverted_node_stops(cluster, snapshot)
 
 
 if __name__ == "__main__":

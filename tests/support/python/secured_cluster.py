@@ -56,6 +56,7 @@ class Server:
         self.data = cluster.dir / self.name
         self.peers: list[Server] = []
         self.flags: list[str] = []
+        self.tuning = ["--segment-size=256KiB", "--cpu-priority=0"]
         self.bin_dir = cluster.bin_dir
         self.process: subprocess.Popen | None = None
         cluster.issue(self.name, self.host)
@@ -69,7 +70,7 @@ class Server:
         peers = ["--peers=" + ",".join(f"{peer.id}={peer.address}" for peer in self.peers)] if self.peers else []
         with self.data.with_suffix(".log").open("w") as log:
             self.process = self.cluster.spawn(self.name if tls else "", *program, *peers, f"--id={self.id}", f"--listen={self.address}",
-                                              f"--data={self.data}", "--segment-size=256KiB", "--cpu-priority=0", stderr=log)
+                                              f"--data={self.data}", *self.tuning, stderr=log)
         eventually(lambda: " ready " in self.log() or self.process.poll() is not None)
         assert self.process.poll() is None, self.log()
 

@@ -1,6 +1,7 @@
 /* A disk is reverted to a time when its replica was the group's only voter. */
 #include "base/log.h"
 #include "first_release_disk.h"
+#include "proto/messages/messages.h"
 #include "revert_group.h"
 
 enum { FIRST = 0, GROWN_WRITES = 20 };
@@ -177,26 +178,101 @@ static void test_former_only_voter_does_not_stop_the_current_one(void **state)
     }
 }
 
+static void assert_stops_when_connected(struct group *group)
+{
+    for (uint32_t slot = 0; slot < MEMBERS; slot++) {
+        harness_connect(group->harness, slot, true);
+    }
+    assert_stays_down(group);
+    assert_others_serve(group);
+}
+
+static void draw_instance_id(struct group *group)
+{
+    assert_int_equal(status_of(group, FIRST).foundation, 0);
+    replica_finish_upgrade(harness_replica(group->harness, FIRST));
+    harness_run_for(group->harness, 2 * SIM_S);
+    assert_int_not_equal(status_of(group, FIRST).foundation, 0);
+}
+
+static void revert_to_first_release(uint64_t seed, bool finalizes_group, bool finalizes_image)
+{
+    struct harness *harness = create_only_voter(seed);
+    harness_set_keeps_level(harness, true);
+    make_disk_of_first_release(harness, FIRST, 1);
+    struct group group = grow_group_in(harness, seed);
+    if (finalizes_group) {
+        draw_instance_id(&group);
+    }
+    revert_and_fork(&group, seed);
+    if (finalizes_image) {
+        draw_instance_id(&group);
+    }
+    assert_stops_when_connected(&group);
+    end_group(&group);
+}
+
 static void test_image_without_an_instance_id_stops(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= SEEDS; seed++) {
-        struct harness *harness = create_only_voter(seed);
-        harness_set_keeps_level(harness, true);
-        make_disk_of_first_release(harness, FIRST, 1);
-        struct group group = grow_group_in(harness, seed);
-        replica_finish_upgrade(harness_replica(harness, FIRST));
-        harness_run_for(harness, 2 * SIM_S);
-        assert_int_not_equal(status_of(&group, group.other).raft.membership.foundation, 0);
-        revert_and_fork(&group, seed);
-        assert_int_equal(status_of(&group, FIRST).raft.membership.foundation, 0);
-        for (uint32_t slot = 0; slot < MEMBERS; slot++) {
-            harness_connect(harness, slot, true);
-        }
-        assert_stays_down(&group);
-        assert_others_serve(&group);
+        revert_to_first_release(seed, true, false);
+    }
+}
+
+static void test_image_that_draws_its_own_instance_id_stops(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 2; seed <= SEEDS; seed += 2) { /* silent learners would prevent it */
+        revert_to_first_release(seed, true, true);
+    }
+    /* After a compaction, peers without an instance ID would look like removed members. */
+    revert_to_first_release(2, false, true);
+    revert_to_first_release(4, false, true);
+}
+
+/* After their restart, the peers may not know that their newest membership is committed. */
+static void revert_beside_restarted_peers(struct group *group, uint64_t seed)
+{
+    crash(group, group->follower);
+    crash(group, group->other);
+    revert_and_fork(group, seed);
+    start(group, group->follower);
+    start(group, group->other);
+    assert_stops_when_connected(group);
+}
+
+static void test_image_of_a_replaced_disk_stops(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = grow_group(seed);
+        crash(&group, FIRST);
+        harness_wipe(group.harness, FIRST);
+        harness_set_waiting(group.harness, FIRST, true);
+        start(&group, FIRST);
+        assert_repaired(&group);
+        revert_beside_restarted_peers(&group, seed);
         end_group(&group);
     }
+}
+
+/* The peers hear the reverted leader before it hears them. */
+static void test_peers_ignore_a_leader_that_skipped_their_membership(void **state)
+{
+    (void)state;
+    struct group group = grow_group(1);
+    revert_and_fork(&group, 7);
+    struct buf bytes = {0};
+    struct msg_frame frame;
+    replica_greeting(harness_replica(group.harness, FIRST), group.other + 1, &bytes);
+    assert_int_equal(msg_frame_decode(buf_view(&bytes), &frame), 0);
+    struct raft_message snapshot = {
+        .kind = RAFT_MSG_SNAPSHOT, .from = FIRST + 1, .term = frame.committed_term};
+    assert_false(
+        replica__loss_admits(harness_replica(group.harness, group.other), &frame, &snapshot));
+    buf_deinit(&bytes);
+    end_group(&group);
 }
 
 int main(void)
@@ -207,6 +283,9 @@ int main(void)
         cmocka_unit_test(test_shrunk_group_serves_beside_its_removed_members),
         cmocka_unit_test(test_former_only_voter_does_not_stop_the_current_one),
         cmocka_unit_test(test_image_without_an_instance_id_stops),
+        cmocka_unit_test(test_image_that_draws_its_own_instance_id_stops),
+        cmocka_unit_test(test_image_of_a_replaced_disk_stops),
+        cmocka_unit_test(test_peers_ignore_a_leader_that_skipped_their_membership),
     };
     log_set_level(LOG_ERROR);
     return cmocka_run_group_tests(tests, NULL, NULL);
