@@ -32,6 +32,9 @@ void topology_deinit(struct topology *topology)
     ARRAY_DEINIT(&topology->tokens);
     buf_deinit(&topology->ca_certificate);
     buf_deinit(&topology->ca_key);
+    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT; i++) {
+        buf_deinit(&topology->sections[i]);
+    }
 }
 
 static size_t node_slot(const struct topology *topology, uint64_t id)

@@ -131,7 +131,16 @@ struct topology_token {
     bool is_initial; /* may also fetch the administrator's certificate */
 };
 
+/* State of other modules that is replicated with the topology. Each change of the topology repeats it. */
+enum topology_section {
+    TOPOLOGY_SECTION_BACKUPS = 0,
+    TOPOLOGY_SECTION_CERTIFICATES = 1,
+    TOPOLOGY_SECTION_COUNT
+};
+enum { TOPOLOGY_SECTION_BYTES_MAX = 128 * 1024 };
+
 struct topology {
+    bool has_format_2;    /* which 0.3.0 cannot read; format 1 omits what 0.4.0 has added */
     uint64_t cluster_uid; /* random; unlike an instance ID, it survives `recover` */
     uint64_t instance_id; /* of the controllers that planned the jobs */
     struct topology_settings settings;
@@ -147,6 +156,7 @@ struct topology {
     ARRAY(struct topology_token) tokens;
     struct buf ca_certificate; /* PEM; empty without a built-in CA */
     struct buf ca_key;
+    struct buf sections[TOPOLOGY_SECTION_COUNT];
 };
 
 /* An empty topology with the default settings. */

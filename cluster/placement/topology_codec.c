@@ -5,7 +5,7 @@
 #include "base/codec.h"
 #include "base/flags/flags.h"
 
-enum { FORMAT = 1, PEM_BYTES_MAX = 64 * 1024 };
+enum { PEM_BYTES_MAX = 64 * 1024 };
 
 static void put_text(struct buf *out, const char *text)
 {
@@ -55,7 +55,7 @@ static void put_nodes(struct buf *out, const struct topology *topology)
 void topology_encode(const struct topology *topology, struct buf *out)
 {
     const struct topology_settings *settings = &topology->settings;
-    put_u8(out, FORMAT);
+    put_u8(out, topology->has_format_2 ? 2 : 1);
     put_varint(out, topology->cluster_uid);
     put_varint(out, settings->replicas);
     put_varint(out, settings->initial_nodes);
@@ -88,6 +88,9 @@ void topology_encode(const struct topology *topology, struct buf *out)
     }
     put_sized(out, buf_view(&topology->ca_certificate));
     put_sized(out, buf_view(&topology->ca_key));
+    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT && topology->has_format_2; i++) {
+        put_sized(out, buf_view(&topology->sections[i]));
+    }
 }
 
 static void fail_unless(struct reader *reader, bool valid)
@@ -179,7 +182,9 @@ int topology_decode(struct bytes bytes, struct topology *out)
     }
     struct reader reader = reader_of(bytes);
     struct topology_settings *settings = &out->settings;
-    fail_unless(&reader, get_u8(&reader) == FORMAT);
+    uint8_t format = get_u8(&reader);
+    fail_unless(&reader, format == 1 || format == 2);
+    out->has_format_2 = format == 2;
     out->cluster_uid = get_varint(&reader);
     settings->replicas = get_between(&reader, 1, 5);
     settings->initial_nodes = get_between(&reader, 0, TOPOLOGY_NODES_MAX);
@@ -217,5 +222,8 @@ int topology_decode(struct bytes bytes, struct topology *out)
     }
     buf_append_bytes(&out->ca_certificate, get_sized(&reader, PEM_BYTES_MAX));
     buf_append_bytes(&out->ca_key, get_sized(&reader, PEM_BYTES_MAX));
+    for (size_t i = 0; i < TOPOLOGY_SECTION_COUNT && out->has_format_2; i++) {
+        buf_append_bytes(&out->sections[i], get_sized(&reader, TOPOLOGY_SECTION_BYTES_MAX));
+    }
     return reader_done(&reader) ? 0 : ERR_CORRUPT;
 }

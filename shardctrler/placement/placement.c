@@ -73,9 +73,38 @@ int placement__propose(struct placement *placement, enum config_command kind, st
     return await(&waiter, error);
 }
 
+static bool is_finalized(const struct placement *placement)
+{
+    return placement->topology.has_format_2 ||
+           node_members_level(placement->options.node) >= NODE_LEVEL_V0_4;
+}
+
+json_t *placement__section(const struct placement *placement, enum topology_section section)
+{
+    const struct buf *text = &placement->topology.sections[section];
+    json_t *object = json_loadb((const char *)text->data, text->size, 0, NULL);
+    return object != NULL ? object : json_object();
+}
+
+int placement__set_section(struct placement *placement, enum topology_section section,
+                           const json_t *object)
+{
+    char *text = json_dumps(object, JSON_COMPACT | JSON_SORT_KEYS);
+    int error = !is_finalized(placement)                                    ? ERR_UNSUPPORTED
+                : text == NULL || strlen(text) > TOPOLOGY_SECTION_BYTES_MAX ? ERR_TOO_LARGE
+                                                                            : 0;
+    if (error == 0) {
+        placement->topology.sections[section].size = 0;
+        buf_append_bytes(&placement->topology.sections[section], bytes_of_string(text));
+    }
+    free(text);
+    return error;
+}
+
 int placement__commit(struct placement *placement)
 {
     struct buf request = {0};
+    placement->topology.has_format_2 = is_finalized(placement);
     put_varint(&request, placement->version);
     topology_encode(&placement->topology, &request);
     int error = placement__propose(placement, CONFIG_COMMAND_SET_TOPOLOGY, &request);

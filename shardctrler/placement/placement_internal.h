@@ -97,6 +97,11 @@ int placement__refuse(struct request *request, int error, const char *format, ..
     __attribute__((format(printf, 3, 4)));
 /* Replicates placement->topology. After an error, the topology is loaded again before it is used. */
 int placement__commit(struct placement *placement) MUST_USE;
+/* gives a copy; an empty object if the section was never set. */
+json_t *placement__section(const struct placement *placement, enum topology_section section);
+/* The caller commits. ERR_UNSUPPORTED until the upgrade to 0.4.0 is finalized; ERR_TOO_LARGE. */
+int placement__set_section(struct placement *placement, enum topology_section section,
+                           const json_t *object) MUST_USE;
 /* Proposes a command and waits for its result. takes the memory of `request`. */
 int placement__propose(struct placement *placement, enum config_command kind,
                        struct buf *request) MUST_USE;

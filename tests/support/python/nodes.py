@@ -46,6 +46,7 @@ class Machine:
         self.data = cluster.work / f"node{number}"
         self.log = cluster.work / f"node{number}.log"
         self.flags: list[str] = []
+        self.environment: dict[str, str] = {}  # added to the cluster's
         self.process: subprocess.Popen[bytes] | None = None
 
     def command(self, *flags: str) -> list[str]:
@@ -56,7 +57,7 @@ class Machine:
         """Without flags, it uses those of the last start, or else joins with the cluster's token."""
         self.flags = list(flags) or self.flags or [f"--join={self.cluster.join}", f"--token={self.cluster.token}"]
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(self.command(*self.flags), stderr=log, env=self.cluster.environment)
+            self.process = subprocess.Popen(self.command(*self.flags), stderr=log, env=self.cluster.environment | self.environment)
         return self
 
     def refuses(self, *flags: str) -> subprocess.CompletedProcess[str]:
