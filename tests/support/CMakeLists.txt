@@ -25,6 +25,7 @@ skv_preload_library(shift-wall-clock cluster/shift_wall_clock.c)
 skv_preload_library(stall-sleep cluster/stall_sleep.c)
 skv_preload_library(stall-sync cluster/stall_sync.c)
 skv_preload_library(stall-server cluster/stall_server.c)
+skv_preload_library(machine-faults cluster/machine_faults.c)
 
 # The linearizability checker.
 skv_test_library(test-lin SOURCES lin/*.c EXCEPT "main.c$" USES base PkgConfig::JANSSON)

@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
+from machine_faults import MachineFaults
+
 SOURCE = Path(__file__).resolve().parents[3]
 T = TypeVar("T")
 
@@ -47,7 +49,15 @@ class Machine:
         self.log = cluster.work / f"node{number}.log"
         self.flags: list[str] = []
         self.environment: dict[str, str] = {}  # added to the cluster's
+        self.faults: MachineFaults | None = None
         self.process: subprocess.Popen[bytes] | None = None
+
+    def set_faults(self, **faults: int) -> None:
+        """As MachineFaults.set. Call it once before the machine starts, and then at any time."""
+        if self.faults is None:
+            self.faults = MachineFaults(self.cluster.build, self.log.with_suffix(".faults"))
+            self.environment |= self.faults.environment
+        self.faults.set(**faults)
 
     def command(self, *flags: str) -> list[str]:
         return [f"{self.cluster.bin}/shardkv", "node", f"--data={self.data}", f"--listen={self.host}",
