@@ -2,7 +2,7 @@
 #ifndef CLIENT_CTL_CONFIG_GROUPS_H
 #define CLIENT_CTL_CONFIG_GROUPS_H
 
-#include "shardctl/config/config_plan.h"
+#include "cluster/policy/config_plan.h"
 #include "shardctl/view.h"
 
 struct config_groups {

@@ -2,7 +2,7 @@
 #include "unit/shardctrler/config_test.h"
 
 #include "shardctl/config/config_file.h"
-#include "shardctl/config/config_plan.h"
+#include "cluster/policy/config_plan.h"
 #include "support/keywords.h"
 #include <string.h>
 

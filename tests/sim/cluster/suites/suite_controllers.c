@@ -1,6 +1,6 @@
 /* The night when the controllers are gone: all their disks are new, and the groups have everything. And
  * shards that wait for a group that is gone. */
-#include "shardctl/config/config_plan.h"
+#include "cluster/policy/config_plan.h"
 #include "proto/messages/messages.h"
 #include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"

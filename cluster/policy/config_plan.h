@@ -7,8 +7,8 @@
  * as anybody still needs them: groups take configs one at a time, and under the same numbers, so one
  * that is behind finds in the next ones what it would have found before, and a move that was under way
  * goes on. */
-#ifndef CLIENT_CTL_CONFIG_PLAN_H
-#define CLIENT_CTL_CONFIG_PLAN_H
+#ifndef POLICY_CONFIG_PLAN_H
+#define POLICY_CONFIG_PLAN_H
 
 #include "proto/config.h"
 #include "proto/messages/messages.h"

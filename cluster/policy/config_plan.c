@@ -1,7 +1,7 @@
 /* See config_plan.h. A fact is 'under config N this shard was that group's'. Some are told, some only
  * follow: who gives a shard away under N had it before. The owner under a config is that of the last
  * fact up to it, or of the first one behind. */
-#include "shardctl/config/config_plan.h"
+#include "cluster/policy/config_plan.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"
