@@ -11,6 +11,7 @@
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/identity.h"
 #include "raft/replica/storage/log_entry.h"
+#include "raft/replica/storage/loss_marker.h"
 #include "raft/runtime/node.h"
 #include "raft/wal/wal.h"
 #include "server/auth/rules_file.h"
@@ -80,7 +81,12 @@ int recover_survey(const struct vfs *vfs, const char *dir, struct recover_survey
     if (error != 0) {
         return error;
     }
+    struct raft_position lost = {0};
+    bool is_reverted = loss_marker_load(vfs, dir, LOSS_MARKER_LOST, &survivor.identity, &lost) == 0;
     *out = (struct recover_survey){
+        .is_reverted = is_reverted,
+        .is_split = is_reverted && lost.index == UINT64_MAX,
+        .incarnation = survivor.identity.incarnation,
         .cluster_id = survivor.identity.cluster_id,
         .group_id = survivor.identity.group_id,
         .replica_id = survivor.identity.replica_id,
@@ -171,6 +177,18 @@ static int write_members(struct survivor *survivor, struct raft_membership *memb
     return error;
 }
 
+uint64_t recover_next_instance(uint64_t former, uint64_t seed)
+{
+    struct rng rng;
+    rng_init(&rng, seed);
+    uint64_t kept = former != 0 ? INSTANCE_ID_LINEAGE_MASK : 0;
+    uint64_t next = 0;
+    while (next == 0 || next == former) {
+        next = (rng_next(&rng) & ~kept) | (former & kept);
+    }
+    return next;
+}
+
 int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct bytes command,
                   char *why, size_t why_size)
 {
@@ -179,13 +197,7 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct 
     if (error != 0) {
         return error;
     }
-    struct rng rng;
-    rng_init(&rng, seed);
-    uint64_t foundation = 0;
-    while (foundation == 0 || foundation == survivor.identity.foundation) {
-        uint64_t kept = survivor.identity.foundation != 0 ? INSTANCE_ID_LINEAGE_MASK : 0;
-        foundation = (rng_next(&rng) & ~kept) | (survivor.identity.foundation & kept);
-    }
+    uint64_t foundation = recover_next_instance(survivor.identity.foundation, seed);
     struct raft_membership members;
     error = members_of_one(&survivor, foundation, &members);
     if (error != 0) {
@@ -294,11 +306,11 @@ static void tell(const char *dir, const struct recover_survey *survey, const cha
            "highest entry.\n");
 }
 
-static bool confirmed(const struct settings *settings, FILE *in)
+bool recover_confirm(const char *given, FILE *in)
 {
     char line[64] = "";
-    if (settings->confirm != NULL) {
-        return strcmp(settings->confirm, word) == 0;
+    if (given != NULL) {
+        return strcmp(given, word) == 0;
     }
     printf("\nType %s to continue: ", word);
     fflush(stdout);
@@ -324,32 +336,37 @@ static int lock(const char *dir)
     return error != 0 ? error : vfs->lock(vfs->context, path);
 }
 
-static int force(const char *dir, recover_encode_fn encode)
+int recover_replica(const char *dir, recover_encode_fn encode, char *why, size_t why_size)
 {
-    char why[WHY_BYTES] = "";
     char note[VFS_PATH_BYTES_MAX];
     const struct vfs *vfs = vfs_system();
-    int unmarked = rules_file_mark_outdated(vfs, dir);
-    unmarked = unmarked != 0 ? unmarked : vouchers_remove_file(vfs, dir);
-    if (unmarked != 0) {
-        server_main_complain("--data=%s: cannot write: %s", dir, err_text(unmarked));
-        return (int)server_exit_of_error(unmarked);
+    int error = rules_file_mark_outdated(vfs, dir);
+    error = error != 0 ? error : vouchers_remove_file(vfs, dir);
+    if (error != 0) {
+        snprintf(why, why_size, "cannot write: %s", err_text(error));
+        return error;
     }
     struct buf command = {0};
     if (encode != NULL) {
         encode(&command);
     }
-    int error =
-        recover_force(vfs, dir, rng_seed_from_system(), buf_view(&command), why, sizeof(why));
+    error = recover_force(vfs, dir, rng_seed_from_system(), buf_view(&command), why, why_size);
     buf_deinit(&command);
+    bool noted = false;
+    if (error == 0 && vfs_path(note, dir, "damaged") == 0 &&
+        vfs->exists(vfs->context, note, &noted) == 0 && noted) {
+        (void)vfs->remove(vfs->context, note); /* the next start would put the data aside */
+    }
+    return error;
+}
+
+static int force(const char *dir, recover_encode_fn encode)
+{
+    char why[WHY_BYTES] = "";
+    int error = recover_replica(dir, encode, why, sizeof(why));
     if (error != 0) {
         server_main_complain("--data=%s: %s", dir, why);
         return (int)server_exit_of_error(error);
-    }
-    bool noted = false;
-    if (vfs_path(note, dir, "damaged") == 0 && vfs->exists(vfs->context, note, &noted) == 0 &&
-        noted) {
-        (void)vfs->remove(vfs->context, note); /* the next start would put the data aside */
     }
     printf("\nDone. Start this replica with its usual flags. Then, on each other machine, remove "
            "the replica's\n"
@@ -386,7 +403,7 @@ static int run(const struct settings *settings, FILE *in)
     if (settings->dry_run) {
         return SERVER_EXIT_OK;
     }
-    if (!confirmed(settings, in)) {
+    if (!recover_confirm(settings->confirm, in)) {
         server_main_complain("not confirmed: nothing was changed");
         return SERVER_EXIT_FAILURE;
     }
@@ -416,7 +433,8 @@ int recover_main(const char *program, recover_encode_fn encode, int argc, char *
         .usage = "",
         .details = "You do not need this command while a majority of the replicas survives. A "
                    "replica that starts\n"
-                   "with an empty data directory copies the data from its group automatically.",
+                   "with an empty data directory copies the data from its group automatically.\n"
+                   "In a cluster of nodes, use `shardkv node recover` instead.",
         .flags = flags,
         .count = sizeof(flags) / sizeof(flags[0]),
     };

@@ -17,6 +17,9 @@ struct recover_survey {
     struct raft_position last;      /* newest entry */
     uint64_t commit;                /* known to be committed, at least */
     struct raft_membership members; /* the newest */
+    uint64_t incarnation;
+    bool is_reverted; /* it has lost entries, and does not vote */
+    bool is_split;    /* and it may have others instead, which its group never had */
 };
 
 /* Blocks on the disk. ERR_NOT_FOUND: no replica ever ran here. ERR_CORRUPT, ...: `why` says what. A torn end of
@@ -34,5 +37,11 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct 
  * it. Gives the exit code (enum server_exit). `encode`, unless NULL, makes the `command` of recover_force. */
 typedef void (*recover_encode_fn)(struct buf *command);
 int recover_main(const char *program, recover_encode_fn encode, int argc, char **argv, FILE *in);
+/* What recover_main does after the confirmation. The caller keeps the replica from running. */
+int recover_replica(const char *dir, recover_encode_fn encode, char *why, size_t why_size) MUST_USE;
+/* Whether `given` is the word "recover". If it is NULL, prompts for a line of `in`. */
+bool recover_confirm(const char *given, FILE *in) MUST_USE;
+/* The instance ID of a recovered group, which still accepts requests for `former`. */
+uint64_t recover_next_instance(uint64_t former, uint64_t seed);
 
 #endif

@@ -11,9 +11,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define STATE_FILE      "state"
-#define STATE_BYTES_MAX (2ull * 1024 * 1024 * 1024)
-
 struct config_machine {
     const struct vfs *vfs;
     char dir[VFS_PATH_BYTES_MAX];
@@ -43,7 +40,7 @@ static struct raft_position position_of(struct config_machine *machine,
 static int load_state(struct config_machine *machine, char *why, size_t why_size)
 {
     char path[VFS_PATH_BYTES_MAX];
-    int error = vfs_path(path, machine->dir, STATE_FILE);
+    int error = vfs_path(path, machine->dir, CONFIG_STATE_FILE);
     bool exists = false;
     if (error == 0) {
         error = machine->vfs->exists(machine->vfs->context, path, &exists);
@@ -53,7 +50,7 @@ static int load_state(struct config_machine *machine, char *why, size_t why_size
     }
     struct buf bytes;
     buf_init(&bytes);
-    error = vfs_read_all(machine->vfs, path, STATE_BYTES_MAX, &bytes);
+    error = vfs_read_all(machine->vfs, path, CONFIG_STATE_BYTES_MAX, &bytes);
     if (error == 0) {
         error = config_state_decode(buf_view(&bytes), &machine->state);
     }
@@ -81,7 +78,7 @@ int config_machine_open(const struct vfs *vfs, const char *dir, struct config_ma
     pthread_mutex_init(&machine->mutex, NULL);
     pthread_mutex_init(&machine->flush_mutex, NULL);
     config_state_init(&machine->state);
-    int error = vfs_path(machine->dir, dir, "config");
+    int error = vfs_path(machine->dir, dir, CONFIG_STATE_DIR);
     if (error == 0) {
         error = vfs_make_dirs(vfs, machine->dir);
     }
@@ -169,7 +166,7 @@ static int machine_flush(void *sm)
     buf_init(&bytes);
     pthread_mutex_lock(&machine->flush_mutex);
     struct raft_position position = encode_now(machine, &bytes);
-    int error = vfs_write_atomic(machine->vfs, machine->dir, STATE_FILE, buf_view(&bytes));
+    int error = vfs_write_atomic(machine->vfs, machine->dir, CONFIG_STATE_FILE, buf_view(&bytes));
     if (error == 0) {
         pthread_mutex_lock(&machine->mutex);
         machine->durable = position;
@@ -232,7 +229,7 @@ static int receive_open(void *sm, const char *dir, struct sm_snapshot_writer **o
 
 static int receive_write(struct sm_snapshot_writer *writer, struct bytes bytes)
 {
-    if (bytes.size > STATE_BYTES_MAX - writer->bytes.size) {
+    if (bytes.size > CONFIG_STATE_BYTES_MAX - writer->bytes.size) {
         return ERR_TOO_LARGE;
     }
     buf_append_bytes(&writer->bytes, bytes);
@@ -246,7 +243,7 @@ static int receive_finish(struct sm_snapshot_writer *writer)
     int error = config_state_decode(buf_view(&writer->bytes), &state);
     config_state_deinit(&state);
     if (error == 0) {
-        error = vfs_write_atomic(writer->machine->vfs, writer->dir, STATE_FILE,
+        error = vfs_write_atomic(writer->machine->vfs, writer->dir, CONFIG_STATE_FILE,
                                  buf_view(&writer->bytes));
     }
     return error;
@@ -266,13 +263,13 @@ static int machine_restore(void *sm, const char *dir)
     char path[VFS_PATH_BYTES_MAX];
     struct buf bytes;
     buf_init(&bytes);
-    int error = vfs_path(path, dir, STATE_FILE);
+    int error = vfs_path(path, dir, CONFIG_STATE_FILE);
     if (error == 0) {
-        error = vfs_read_all(machine->vfs, path, STATE_BYTES_MAX, &bytes);
+        error = vfs_read_all(machine->vfs, path, CONFIG_STATE_BYTES_MAX, &bytes);
     }
     if (error == 0) {
         pthread_mutex_lock(&machine->flush_mutex);
-        error = vfs_write_atomic(machine->vfs, machine->dir, STATE_FILE, buf_view(&bytes));
+        error = vfs_write_atomic(machine->vfs, machine->dir, CONFIG_STATE_FILE, buf_view(&bytes));
         if (error == 0) {
             pthread_mutex_lock(&machine->mutex);
             error = config_state_decode(buf_view(&bytes), &machine->state);

@@ -12,6 +12,11 @@
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 
+/* Where a controller stores the encoded state, in its data directory. */
+#define CONFIG_STATE_DIR       "config"
+#define CONFIG_STATE_FILE      "state"
+#define CONFIG_STATE_BYTES_MAX (2ull * 1024 * 1024 * 1024)
+
 struct client_session {
     uint64_t client_id;
     struct session session;

@@ -62,6 +62,24 @@ bool config_plan_has(const struct config_plan *plan, enum plan_problem_kind kind
 
 /* ---- groups ---------------------------------------------------------------------------------- */
 
+struct plan_group config_plan_group(const struct msg_status_response *leader)
+{
+    struct plan_group group = {.group = {.id = leader->group_id, .foundation = leader->foundation},
+                               .config_number = leader->config_number,
+                               .cluster_shards = leader->cluster_shards,
+                               .shard_count = leader->shard_count,
+                               .shards = leader->shards};
+    for (uint32_t i = 0; i < leader->member_count && i < GROUP_REPLICAS_MAX; i++) {
+        if (!leader->members[i].learner) {
+            struct config_replica *replica = &group.group.replicas[group.group.replica_count++];
+            replica->id = leader->members[i].id;
+            (void)snprintf(replica->address, sizeof(replica->address), "%s",
+                           leader->members[i].address);
+        }
+    }
+    return group;
+}
+
 static const struct plan_group *find_answer(const struct planner *planner, uint64_t id)
 {
     for (size_t i = 0; i < planner->input->group_count; i++) {

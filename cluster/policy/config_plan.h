@@ -21,6 +21,8 @@ struct plan_group {
     uint32_t shard_count;
     const struct msg_shard_status *shards; /* borrowed */
 };
+/* The result borrows the shards of `leader`. */
+struct plan_group config_plan_group(const struct msg_status_response *leader);
 
 struct plan_input {
     const struct plan_group *groups;

@@ -84,21 +84,7 @@ static void add_group(struct config_groups *groups, const struct msg_status_resp
 {
     groups->groups =
         mem_realloc(groups->groups, (groups->group_count + 1) * sizeof(*groups->groups));
-    struct plan_group *group = &groups->groups[groups->group_count++];
-    *group =
-        (struct plan_group){.group = {.id = leader->group_id, .foundation = leader->foundation},
-                            .config_number = leader->config_number,
-                            .cluster_shards = leader->cluster_shards,
-                            .shard_count = leader->shard_count,
-                            .shards = leader->shards};
-    for (uint32_t i = 0; i < leader->member_count && i < GROUP_REPLICAS_MAX; i++) {
-        if (!leader->members[i].learner) {
-            struct config_replica *replica = &group->group.replicas[group->group.replica_count++];
-            replica->id = leader->members[i].id;
-            (void)snprintf(replica->address, sizeof(replica->address), "%s",
-                           leader->members[i].address);
-        }
-    }
+    groups->groups[groups->group_count++] = config_plan_group(leader);
 }
 
 static int by_id(const void *a, const void *b)
