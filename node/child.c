@@ -111,6 +111,7 @@ static void become_child(pid_t parent, int log_fd, char **arguments, char **envi
 static pid_t spawn(struct words *arguments)
 {
     static char supervised[] = "SHARDKV_SUPERVISED=1";
+    static char run_by_node[] = "SHARDKV_RUN_BY_NODE=1";
     ARRAY(char *) environment = {0};
     for (char **variable = environ; *variable != NULL; variable++) {
         if (is_inherited(*variable)) {
@@ -118,6 +119,7 @@ static pid_t spawn(struct words *arguments)
         }
     }
     ARRAY_PUSH(&environment, supervised);
+    ARRAY_PUSH(&environment, run_by_node);
     ARRAY_PUSH(&environment, NULL);
     ARRAY_PUSH(&arguments->list, NULL);
     pid_t parent = getpid();

@@ -230,7 +230,10 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     pthread_mutex_unlock(&agent->mutex);
     agent->was_in_contact = false;
     if (!is_refused) {
-        agent__set_problem(agent, "node.no_contact", "no contact with the controllers: %s", text);
+        bool is_new = json_uint(agent->state, "cluster_uid") == 0;
+        agent__set_problem(agent, "node.no_contact", "no contact with the controllers%s: %s",
+                           is_new ? "" : " (if their nodes are lost, run 'shardkv node recover')",
+                           text);
     } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
         agent__set_problem(agent, "node.refused",
                            "the cluster refuses this node. If it was removed or is a copy, stop "

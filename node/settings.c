@@ -20,7 +20,8 @@ static const char EXAMPLES[] =
 static const char DETAILS[] =
     "With only --data, the node is a single-machine cluster on 127.0.0.1:7400, without TLS.\n"
     "For several machines, run the second example on each, and then `shardctl init` once.\n"
-    "A node uses 100 ports, from that of its address.";
+    "A node uses 100 ports, from that of its address.\n"
+    "If a majority of the machines is lost, see `shardkv node recover --help`.";
 
 struct texts {
     const char *join;

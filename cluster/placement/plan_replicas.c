@@ -209,7 +209,7 @@ void plan__repair(struct round *round)
         if (round->groups[i].is_lost) {
             plan__wait(round,
                        "group %" PRIu64 " has lost its majority and is not repaired; start its "
-                       "nodes again, or recover the group by hand",
+                       "nodes again, or run 'shardkv node recover' on a surviving node",
                        round->groups[i].view->id);
         }
     }

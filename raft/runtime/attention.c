@@ -6,6 +6,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 uint64_t node_foundation(struct node *node)
 {
@@ -37,6 +38,8 @@ uint32_t node_members_level(struct node *node)
 void node_attention_text(const struct node_status *status, char *out, size_t size)
 {
     uint64_t peer = status->attention_peer;
+    bool is_on_node = getenv("SHARDKV_RUN_BY_NODE") != NULL;
+    const char *recover = is_on_node ? "`shardkv node recover --help`" : "`recover --help`";
     switch (status->attention) {
     case NODE_SOUND:
         snprintf(out, size, "%s", "");
@@ -65,18 +68,20 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
     case NODE_HAS_NOTHING:
         snprintf(out, size,
                  "has no data, but replica %" PRIu64 " does. Wait for a leader to resynchronize "
-                 "this replica; if quorum is lost, see the server's `recover --help`",
-                 peer);
+                 "this replica; if quorum is lost, see %s%s",
+                 peer, is_on_node ? "" : "the server's ", recover);
         return;
     case NODE_LIES_ASIDE:
         snprintf(
             out, size,
             "moved its corrupt data to the directory damaged-data and waits for a copy from its "
-            "group; if quorum is lost, see `recover --help`");
+            "group; if quorum is lost, see %s",
+            recover);
         return;
     case NODE_WAITS_TO_BE_ADDED:
-        snprintf(out, size,
-                 "has no data and waits to be added to its group; run 'shardctl member add'");
+        snprintf(out, size, "has no data and waits to be added to its group; %s",
+                 is_on_node ? "if quorum is lost, see `shardkv node recover --help`"
+                            : "run 'shardctl member add'");
         return;
     case NODE_CATCHES_UP:
         snprintf(out, size, "restarted with an empty disk; it votes again once it has caught up");
@@ -94,7 +99,8 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         snprintf(out, size,
                  "has lost log entries that it had acknowledged, as after a revert to a disk "
                  "snapshot; it votes again once it has caught up. If the group has no leader, start "
-                 "all its replicas, or see `recover --help`");
+                 "all its replicas, or see %s",
+                 recover);
         return;
     case NODE_DIVERGED:
         snprintf(out, size,
@@ -107,7 +113,8 @@ void node_attention_text(const struct node_status *status, char *out, size_t siz
         snprintf(out, size,
                  "has diverged: its disk was reverted to when it was the only voter. Save its data "
                  "directory, which has any writes since the revert; then restart it with an empty "
-                 "one. If the group has no leader, see `recover --help`");
+                 "one. If the group has no leader, see %s",
+                 recover);
         return;
     case NODE_BEHIND:
         snprintf(out, size,

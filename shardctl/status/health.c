@@ -1,5 +1,6 @@
 /* health: judges the replicas, looks again while something may pass by itself, and says what is
  * left. Thread: main. */
+#include "shardctl/status/advice.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
 
@@ -292,6 +293,9 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
     } else if (code == CTL_DONE) {
         judge_exposure(&view, address, &findings);
         code = tell(ctl, address, &view, &findings);
+    }
+    if (address == NULL && (code == CTL_UNREACHABLE || (code != CTL_DONE && view.count > 0))) {
+        advice_print(ctl, &view);
     }
     findings_deinit(&findings);
     view_deinit(&view);

@@ -1,6 +1,7 @@
 /* status: what the servers say of themselves. Thread: main. */
 #include "base/threads/thread.h"
 #include "shardctl/node/report.h"
+#include "shardctl/status/advice.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
 #include "shardctl/status/verdict.h"
@@ -346,6 +347,7 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
             json_decref(verdict);
         } else if (taken == CTL_UNREACHABLE && !ctl->json) {
             print_controllers(ctl, each_ns);
+            advice_print(ctl, NULL);
         }
         view_deinit(&view);
         if (code != CTL_DONE || !watch || fflush(stdout) != 0) {

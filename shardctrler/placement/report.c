@@ -173,7 +173,8 @@ static enum health judge_group(struct report *report, const struct group_view *g
                    responding, group->member_count,
                    responding * 2 > group->member_count
                        ? ""
-                       : "; start the others, or see 'shardkv recover --help' if they are lost");
+                       : "; start their nodes, or if those are lost, run 'shardkv node recover' "
+                         "on a surviving node");
         (void)list_faults(report, group, name);
         return health;
     }
