@@ -1,0 +1,294 @@
+/* Decides which groups have lost their majority, and which surviving replica has the best log. */
+#include "node/recovery/survey.h"
+
+#include "base/threads/thread.h"
+#include "proto/methods.h"
+
+#include <inttypes.h>
+
+#define STATUS_NS (2 * NS_PER_S)
+#define LEADER_NS (120 * NS_PER_S)
+
+static void free_status(struct msg_status_response *status)
+{
+    if (status != NULL) {
+        msg_status_response_deinit(status);
+    }
+    free(status);
+}
+
+/* gives; NULL unless that very replica answers. */
+static struct msg_status_response *fetch_status(const struct survey *survey, const char *address,
+                                                struct replica_name name)
+{
+    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
+    struct rpc_channel *channel = NULL;
+    struct buf request = {0};
+    struct buf reply = {0};
+    msg_status_request_encode(&(struct msg_status_request){.without_sizes = true}, &request);
+    int error = rpc_channel_create(survey->rpc, address, &channel);
+    if (error == 0) {
+        error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,
+                              clock_now_ns(clock_system()) + STATUS_NS, &reply, NULL, 0);
+        rpc_channel_destroy(channel);
+    }
+    error = error != 0 ? error : msg_status_response_decode(buf_view(&reply), status);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    if (error != 0 || status->header.error != 0 || status->group_id != name.group_id ||
+        status->replica_id != name.id) {
+        free_status(status);
+        return NULL;
+    }
+    return status;
+}
+
+static bool leads(const struct survey_replica *replica)
+{
+    return replica->status != NULL && strcmp(replica->status->role, "leader") == 0;
+}
+
+/* Returns the leader, or else the replica that knows most; NULL: none answers. */
+static const struct survey_replica *refresh(const struct survey *survey,
+                                            const struct survey_group *group)
+{
+    const struct survey_replica *best = NULL;
+    for (size_t i = 0; i < group->replica_count; i++) {
+        struct survey_replica *replica = &group->replicas[i];
+        free_status(replica->status);
+        replica->status = fetch_status(survey, replica->address, replica->name);
+        if (replica->status != NULL &&
+            !recovery__has_id(survey->superseded, replica->status->foundation) &&
+            (best == NULL || leads(replica) > leads(best) ||
+             (leads(replica) == leads(best) && replica->status->commit > best->status->commit))) {
+            best = replica;
+        }
+    }
+    return best;
+}
+
+const struct survey_replica *survey_await_leader(const struct survey *survey,
+                                                 const struct survey_group *group)
+{
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + LEADER_NS;
+    uint64_t goal = 0;
+    while (clock_now_ns(clock_system()) < deadline_ns) {
+        const struct survey_replica *leader = refresh(survey, group);
+        if (leader != NULL && leads(leader)) {
+            goal = goal != 0 ? goal : leader->status->log_last;
+            if (leader->status->applied >= goal) {
+                return leader;
+            }
+        }
+        thread_sleep_ns(200 * NS_PER_MS);
+    }
+    server_main_complain("group %" PRIu64 " elects no leader; see the log of node %s", group->id,
+                         group->best->node);
+    return NULL;
+}
+
+static const struct survey_replica *find(const struct survey_group *group, uint64_t id)
+{
+    for (size_t i = 0; i < group->replica_count; i++) {
+        if (group->replicas[i].name.id == id) {
+            return &group->replicas[i];
+        }
+    }
+    return NULL;
+}
+
+bool survey_has_majority(const struct survey_group *group)
+{
+    return group->surviving_count * 2 > group->voter_count;
+}
+
+/* ---- running replicas ---- */
+
+static void count_running(struct survey_group *group)
+{
+    const struct msg_status_response *best = group->best->status;
+    for (uint32_t i = 0; i < best->member_count; i++) {
+        const struct survey_replica *replica = find(group, best->members[i].id);
+        bool is_intact = replica != NULL && replica->status != NULL &&
+                         replica->status->foundation == best->foundation &&
+                         replica->status->attention[0] == '\0';
+        bool follows = replica != NULL && leads(group->best) && best->members[i].active;
+        group->voter_count += !best->members[i].learner;
+        group->surviving_count += !best->members[i].learner && (is_intact || follows);
+    }
+}
+
+static bool check_gone(const struct survey *survey, const struct survey_group *group, uint64_t id,
+                       const char *address)
+{
+    struct msg_status_response *status =
+        find(group, id) == NULL
+            ? fetch_status(survey, address, (struct replica_name){group->id, id})
+            : NULL;
+    if (status == NULL) {
+        return true;
+    }
+    server_main_complain("the replica at %s answers, but belongs to no node that does; name its "
+                         "node with --nodes, or stop it",
+                         address);
+    free_status(status);
+    return false;
+}
+
+/* A member may be run by hand, or by a node that hangs or that the survey has missed. */
+static bool check_others_gone(const struct survey *survey, const struct survey_group *group)
+{
+    bool are_gone = true;
+    const struct msg_status_response *best = group->best != NULL ? group->best->status : NULL;
+    for (uint32_t i = 0; best != NULL && i < best->member_count && are_gone; i++) {
+        are_gone = check_gone(survey, group, best->members[i].id, best->members[i].address);
+    }
+    const json_t *controllers = json_object_get(survey->state, "controllers");
+    for (size_t i = 0; group->id == 0 && i < json_array_size(controllers) && are_gone; i++) {
+        const json_t *member = json_array_get(controllers, i);
+        are_gone = check_gone(survey, group, json_uint(member, "id"), json_text(member, "address"));
+    }
+    return are_gone;
+}
+
+/* ---- logs ---- */
+
+/* Raft's order, among logs of the same history. */
+static bool is_better(const json_t *log, const json_t *other)
+{
+    if (recovery__id(log, "instance") != recovery__id(other, "instance")) {
+        return recovery__id(log, "former") == recovery__id(other, "instance");
+    }
+    if (json_flag(log, "split") != json_flag(other, "split")) {
+        return json_flag(other, "split");
+    }
+    return raft_position_before(
+        (struct raft_position){.index = json_uint(other, "index"),
+                               .term = json_uint(other, "term")},
+        (struct raft_position){.index = json_uint(log, "index"), .term = json_uint(log, "term")});
+}
+
+static void count_stored(struct survey_group *group)
+{
+    const json_t *best = group->best != NULL ? group->best->log : NULL;
+    const json_t *voters = json_object_get(best, "voters");
+    group->voter_count = (uint32_t)json_array_size(voters);
+    group->surviving_count = 0;
+    for (size_t i = 0; i < group->voter_count; i++) {
+        const json_t *voter = json_array_get(voters, i);
+        const struct survey_replica *replica = find(group, json_uint(voter, "id"));
+        uint64_t incarnation = recovery__id(voter, "incarnation");
+        group->surviving_count +=
+            replica != NULL && !json_flag(replica->log, "reverted") &&
+            recovery__id(replica->log, "instance") == recovery__id(best, "instance") &&
+            (incarnation == 0 || incarnation == recovery__id(replica->log, "incarnation"));
+    }
+}
+
+static bool inspect_logs(struct survey *survey, struct survey_group *group)
+{
+    group->best = NULL;
+    for (size_t i = 0; i < group->replica_count; i++) {
+        struct survey_replica *replica = &group->replicas[i];
+        replica->log = survey_step(survey, replica->node, "inspect",
+                                   json_pack("{s:I, s:I}", "group", (json_int_t)group->id, "id",
+                                             (json_int_t)replica->name.id));
+        if (replica->log == NULL) {
+            return false;
+        }
+        if (recovery__has_id(survey->superseded, recovery__id(replica->log, "instance"))) {
+            (void)json_object_set_new(replica->log, "flaw", json_string("is superseded"));
+        }
+        if (json_object_get(replica->log, "flaw") == NULL &&
+            (group->best == NULL || is_better(replica->log, group->best->log))) {
+            group->best = replica;
+        }
+    }
+    count_stored(group);
+    return true;
+}
+
+/* ---- groups ---- */
+
+static int compare_names(const void *a, const void *b)
+{
+    const struct replica_name *x = &((const struct survey_replica *)a)->name;
+    const struct replica_name *y = &((const struct survey_replica *)b)->name;
+    return x->group_id != y->group_id ? (x->group_id > y->group_id) - (x->group_id < y->group_id)
+                                      : (x->id > y->id) - (x->id < y->id);
+}
+
+/* A node may still store a replica of a group that was retired. */
+static bool is_in_use(const struct survey *survey, uint64_t group_id)
+{
+    const json_t *groups = json_object_get(survey->report, "groups");
+    bool is_listed = survey->report == NULL;
+    for (size_t i = 0; i < json_array_size(groups); i++) {
+        is_listed |= json_uint(json_array_get(groups, i), "id") == group_id;
+    }
+    return is_listed;
+}
+
+static void list_replicas(struct survey *survey)
+{
+    const char *address;
+    json_t *node;
+    json_object_foreach(survey->nodes, address, node)
+    {
+        const json_t *stored = json_object_get(json_object_get(node, "node"), "replicas");
+        for (size_t i = 0; i < json_array_size(stored); i++) {
+            const json_t *item = json_array_get(stored, i);
+            struct survey_replica replica = {
+                .name = {json_uint(item, "group"), json_uint(item, "id")}, .node = address};
+            topology_address(address, (uint32_t)json_uint(item, "port"), replica.address);
+            if (is_in_use(survey, replica.name.group_id)) {
+                ARRAY_PUSH(&survey->replicas, replica);
+            }
+        }
+    }
+    if (survey->replicas.count > 0) {
+        qsort(survey->replicas.items, survey->replicas.count, sizeof(struct survey_replica),
+              compare_names);
+    }
+}
+
+bool survey_groups(struct survey *survey)
+{
+    list_replicas(survey);
+    ARRAY_PUSH(&survey->groups, (struct survey_group){.replicas = survey->replicas.items});
+    for (size_t i = 0; i < survey->replicas.count; i++) {
+        struct survey_replica *replica = &survey->replicas.items[i];
+        if (survey->groups.items[survey->groups.count - 1].id != replica->name.group_id) {
+            ARRAY_PUSH(&survey->groups,
+                       (struct survey_group){.id = replica->name.group_id, .replicas = replica});
+        }
+        survey->groups.items[survey->groups.count - 1].replica_count++;
+    }
+    for (size_t i = 0; i < survey->groups.count; i++) {
+        struct survey_group *group = &survey->groups.items[i];
+        group->best = refresh(survey, group);
+        if (group->best != NULL) {
+            count_running(group);
+        }
+        if (!survey_has_majority(group) &&
+            (!check_others_gone(survey, group) || !inspect_logs(survey, group))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void survey_deinit(struct survey *survey)
+{
+    for (size_t i = 0; i < survey->replicas.count; i++) {
+        free_status(survey->replicas.items[i].status);
+        json_decref(survey->replicas.items[i].log);
+    }
+    ARRAY_DEINIT(&survey->replicas);
+    ARRAY_DEINIT(&survey->groups);
+    json_decref(survey->nodes);
+    json_decref(survey->lost);
+    json_decref(survey->superseded);
+    json_decref(survey->report);
+    *survey = (struct survey){.rpc = survey->rpc, .state = survey->state};
+}

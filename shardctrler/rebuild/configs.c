@@ -1,0 +1,118 @@
+/* Rebuilds the configs from the groups, as `shardctl config rebuild` does. */
+#include "shardctrler/rebuild/rebuild.h"
+
+#include "cluster/policy/config_plan.h"
+#include "shardctrler/history.h"
+
+#include <stdio.h>
+
+/* A group that was recovered from a stale replica may still serve a shard that it had handed over.
+ * The later claim wins, and the group repeats the handover when it reaches that config. */
+static void withdraw_stale_claims(struct msg_status_response *stale,
+                                  const struct msg_status_response *other)
+{
+    for (uint32_t i = 0; i < stale->shard_count; i++) {
+        struct msg_shard_status *own = &stale->shards[i];
+        for (uint32_t k = 0; k < other->shard_count && own->state == SHARD_SERVING; k++) {
+            const struct msg_shard_status *claim = &other->shards[k];
+            if (claim->shard == own->shard && claim->state == SHARD_SERVING &&
+                (claim->config_number > stale->config_number ||
+                 (own->peer_group == other->group_id &&
+                  claim->config_number == own->config_number))) {
+                own->state = SHARD_FROZEN;
+                own->peer_group = other->group_id;
+                own->config_number = claim->config_number;
+            }
+        }
+    }
+}
+
+static bool has_survived(const struct rebuild *rebuild, uint64_t group_id)
+{
+    for (size_t i = 0; i < rebuild->leaders.count; i++) {
+        if (rebuild->leaders.items[i].group_id == group_id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void make_plan(struct rebuild *rebuild, const struct config *present,
+                      struct config_plan *plan)
+{
+    ARRAY(struct plan_group) groups = {0};
+    ARRAY(uint64_t) gone = {0};
+    for (size_t i = 0; i < rebuild->leaders.count; i++) {
+        struct msg_status_response *leader = &rebuild->leaders.items[i];
+        for (size_t k = 0; k < rebuild->leaders.count; k++) {
+            if (k != i) {
+                withdraw_stale_claims(leader, &rebuild->leaders.items[k]);
+            }
+        }
+        for (uint32_t k = 0; k < leader->shard_count; k++) {
+            uint64_t peer = leader->shards[k].peer_group;
+            if (peer != 0 && !has_survived(rebuild, peer)) {
+                ARRAY_PUSH(&gone, peer);
+            }
+        }
+        ARRAY_PUSH(&groups, config_plan_group(leader));
+    }
+    config_plan_make(&(struct plan_input){.groups = groups.items,
+                                          .group_count = groups.count,
+                                          .present = present,
+                                          .gone = gone.items,
+                                          .gone_count = gone.count},
+                     plan);
+    ARRAY_DEINIT(&groups);
+    ARRAY_DEINIT(&gone);
+}
+
+static int replace_history(struct rebuild *rebuild, const struct config_plan *plan,
+                           struct history **history)
+{
+    struct buf *parts = mem_calloc(plan->config_count, sizeof(*parts));
+    struct bytes *views = mem_calloc(plan->config_count, sizeof(*views));
+    for (size_t i = 0; i < plan->config_count; i++) {
+        config_encode(plan->configs[i], &parts[i]);
+        views[i] = buf_view(&parts[i]);
+    }
+    history_destroy(*history);
+    *history = NULL;
+    int error =
+        history_restore(views, plan->config_count, history, rebuild->why, sizeof(rebuild->why));
+    for (size_t i = 0; i < plan->config_count; i++) {
+        buf_deinit(&parts[i]);
+    }
+    free(parts);
+    free(views);
+    return error;
+}
+
+int rebuild__configs(struct rebuild *rebuild, struct history **history)
+{
+    const struct config *present = *history != NULL ? history_latest(*history) : NULL;
+    bool is_current = present != NULL;
+    for (size_t i = 0; i < rebuild->leaders.count && is_current; i++) {
+        is_current = rebuild->leaders.items[i].config_number <= present->number;
+    }
+    if (is_current) {
+        return 0;
+    }
+    struct config_plan *plan = mem_calloc(1, sizeof(*plan));
+    int error = ERR_INVALID;
+    make_plan(rebuild, present, plan);
+    if (plan->config_count == 0) {
+        (void)snprintf(rebuild->why, sizeof(rebuild->why), "cannot rebuild the shard map: %.200s",
+                       plan->problems[0].text);
+    } else if (plan->shards_missing > 0 && !rebuild->abandons_shards) {
+        (void)snprintf(rebuild->why, sizeof(rebuild->why),
+                       "no surviving group has %u of the shards; start a node that has them, or "
+                       "add --abandon-shards to give up their data",
+                       plan->shards_missing);
+    } else {
+        error = replace_history(rebuild, plan, history);
+    }
+    config_plan_deinit(plan);
+    free(plan);
+    return error;
+}

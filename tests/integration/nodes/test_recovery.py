@@ -1,0 +1,281 @@
+"""`shardkv node recover`: a cluster of nodes after a lost majority."""
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import shutil
+import signal
+import subprocess
+
+from fixture import ROWS, NodesTest, main
+from nodes import Machine, Nodes, wait_for
+
+ADVICE = "shardkv node recover"
+
+
+def command(machine: Machine, *flags: str) -> list[str]:
+    return [f"{machine.cluster.bin}/shardkv", "node", "recover", f"--data={machine.data}", *flags]
+
+
+def run(machine: Machine, *flags: str, answer: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command(machine, *flags), input=answer, env=machine.cluster.environment, capture_output=True,
+                          text=True, timeout=600, check=False)
+
+
+def read_until(process: subprocess.Popen[str], words: str) -> None:
+    assert any(words in line for line in process.stdout), f"the command has not printed '{words}'"
+
+
+def use_only(cluster: Nodes, *machines: Machine) -> None:
+    cluster.addresses = ",".join(machine.address for machine in machines)
+    (cluster.profile / "controllers").write_text(cluster.addresses)
+
+
+def instances(cluster: Nodes) -> dict[int, set[str]]:
+    status = json.loads(cluster.ctl("status", "--json"))
+    return {group["id"]: {replica["foundation"] for replica in group["replicas"] if "foundation" in replica}
+            for group in [{"id": 0, "replicas": status["controllers"]}, *status["groups"]]}
+
+
+def placement(cluster: Nodes) -> dict[int, set[Machine]]:
+    return {group["id"]: {cluster.at(replica["node"]) for replica in group["replicas"]} for group in cluster.report()["groups"]}
+
+
+def lose_replicas(machines: list[Machine], *groups: int) -> None:
+    for machine in machines:
+        machine.kill()
+    for machine in machines:
+        for path in machine.stored():
+            if int(path.name.split("-")[0]) in groups:
+                shutil.rmtree(path)
+        machine.start()
+
+
+class Recovery(NodesTest):
+    def recover(self, machine: Machine, *flags: str) -> str:
+        done = run(machine, "--confirm=recover", *flags)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        return done.stdout
+
+    def add_reader(self, cluster: Nodes) -> list[str]:
+        certs = cluster.work / "certs"
+        cluster.ctl("role", "add", "rows")
+        cluster.ctl("role", "grant-permission", "rows", "read", "row/")
+        cluster.ctl("user", "add", "shop", "--role=rows")
+        cluster.ctl("cert", "issue", "shop", f"--dir={certs}")
+        return [f"--tls-ca={cluster.profile}/ca.pem", f"--tls-cert={certs}/shop.pem", f"--tls-key={certs}/shop.key"]
+
+    def assert_only_reads(self, cluster: Nodes, reader: list[str]) -> None:
+        self.assertEqual(cluster.ctl(*reader, "get", "row/1"), ROWS["row/1"])
+        for arguments in (("put", "row/1", "x"), ("user", "add", "other")):
+            self.assertIn("permission", cluster.run("--timeout=30s", *reader, *arguments).stderr)
+
+    def assert_advice(self, cluster: Nodes) -> None:
+        def advises(name: str) -> bool:
+            done = cluster.run(name, "--timeout=3s")
+            return ADVICE in done.stdout + done.stderr
+        for name in ("status", "health"):
+            wait_for(lambda name=name: advises(name), f"{name} names the command")
+
+    def test_OneSurvivor(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            self.put_rows(cluster)
+            survivor, lost = cluster[3], [cluster[1], cluster[2]]
+            with cluster.connect() as db:
+                for machine in lost:
+                    machine.kill()
+                self.assert_advice(cluster)
+                wait_for(lambda: survivor.logged(ADVICE), "the log names the command")
+                plan = self.recover(survivor, "--dry-run")
+                self.assertIn(f"group 1: 1 of 3 voters left; recover from {survivor.address}", plan)
+                self.assertIn("writes may be lost", plan)
+                self.assert_fails(run(survivor, answer="yes\n"), 1, "not confirmed")
+                self.assertFalse(survivor.logged("node.group_recovered"))
+                done = run(survivor, f"--lost={lost[0].host},{lost[1].host}", answer="recover\n")
+                self.assertEqual(done.returncode, 0, done.stderr)
+                db.put("after", "recovery")
+            self.assert_rows(cluster)
+            # The old majority returns, and never runs.
+            for machine in lost:
+                machine.log.unlink()
+                machine.start()
+            for machine in lost:
+                wait_for(lambda machine=machine: len(list(machine.data.glob("superseded/*"))) == 3, "its replicas are set aside")
+                self.assertNotIn("node.replica_started", machine.log.read_text().split("node.replica_superseded")[0])
+            self.assertEqual(cluster.ctl("get", "after"), "recovery")
+            use_only(cluster, survivor)
+            token = cluster.ctl("node", "token")
+            for machine in lost:
+                machine.destroy()
+                machine.start(f"--join={survivor.host}", f"--token={token}")
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+            self.assertEqual(survivor.stop(), 0)
+
+    def test_Refusals(self):
+        with self.cluster() as cluster:
+            survivor = cluster[3]
+            self.assert_fails(run(survivor), 2, "node.json")
+            self.assert_fails(run(survivor, "--lost=a:b:c"), 2, "address")
+            cluster.create(3, "--shards=4")
+            before = instances(cluster)
+            self.assertIn("nothing to recover", self.recover(survivor))
+            self.assert_fails(run(survivor, f"--lost={cluster[1].host}"), 1, cluster[1].address, "not lost")
+            cluster[1].kill()
+            self.assert_fails(run(cluster[1]), 1, "does not answer", "start")
+            self.assertIn("nothing to recover", self.recover(survivor))
+            cluster[2].process.send_signal(signal.SIGSTOP)
+            self.assert_fails(run(survivor, "--confirm=recover"), 1, cluster[2].host, "answers")
+            cluster[2].kill()
+            self.assert_fails(run(survivor, f"--lost={cluster[1].host}"), 1, cluster[2].address, "does not answer")
+            # A machine returns while the prompt waits.
+            with subprocess.Popen(command(survivor), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                                  text=True, env=cluster.environment) as process:
+                read_until(process, "may be lost")
+                cluster[2].start()
+                cluster.ctl("put", "key", "value")
+                self.assertIn("has changed", process.communicate("recover\n", timeout=300)[1])
+            self.assertEqual(instances(cluster), before)
+
+    def test_SeveralSurvivors(self):
+        with self.cluster() as cluster:
+            cluster.create(6, "--shards=16")
+            self.put_rows(cluster)
+            machines, holders, before = [cluster[number] for number in range(1, 7)], placement(cluster), instances(cluster)
+
+            def forced(lost: tuple[Machine, ...]) -> set[int]:
+                return {group for group, nodes in holders.items() if len(nodes - set(lost)) == 1}
+
+            choices = [lost for count in (2, 3) for lost in itertools.combinations(machines, count)
+                       if all(nodes - set(lost) for nodes in holders.values()) and set(holders) - forced(lost) - {0}]
+            lost = max(choices, key=lambda lost: (bool(forced(lost) - {0}), 0 not in forced(lost), len(forced(lost))))
+            for machine in lost:
+                machine.destroy()
+            survivors = [machine for machine in machines if machine not in lost]
+            use_only(cluster, *survivors)
+            self.assert_advice(cluster)
+            self.recover(survivors[0])
+            after = instances(cluster)
+            self.assertEqual({group for group in after if before[group].isdisjoint(after[group])}, forced(lost) & set(after))
+            self.assert_rows(cluster)
+            self.assertEqual(len(self.assert_placed(cluster, copies=3, up=len(survivors))["nodes"]), len(survivors))
+            self.assert_rows(cluster)
+
+    def test_BestLogAndInterruption(self):
+        with self.cluster() as cluster:
+            cluster.create(5, "--shards=8", "--replicas=5")
+            stale, best = cluster[1], cluster[2]
+            stale.kill()
+            self.put_rows(cluster)
+            wait_for(lambda: cluster.run("health", best.address).returncode == 0, "the other survivor is healthy")
+            cluster[3].destroy()
+            self.put_rows(cluster)  # each write now needs `best`
+            for number in (2, 4, 5):
+                cluster[number].kill()
+            use_only(cluster, stale.start(), best.start())
+            wait_for(lambda: best.address in run(stale, "--dry-run").stdout.split("\n")[0], "both nodes answer")
+            for words in (f"recovered group 1 on {best.address}", "recovered the controllers"):
+                with subprocess.Popen(command(stale, "--confirm=recover"), stdout=subprocess.PIPE, text=True,
+                                      env=cluster.environment) as process:
+                    read_until(process, words)
+                    process.kill()
+                best.kill()
+                best.start()
+                wait_for(lambda: run(best, "--dry-run").returncode == 0, "the node is back")
+            self.recover(stale)
+            self.assertEqual(best.log.read_text().count("node.group_recovered"), 2)
+            self.assert_rows(cluster)
+            self.assert_placed(cluster, copies=2, up=2)
+
+    def test_StaleController(self):
+        """The only controller left knows neither the fourth node, nor its group, nor the user."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=16")
+            self.put_rows(cluster)
+            first, image = cluster[1], cluster.work / "image"
+            first.stop()
+            controller = first.stored()[0]
+            shutil.copytree(controller, image)
+            first.start()
+            cluster[4].start()
+            wait_for(lambda: len(cluster.settle(4)["groups"]) == 5, "a fourth group")
+            reader = self.add_reader(cluster)
+            self.assert_only_reads(cluster, reader)
+            first.kill()
+            cluster[2].destroy()
+            lose_replicas([cluster[3]], 0)
+            shutil.rmtree(controller)
+            image.rename(controller)
+            use_only(cluster, first.start(), cluster[3], cluster[4])
+            wait_for(lambda: run(first, "--dry-run", f"--lost={cluster[2].host}").returncode == 0, "the nodes are back")
+            output = self.recover(cluster[4])
+            self.assertIn(f"recovered the controllers on {first.address}", output)
+            self.assertNotRegex(output, "recovered group|new CA")
+            self.assert_rows(cluster)
+            self.assert_only_reads(cluster, reader)
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+
+    def test_AllControllersLost(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            self.put_rows(cluster)
+            reader = self.add_reader(cluster)
+            self.assert_only_reads(cluster, reader)
+            survivor = cluster[3]
+            for number in (1, 2):
+                cluster[number].destroy()
+            lose_replicas([survivor], 0)
+            use_only(cluster, survivor)
+            self.assert_advice(cluster)
+            self.assertIn("new CA", self.recover(survivor))
+            self.assert_rows(cluster)
+            self.assert_only_reads(cluster, reader)
+            bundle = survivor.data / "tls" / "ca.pem"
+            self.assertEqual(bundle.read_text().count("BEGIN"), 2)
+            shutil.copy(bundle, cluster.profile)
+            token = cluster.ctl("node", "token")
+            for number in (4, 5):
+                cluster[number].start(f"--join={survivor.host}", f"--token={token}")
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_only_reads(cluster, reader)
+            cluster.ctl("cert", "issue", "shop", f"--dir={cluster.work}/certs")
+            cluster.ctl("role", "grant-permission", "rows", "write", "row/")
+            wait_for(lambda: cluster.run(*reader, "put", "row/new", "x").returncode == 0, "the groups follow the new controllers")
+
+    def test_LostShardsNeedConsent(self):
+        with self.cluster() as cluster:
+            machines = [cluster[number].start("--insecure", f"--join={cluster.join}") for number in (1, 2, 3)]
+            cluster.ctl_flags = [f"--controllers={cluster.addresses}"]
+            cluster.ctl("init", "--shards=8")
+            cluster.settle(3)
+            self.put_rows(cluster)
+            lose_replicas(machines, 0, 2)
+            wait_for(lambda: "4 of the shards" in run(cluster[1], "--dry-run", "--lost=").stdout, "the plan has the loss")
+            self.assert_fails(run(cluster[1], "--confirm=recover"), 1, "--abandon-shards")
+            self.recover(cluster[1], "--abandon-shards")
+            cluster.settle(3)
+            with cluster.connect() as db:
+                self.assertTrue(0 < sum(row is not None for row in db.get_many(ROWS)) < len(ROWS))
+
+    def test_RunningMajorityReturns(self):
+        """The lost machines were only suspended."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            lost = [cluster[1], cluster[2]]
+            processes = [pid for machine in lost for pid in (machine.process.pid, *machine.replicas().values())]
+            for pid in processes:
+                os.kill(pid, signal.SIGSTOP)
+            self.recover(cluster[3])
+            cluster.ctl("put", "after", "recovery")
+            for pid in processes:
+                os.kill(pid, signal.SIGCONT)
+            wait_for(lambda: all(len(list(machine.data.glob("superseded/*"))) == 2 for machine in lost), "the replicas stop")
+            self.assertEqual(cluster.ctl("get", "after"), "recovery")
+            self.assert_placed(cluster, copies=1, up=1)
+
+
+if __name__ == "__main__":
+    main()
