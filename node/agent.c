@@ -9,6 +9,7 @@
 #include "base/rpc/tls/file_watch.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
+#include "node/recovery/recovery.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
 
@@ -184,12 +185,14 @@ static bool start(struct agent *agent)
                           : open_ports(agent) && agent__join(agent);
     if (has_joined) {
         agent__resume_replicas(agent);
+        recovery_start(agent);
     }
     return has_joined && agent__connect(agent);
 }
 
 static void stop(struct agent *agent)
 {
+    recovery_stop(agent);
     agent__close_observability(agent);
     agent__stop_frontend(agent);
     if (agent->enrollment_server != NULL) {
@@ -207,6 +210,7 @@ static void stop(struct agent *agent)
             rpc_destroy(rpcs[i]);
         }
     }
+    recovery_destroy(agent);
     json_decref(agent->state);
     json_decref(agent->saved_state);
     json_decref(agent->contact);
@@ -229,8 +233,11 @@ static void check_settings(struct agent *agent)
     }
 }
 
-int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
+int agent_main(int argc, char **argv, uint64_t default_memory_bytes, recover_encode_fn encode)
 {
+    if (argc > 1 && strcmp(argv[1], "recover") == 0) {
+        return recovery_main(argc - 1, argv + 1);
+    }
     static struct agent agent = {
         .settings = {.log_level = "info", .log_format = "text", .cpu_priority = PRIORITY_DEFAULT},
         .mutex = PTHREAD_MUTEX_INITIALIZER,
@@ -242,6 +249,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
             default_memory_bytes > least_bytes ? default_memory_bytes : least_bytes;
     }
     agent.run_id = rng_seed_from_system() >> 1 | 1;
+    recovery_create(&agent, encode);
     agent.cores = cpu_count();
     if (is_valid && agent.settings.config.check) {
         check_settings(&agent);
@@ -249,6 +257,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
         for (uint64_t wait_ns = 0; agent__wait(&agent, wait_ns);) {
             wait_ns = agent__heartbeat(&agent);
             agent__tend_frontend(&agent);
+            recovery_tend(&agent);
             server_limits_trim();
         }
     }

@@ -5,9 +5,10 @@
 #ifndef AGENT_AGENT_H
 #define AGENT_AGENT_H
 
-#include <stdint.h>
+#include "server/recover_command.h"
 
-/* Returns the exit code (enum server_exit). `argv` starts at the word "node". */
-int agent_main(int argc, char **argv, uint64_t default_memory_bytes);
+/* Returns the exit code (enum server_exit). `argv` starts at the word "node". `encode` is as for
+ * recover_main. */
+int agent_main(int argc, char **argv, uint64_t default_memory_bytes, recover_encode_fn encode);
 
 #endif

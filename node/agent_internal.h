@@ -49,6 +49,8 @@ struct agent {
     struct rpc *rpc;
     struct frontend *frontend;
     struct observability *observability;
+    struct recovery_service *recovery;
+    struct fence *fence;
     bool is_stopping;
     enum server_exit exit_code;
     uint64_t certificate_ttl_ms; /* as the controllers last said; 0: not known */
@@ -87,6 +89,8 @@ void agent__set_problem(struct agent *agent, const char *event, const char *form
 bool agent__open_state(struct agent *agent) MUST_USE;
 /* Writes agent->state if it has changed. False: agent__fail was called. */
 bool agent__save_state(struct agent *agent) MUST_USE;
+/* gives the state of a node that may be running; NULL: it is missing, unreadable or corrupt. */
+json_t *agent__read_state(const char *dir);
 bool agent__has_cluster(const struct agent *agent);
 
 /* certificates.c; only for AGENT_BUILTIN_CA */

@@ -9,6 +9,7 @@
 #include "node/agent_internal.h"
 
 #include "base/threads/worker.h"
+#include "node/recovery/recovery.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -259,6 +260,7 @@ static int add_methods(struct frontend *frontend)
 #undef ADD
     error = error != 0 ? error
                        : rpc_server_add_unary(server, METHOD_ADMIN_STATUS, handle_status, agent);
+    error = error != 0 ? error : recovery_add_methods(agent, server);
     error = error != 0 ? error : agent__add_join_methods(agent, server);
     error = error != 0 ? error : reflection_add_methods(server, METHOD_BY_CONTROLLERS);
     return error != 0 ? error : api_add_methods(frontend->api, server);

@@ -133,6 +133,18 @@ static bool load(struct agent *agent)
     return agent->state != NULL;
 }
 
+json_t *agent__read_state(const char *dir)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    json_t *file = vfs_path(path, dir, STATE_FILE) == 0 ? json_load_file(path, 0, NULL) : NULL;
+    json_t *state = json_object_get(file, "node");
+    bool is_valid =
+        json_is_object(state) && (json_int_t)json_uint(file, "crc32c") == checksum_of(state);
+    state = is_valid ? json_incref(state) : NULL;
+    json_decref(file);
+    return state;
+}
+
 static bool is_alone(const struct agent *agent)
 {
     return json_array_size(json_object_get(agent->state, "neighbors")) == 0;

@@ -263,6 +263,16 @@ void supervisor_delete(struct supervisor *supervisor, struct replica_name name)
     }
 }
 
+bool supervisor_interrupt(struct supervisor *supervisor, struct replica_name name)
+{
+    struct child *child = find(supervisor, name);
+    if (child != NULL) {
+        stop_and_wait(supervisor, child, 1);
+        child->due_ns = 0;
+    }
+    return child != NULL;
+}
+
 void supervisor_reload(struct supervisor *supervisor)
 {
     const struct buf *gateway_settings = &supervisor->common.extra_settings[CHILD_GATEWAY];

@@ -47,6 +47,8 @@ void supervisor_configure(struct supervisor *supervisor, const char *cluster,
 void supervisor_assign(struct supervisor *supervisor, const struct replica_spec *spec);
 /* Stops a replica and then deletes its data. It is listed until its directory is gone. */
 void supervisor_delete(struct supervisor *supervisor, struct replica_name name);
+/* Stops a replica and waits for it. The next supervisor_tend starts it again. False: there is none. */
+bool supervisor_interrupt(struct supervisor *supervisor, struct replica_name name);
 /* Makes the replicas read their TLS files and the operator's settings again. Restarts the gateway
  * if its settings have changed. */
 void supervisor_reload(struct supervisor *supervisor);

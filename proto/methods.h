@@ -113,6 +113,8 @@ enum method_for {
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_STAFF)                           \
     METHOD(CONTROLLER_HEARTBEAT, heartbeat, "/shardkv.v1.Controller/Heartbeat",                    \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                            \
+    METHOD(CONTROLLER_REMOVE_LOST, remove_lost, "/shardkv.v1.Controller/RemoveLostNodes",          \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                            \
     METHOD(CONTROLLER_ENROLL, enroll, "/shardkv.v1.Controller/Enroll",                             \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)
 /* agent: not part of METHODS, because no replica serves them. */
@@ -120,6 +122,12 @@ enum method_for {
     METHOD(NODE_PROBE, probe, "/shardkv.v1.Node/Probe",                                            \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)                                     \
     METHOD(NODE_INIT, init, "/shardkv.v1.Node/Init",                                               \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
+/* node/recovery: likewise, and never on the enrollment port. */
+#define METHODS_RECOVERY(METHOD)                                                                   \
+    METHOD(NODE_RECOVER, recover, "/shardkv.v1.Node/Recover",                                      \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NODE)                                     \
+    METHOD(NODE_SUPERSEDED, superseded, "/shardkv.v1.Node/Superseded",                             \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
 /* shardctrler: watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
@@ -200,6 +208,7 @@ METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
 METHODS_API(METHOD_NAME)
 METHODS_NODE(METHOD_NAME)
+METHODS_RECOVERY(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \

@@ -564,7 +564,7 @@ int main(int argc, char **argv)
         const struct system_memory system = system_memory_read("");
         uint64_t half = system.machine_bytes / 2;
         uint64_t allowed = system.cgroup_bytes / 4 * 3;
-        return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed);
+        return agent_main(argc - 1, argv + 1, half < allowed ? half : allowed, encode_recovered);
     }
     static struct program program; /* not on a stack that may be small */
     const uint64_t mib = 1024 * 1024;

@@ -74,6 +74,13 @@ void controller__learn_addresses(struct controller_client *client,
     }
 }
 
+void controller_client_learn(struct controller_client *client, const char *address)
+{
+    pthread_mutex_lock(&client->mutex);
+    (void)add_endpoint(client, address, strlen(address));
+    pthread_mutex_unlock(&client->mutex);
+}
+
 static int parse_addresses(struct controller_client *client, const char *addresses, char *why,
                            size_t why_size)
 {

@@ -14,11 +14,17 @@ void msg_json_request_encode(const struct msg_json_request *message, struct buf 
 
 int msg_json_request_decode(struct bytes bytes, struct msg_json_request *out)
 {
+    return msg_json_request_decode_up_to(bytes, JSON_REQUEST_BYTES_MAX, out);
+}
+
+int msg_json_request_decode_up_to(struct bytes bytes, size_t json_bytes_max,
+                                  struct msg_json_request *out)
+{
     shardkv_v1_JsonRequest pb = shardkv_v1_JsonRequest_init_zero;
     struct wire_decoder decoder = {.input = bytes};
     struct wire_bytes json;
     struct wire_bytes mac;
-    wire_bind_bytes(&pb.json, &json, &decoder, JSON_REQUEST_BYTES_MAX);
+    wire_bind_bytes(&pb.json, &json, &decoder, json_bytes_max);
     wire_bind_bytes(&pb.mac, &mac, &decoder, JSON_MAC_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_JsonRequest_fields, &pb);
     *out = (struct msg_json_request){0};

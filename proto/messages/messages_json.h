@@ -20,6 +20,8 @@ struct msg_json_response {
 
 void msg_json_request_encode(const struct msg_json_request *message, struct buf *out);
 int msg_json_request_decode(struct bytes bytes, struct msg_json_request *out) MUST_USE;
+int msg_json_request_decode_up_to(struct bytes bytes, size_t json_bytes_max,
+                                  struct msg_json_request *out) MUST_USE;
 void msg_json_response_encode(const struct msg_json_response *message, struct buf *out);
 int msg_json_response_decode(struct bytes bytes, struct msg_json_response *out) MUST_USE;
 
