@@ -1,6 +1,8 @@
 /* See servers.h. */
 #include "server/auth/servers.h"
 
+#include "base/rpc/tls/user_certificate.h"
+
 #include <arpa/inet.h>
 #include <ctype.h>
 #include <stdlib.h>
@@ -114,6 +116,13 @@ static bool covers(const struct servers *servers, const char *name)
     return false;
 }
 
+bool servers_exclude(const struct rpc_caller *caller)
+{
+    /* The first test spares the nodes' own calls the parsing. */
+    return strncmp(caller->common_name, "node ", 5) != 0 &&
+           tls_is_user_certificate(caller->certificate);
+}
+
 bool servers_know(const struct servers *servers, const struct rpc_caller *caller)
 {
     if (!caller->is_certified || servers->count == 0) {
@@ -121,8 +130,9 @@ bool servers_know(const struct servers *servers, const struct rpc_caller *caller
     }
     for (size_t i = 0; i < caller->name_count; i++) {
         if (covers(servers, caller->names[i])) {
-            return true;
+            return !servers_exclude(caller);
         }
     }
-    return caller->name_count == 0 && covers(servers, caller->common_name);
+    return caller->name_count == 0 && covers(servers, caller->common_name) &&
+           !servers_exclude(caller);
 }

@@ -27,5 +27,8 @@ bool servers_equal(const struct servers *a, const struct servers *b);
 /* By the alternative names of the certificate, or its common name when it has none, as TLS
  * judges it. */
 bool servers_know(const struct servers *servers, const struct rpc_caller *caller);
+/* Whether the built-in CA issued the certificate to a user. Whatever host it names, it is then not a
+ * server's, and authenticates only its common name. */
+bool servers_exclude(const struct rpc_caller *caller);
 
 #endif
