@@ -2,6 +2,7 @@
  * copies its part of the others (mapreduce/worker/share.h) into files without a name, which are gone with the process. */
 #include "mapreduce/worker/task.h"
 
+#include "base/rpc/tls/user_certificate.h"
 #include "base/clock.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
@@ -110,6 +111,7 @@ static struct rpc_channel *find_channel(struct fetcher *fetcher, const char *add
     if (fetcher->rpc == NULL && client__rpc_create(&tls, &fetcher->rpc, why, sizeof(why)) != 0) {
         task_fail(task, "cannot fetch from other workers: %s", why);
     }
+    rpc_allow_user_servers(fetcher->rpc);
     source = mem_calloc(1, sizeof(*source));
     if (rpc_channel_create(fetcher->rpc, address, &source->channel) != 0) {
         task_fail(task, "invalid worker address %s", address);

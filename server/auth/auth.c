@@ -29,6 +29,7 @@ struct who {
     bool expired_token;
     bool is_plaintext;
     bool has_left;                 /* the user's role `node` no longer applies */
+    bool is_excluded;              /* servers_exclude; evaluated only where it matters */
     bool proves_revert;            /* see vouchers.h */
     const char *certificate_fault; /* NULL: none */
 };
@@ -46,6 +47,7 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
             caller != NULL && (caller->certificate == NULL || caller->certificate[0] == '\0');
         return;
     }
+    out->is_excluded = rules->awaits_leader && servers_exclude(caller);
     if (caller->token[0] != '\0') {
         out->user = token_user(&rules->roles, caller->token, out->name);
         out->expired_token =
@@ -56,7 +58,8 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     }
     out->user = roles_find_user(&rules->roles, caller->common_name);
     for (size_t i = 0; i < caller->name_count && out->user == NULL; i++) {
-        out->user = roles_find_user(&rules->roles, caller->names[i]);
+        out->user =
+            servers_exclude(caller) ? NULL : roles_find_user(&rules->roles, caller->names[i]);
     }
     const char *certified = caller->common_name[0] != '\0' ? caller->common_name
                             : caller->name_count > 0       ? caller->names[0]
@@ -64,7 +67,10 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     snprintf(out->name, sizeof(out->name), "%s", out->user != NULL ? out->user->name : certified);
     out->is_server = servers_know(&rules->servers, caller);
     out->has_left = !out->is_server && auth__has_left(rules, caller, out->user);
+    out->is_excluded |=
+        (roles_rights(&rules->roles, out->user) & RIGHT_NODE) != 0 && servers_exclude(caller);
     out->proves_revert = caller->vouchers.size > 0 && caller->forwarded.size == 0 &&
+                         !servers_exclude(caller) &&
                          vouchers_prove_revert(rules->auth->vouchers, caller->vouchers);
 }
 
@@ -74,9 +80,9 @@ static uint32_t rights_of(const struct rules *rules, const struct who *who)
     if (who->is_forwarded) {
         return rights & (RIGHT_READ | RIGHT_WRITE); /* only calls on keys are forwarded */
     }
-    return who->is_server  ? rights | RIGHT_NODE
-           : who->has_left ? rights & ~(uint32_t)RIGHT_NODE
-                           : rights;
+    return who->is_server                      ? rights | RIGHT_NODE
+           : who->has_left || who->is_excluded ? rights & ~(uint32_t)RIGHT_NODE
+                                               : rights;
 }
 
 /* The user named by a forwarded certificate. Only a server can vouch for one. */
@@ -368,7 +374,7 @@ static bool needs_no_rules(const struct rules *rules, const struct who *who,
 {
     if (strcmp(method->name, METHOD_PEER_MESSAGES) == 0) {
         /* While TLS is being switched on, peers may still connect without it. */
-        return who->is_server || rules->awaits_leader || who->is_plaintext;
+        return who->is_server || (rules->awaits_leader && !who->is_excluded) || who->is_plaintext;
     }
     return method->whom == METHOD_FOR_NONE ||
            (strcmp(method->name, METHOD_ADMIN_STATUS) == 0 && !rules->has_members);

@@ -2,6 +2,7 @@
 #include "server/auth/forwarded.h"
 
 #include "proto/access.h"
+#include "server/auth/servers.h"
 #include <string.h>
 
 /* Metadata is limited. The first matching name wins, so dropping the last ones grants nothing. */
@@ -23,7 +24,8 @@ void forwarded_encode(const struct rpc_caller *caller, const struct certificate 
         certificate_id_encode(&certificate->id, out);
         put_varint(out, certificate->expires_ms);
         append_name(out, caller->common_name);
-        for (size_t i = 0; i < caller->name_count; i++) {
+        bool has_names = caller->name_count > 0 && !servers_exclude(caller);
+        for (size_t i = 0; has_names && i < caller->name_count; i++) {
             append_name(out, caller->names[i]);
         }
     }

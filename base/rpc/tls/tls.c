@@ -19,6 +19,7 @@
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
+#include "base/rpc/tls/user_certificate.h"
 #include <assert.h>
 #include <dlfcn.h>
 #include <stdio.h>
@@ -33,6 +34,7 @@ struct rpc__tls {
     grpc_channel_credentials *channel_credentials;
     _Atomic uint32_t generation; /* from 1 on */
     struct rpc__routes *routes;
+    _Atomic bool allows_user_servers;
     /* The thread's. */
     bool (*ca_reloaded)(const char *before, const char *after);
     struct ticker *ticker; /* NULL: there are no files */
@@ -55,10 +57,31 @@ static grpc_ssl_pem_key_cert_pair pair_of(const struct tls_texts *texts)
     return (grpc_ssl_pem_key_cert_pair){text_of(&texts->key), text_of(&texts->certificate)};
 }
 
-static grpc_channel_credentials *channel_credentials_of(const struct tls_texts *texts)
+static int refuse_user(const char *target, const char *pem, void *context)
 {
+    (void)target;
+    (void)context;
+    return tls_is_user_certificate(pem);
+}
+
+static grpc_channel_credentials *channel_credentials_of(const struct rpc__tls *tls,
+                                                        const struct tls_texts *texts)
+{
+    const grpc_ssl_verify_peer_options verify = {
+        .verify_peer_callback = tls->allows_user_servers ? NULL : refuse_user};
     grpc_ssl_pem_key_cert_pair pair = pair_of(texts);
-    return grpc_ssl_credentials_create_ex(text_of(&texts->ca), &pair, NULL, NULL);
+    return grpc_ssl_credentials_create_ex(text_of(&texts->ca), &pair, &verify, NULL);
+}
+
+void rpc_allow_user_servers(struct rpc *rpc)
+{
+    struct rpc__tls *tls = rpc->tls;
+    if (tls != NULL && !atomic_exchange(&tls->allows_user_servers, true)) {
+        pthread_mutex_lock(&tls->lock);
+        grpc_channel_credentials_release(tls->channel_credentials);
+        tls->channel_credentials = channel_credentials_of(tls, &tls->watch.accepted);
+        pthread_mutex_unlock(&tls->lock);
+    }
 }
 
 /* ---- servers ---- */
@@ -195,7 +218,7 @@ static bool is_truncated(const char *pem)
 static void use_seen_files(struct rpc__tls *tls)
 {
     const struct tls_texts *seen = &tls->watch.seen;
-    grpc_channel_credentials *credentials = channel_credentials_of(seen);
+    grpc_channel_credentials *credentials = channel_credentials_of(tls, seen);
     char *former_ca = mem_strdup(text_of(&tls->watch.accepted.ca));
     pthread_mutex_lock(&tls->lock);
     grpc_channel_credentials *former_credentials = tls->channel_credentials;
@@ -302,7 +325,7 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     tls->routes = rpc__routes_create();
     tls->ca_reloaded = options->ca_reloaded;
     tls_texts_set(&tls->watch.accepted, texts);
-    tls->channel_credentials = channel_credentials_of(&tls->watch.accepted);
+    tls->channel_credentials = channel_credentials_of(tls, &tls->watch.accepted);
     if (options->tls_files != NULL) {
         thread_begin(tls, options->tls_files, options->tls_look_ns);
     }
