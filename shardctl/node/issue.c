@@ -2,7 +2,7 @@
 #include "shardctl/node/issue.h"
 
 #include "base/vfs/vfs.h"
-#include "cluster/control/issuer.h"
+#include "cluster/control/ca_bundle.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 
@@ -17,15 +17,18 @@ static int read_file(const char *dir, const char *name, struct buf *out)
     return error != 0 ? error : vfs_read_all(vfs_system(), path, PEM_BYTES_MAX, out);
 }
 
-static int save(struct ctl *ctl, const char *dir, const char *user, const struct buf *key,
+static int save(struct ctl *ctl, const struct issue_options *options, const struct buf *key,
                 const json_t *reply)
 {
+    const char *dir = options->dir;
+    const char *user = options->user;
     char key_name[USER_BYTES_MAX + 8];
     char certificate_name[USER_BYTES_MAX + 8];
     struct buf former_ca = {0};
     struct bytes ca = bytes_of_string(json_text(reply, "ca"));
-    bool is_foreign =
-        read_file(dir, "ca.pem", &former_ca) == 0 && !bytes_equal(buf_view(&former_ca), ca);
+    bool is_foreign = read_file(dir, "ca.pem", &former_ca) == 0 &&
+                      !bytes_equal(buf_view(&former_ca), ca) &&
+                      !ca_bundle_is_among(buf_view(&former_ca), json_object_get(reply, "ca_ids"));
     buf_deinit(&former_ca);
     if (is_foreign) {
         return ctl_fail(ctl, CTL_NOT_DONE, "%s/ca.pem is another CA's; choose another --dir", dir);
@@ -40,6 +43,9 @@ static int save(struct ctl *ctl, const char *dir, const char *user, const struct
                                           bytes_of_string(json_text(reply, "certificate")));
     if (error != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot write to %s: %s", dir, err_text(error));
+    }
+    if (options->is_silent) {
+        return CTL_DONE;
     }
     if (ctl->json) {
         ctl_print_json(json_pack("{s:s}", "outcome", "done"));
@@ -85,7 +91,7 @@ int issue_certificate(struct ctl *ctl, const struct issue_options *options)
         code = report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE, json_incref(body), &reply);
     }
     json_decref(body);
-    code = code != CTL_DONE ? code : save(ctl, dir, user, is_new ? &key : NULL, reply);
+    code = code != CTL_DONE ? code : save(ctl, options, is_new ? &key : NULL, reply);
     json_decref(name);
     json_decref(reply);
     buf_deinit(&key);

@@ -9,6 +9,7 @@ struct issue_options {
     const char *host; /* NULL: the certificate is only for a client */
     const char *dir;
     uint64_t ttl_ns;
+    bool is_silent; /* prints only errors */
 };
 
 /* Writes ca.pem, USER.pem and USER.key to `dir`. An existing key is kept, so that a running client

@@ -1,7 +1,7 @@
 /* See profile.h. */
 #include "shardctl/node/profile.h"
 
-#include "cluster/control/issuer.h"
+#include "cluster/control/ca_bundle.h"
 #include "cluster/placement/topology.h"
 
 #include <sys/stat.h>
@@ -124,7 +124,7 @@ int profile_save(const struct ctl *ctl, const char *dir, const struct profile_co
                                             buf_view(&line)};
     int error = 0;
     if (read_file(dir, names[0], &former_ca) == 0 &&
-        !bytes_equal(buf_view(&former_ca), contents->ca)) {
+        !ca_bundle_has_signed(contents->ca, buf_view(&former_ca))) {
         error = set_aside(ctl, dir);
     }
     for (size_t i = 0; i < FILE_COUNT && error == 0; i++) {

@@ -1,5 +1,5 @@
 /* Secures a new cluster, and issues certificates to nodes and users. */
-#include "shardctrler/placement/placement_internal.h"
+#include "shardctrler/placement/authority.h"
 
 #include "base/log.h"
 #include "base/rng.h"
@@ -21,7 +21,7 @@ bool placement__caller_is(struct request *request, const char *address)
 
 /* ---- roles ---- */
 
-static void read_roles(const struct placement *placement, struct roles *out)
+void placement__read_roles(const struct placement *placement, struct roles *out)
 {
     struct buf bytes = {0};
     roles_init(out);
@@ -46,7 +46,7 @@ int placement__update_hosts(struct placement *placement)
     struct roles roles;
     struct buf hosts = {0};
     int error = 0;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     if (roles.enabled) {
         host_tracker_list(placement->options.node, placement->options.machine, &hosts);
         error = change_roles(placement, &(struct roles_change){.kind = ROLES_SET_HOSTS,
@@ -72,7 +72,7 @@ static int add_user(struct placement *placement, const char *user, const char *r
 static int enable_authorization(struct placement *placement, const char *admin, const json_t *hosts)
 {
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool is_enabled = roles.enabled;
     roles_deinit(&roles);
     if (is_enabled) {
@@ -152,14 +152,11 @@ int placement__bootstrap(struct placement *placement, struct request *request,
 static int certify(struct placement *placement, struct request *request,
                    struct issuer_subject subject)
 {
-    const struct topology *topology = &placement->topology;
-    const struct issuer issuer = {buf_view(&topology->ca_certificate), buf_view(&topology->ca_key)};
-    struct buf certificate = {0};
-    if (issuer.key.size == 0) {
-        return placement__refuse(request, ERR_UNSUPPORTED,
-                                 "this cluster has no built-in CA, because it was not initialized "
-                                 "with a join token; sign certificates with your own CA");
+    if (placement->topology.ca_key.size == 0) {
+        return authority_check_in_use(placement, request);
     }
+    const struct issuer issuer = authority_signer(placement, subject.user != NULL);
+    struct buf certificate = {0};
     subject.public_key = bytes_of_string(json_text(request->body, "public_key"));
     if (issuer_sign(&issuer, &subject, placement__wall_ms(), &certificate) != 0) {
         return placement__refuse(request, ERR_INVALID,
@@ -169,7 +166,8 @@ static int certify(struct placement *placement, struct request *request,
               subject.user != NULL ? subject.user : "", subject.host != NULL ? subject.host : "");
     request->reply = request->reply != NULL ? request->reply : json_object();
     (void)json_object_set_new(request->reply, "certificate", json_of_buf(&certificate));
-    (void)json_object_set_new(request->reply, "ca", json_of_buf(&topology->ca_certificate));
+    (void)json_object_set_new(request->reply, "ca", json_of_buf(&authority_of(placement)->bundle));
+    (void)json_object_set(request->reply, "ca_ids", authority_of(placement)->ids);
     buf_deinit(&certificate);
     return 0;
 }
@@ -177,7 +175,7 @@ static int certify(struct placement *placement, struct request *request,
 bool placement__authorizes(const struct placement *placement)
 {
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool enabled = roles.enabled;
     roles_deinit(&roles);
     return enabled;
@@ -190,7 +188,7 @@ static int check_host(const struct placement *placement, struct request *request
     char host[ADDRESS_BYTES_MAX];
     struct roles roles;
     topology_host(address, host);
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     uint32_t rights = roles_rights(&roles, roles_find_user(&roles, host));
     roles_deinit(&roles);
     return (rights & ~(uint32_t)RIGHT_NODE) == 0
@@ -244,6 +242,9 @@ static int check_token(struct placement *placement, struct request *request, boo
 
 int placement__enroll(struct placement *placement, struct request *request)
 {
+    if (json_object_get(request->body, "outdated_certificate") != NULL) {
+        return authority_catch_up(placement, request);
+    }
     bool for_admin = json_flag(request->body, "admin");
     int error = check_token(placement, request, for_admin);
     if (error == 0 && for_admin) {
@@ -274,7 +275,6 @@ static bool may_issue(const struct placement *placement, struct request *request
     node_status(placement->options.node, &status);
     const struct rpc_caller *caller = rpc_call_caller(request->call);
     bool may = auth_still_admits(placement->options.auth, METHOD_CONTROLLER_CHANGE_NODES, caller);
-    /* A worker's certificate may name a host that has become a node since. */
     bool is_node =
         caller->token[0] == '\0' && caller->common_name != NULL &&
         strncmp(caller->common_name, ISSUER_NODE_PREFIX, strlen(ISSUER_NODE_PREFIX)) == 0;
@@ -284,7 +284,7 @@ static bool may_issue(const struct placement *placement, struct request *request
     return may;
 }
 
-/* Such a certificate would be a server's. */
+/* Version 0.3.0 and plain TLS clients would take such a certificate for the node's. */
 static bool names_a_node(const struct topology *topology, const char *name)
 {
     struct servers servers = {0};
@@ -309,6 +309,10 @@ int placement__issue(struct placement *placement, struct request *request)
                                  "only an administrator or a controller's machine may issue "
                                  "certificates");
     }
+    int error = authority_check_in_use(placement, request);
+    if (error != 0 || json_object_get(request->body, "action") != NULL) {
+        return error != 0 ? error : authority_act(placement, request);
+    }
     if (ttl_ms == 0 || ttl_ms > ISSUER_TTL_MS_MAX) {
         return placement__refuse(request, ERR_INVALID, "the TTL must be from 1ms to 3650d");
     }
@@ -325,7 +329,7 @@ int placement__issue(struct placement *placement, struct request *request)
                                  host[0] != '\0' ? host : user);
     }
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool exists = roles_find_user(&roles, user) != NULL;
     roles_deinit(&roles);
     if (!exists) {
@@ -333,7 +337,9 @@ int placement__issue(struct placement *placement, struct request *request)
                                  "there is no user '%.64s'; create it with 'shardctl user add'",
                                  user);
     }
-    return certify(placement, request,
-                   (struct issuer_subject){
-                       .user = user, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
+    error = certify(placement, request,
+                    (struct issuer_subject){
+                        .user = user, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
+    return error != 0 ? error
+                      : authority_record(placement, user, json_text(request->reply, "certificate"));
 }

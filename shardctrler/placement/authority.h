@@ -1,0 +1,75 @@
+/* The built-in CA: its rotation, and the certificates that it has issued. Placement thread.
+ *
+ *     phase     trusted    signs nodes   signs users   ends
+ *     trust     old, new   old           old           when the nodes have the bundle
+ *     reissue   old, new   old           new           on the operator's command
+ *     switch    old, new   new           new           when the nodes have new certificates
+ *     retire    new        new           new           when the nodes have the bundle
+ *
+ * The topology's CA is the one that signs nodes. TOPOLOGY_SECTION_CERTIFICATES has the rest:
+ *
+ *     phase                empty outside a rotation
+ *     finishing            true once the operator has ended `reissue`
+ *     other, other_key     the second trusted CA, and its key while it is the new one
+ *     retired              the IDs of former CAs
+ *     handovers            of the last rotations (ca_bundle.h)
+ *     nodes                node ID -> [key hash, serial] of its certificate: its *pin*
+ *     issued               [{user, serial, key, ca, expires_at_ms}], soonest first
+ *
+ * A node that is off does not delay a rotation, because its pin lets it catch up. */
+#ifndef SHARDCTRLER_PLACEMENT_AUTHORITY_H
+#define SHARDCTRLER_PLACEMENT_AUTHORITY_H
+
+#include "cluster/control/ca_bundle.h"
+#include "cluster/policy/roles.h"
+#include "server/auth/certificate.h"
+#include "shardctrler/placement/placement_internal.h"
+
+struct authority {
+    uint64_t version; /* of the topology that the next five are from; 0: none */
+    json_t *section;
+    struct buf bundle;
+    struct ca_id node_ca;
+    struct ca_id user_ca;
+    json_t *ids; /* of the trusted and the retired CAs */
+
+    json_t *seen; /* node ID -> {certificate, ca, pin, ca_crc, pushed_ns}, from its heartbeats */
+    uint64_t tended_ns;
+    uint64_t ready_ns; /* since when the phase could end; 0: it cannot */
+};
+
+/* authority.c */
+/* Its fields stay valid until the topology is committed. */
+struct authority *authority_of(const struct placement *placement);
+bool authority_is_in(const struct authority *authority, const char *phase);
+/* Replicates the changed `section` and topology. After an error, both are loaded again. */
+int authority_commit(struct placement *placement) MUST_USE;
+struct issuer authority_signer(const struct placement *placement, bool for_user);
+/* Refuses the request unless the cluster has a built-in CA, and still uses it. */
+int authority_check_in_use(const struct placement *placement, struct request *request) MUST_USE;
+
+/* authority_rotation.c */
+/* The `action` of a caller that may issue certificates: rotate, import, finish or export. */
+int authority_act(struct placement *placement, struct request *request) MUST_USE;
+/* Enters the next phase when it is time. Regularly. */
+void authority_advance(struct placement *placement, uint64_t now_ns);
+
+/* authority_nodes.c. These return a node's address, or NULL. */
+const char *authority_lagging_node(const struct placement *placement);
+/* One that manages its own TLS files. With `foreign`, they must also be from another CA. */
+const char *authority_unmanaged_node(const struct placement *placement, bool foreign);
+/* Controller.Enroll, without a token, of a node that has missed a rotation. */
+int authority_catch_up(struct placement *placement, struct request *request) MUST_USE;
+
+/* authority_issued.c */
+/* Replicates a record of the certificate, which replaces that of the same user and key. */
+int authority_record(struct placement *placement, const char *user, const char *pem) MUST_USE;
+/* Adds an array of records to the section. The caller commits. */
+void authority_add_records(const struct placement *placement, const json_t *records);
+/* gives the certificates that applications may depend on, as in the report, but all of them. */
+json_t *authority_issued_json(const struct placement *placement);
+
+/* credentials.c */
+void placement__read_roles(const struct placement *placement, struct roles *out);
+
+#endif

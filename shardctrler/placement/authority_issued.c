@@ -1,0 +1,128 @@
+/* Remembers the certificates of users, for expiry warnings and to check a rotation. */
+#include "shardctrler/placement/authority.h"
+
+#include <openssl/crypto.h>
+
+enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 384 };
+/* A restore sends all records in one request, together with two CAs. */
+enum { ALL_BYTES_MAX = JSON_REQUEST_BYTES_MAX - 8 * 1024 };
+#define EXPIRED_SHOWN_MS (7 * ISSUER_DAY_MS)
+
+static bool same(const json_t *a, const json_t *b, const char *field)
+{
+    return strcmp(json_text(a, field), json_text(b, field)) == 0;
+}
+
+static uint64_t expiry(const json_t *record)
+{
+    return json_uint(record, "expires_at_ms");
+}
+
+/* An expired certificate counts as renewed if its user has a later one, even for another key. */
+static bool is_needed(const json_t *records, size_t index, const struct roles *roles)
+{
+    const json_t *record = json_array_get(records, index);
+    uint64_t now_ms = placement__wall_ms();
+    struct certificate_id id;
+    for (size_t i = index + 1; i < json_array_size(records) && expiry(record) <= now_ms; i++) {
+        if (same(record, json_array_get(records, i), "user")) {
+            return false;
+        }
+    }
+    if (expiry(record) + EXPIRED_SHOWN_MS <= now_ms ||
+        roles_find_user(roles, json_text(record, "user")) == NULL ||
+        !certificate_id_of_serial(json_text(record, "serial"), &id)) {
+        return false;
+    }
+    id.has_key = OPENSSL_hexstr2buf_ex(id.key_hash, sizeof(id.key_hash), NULL,
+                                       json_text(record, "key"), '\0') == 1;
+    return !revocations_contain(&roles->revoked, &id);
+}
+
+static void insert(json_t *records, json_t *record)
+{
+    for (size_t i = json_array_size(records); i-- > 0;) {
+        const json_t *other = json_array_get(records, i);
+        if (same(record, other, "user") && same(record, other, "key")) {
+            (void)json_array_remove(records, i);
+        }
+    }
+    size_t slot = json_array_size(records);
+    while (slot > 0 && expiry(json_array_get(records, slot - 1)) > expiry(record)) {
+        slot--;
+    }
+    (void)json_array_insert(records, slot, record);
+}
+
+/* Records are deleted only for space, so a wrong clock or a mistaken revocation loses none. */
+void authority_add_records(const struct placement *placement, const json_t *records)
+{
+    json_t *issued = json_object_get(authority_of(placement)->section, "issued");
+    struct roles roles;
+    placement__read_roles(placement, &roles);
+    for (size_t i = 0; i < json_array_size(records) && i < RECORDS_MAX; i++) {
+        json_t *record = json_array_get(records, i);
+        if (json_is_object(record) &&
+            json_dumpb(record, NULL, 0, JSON_COMPACT) <= RECORD_BYTES_MAX) {
+            insert(issued, record);
+        }
+    }
+    while (json_array_size(issued) > RECORDS_MAX ||
+           json_dumpb(issued, NULL, 0, JSON_COMPACT) > ALL_BYTES_MAX) {
+        size_t victim = 0;
+        while (victim + 1 < json_array_size(issued) && is_needed(issued, victim, &roles)) {
+            victim++;
+        }
+        (void)json_array_remove(issued, victim);
+    }
+    roles_deinit(&roles);
+}
+
+int authority_record(struct placement *placement, const char *user, const char *pem)
+{
+    struct certificate certificate;
+    char key[2 * CERTIFICATE_KEY_HASH_BYTES + 1];
+    if (!certificate_parse(bytes_of_string(pem), &certificate)) {
+        return ERR_INVALID;
+    }
+    (void)OPENSSL_buf2hexstr_ex(key, sizeof(key), NULL, certificate.id.key_hash,
+                                CERTIFICATE_KEY_HASH_BYTES, '\0');
+    json_t *records =
+        json_pack("[{s:s, s:s, s:s, s:s, s:I}]", "user", user, "serial", certificate.id.serial,
+                  "key", key, "ca", authority_of(placement)->user_ca.text, "expires_at_ms",
+                  (json_int_t)certificate.expires_ms);
+    authority_add_records(placement, records);
+    json_decref(records);
+    int error = authority_commit(placement);
+    /* Certificates are also needed during an upgrade and on a full disk. After a failover, the
+     * caller repeats its request. */
+    return error == 0 || error == ERR_UNSUPPORTED || error == ERR_NO_SPACE ? 0 : ERR_BUSY;
+}
+
+json_t *authority_issued_json(const struct placement *placement)
+{
+    const struct authority *authority = authority_of(placement);
+    const json_t *records = json_object_get(authority->section, "issued");
+    json_t *array = json_array();
+    if (json_array_size(records) == 0) {
+        return array;
+    }
+    struct roles roles;
+    placement__read_roles(placement, &roles);
+    for (size_t i = 0; i < json_array_size(records); i++) {
+        const json_t *record = json_array_get(records, i);
+        const char *ca = json_text(record, "ca");
+        if (is_needed(records, i, &roles) &&
+            !ca_ids_contain(json_object_get(authority->section, "retired"), ca)) {
+            bool is_old = authority_is_in(authority, "reissue") &&
+                          strcmp(ca, authority->node_ca.text) == 0 &&
+                          expiry(record) > placement__wall_ms();
+            (void)json_array_append_new(
+                array, json_pack("{s:s, s:I, s:s, s:b}", "user", json_text(record, "user"),
+                                 "expires_at_ms", (json_int_t)expiry(record), "serial",
+                                 json_text(record, "serial"), "needs_reissue", is_old));
+        }
+    }
+    roles_deinit(&roles);
+    return array;
+}

@@ -1,0 +1,203 @@
+/* Keeps the nodes' TLS files in step with the CA. A heartbeat reports the checksum of ca.pem, and its
+ * connection shows the certificate that the node has loaded. */
+#include "shardctrler/placement/authority.h"
+
+#include "base/crc32c.h"
+
+#include <inttypes.h>
+#include <openssl/crypto.h>
+
+#define TEND_NS (500 * NS_PER_MS)
+#define PUSH_NS (3 * NS_PER_S)
+#define OFF_NS  (10 * NS_PER_S)
+enum { PINS_MAX = 512, PIN_HASH_BYTES = 16, ID_TEXT_BYTES = 17 };
+
+static const char *id_text(uint64_t node_id, char out[ID_TEXT_BYTES])
+{
+    (void)snprintf(out, ID_TEXT_BYTES, "%" PRIx64, node_id);
+    return out;
+}
+
+static json_t *entry_of(const json_t *by_node, uint64_t node_id)
+{
+    char id[ID_TEXT_BYTES];
+    return json_object_get(by_node, id_text(node_id, id));
+}
+
+static json_t *stored_pin(const struct authority *authority, uint64_t node_id)
+{
+    return entry_of(json_object_get(authority->section, "nodes"), node_id);
+}
+
+/* gives; NULL: `pem` is not a certificate. */
+static json_t *create_pin(struct bytes pem, struct certificate *parsed)
+{
+    char hash[2 * PIN_HASH_BYTES + 1];
+    if (!certificate_parse(pem, parsed)) {
+        return NULL;
+    }
+    (void)OPENSSL_buf2hexstr_ex(hash, sizeof(hash), NULL, parsed->id.key_hash, PIN_HASH_BYTES,
+                                '\0');
+    return json_pack("[s, s]", hash, parsed->id.serial);
+}
+
+static bool is_managed(const json_t *seen)
+{
+    return json_is_integer(json_object_get(seen, "ca_crc"));
+}
+
+static bool is_in_step(const struct authority *authority, uint64_t node_id)
+{
+    const json_t *seen = entry_of(authority->seen, node_id);
+    return is_managed(seen) && strcmp(json_text(seen, "ca"), authority->node_ca.text) == 0 &&
+           json_uint(seen, "ca_crc") ==
+               crc32c_extend(0, authority->bundle.data, authority->bundle.size);
+}
+
+const char *authority_unmanaged_node(const struct placement *placement, bool foreign)
+{
+    const struct authority *authority = authority_of(placement);
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        const json_t *seen = entry_of(authority->seen, node->id);
+        if (seen != NULL && !is_managed(seen) &&
+            !(foreign && ca_ids_contain(authority->ids, json_text(seen, "ca")))) {
+            return node->address;
+        }
+    }
+    return NULL;
+}
+
+const char *authority_lagging_node(const struct placement *placement)
+{
+    const struct authority *authority = authority_of(placement);
+    const struct topology *topology = &placement->topology;
+    uint64_t now_ns = clock_now_ns(clock_system());
+    for (size_t i = 0; i < topology->nodes.count; i++) {
+        const struct topology_node *node = &topology->nodes.items[i];
+        const struct heartbeat *last = placement__find_heartbeat(placement, node->id);
+        uint64_t silent_ns = now_ns - (last != NULL ? last->heard_ns : placement->leading_since_ns);
+        if (!is_in_step(authority, node->id) &&
+            (silent_ns < OFF_NS || stored_pin(authority, node->id) == NULL)) {
+            return node->address;
+        }
+    }
+    /* A silent node's replicas may still run. No group may lose its quorum by leaving them behind. */
+    for (size_t first = 0, count = 0; first < topology->replicas.count; first += count) {
+        const struct topology_replica *replicas =
+            topology_group(topology, topology->replicas.items[first].group_id, &count);
+        for (size_t i = 0, lagging = 0; i < count; i++) {
+            lagging += !is_in_step(authority, replicas[i].node_id);
+            if (2 * lagging >= count) {
+                return topology_find_node(topology, replicas[i].node_id)->address;
+            }
+        }
+    }
+    return NULL;
+}
+
+static int update_pins(struct placement *placement)
+{
+    const struct authority *authority = authority_of(placement);
+    json_t *pins = json_object();
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        char id[ID_TEXT_BYTES];
+        uint64_t node_id = placement->topology.nodes.items[i].id;
+        const json_t *seen = entry_of(authority->seen, node_id);
+        json_t *pin = stored_pin(authority, node_id);
+        /* A rotation may have passed a node with a pin, so a new node never displaces one. */
+        bool fits = pin != NULL || placement->topology.nodes.count <= PINS_MAX;
+        pin = seen == NULL ? pin : is_managed(seen) ? json_object_get(seen, "pin") : NULL;
+        if (pin != NULL && fits) {
+            (void)json_object_set(pins, id_text(node_id, id), pin);
+        }
+    }
+    bool is_same = json_equal(pins, json_object_get(authority->section, "nodes"));
+    (void)json_object_set_new(authority->section, "nodes", pins);
+    return is_same ? 0 : authority_commit(placement);
+}
+
+static json_t *note_files(struct authority *authority, struct request *request, uint64_t node_id)
+{
+    const char *pem = rpc_call_caller(request->call)->certificate;
+    json_t *seen = entry_of(authority->seen, node_id);
+    if (seen == NULL || strcmp(json_text(seen, "certificate"), pem) != 0) {
+        char id[ID_TEXT_BYTES];
+        struct certificate parsed;
+        const struct ca_id ca = ca_issuer_id(bytes_of_string(pem));
+        seen = json_pack("{s:s, s:s, s:o*}", "certificate", pem, "ca", ca.text, "pin",
+                         create_pin(bytes_of_string(pem), &parsed));
+        (void)json_object_set_new(authority->seen, id_text(node_id, id), seen);
+    }
+    json_t *crc = json_object_get(request->body, "ca_crc");
+    (void)json_object_set(seen, "ca_crc", json_is_integer(crc) ? crc : json_null());
+    return seen;
+}
+
+static int renew(struct placement *placement, struct request *request,
+                 const struct topology_node *node, struct bytes certificate)
+{
+    return json_object_set_new(request->body, "public_key", ca_certified_key(certificate)) == 0
+               ? placement__certify_node(placement, request, node->address)
+               : ERR_INVALID;
+}
+
+void placement__tend_authority(struct placement *placement, struct request *request,
+                               const struct topology_node *node)
+{
+    if (placement->topology.ca_key.size == 0 || placement->is_stale) {
+        return;
+    }
+    struct authority *authority = authority_of(placement);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    json_t *seen = note_files(authority, request, node->id);
+    if (is_managed(seen) && !is_in_step(authority, node->id) &&
+        now_ns - json_uint(seen, "pushed_ns") >= PUSH_NS) {
+        (void)json_object_set_new(seen, "pushed_ns", json_integer((json_int_t)now_ns));
+        if (renew(placement, request, node, bytes_of_string(json_text(seen, "certificate"))) != 0) {
+            (void)json_object_set_new(request->reply, "renewal_error", json_string(request->text));
+        }
+    }
+    if (now_ns - authority->tended_ns >= TEND_NS &&
+        node_members_level(placement->options.node) >= NODE_LEVEL_V0_4) {
+        authority->tended_ns = now_ns;
+        if (update_pins(placement) == 0) {
+            authority_advance(placement, now_ns);
+        }
+    }
+}
+
+/* The request needs no proof. The certificate is for the pinned key and the registered address, so
+ * only the node can use it. A signature of the old CA counts for nothing here. */
+int authority_catch_up(struct placement *placement, struct request *request)
+{
+    const struct authority *authority = authority_of(placement);
+    json_t *handovers = json_object_get(authority->section, "handovers");
+    struct bytes pem = bytes_of_string(json_text(request->body, "outdated_certificate"));
+    const struct ca_id ca = ca_issuer_id(pem);
+    if (!ca_ids_contain(json_object_get(authority->section, "retired"), ca.text)) {
+        return placement__refuse(request, ERR_EXISTS, "the node has not missed a CA rotation");
+    }
+    const struct topology_node *node =
+        topology_find_node(&placement->topology, json_uint(request->body, "id"));
+    const json_t *stored = node != NULL ? stored_pin(authority, node->id) : NULL;
+    const char *serial = json_string_value(json_array_get(stored, 1));
+    struct certificate parsed;
+    json_t *pin = create_pin(pem, &parsed);
+    bool is_valid = node != NULL && serial != NULL &&
+                    json_equal(json_array_get(pin, 0), json_array_get(stored, 0));
+    json_decref(pin);
+    if (is_valid) {
+        struct roles roles;
+        placement__read_roles(placement, &roles);
+        (void)snprintf(parsed.id.serial, sizeof(parsed.id.serial), "%s", serial);
+        is_valid = !revocations_contain(&roles.revoked, &parsed.id);
+        roles_deinit(&roles);
+    }
+    if (!is_valid) {
+        return placement__refuse(request, ERR_NOT_FOUND,
+                                 "the CA was rotated, and this node's key is unknown or revoked");
+    }
+    request->reply = json_pack("{s:O}", "handovers", handovers);
+    return renew(placement, request, node, pem);
+}
