@@ -248,6 +248,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
     } else if (is_valid && start(&agent)) {
         for (uint64_t wait_ns = 0; agent__wait(&agent, wait_ns);) {
             wait_ns = agent__heartbeat(&agent);
+            agent__catch_up_rotation(&agent);
             agent__tend_frontend(&agent);
             server_limits_trim();
         }

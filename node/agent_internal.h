@@ -14,6 +14,7 @@
 
 #include "cluster/control/json_call.h"
 #include "cluster/control/probe.h"
+#include "node/rotation.h"
 #include "node/settings.h"
 #include "node/supervisor.h"
 
@@ -56,6 +57,7 @@ struct agent {
     const char *warned_event;
     uint64_t warned_ns;
     bool was_in_contact;
+    struct rotation rotation;
 
     pthread_mutex_t mutex;                 /* guards the rest, which RPC handlers use */
     struct controller_client *controllers; /* set once, and read without the mutex by main */

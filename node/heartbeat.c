@@ -303,6 +303,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     struct json_call call = {.method = METHOD_CONTROLLER_HEARTBEAT,
                              .body = agent__describe(agent),
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
+    agent__describe_trust(agent, call.body);
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);

@@ -1,8 +1,10 @@
-/* shardctl cert: the cluster's list of revoked certificates, and the flags of `issue`. Thread: main. */
+/* shardctl cert: the cluster's list of revoked certificates, and the flags of the other
+ * actions. Thread: main. */
 #include "cluster/control/issuer.h"
 #include "server/auth/certificate.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/node/issue.h"
+#include "shardctl/node/rotate.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -75,7 +77,8 @@ static int run(struct ctl *ctl, const char *verb, const char *file, const char *
     if (strcmp(verb, "unrevoke") == 0) {
         change.kind = ROLES_CERTIFICATE_UNREVOKE;
     } else if (strcmp(verb, "revoke") != 0) {
-        return ctl_usage(ctl, "unknown action '%s': use issue, revoke, unrevoke or list", verb);
+        return ctl_usage(
+            ctl, "unknown action '%s': use issue, status, rotate, revoke, unrevoke or list", verb);
     }
     struct certificate_id id = {0};
     int code = read_id(ctl, file, serial, &id);
@@ -97,6 +100,7 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
     const char *dir = NULL;
     const char *host = NULL;
     uint64_t ttl_ns = 0;
+    bool force = false;
     const struct flag rows[] = {
         {"serial", FLAG_STRING, &serial, 0, 0, false, NULL, "HEX",
          "Instead of FILE: every certificate with this serial number."},
@@ -106,13 +110,17 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
          "With issue: also accept connections at this host, as a MapReduce worker does."},
         {"ttl", FLAG_DURATION, &ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false, NULL,
          "TIME", "With issue: how long the certificate is valid; 365d unless given."},
+        {"force", FLAG_BOOL, &force, 0, 0, false, NULL, NULL,
+         "With rotate finish: lock out the certificates that were not renewed."},
     };
     const struct ctl_spec spec = {
         .name = "cert",
-        .subcommands = CTL_NAMES("issue", "revoke", "unrevoke", "list", "ls"),
+        .subcommands = CTL_NAMES("issue", "status", "rotate", "revoke", "unrevoke", "list", "ls"),
         .summary = "issue and revoke certificates",
-        .usage = "issue USER | revoke|unrevoke|list [FILE]",
+        .usage = "issue USER | status | rotate begin|finish | revoke|unrevoke|list [FILE]",
         .examples = "shardctl cert issue alice --dir=certs\n"
+                    "shardctl cert status\n"
+                    "shardctl cert rotate begin\n"
                     "shardctl cert revoke alice.pem\n"
                     "shardctl cert revoke --serial=5F3A09\n"
                     "shardctl cert unrevoke alice.pem\n"
@@ -123,6 +131,8 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
             "and USER.key, and keeps an existing key. Without other credentials, run it on a "
             "controller's\n"
             "machine with the TLS files in the node's data directory.\n\n"
+            "'status' shows when the built-in CA and its certificates expire. To replace that CA,\n"
+            "run 'rotate begin', issue all certificates again, and run 'rotate finish'.\n\n"
             "All servers refuse a revoked certificate, even on open connections and while "
             "authorization\n"
             "is off. 'shardctl auth status' shows whether they have applied the change.\n"
@@ -138,12 +148,20 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
         const char *argument = count > 1 ? words[1] : NULL;
         bool issues = strcmp(words[0], "issue") == 0;
+        bool rotates = strcmp(words[0], "rotate") == 0;
+        bool shows = strcmp(words[0], "status") == 0;
         if (issues ? serial != NULL : dir != NULL || host != NULL || ttl_ns != 0) {
             code = ctl_usage(ctl, "--dir, --host and --ttl are for issue, and --serial is not");
+        } else if ((force && !rotates) || (serial != NULL && (rotates || shows))) {
+            code = ctl_usage(ctl, "--force is for rotate finish, and --serial for revocations");
+        } else if (rotates) {
+            code = rotate_command(ctl, argument, force);
+        } else if (shows) {
+            code = argument == NULL ? rotate_print_status(ctl) : ctl_want(ctl, &spec);
         } else if (issues) {
-            const struct issue_options options = {argument, host, dir != NULL ? dir : ".",
-                                                  ttl_ns != 0 ? ttl_ns
-                                                              : 365 * ISSUER_DAY_MS * NS_PER_MS};
+            const struct issue_options options = {
+                argument, host, dir != NULL ? dir : ".",
+                ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS, false};
             code = issue_certificate(ctl, &options);
         } else {
             code = run(ctl, words[0], argument, serial);

@@ -354,5 +354,6 @@ int placement__heartbeat(struct placement *placement, struct request *request)
         placement__certify_node(placement, request, node->address) != 0) {
         (void)json_object_set_new(request->reply, "renewal_error", json_string(request->text));
     }
+    placement__tend_authority(placement, request, node);
     return 0;
 }

@@ -124,6 +124,8 @@ static void forget_term(struct placement *placement)
     ARRAY_DEINIT(&placement->heartbeats);
     placement__forget_claims(placement);
     ARRAY_DEINIT(&placement->node_views);
+    placement__destroy_authority(placement->authority);
+    placement->authority = NULL;
     observer_destroy(placement->observer);
     config_free(placement->config);
     plan_deinit(&placement->plan);
@@ -167,6 +169,7 @@ static int prepare(struct placement *placement)
     }
     if (placement->term == 0) {
         placement->term = status.raft.term;
+        placement->authority = placement__create_authority();
         placement->leading_since_ns = clock_now_ns(clock_system());
         placement->observer =
             observer_create(placement->options.rpc, placement->options.cluster_id);

@@ -83,6 +83,7 @@ struct placement {
     ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
     ARRAY(struct node_claim) claims;
     struct observer *observer;
+    struct authority *authority;
     struct config *config; /* of the last round, as the next two */
     ARRAY(struct node_view) node_views;
     struct cluster_view view;
@@ -142,6 +143,15 @@ int placement__certify_node(struct placement *placement, struct request *request
                             const char *address) MUST_USE;
 /* Whether the caller's certificate names the host of `address`. True without TLS. */
 bool placement__caller_is(struct request *request, const char *address);
+
+/* authority*.c: see authority.h */
+struct authority *placement__create_authority(void);
+void placement__destroy_authority(struct authority *authority);
+/* Last in a heartbeat. Adds TLS files to the reply if the node's are outdated, and may commit. */
+void placement__tend_authority(struct placement *placement, struct request *request,
+                               const struct topology_node *node);
+/* gives the report's `certificates`. */
+json_t *placement__certificates_json(const struct placement *placement);
 
 #define PLACEMENT_HANDLER(NAME, word, path, by, needs, whom)                                       \
     int placement__##word(struct placement *placement, struct request *request);
