@@ -5,6 +5,7 @@
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
 #include "shardctl/backup/policy_fetch.h"
+#include "shardctl/backup/saved_ca.h"
 #include "shardctl/view.h"
 #include <inttypes.h>
 #include <string.h>
@@ -152,7 +153,30 @@ static bool is_replaceable(const struct roles *present, const struct roles *want
     return empty || same_content(present, &interrupted);
 }
 
+/* With the backup's CA, the certificates of the former machines become valid here. */
+static void drop_server_users(struct roles *wanted)
+{
+    bool enabled = wanted->enabled;
+    wanted->enabled = false; /* or roles_change requires an administrator */
+    for (uint32_t i = wanted->user_count; i-- > 0;) {
+        char why[RPC_ERROR_TEXT_BYTES_MAX];
+        struct roles_change change = {.kind = ROLES_USER_DELETE};
+        (void)snprintf(change.user, sizeof(change.user), "%s", wanted->users[i].name);
+        if (roles_rights(wanted, &wanted->users[i]) == RIGHT_NODE) {
+            (void)!roles_change(wanted, &change, why, sizeof(why)); /* the user exists */
+        }
+    }
+    wanted->enabled = enabled;
+}
+
 /* ---- deciding ---- */
+
+static bool brings_ca(const struct policy_request *request, const struct roles *present)
+{
+    return request->ca != NULL && !request->same_cluster && present != NULL &&
+           (!request->has_prefix || request->mode == POLICY_REPLACE) &&
+           find_init_admin(present) != NULL;
+}
 
 struct decision {
     enum policy_action action;
@@ -199,6 +223,9 @@ static struct decision decide(const struct ctl *ctl, const struct policy_request
         return (struct decision){forced ? POLICY_REFUSE : POLICY_KEEP,
                                  "users, roles and quotas are not restored, because that needs "
                                  "the role 'admin'"};
+    }
+    if (brings_ca(request, present)) {
+        drop_server_users(wanted);
     }
     if (!adapt_to_target(wanted, present)) {
         return (struct decision){POLICY_REFUSE,
@@ -279,7 +306,8 @@ static void find_missing_users(struct policy_plan *plan, const struct roles *pre
 int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
                      const struct policy_request *request)
 {
-    *plan = (struct policy_plan){.action = POLICY_KEEP};
+    *plan = (struct policy_plan){.action = POLICY_KEEP,
+                                 .ca_outcome = request->ca != NULL ? "kept" : "not_saved"};
     if (request->mode == POLICY_SKIP) {
         return CTL_DONE;
     }
@@ -300,6 +328,13 @@ int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
         plan->compared = present != NULL && request->saved->data.size > 0;
         if (plan->action == POLICY_KEEP && present != NULL) {
             find_missing_users(plan, present);
+        }
+        if ((plan->action == POLICY_RESTORE || plan->action == POLICY_EQUAL) &&
+            brings_ca(request, present)) {
+            plan->ca = request->ca;
+            plan->ca_outcome = request->dry_run ? "would_restore" : "kept";
+            plan->is_new_cluster =
+                plan->action == POLICY_EQUAL || is_replaceable(&roles, &plan->wanted);
         }
         code = report(ctl, plan, decision.message, request->dry_run);
     }
@@ -402,6 +437,13 @@ int policy_restore_quotas(const struct policy_plan *plan, struct ctl *ctl)
     return code;
 }
 
+int policy_restore_ca(struct policy_plan *plan, struct ctl *ctl)
+{
+    return plan->ca != NULL
+               ? saved_ca_restore(ctl, plan->ca, plan->is_new_cluster, &plan->ca_outcome)
+               : CTL_DONE;
+}
+
 const char *policy_action_name(enum policy_action action, bool dry_run)
 {
     static const char *const names[] = {
@@ -438,5 +480,8 @@ void policy_plan_print(const struct policy_plan *plan, const char *verb, FILE *o
         (void)fprintf(out, "%s %u users, %u roles and %u quotas, with authorization %s\n", verb,
                       plan->wanted.user_count, plan->wanted.role_count, plan->wanted.quotas.count,
                       plan->wanted.enabled ? "on" : "off");
+    }
+    if (plan->ca != NULL && strstr(plan->ca_outcome, "restore") != NULL) {
+        (void)fprintf(out, "%s the built-in CA\n", verb);
     }
 }

@@ -16,6 +16,7 @@ enum policy_mode { POLICY_AUTO, POLICY_REPLACE, POLICY_SKIP };
 
 struct policy_request {
     const struct saved_policy *saved;
+    const char *ca; /* saved_ca.h; NULL: none */
     enum policy_mode mode;
     bool has_prefix;
     bool same_cluster; /* the target is the cluster that was backed up */
@@ -29,6 +30,9 @@ struct policy_plan {
     struct roles wanted;
     bool compared;               /* with the cluster's users */
     ARRAY(const char *) missing; /* POLICY_KEEP: the names in `wanted` that the cluster lacks */
+    const char *ca;              /* to restore; NULL: none */
+    bool is_new_cluster;         /* it has no users of its own */
+    const char *ca_outcome;      /* for JSON output */
 };
 
 /* Changes nothing. Fails if the restore would expose protected rows or lock out the operator.
@@ -39,6 +43,8 @@ void policy_plan_deinit(struct policy_plan *plan); /* also of a zeroed one */
 /* Returns when every group's leader, and every other replica that answers, enforces the users. */
 int policy_restore_users(const struct policy_plan *plan, struct ctl *ctl);
 int policy_restore_quotas(const struct policy_plan *plan, struct ctl *ctl);
+/* Last, because it closes all connections. The CA is restored only together with the users. */
+int policy_restore_ca(struct policy_plan *plan, struct ctl *ctl);
 
 /* For JSON output. Static storage. */
 const char *policy_action_name(enum policy_action action, bool dry_run);

@@ -1,0 +1,107 @@
+/* See saved_ca.h. */
+#include "shardctl/backup/saved_ca.h"
+
+#include "proto/methods.h"
+#include "shardctl/node/report.h"
+#include "shardctl/node/rotate.h"
+
+/* `arguments` may be NULL. */
+static int call_ca(struct ctl *ctl, const char *action, json_t *arguments, struct json_call *call)
+{
+    *call = (struct json_call){.method = METHOD_CONTROLLER_ISSUE_CERTIFICATE,
+                               .body = json_pack("{s:s}", "action", action),
+                               .cluster_id = ctl->cluster_id,
+                               .deadline_ns = ctl_deadline_ns(ctl)};
+    (void)json_object_update_missing(call->body, arguments);
+    return json_call(ctl->controller, call);
+}
+
+/* A cluster without nodes returns ERR_NOT_FOUND, and version 0.3.0 ERR_INVALID. */
+static bool is_refusal(int error)
+{
+    return error == ERR_UNSUPPORTED || error == ERR_NOT_FOUND || error == ERR_INVALID ||
+           error == ERR_DENIED;
+}
+
+int saved_ca_fetch(struct ctl *ctl, const struct place *place, struct manifest *manifest)
+{
+    if (!place->encrypted || ctl->tls_ca == NULL || saved_policy_is_denied(&manifest->policy)) {
+        return CTL_DONE;
+    }
+    struct json_call call;
+    int error = call_ca(ctl, "export", NULL, &call);
+    free(manifest->ca);
+    manifest->ca = error == 0 ? json_dumps(call.reply, JSON_COMPACT) : NULL;
+    json_decref(call.reply);
+    return error == 0 || is_refusal(error) ? CTL_DONE : ctl_fail_error(ctl, error, true, call.text);
+}
+
+const char *saved_ca_find(const struct catalog *catalog, const struct catalog_entry *backup)
+{
+    for (size_t i = catalog->count; i-- > 0;) {
+        const struct manifest *manifest = &catalog->entries[i].manifest;
+        if (manifest->ca != NULL && manifest->foundation == backup->manifest.foundation) {
+            return manifest->ca;
+        }
+        if (&catalog->entries[i] == backup) {
+            break; /* an older backup's CA may have been retired */
+        }
+    }
+    return NULL;
+}
+
+static bool is_old_ca_needed(struct ctl *ctl, int *code)
+{
+    json_t *report = NULL;
+    *code = report_fetch(ctl, &report);
+    const json_t *issued = json_object_get(json_object_get(report, "certificates"), "issued");
+    bool is_needed = *code != CTL_DONE || ctl->profile == NULL;
+    for (size_t i = 0; i < json_array_size(issued); i++) {
+        is_needed |= json_flag(json_array_get(issued, i), "needs_reissue");
+    }
+    json_decref(report);
+    return is_needed;
+}
+
+static int rotate_to(struct ctl *ctl, json_t *ca, bool may_finish, const char **outcome)
+{
+    struct json_call call;
+    int error = call_ca(ctl, "import", ca, &call);
+    bool is_rotating = json_flag(call.reply, "rotating");
+    json_decref(call.reply);
+    if (is_refusal(error)) {
+        (void)fprintf(stderr, "warning: the backup's CA is not restored: %s\n", call.text);
+        return CTL_DONE;
+    }
+    if (error != 0) {
+        return ctl_fail_error(ctl, error, false, call.text);
+    }
+    int code = rotate_await_trust(ctl);
+    if (code == CTL_DONE && is_rotating && may_finish && !is_old_ca_needed(ctl, &code)) {
+        code = rotate_finish(ctl, false);
+        is_rotating = false;
+    }
+    *outcome = is_rotating ? "rotating" : "restored";
+    return code;
+}
+
+int saved_ca_restore(struct ctl *ctl, const char *saved, bool is_unused, const char **outcome)
+{
+    json_t *ca = json_loads(saved, 0, NULL);
+    json_t *next = json_object_get(ca, "next");
+    *outcome = "kept";
+    int code = rotate_to(ctl, ca, is_unused, outcome);
+    if (code == CTL_DONE && strcmp(*outcome, "rotating") == 0) {
+        (void)fprintf(stderr,
+                      "warning: the backup's certificates do not work yet, because this cluster's "
+                      "own CA may be in use. Renew its certificates, including yours, and run "
+                      "'shardctl cert rotate finish'%s\n",
+                      next != NULL ? ". Then repeat the restore" : "");
+    } else if (code == CTL_DONE && strcmp(*outcome, "restored") == 0 && next != NULL) {
+        (void)fprintf(stderr, "note: the backup was taken during a CA rotation, which continues; "
+                              "see 'shardctl cert status'\n");
+        code = rotate_to(ctl, next, false, outcome);
+    }
+    json_decref(ca);
+    return code;
+}
