@@ -25,6 +25,7 @@ void manifest_deinit(struct manifest *manifest)
 {
     free(manifest->cluster);
     free(manifest->shards);
+    free(manifest->ca);
     saved_policy_deinit(&manifest->policy);
     *manifest = (struct manifest){0};
 }
@@ -119,6 +120,9 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
         char *policy = saved_policy_to_text(&manifest->policy);
         (void)json_object_set_new(header, "policy", json_string(policy));
         free(policy);
+    }
+    if (manifest->ca != NULL) {
+        (void)json_object_set_new(header, "ca", json_string(manifest->ca));
     }
     put_line(out, header);
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
@@ -247,6 +251,8 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                 (policy == NULL || saved_policy_from_text(json_string_value(policy), &out->policy));
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;
+        const char *ca = json_string_value(json_object_get(object, "ca"));
+        out->ca = ca != NULL ? mem_strdup(ca) : NULL;
         out->consistent = json_is_true(json_object_get(object, "consistent"));
         out->linearizable = json_is_true(json_object_get(object, "linearizable"));
         out->shard_count = (uint32_t)shards;

@@ -18,6 +18,8 @@
  * snapshot, "unix_ms" is that snapshot's instant, and so is "begun_unix_ms" unless the clock was set back.
  * "clock" is a clock sample, which relates these times to the journal's.
  *
+ * An encrypted manifest may have "ca": the built-in CA with its key, as a text that only the controllers interpret.
+ *
  * That is format 1. A backup with a parent has format 2, with "parent": "<its id>" in the first line, and for each
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
  * the file; "rows", "bytes" and "sum" are always the shard's.
@@ -62,6 +64,7 @@ struct manifest {
     uint32_t shard_count;
     struct manifest_shard *shards;
     struct saved_policy policy;
+    char *ca;                  /* NULL: none */
     struct clock_sample clock; /* without leader_us and boot_us; zero: none */
 };
 

@@ -20,6 +20,7 @@ enum place_fault {
 };
 
 struct place {
+    bool encrypted;
     const struct place_ops *ops;
     char *path; /* as it was given */
     char why[BACKUP_WHY_BYTES];

@@ -16,7 +16,6 @@ struct cipher_place {
     struct place base; /* first */
     struct place_ops ops;
     struct place *inner;
-    bool encrypted;
     struct backup_key key;
 };
 struct cipher_source {
@@ -137,7 +136,7 @@ static bool read_header(struct cipher_source *source, const char *name)
     }
     struct bytes header = bytes_of(data, (size_t)got);
     bool has_magic = bytes_has_prefix(header, bytes_of_string(CIPHER_MAGIC));
-    if (!self(place)->encrypted) {
+    if (!self(place)->base.encrypted) {
         buf_append_bytes(&source->content, header);
         return !has_magic ||
                fail(place, PLACE_FAULT_KEY, "the file is encrypted; pass its key with --key-file");
@@ -240,7 +239,7 @@ static struct place_sink *write_open(struct place *place, const char *name)
     }
     struct cipher_sink *sink = mem_alloc(sizeof(*sink));
     *sink = (struct cipher_sink){.base = {.place = place}, .inner = file};
-    if (self(place)->encrypted) {
+    if (self(place)->base.encrypted) {
         sink->cipher = file_cipher_create(&self(place)->key, name, &sink->output);
     }
     return &sink->base;
@@ -314,7 +313,7 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
 {
     struct place *inner = self(place)->inner;
     struct buf output = {0};
-    if (self(place)->encrypted) {
+    if (self(place)->base.encrypted) {
         struct file_cipher *cipher = file_cipher_create(&self(place)->key, name, &output);
         while (bytes.size >= CIPHER_CHUNK_BYTES) {
             file_cipher_encrypt(cipher, bytes_of(bytes.data, CIPHER_CHUNK_BYTES), false, &output);
@@ -360,7 +359,7 @@ struct place *place_cipher_open(struct place *inner, const char *key_file, char 
         .close = close_place,
     };
     place->inner = inner;
-    place->encrypted = key_file != NULL;
+    place->base.encrypted = key_file != NULL;
     if (key_file != NULL && !backup_key_read(key_file, &place->key, why, why_size)) {
         close_place(&place->base);
         return NULL;

@@ -22,6 +22,7 @@
 #include "shardctl/backup/restore_floor.h"
 #include "shardctl/backup/restore_policy.h"
 #include "shardctl/backup/rollback.h"
+#include "shardctl/backup/saved_ca.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -113,6 +114,7 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
                         (json_int_t)pass->point_ms, "backup", pass->backup->name, "journal",
                         pass->past != NULL, "users",
                         policy_action_name(restorer->policy.action, restorer->flags->dry_run)));
+    (void)json_object_set_new(json, "ca", json_string(restorer->policy.ca_outcome));
     (void)json_object_set_new(json, "missing_users", policy_plan_missing_json(&restorer->policy));
     (void)json_object_update_new(
         json, json_pack("{s:I, s:I}", "earliest_unix_ms", (json_int_t)restorer->earliest_ms,
@@ -283,6 +285,7 @@ static int apply(struct restorer *restorer)
         code = rollback_count(&restorer->pass, &restorer->extra);
     }
     code = code == CTL_DONE ? policy_restore_quotas(&restorer->policy, restorer->ctl) : code;
+    code = code == CTL_DONE ? policy_restore_ca(&restorer->policy, restorer->ctl) : code;
     if (code != CTL_DONE) {
         fprintf(stderr,
                 "the restore is incomplete: at least %" PRIu64 " rows were written and "
@@ -400,6 +403,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                                      config->foundation == backup->manifest.foundation &&
                                      config->shard_count == backup->manifest.shard_count;
         const struct policy_request request = {.saved = point_policy(point),
+                                               .ca = saved_ca_find(catalog, backup),
                                                .mode = flags->users,
                                                .has_prefix = flags->prefix[0] != '\0',
                                                .same_cluster = restorer.pass.same_cluster,

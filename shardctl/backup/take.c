@@ -21,6 +21,7 @@
 #include "base/rng.h"
 #include "shardctl/backup/commands.h"
 #include "shardctl/backup/policy_fetch.h"
+#include "shardctl/backup/saved_ca.h"
 #include "shardctl/backup/summary.h"
 #include "shardctl/progress.h"
 #include <inttypes.h>
@@ -537,6 +538,7 @@ static int take_snapshots(struct taker *taker)
         }
         /* After the snapshot, so that the policy is no older than the rows that it protects. */
         code = code == CTL_DONE ? policy_fetch(taker->ctl, &taker->manifest.policy) : code;
+        code = code == CTL_DONE ? saved_ca_fetch(taker->ctl, taker->place, &taker->manifest) : code;
         code = code == CTL_DONE ? take_shards(taker) : code;
         progress_end(&taker->progress);
         pin_release(&taker->pin);
