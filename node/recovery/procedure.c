@@ -9,10 +9,10 @@
 #define CONTACT_NS (90 * NS_PER_S)
 
 static const char NEW_CA[] =
-    "The key of the built-in CA is lost, so a new CA signs certificates from now on. Existing\n"
-    "certificates stay valid, but applications and shardctl profiles must trust both CAs before\n"
-    "a node joins or renews its certificate. After the recovery, replace their ca.pem with\n"
-    "tls/ca.pem from the data directory of a surviving node.\n";
+    "The key of the built-in CA is lost, so the recovery creates a new CA. Applications keep\n"
+    "working until a node joins or renews its certificate. Before that, run 'shardctl cert rotate\n"
+    "begin' to renew your profile, and give each application a new certificate and ca.pem from\n"
+    "'shardctl cert issue'. Then 'shardctl cert rotate finish' retires the old CA.\n";
 
 static bool is_forced(const struct survey_group *group)
 {

@@ -31,6 +31,17 @@ bool authority_is_in(const struct authority *authority, const char *phase)
     return strcmp(json_text(authority->section, "phase"), phase) == 0;
 }
 
+bool authority_has_lost_key(const struct authority *authority)
+{
+    return authority_is_in(authority, "reissue") &&
+           json_object_get(authority->section, "other_key") == NULL;
+}
+
+static bool other_signs_users(const struct authority *authority)
+{
+    return authority_is_in(authority, "reissue") && !authority_has_lost_key(authority);
+}
+
 struct authority *authority_of(const struct placement *placement)
 {
     struct authority *authority = placement->authority;
@@ -50,7 +61,7 @@ struct authority *authority_of(const struct placement *placement)
     buf_append_bytes(&authority->bundle, own);
     buf_append_bytes(&authority->bundle, other);
     authority->node_ca = ca_issuer_id(own);
-    authority->user_ca = authority_is_in(authority, "reissue") ? other_id : authority->node_ca;
+    authority->user_ca = other_signs_users(authority) ? other_id : authority->node_ca;
     authority->ids = json_pack("[s, s]", authority->node_ca.text, other_id.text);
     (void)json_array_extend(authority->ids, json_object_get(section, "retired"));
     return authority;
@@ -68,7 +79,7 @@ int authority_commit(struct placement *placement)
 struct issuer authority_signer(const struct placement *placement, bool for_user)
 {
     const struct authority *authority = authority_of(placement);
-    if (for_user && authority_is_in(authority, "reissue")) {
+    if (for_user && other_signs_users(authority)) {
         return (struct issuer){bytes_of_string(json_text(authority->section, "other")),
                                bytes_of_string(json_text(authority->section, "other_key"))};
     }

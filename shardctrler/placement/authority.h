@@ -16,6 +16,9 @@
  *     nodes                node ID -> [key hash, serial] of its certificate: its *pin*
  *     issued               [{user, serial, key, ca, expires_at_ms}], soonest first
  *
+ * A recovery that has lost the CA's key starts in `reissue`, with the new CA as the topology's. Nodes keep
+ * their certificates until `switch` or their next renewal, so that applications can get the bundle.
+ *
  * A node that is off does not delay a rotation, because its pin lets it catch up. */
 #ifndef SHARDCTRLER_PLACEMENT_AUTHORITY_H
 #define SHARDCTRLER_PLACEMENT_AUTHORITY_H
@@ -42,6 +45,8 @@ struct authority {
 /* Its fields stay valid until the topology is committed. */
 struct authority *authority_of(const struct placement *placement);
 bool authority_is_in(const struct authority *authority, const char *phase);
+/* Whether the phase is `reissue`, and the old CA can no longer sign. */
+bool authority_has_lost_key(const struct authority *authority);
 /* Replicates the changed `section` and topology. After an error, both are loaded again. */
 int authority_commit(struct placement *placement) MUST_USE;
 struct issuer authority_signer(const struct placement *placement, bool for_user);

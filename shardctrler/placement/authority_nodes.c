@@ -49,7 +49,9 @@ static bool is_managed(const json_t *seen)
 static bool is_in_step(const struct authority *authority, uint64_t node_id)
 {
     const json_t *seen = entry_of(authority->seen, node_id);
-    return is_managed(seen) && strcmp(json_text(seen, "ca"), authority->node_ca.text) == 0 &&
+    return is_managed(seen) &&
+           (strcmp(json_text(seen, "ca"), authority->node_ca.text) == 0 ||
+            authority_has_lost_key(authority)) &&
            json_uint(seen, "ca_crc") ==
                crc32c_extend(0, authority->bundle.data, authority->bundle.size);
 }
@@ -137,6 +139,13 @@ static json_t *note_files(struct authority *authority, struct request *request, 
 static int renew(struct placement *placement, struct request *request,
                  const struct topology_node *node, struct bytes certificate)
 {
+    const struct authority *authority = authority_of(placement);
+    if (authority_has_lost_key(authority)) { /* only the bundle changes */
+        (void)json_object_update_missing_new(
+            request->reply, json_pack("{s:s%, s:o}", "certificate", certificate.data,
+                                      certificate.size, "ca", json_of_buf(&authority->bundle)));
+        return 0;
+    }
     return json_object_set_new(request->body, "public_key", ca_certified_key(certificate)) == 0
                ? placement__certify_node(placement, request, node->address)
                : ERR_INVALID;

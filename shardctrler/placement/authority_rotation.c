@@ -32,6 +32,12 @@ static void switch_ca(struct placement *placement, struct authority *authority)
 {
     struct topology *topology = &placement->topology;
     json_t *section = authority->section;
+    if (authority_has_lost_key(authority)) {
+        const struct ca_id lost = ca_issuer_id(bytes_of_string(json_text(section, "other")));
+        append_bounded(json_object_get(section, "retired"), json_string(lost.text), RETIRED_MAX);
+        (void)json_object_del(section, "finishing");
+        return;
+    }
     const struct issuer old = authority_signer(placement, false);
     const struct issuer next = authority_signer(placement, true);
     append_bounded(json_object_get(section, "handovers"),
@@ -192,7 +198,7 @@ static int export_keys(const struct placement *placement, struct request *reques
 {
     const struct authority *authority = authority_of(placement);
     const json_t *section = authority->section;
-    json_t *next = authority_is_in(authority, "reissue")
+    json_t *next = authority_is_in(authority, "reissue") && !authority_has_lost_key(authority)
                        ? json_pack("{s:s, s:s}", "ca_key", json_text(section, "other_key"), "ca",
                                    json_text(section, "other"))
                        : NULL;

@@ -2,7 +2,7 @@
 #include "shardctrler/rebuild/rebuild.h"
 
 #include "base/rng.h"
-#include "cluster/control/issuer.h"
+#include "cluster/control/ca_bundle.h"
 
 #include <stdio.h>
 
@@ -162,26 +162,37 @@ static uint32_t infer_replication_factor(const struct rebuild *rebuild, size_t n
     return most >= 5 ? 5 : most == 1 && node_count > 1 ? 1 : 3;
 }
 
-/* A stale controller may have the key of a CA that the nodes no longer trust. */
+/* A stale controller may have missed a rotation of the CA, or its beginning. */
 static bool has_trusted_ca(const struct topology *topology, const char *trusted)
 {
-    static const char end_mark[] = "-----END";
-    const struct buf *pem = &topology->ca_certificate;
-    const uint8_t *end =
-        pem->size > 0 ? memmem(pem->data, pem->size, end_mark, sizeof(end_mark) - 1) : NULL;
-    return end != NULL && topology->ca_key.size > 0 &&
-           memmem(trusted, strlen(trusted), pem->data, (size_t)(end - pem->data)) != NULL;
+    const struct buf *text = &topology->sections[TOPOLOGY_SECTION_CERTIFICATES];
+    struct bytes own = buf_view(&topology->ca_certificate);
+    json_t *section = json_loadb((const char *)text->data, text->size, 0, NULL);
+    const struct ca_id own_id = ca_issuer_id(own);
+    const struct ca_id other_id = ca_issuer_id(bytes_of_string(json_text(section, "other")));
+    json_t *known = json_pack("[s, s]", own_id.text, other_id.text);
+    (void)json_array_extend(known, json_object_get(section, "retired"));
+    bool is_trusted = topology->ca_key.size > 0 &&
+                      ca_bundle_has_signed(bytes_of_string(trusted), own) &&
+                      ca_bundle_is_among(bytes_of_string(trusted), known);
+    json_decref(known);
+    json_decref(section);
+    return is_trusted;
 }
 
-/* The old CA stays trusted, so the certificates of nodes and applications remain valid. */
+/* Starts a rotation (shardctrler/placement/authority.h), so the old certificates stay valid. */
 static void create_ca(struct topology *topology, const char *trusted)
 {
+    struct buf *text = &topology->sections[TOPOLOGY_SECTION_CERTIFICATES];
+    json_t *section = json_pack("{s:s, s:o*}", "phase", "reissue", "other", json_string(trusted));
     buf_clear(&topology->ca_certificate);
     buf_clear(&topology->ca_key);
-    buf_clear(&topology->sections[TOPOLOGY_SECTION_CERTIFICATES]);
     issuer_create_ca(clock_wall_ns(clock_system()) / NS_PER_MS, &topology->ca_certificate,
                      &topology->ca_key);
-    buf_append_bytes(&topology->ca_certificate, bytes_of_string(trusted));
+    buf_clear(text);
+    json_append(section, text);
+    json_decref(section);
+    topology->has_format_2 = true;
 }
 
 int rebuild__topology(struct rebuild *rebuild, const struct config *config,

@@ -233,15 +233,15 @@ class Recovery(NodesTest):
             self.assertIn("new CA", self.recover(survivor))
             self.assert_rows(cluster)
             self.assert_only_reads(cluster, reader)
-            bundle = survivor.data / "tls" / "ca.pem"
-            self.assertEqual(bundle.read_text().count("BEGIN"), 2)
-            shutil.copy(bundle, cluster.profile)
+            cluster.ctl("cert", "rotate", "begin")
             token = cluster.ctl("node", "token")
             for number in (4, 5):
                 cluster[number].start(f"--join={survivor.host}", f"--token={token}")
             self.assert_placed(cluster, copies=3, up=3)
             self.assert_only_reads(cluster, reader)
             cluster.ctl("cert", "issue", "shop", f"--dir={cluster.work}/certs")
+            cluster.ctl("cert", "rotate", "finish")
+            self.assertEqual((survivor.data / "tls" / "ca.pem").read_text().count("BEGIN"), 1)
             cluster.ctl("role", "grant-permission", "rows", "write", "row/")
             wait_for(lambda: cluster.run(*reader, "put", "row/new", "x").returncode == 0, "the groups follow the new controllers")
 
