@@ -115,7 +115,7 @@ json_t *authority_issued_json(const struct placement *placement)
         if (is_needed(records, i, &roles) &&
             !ca_ids_contain(json_object_get(authority->section, "retired"), ca)) {
             bool is_old = authority_is_in(authority, "reissue") &&
-                          strcmp(ca, authority->node_ca.text) == 0 &&
+                          strcmp(ca, authority->user_ca.text) != 0 &&
                           expiry(record) > placement__wall_ms();
             (void)json_array_append_new(
                 array, json_pack("{s:s, s:I, s:s, s:b}", "user", json_text(record, "user"),
