@@ -112,7 +112,8 @@ void fence_enforce(struct fence *fence, const json_t *instance_ids)
         recovery__replica_dir(agent, replicas[i].name, dir);
         add_prepared(fence, dir);
     }
-    if (!atomic_exchange(&fence->has_news, false)) {
+    if (!atomic_exchange(&fence->has_news, false) &&
+        json_object_get(agent->state, "superseded") == NULL) {
         return;
     }
     json_t *superseded = copy_list(fence);
@@ -207,10 +208,13 @@ void fence_start(struct fence *fence)
 
 void fence_tend(struct fence *fence)
 {
-    if (atomic_load(&fence->has_news)) {
+    bool is_due = clock_now_ns(clock_system()) >= fence->poll_due_ns;
+    /* An empty replica may have joined a superseded group since the last check. */
+    if (atomic_load(&fence->has_news) ||
+        (is_due && json_object_get(fence->agent->state, "superseded") != NULL)) {
         fence_enforce(fence, NULL);
     }
-    if (clock_now_ns(clock_system()) >= fence->poll_due_ns) {
+    if (is_due) {
         poll_neighbors(fence, POLL_NS);
     }
 }

@@ -121,6 +121,13 @@ class Recovery(NodesTest):
             self.assert_fails(run(survivor, "--lost=a:b:c"), 2, "address")
             cluster.create(3, "--shards=4")
             before = instances(cluster)
+            # Only a node's certificate will do.
+            copy = cluster[4].data / "tls"
+            copy.mkdir(parents=True)
+            shutil.copy(survivor.data / "node.json", copy.parent)
+            for name in ("ca.pem", "root.pem", "root.key"):
+                shutil.copy(cluster.profile / name, copy / name.replace("root", "node"))
+            self.assert_fails(run(cluster[4]), 1, "node permission")
             self.assertIn("nothing to recover", self.recover(survivor))
             self.assert_fails(run(survivor, f"--lost={cluster[1].host}"), 1, cluster[1].address, "not lost")
             cluster[1].kill()
