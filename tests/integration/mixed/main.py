@@ -120,7 +120,8 @@ def parse_arguments() -> argparse.Namespace:
     known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
     skipped = names(arguments.skip, [*WORKLOADS, *known])
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
-    chosen = known if arguments.faults is None else names(arguments.faults, known)
+    optional = node_faults.OPTIONAL if arguments.nodes else []
+    chosen = known if arguments.faults is None else names(arguments.faults, known + optional)
     arguments.faults = [name for name in chosen if name not in skipped]
     if arguments.quick:
         if arguments.faults != known or arguments.minutes or arguments.old or arguments.require_overlap:

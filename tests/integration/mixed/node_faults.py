@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 import journal_faults
+import lost_controllers
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -19,6 +20,7 @@ from workload import SLOW_STEP_S, Round, now
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
          "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
 SEED_ROWS = 5000
+OPTIONAL = [lost_controllers.NAME]  # only if --faults names them
 T = TypeVar("T")
 
 
@@ -43,12 +45,15 @@ class NodeFaults:
     def run(self, names: list[str], seconds: float) -> None:
         deadline, rng = now() + seconds, self.round.random("schedule")
         self.settle()
-        pending = [name for name in NAMES if name in names]
+        pending = [name for name in NAMES + OPTIONAL if name in names]
         while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
             if names:
                 name = pending.pop(0) if pending else rng.choice(names)
                 with self.round.disturbance():
                     getattr(self, name.replace("-", "_"))(random.Random(rng.random()))
+
+    def lost_controllers(self, rng: random.Random) -> None:
+        lost_controllers.run(self, rng)
 
     def gateway_kill(self, rng: random.Random) -> None:
         self.round.kill_gateway(rng.uniform(0.2, 1.5))
