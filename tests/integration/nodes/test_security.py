@@ -230,6 +230,8 @@ class Security(NodesTest):
             (used / "ca.pem").write_text(new_ca)
             restart_all(lambda number: tls_flags(certs, f"n{number}"))
             self.assertEqual(cluster.ctl("get", "a"), "b")
+            self.assert_fails(cluster.run("cert", "issue", "root", f"--dir={cluster.work}/issued"), 1, "replaced", "own CA")
+            self.assertIsNone(cluster.report()["certificates"])
             self.assertEqual(cluster.run(*old, "get", "a", "--timeout=1s").returncode, 6)
 
     def test_Workers(self):
