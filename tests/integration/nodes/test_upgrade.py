@@ -6,6 +6,7 @@ from pathlib import Path
 
 from fixture import NodesTest, main
 from nodes import wait_for
+from test_ca import create_key, issue
 
 OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
 OLD_LEVEL = 10
@@ -31,6 +32,30 @@ class Upgrade(NodesTest):
             groups = json.loads(cluster.ctl("upgrade", "status", "--json"))["groups"]
             return all(group["state"] != "silent" for group in groups) and [(group["state"], group["level"]) for group in groups]
         return wait_for(ask, "every group has a leader")
+
+    def test_UpgradeCa(self):
+        """The CA and a worker's certificate are from 0.3.0, where that certificate counts as a server's."""
+        with self.cluster() as cluster:
+            cluster.join = cluster[1].host
+            self.start(cluster, 1, OLD)
+            cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=4", "--replicas=1")
+            cluster.ctl("user", "add", "worker")
+            worker = issue(cluster, "worker", f"--host={cluster[2].host}")
+            cluster.ctl("backup", f"{cluster.work}/backup", create_key(cluster))
+            self.start(cluster, 2, OLD)
+            cluster.settle(2)
+            cluster.ctl(*worker, "query")
+            for number in (1, 2):
+                cluster[number].stop()
+                cluster[number].start()
+            cluster.settle(2)
+            self.assert_fails(cluster.run(*worker, "query"), 1, "permission")
+            issue(cluster, "root")
+            self.assert_fails(cluster.run("cert", "rotate", "begin"), 1, "upgrade finish")
+            cluster.ctl("upgrade", "finish")
+            cluster.ctl("cert", "rotate", "begin")
+            cluster.ctl("cert", "rotate", "finish")
+            cluster.ctl("put", "a", "b")
 
     def test_UpgradeAndRollBack(self):
         with self.cluster() as cluster:
