@@ -123,6 +123,7 @@ nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddress
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost LostShardsNeedConsent RunningMajorityReturns)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
+nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
 # ---- The status page
