@@ -297,7 +297,8 @@ static void handle_recover(void *context, struct rpc_call *call, struct bytes by
         agent__wake();
     } else {
         json_decref(request);
-        json_reply(call, &(struct json_reply){.error = error});
+        const char *text = error == ERR_BUSY ? "it is starting or busy; see its log" : NULL;
+        json_reply(call, &(struct json_reply){.error = error, .text = text});
     }
 }
 
@@ -326,11 +327,11 @@ int recovery_add_methods(struct agent *agent, struct rpc_server *server)
 void recovery_start(struct agent *agent)
 {
     fence_start(agent->fence);
-    set_open(agent, true);
 }
 
 void recovery_tend(struct agent *agent)
 {
+    set_open(agent, true);
     fence_tend(agent->fence);
     /* Without controllers, each heartbeat blocks until its deadline, and would delay each step. */
     uint64_t until_ns = 0;

@@ -121,7 +121,7 @@ nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa Own
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
-    AllControllersLost LostShardsNeedConsent RunningMajorityReturns)
+    AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)

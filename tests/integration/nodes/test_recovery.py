@@ -10,6 +10,7 @@ import subprocess
 
 from fixture import ROWS, NodesTest, main
 from nodes import Machine, Nodes, wait_for
+from test_security import make_certificates, tls_flags
 
 ADVICE = "shardkv node recover"
 
@@ -251,6 +252,25 @@ class Recovery(NodesTest):
             self.assertEqual((survivor.data / "tls" / "ca.pem").read_text().count("BEGIN"), 1)
             cluster.ctl("role", "grant-permission", "rows", "write", "row/")
             wait_for(lambda: cluster.run(*reader, "put", "row/new", "x").returncode == 0, "the groups follow the new controllers")
+
+    def test_RecoveryWithOwnCa(self):
+        with self.cluster() as cluster:
+            certs = make_certificates(cluster, ["ann", "bob"], 3)
+            for number in (1, 2, 3):
+                cluster[number].start(f"--join={cluster.join}", *tls_flags(certs, f"n{number}"))
+            cluster.ctl_flags = [f"--controllers={cluster.addresses}", *tls_flags(certs, "ann")]
+            cluster.ctl("init", "--cluster=prod", "--shards=4")
+            cluster.settle(3)
+            cluster.ctl("put", "a", "b")
+            cluster[1].destroy()
+            lose_replicas([cluster[2], cluster[3]], 0)
+            self.assert_fails(run(cluster[3]), 2, "--tls-ca")
+            flags = [f"--lost={cluster[1].host}", *tls_flags(certs, "n3")]
+            wait_for(lambda: run(cluster[3], "--dry-run", *flags).returncode == 0, "the nodes are back")
+            self.assertNotIn("new CA", self.recover(cluster[3], *flags))
+            self.assertEqual(cluster.ctl("get", "a"), "b")
+            self.assert_fails(cluster.run("user", "list", "--timeout=30s", *tls_flags(certs, "bob")), 1, "no user 'bob'")
+            self.assert_placed(cluster, copies=2, up=2)
 
     def test_LostShardsNeedConsent(self):
         with self.cluster() as cluster:
