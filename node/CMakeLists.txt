@@ -1,3 +1,3 @@
 skv_room(NAME node
     USES base proto base/rpc server/auth cluster/placement cluster/control client server/api server server/monitor node/web
-        shardctrler)
+        shardctrler/rebuild)
