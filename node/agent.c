@@ -191,6 +191,7 @@ static bool start(struct agent *agent)
 static void stop(struct agent *agent)
 {
     agent__close_observability(agent);
+    agent__stop_fitness(agent);
     agent__stop_frontend(agent);
     if (agent->enrollment_server != NULL) {
         rpc_server_shutdown(agent->enrollment_server, 0);
@@ -198,6 +199,7 @@ static void stop(struct agent *agent)
     supervisor_destroy(agent->supervisor);
     controller_client_destroy(agent->controllers);
     agent__close_frontend(agent);
+    agent__close_fitness(agent);
     if (agent->enrollment_server != NULL) {
         rpc_server_destroy(agent->enrollment_server);
     }
@@ -248,6 +250,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
     } else if (is_valid && start(&agent)) {
         for (uint64_t wait_ns = 0; agent__wait(&agent, wait_ns);) {
             wait_ns = agent__heartbeat(&agent);
+            agent__tend_fitness(&agent);
             agent__tend_frontend(&agent);
             server_limits_trim();
         }

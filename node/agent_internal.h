@@ -7,6 +7,7 @@
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
  *     replicas/G-R.conf   its --config, generated
  *     gateway.conf        the --config of the Redis gateway, generated
+ *     sync-probe          rewritten to measure the disk
  *     trash/              replicas that are being deleted
  *     roles*              the access rules (server/auth/rules_file.h) */
 #ifndef AGENT_AGENT_INTERNAL_H
@@ -49,6 +50,8 @@ struct agent {
     struct rpc *rpc;
     struct frontend *frontend;
     struct observability *observability;
+    struct reachability *reachability;
+    struct vitals *vitals;
     bool is_stopping;
     enum server_exit exit_code;
     uint64_t certificate_ttl_ms; /* as the controllers last said; 0: not known */
@@ -129,6 +132,14 @@ struct auth *agent__auth(const struct agent *agent);
 void agent__stop_frontend(struct agent *agent);
 /* After agent->controllers is destroyed. */
 void agent__close_frontend(struct agent *agent);
+
+/* fitness.c */
+int agent__open_fitness(struct agent *agent, struct rpc_server *server) MUST_USE;
+/* gives the `vitals` of a heartbeat; NULL while the node enrolls. */
+json_t *agent__vitals(struct agent *agent, uint64_t disk_reserve_bytes);
+void agent__tend_fitness(struct agent *agent);  /* after each heartbeat */
+void agent__stop_fitness(struct agent *agent);  /* before the frontend stops */
+void agent__close_fitness(struct agent *agent); /* after it is closed */
 
 /* observability.c: the status page and the metrics */
 bool agent__open_observability(struct agent *agent) MUST_USE; /* false: agent__fail was called */

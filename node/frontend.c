@@ -290,6 +290,7 @@ bool agent__open_frontend(struct agent *agent)
         rpc_server_set_guard(frontend->server, &frontend->guard);
         error = add_methods(frontend);
     }
+    error = error != 0 ? error : agent__open_fitness(agent, frontend->server);
     error = error != 0 ? error : rpc_server_start(frontend->server);
     return agent__check_listening(agent, address, error);
 }

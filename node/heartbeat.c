@@ -40,13 +40,14 @@ json_t *agent__describe(struct agent *agent)
     (void)statvfs(agent->dir, &disk); /* a disk that fails counts as full */
     uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
     uint64_t reserve = server_room_reserve(DISK_RESERVE, (uint64_t)disk.f_blocks * disk.f_frsize);
-    return json_pack(
-        "{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o}", "id", (json_int_t)agent->id,
-        "run", (json_int_t)agent->run_id, "address", agent->address, "zone",
-        settings->zone != NULL ? settings->zone : "", "cores", (int)agent->cores, "memory_bytes",
-        (json_int_t)settings->memory_bytes, "version", SHARDKV_VERSION, "disk_free_bytes",
-        (json_int_t)(free_bytes & INT64_MAX), "disk_full", free_bytes <= reserve, "cluster_uid",
-        (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas", replicas_json(agent, true));
+    return json_pack("{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o, s:o*}", "id",
+                     (json_int_t)agent->id, "run", (json_int_t)agent->run_id, "address",
+                     agent->address, "zone", settings->zone != NULL ? settings->zone : "", "cores",
+                     (int)agent->cores, "memory_bytes", (json_int_t)settings->memory_bytes,
+                     "version", SHARDKV_VERSION, "disk_free_bytes",
+                     (json_int_t)(free_bytes & INT64_MAX), "disk_full", free_bytes <= reserve,
+                     "cluster_uid", (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas",
+                     replicas_json(agent, true), "vitals", agent__vitals(agent, reserve));
 }
 
 /* ---- finding the controllers ---- */

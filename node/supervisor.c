@@ -278,6 +278,15 @@ void supervisor_reload(struct supervisor *supervisor)
     supervisor->must_reload = true;
 }
 
+void supervisor_yield_leadership(struct supervisor *supervisor)
+{
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        if (supervisor->children.items[i].pid != 0) {
+            (void)kill(supervisor->children.items[i].pid, SERVER_YIELD_SIGNAL);
+        }
+    }
+}
+
 static void divide_memory(struct supervisor *supervisor)
 {
     uint64_t count = 0;

@@ -54,6 +54,8 @@ void supervisor_reload(struct supervisor *supervisor);
 /* Reaps, starts and reconfigures processes. Returns the time until it must be called again, unless
  * SIGCHLD comes first. */
 uint64_t supervisor_tend(struct supervisor *supervisor);
+/* Makes all replicas give up leadership for SERVER_YIELD_NS. */
+void supervisor_yield_leadership(struct supervisor *supervisor);
 /* Updates disk_bytes, if that has not been done lately. */
 void supervisor_measure(struct supervisor *supervisor);
 /* Returns the number of replicas. Any thread. */

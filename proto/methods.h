@@ -121,6 +121,10 @@ enum method_for {
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)                                     \
     METHOD(NODE_INIT, init, "/shardkv.v1.Node/Init",                                               \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
+/* Likewise, but not on the enrollment port. */
+#define METHODS_NODE_GUARDED(METHOD)                                                               \
+    METHOD(NODE_CALL_BACK, call_back, "/shardkv.v1.Node/CallBack",                                 \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NODE)
 /* shardctrler: watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
@@ -200,6 +204,7 @@ METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
 METHODS_API(METHOD_NAME)
 METHODS_NODE(METHOD_NAME)
+METHODS_NODE_GUARDED(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \

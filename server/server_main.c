@@ -476,6 +476,7 @@ static void awaited_signals(sigset_t *set)
     sigaddset(set, SIGTERM);
     sigaddset(set, SIGINT);
     sigaddset(set, SIGHUP);
+    sigaddset(set, SERVER_YIELD_SIGNAL);
 }
 
 static void signals_block(void)
@@ -514,7 +515,11 @@ static int stop_wait(struct server *server, struct node *node)
     awaited_signals(&set);
     /* Whoever started it in a terminal, and closes that, wants it to end. */
     bool is_service = is_supervised() || isatty(log_stderr_fd()) == 0;
-    while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service)) {
+    while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service) ||
+           number == SERVER_YIELD_SIGNAL) {
+        if (number == SERVER_YIELD_SIGNAL && is_supervised()) {
+            node_yield_leadership(node, SERVER_YIELD_NS);
+        }
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
             server_reload(server, rows, rows_fill(server, rows));

@@ -349,6 +349,7 @@ void plan_round(struct topology *topology, const struct cluster_view *view, stru
     plan->actions.count = 0;
     plan->waiting[0] = '\0';
     assess_nodes(&round);
+    plan__judge_fitness(&round);
     for (size_t i = 0; i < view->group_count; i++) {
         round.groups[i].view = &view->groups[i];
         follow_membership(&round, &view->groups[i]);
@@ -369,9 +370,34 @@ void plan_round(struct topology *topology, const struct cluster_view *view, stru
     free(round.groups);
 }
 
+static void shift(uint64_t *time_ms, int64_t step_ms)
+{
+    if (*time_ms != 0) {
+        int64_t shifted_ms = (int64_t)(*time_ms + (uint64_t)step_ms);
+        *time_ms = shifted_ms > 0 ? (uint64_t)shifted_ms : 1;
+    }
+}
+
+void plan_shift_times(struct topology *topology, struct plan *plan, int64_t step_ms)
+{
+    shift(&plan->mass_failure_ms, step_ms);
+    for (size_t i = 0; i < plan->failures.count; i++) {
+        shift(&plan->failures.items[i].time_ms, step_ms);
+    }
+    for (size_t i = 0; i < plan->fitness.count; i++) {
+        shift(&plan->fitness.items[i].since_ms, step_ms);
+        shift(&plan->fitness.items[i].unfit_ms, step_ms);
+        shift(&plan->fitness.items[i].recovered_ms, step_ms);
+    }
+    for (size_t i = 0; i < topology->jobs.count; i++) {
+        shift(&topology->jobs.items[i].step_ms, step_ms);
+    }
+}
+
 void plan_deinit(struct plan *plan)
 {
     ARRAY_DEINIT(&plan->failures);
+    ARRAY_DEINIT(&plan->fitness);
     ARRAY_DEINIT(&plan->actions);
     *plan = (struct plan){0};
 }

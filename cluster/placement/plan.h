@@ -25,10 +25,15 @@
  *      shards. A dead node keeps its weight until it is removed, so a death only copies its replicas.
  *      Groups are retired only when there are more than 5 % too many.
  *   7. Replicas and leaders move only if that lowers the sum of count * count / weight over the
- *      nodes, so balancing ends. */
+ *      nodes, so balancing ends.
+ *   8. A node is unfit once a signal of fitness.h has lasted, and until all have been absent for a
+ *      while. It receives nothing that a fit node could take. While a signal is present, it gives its
+ *      leaders to fit nodes, and after repair_after_ms its replicas. Nothing moves for this reason
+ *      while most nodes have a signal. */
 #ifndef PLACEMENT_PLAN_H
 #define PLACEMENT_PLAN_H
 
+#include "cluster/placement/fitness.h"
 #include "cluster/placement/topology.h"
 
 enum {
@@ -47,14 +52,17 @@ struct node_view {
     uint64_t disk_free_bytes;
     bool disk_full;
     uint64_t stored_ports; /* a bit for the port offset of each replica on its disk */
+    struct node_vitals vitals;
 };
 
 /* A member of the Raft group, a replica in the topology, or both. */
 struct member_view {
     uint64_t id;
-    bool responds;      /* its process answers the controller */
-    uint64_t failed_ms; /* for how long the group's leader has not heard from it */
-    bool is_listed;     /* in the newest config; always false for controllers */
+    bool responds;           /* its process answers the controller */
+    uint64_t failed_ms;      /* for how long the group's leader has not heard from it */
+    uint64_t unreachable_ms; /* for how long its group has heard from it, but not the controller */
+    uint64_t lagging_ms;     /* for how long it has been an active voter that has not caught up */
+    bool is_listed;          /* in the newest config; always false for controllers */
     /* According to the group's leader, and all false without one: */
     bool is_member;
     bool is_learner;
@@ -111,7 +119,9 @@ struct plan_failure {
 struct plan {
     uint64_t mass_failure_ms;            /* the last time at which rule 4 applied; 0: never */
     ARRAY(struct plan_failure) failures; /* nodes on which a job has failed recently */
+    ARRAY(struct node_fitness) fitness;  /* by ascending node_id */
     /* Results of the last round: */
+    bool most_are_unfit;
     bool changed; /* the topology */
     ARRAY(struct action) actions;
     char waiting[TEXT_BYTES_MAX]; /* why necessary work cannot start; "": there is none */
@@ -119,6 +129,10 @@ struct plan {
 
 void plan_round(struct topology *topology, const struct cluster_view *view, struct plan *plan);
 void plan_deinit(struct plan *plan);
+/* Keeps all waiting times when the clock of cluster_view.now_ms has jumped. */
+void plan_shift_times(struct topology *topology, struct plan *plan, int64_t step_ms);
+/* The signals that an unfit node had in the last round. 0: it is fit, recovering or silent. */
+uint32_t plan_failing_signals(const struct plan *plan, const struct topology_node *node);
 
 /* Whether a node may delete a replica that it stores. True only if the topology does not assign
  * that replica, and its group is retired, or has a leader and all its voters without it. */

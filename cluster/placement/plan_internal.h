@@ -16,9 +16,13 @@ struct node_state {
     uint32_t incoming; /* copies in progress */
     uint32_t outgoing;
     bool is_up;
-    bool is_usable;  /* neither dead nor being removed */
-    bool accepts;    /* up and active, so it can take replicas and leadership now */
-    bool is_avoided; /* plan.failures names it */
+    bool is_usable;   /* neither dead nor being removed */
+    bool accepts;     /* up and active, so it can take replicas and leadership now */
+    bool is_avoided;  /* plan.failures names it */
+    uint32_t signals; /* of fitness.h, in this round */
+    bool is_fit;      /* by its verdict, and without a signal */
+    bool loses_leaders;
+    bool loses_replicas;
 };
 
 struct group_state {
@@ -71,6 +75,16 @@ static inline double plan__cost(uint32_t count, uint32_t weight)
     return (2.0 * count + 1.0) / weight;
 }
 
+/* Whether optional moves may go to the node. */
+static inline bool plan__is_stable(const struct node_state *node)
+{
+    return node->accepts && node->is_fit && !node->is_avoided &&
+           node->view->up_ms >= PLAN_STABLE_MS;
+}
+
+/* plan_fitness.c */
+void plan__judge_fitness(struct round *round);
+
 /* plan_jobs.c */
 void plan__advance_jobs(struct round *round);
 /* Adds a job at the first step of its kind, unless `job.step` is set, and updates the counts. */
@@ -88,6 +102,8 @@ struct node_set plan__nodes_of(const struct round *round, const struct group_vie
 bool plan__contains(const struct node_set *set, const struct node_state *node);
 uint32_t plan__count_in_zone(const struct node_set *set, uint32_t zone);
 bool plan__has_room(const struct node_state *node, const struct group_view *group);
+/* Whether the replica would leave so little space that another node is the better place. */
+bool plan__is_tight(const struct node_state *node, const struct group_view *group);
 /* The best node for a new replica beside `others`, apart from `excluded`, which may be NULL. The
  * result may be unable to start it now; NULL means that no node could. */
 struct node_state *plan__choose_node(const struct round *round, const struct group_view *group,

@@ -34,6 +34,12 @@ static void enter(struct round *round, struct topology_job *job, enum job_step s
     round->plan->changed = true;
 }
 
+static void cancel(struct round *round, struct topology_job *job, enum job_cancel cause)
+{
+    job->cancel = cause;
+    enter(round, job, JOB_STEP_CANCELED);
+}
+
 static bool is_finished(const struct topology_job *job)
 {
     return job->step == JOB_STEP_DONE || job->step == JOB_STEP_CANCELED;
@@ -176,7 +182,7 @@ static void step_remove(struct round *round, struct topology_job *job,
         return;
     }
     if (is_needed(round, job, group)) {
-        enter(round, job, JOB_STEP_CANCELED);
+        cancel(round, job, JOB_CANCEL_VOTER_NEEDED);
         return;
     }
     /* Clients find the group through the config, so it must list the new voter first. */
@@ -223,22 +229,28 @@ static void step_replica(struct round *round, struct topology_job *job,
     }
 }
 
-static bool target_has_failed(const struct round *round, const struct topology_job *job,
-                              const struct group_view *group)
+static enum job_cancel failure_of_target(const struct round *round, const struct topology_job *job,
+                                         const struct group_view *group)
 {
     const struct node_state *node = plan__node_of(round, job->group_id, job->new_id);
     const struct member_view *added = member_of(group, job->new_id);
     if (node == NULL || !node->is_usable || node->view->silent_ms >= PLAN_STEP_MS) {
-        return true;
+        return JOB_CANCEL_TARGET_GONE;
     }
     if (job->step == JOB_STEP_START) {
-        return !added->responds && has_timed_out(round, job, PLAN_STEP_MS);
+        return !added->responds && has_timed_out(round, job, PLAN_STEP_MS) ? JOB_CANCEL_NOT_STARTED
+                                                                           : JOB_CANCEL_NONE;
     }
     if (job->step == JOB_STEP_REMOVE && is_steady(group) && !added->is_member) {
-        return true;
+        return JOB_CANCEL_NOT_A_MEMBER;
     }
-    return added->failed_ms >= PLAN_STEP_MS ||
-           (job->step == JOB_STEP_CATCH_UP && node->view->disk_full);
+    if (job->step == JOB_STEP_CATCH_UP && node->view->disk_full) {
+        return JOB_CANCEL_TARGET_FULL;
+    }
+    if (added->unreachable_ms >= PLAN_STEP_MS) {
+        return JOB_CANCEL_TARGET_UNFIT;
+    }
+    return added->failed_ms >= PLAN_STEP_MS ? JOB_CANCEL_NO_RESPONSE : JOB_CANCEL_NONE;
 }
 
 static bool is_obsolete(const struct round *round, const struct topology_job *job,
@@ -251,11 +263,14 @@ static bool is_obsolete(const struct round *round, const struct topology_job *jo
     if (job->reason == JOB_NODE_DEAD || job->reason == JOB_REPLICA_FAILED) {
         return node != NULL && node->is_up && member_of(group, job->old_id)->is_active;
     }
+    if (job->reason == JOB_NODE_UNFIT) {
+        return node != NULL && node->is_up && node->is_fit;
+    }
     return job->reason == JOB_NODE_REMOVED && node != NULL && node->is_usable;
 }
 
 /* Once the new replica may be a member, another job has to remove it. */
-static void cancel_replica_job(struct round *round, size_t index)
+static void cancel_replica_job(struct round *round, size_t index, enum job_cancel cause)
 {
     struct topology_job *job = &round->topology->jobs.items[index];
     const struct topology_job undo = {.kind = JOB_REMOVE,
@@ -263,7 +278,7 @@ static void cancel_replica_job(struct round *round, size_t index)
                                       .group_id = job->group_id,
                                       .old_id = job->new_id};
     bool may_be_member = job->step != JOB_STEP_START;
-    enter(round, job, JOB_STEP_CANCELED);
+    cancel(round, job, cause);
     if (may_be_member) {
         (void)add_job(round, undo);
     } else {
@@ -279,11 +294,12 @@ static void advance_replica_job(struct round *round, size_t index, const struct 
     bool may_cancel = job->kind != JOB_REMOVE && (runs || job->step == JOB_STEP_START) &&
                       (job->step != JOB_STEP_REMOVE ||
                        (is_steady(group) && member_of(group, job->old_id)->is_member));
-    if (may_cancel && target_has_failed(round, job, group)) {
+    enum job_cancel failure = may_cancel ? failure_of_target(round, job, group) : JOB_CANCEL_NONE;
+    if (failure != JOB_CANCEL_NONE) {
         avoid(round, plan__node_of(round, job->group_id, job->new_id));
-        cancel_replica_job(round, index);
+        cancel_replica_job(round, index, failure);
     } else if (may_cancel && is_obsolete(round, job, group)) {
-        cancel_replica_job(round, index);
+        cancel_replica_job(round, index, JOB_CANCEL_SOURCE_RETURNED);
     } else {
         for (enum job_step before = 0;
              before != job->step && !is_finished(job) && topology_job_runs(round->topology, job);) {
@@ -306,7 +322,7 @@ static void forget_group(struct round *round, uint64_t group_id, bool may_delete
     for (size_t i = 0; i < topology->jobs.count; i++) {
         struct topology_job *job = &topology->jobs.items[i];
         if (job->group_id == group_id && !is_finished(job)) {
-            enter(round, job, JOB_STEP_CANCELED);
+            cancel(round, job, JOB_CANCEL_GROUP_GONE);
         }
     }
     if (may_delete) {
@@ -358,6 +374,7 @@ static void advance_create(struct round *round, struct topology_job *job,
         }
     } else if (job->step == JOB_STEP_START ? cannot_start(round, job, group)
                                            : plan__majority_is_dead(round, group)) {
+        cancel(round, job, JOB_CANCEL_NOT_STARTED);
         forget_group(round, group->id, true); /* it never owned a shard */
     }
 }
@@ -391,7 +408,7 @@ static void advance_retire(struct round *round, struct topology_job *job,
     }
     if (group->is_joined && !group->is_leaving && group->leader_id == 0) {
         /* Its shards cannot move, and a pending leave would keep the operator from abandoning it. */
-        enter(round, job, JOB_STEP_CANCELED);
+        cancel(round, job, JOB_CANCEL_NO_LEADER);
     } else if (group->is_joined && !group->is_leaving) {
         act(round, ACTION_LEAVE, group->id, 0);
     } else if (group->is_released && group->leader_id != 0 && !group->is_migrating) {
@@ -415,10 +432,13 @@ static void advance_transfer(struct round *round, struct topology_job *job,
         enter(round, job, JOB_STEP_DONE);
     } else if (has_timed_out(round, job, TRANSFER_MS)) {
         avoid(round, to);
-        enter(round, job, JOB_STEP_CANCELED);
-    } else if (to == NULL || to->node->mode != TOPOLOGY_ACTIVE ||
-               (group->leader_id != 0 && group->leader_id != job->old_id)) {
-        enter(round, job, JOB_STEP_CANCELED);
+        cancel(round, job, JOB_CANCEL_TIMED_OUT);
+    } else if (to == NULL || to->node->mode != TOPOLOGY_ACTIVE) {
+        cancel(round, job, JOB_CANCEL_TARGET_GONE);
+    } else if (!to->is_fit && job->reason != JOB_NODE_DRAINED) {
+        cancel(round, job, JOB_CANCEL_TARGET_UNFIT);
+    } else if (group->leader_id != 0 && group->leader_id != job->old_id) {
+        cancel(round, job, JOB_CANCEL_LEADER_CHANGED);
     } else if (topology_job_runs(round->topology, job) && is_steady(group) &&
                member_of(group, job->new_id)->caught_up) {
         act(round, ACTION_TRANSFER, group->id, job->new_id);
@@ -435,7 +455,7 @@ static void advance_readdress(struct round *round, struct topology_job *job,
         return;
     }
     if (replica == NULL || !member->is_member) {
-        enter(round, job, JOB_STEP_CANCELED);
+        cancel(round, job, JOB_CANCEL_NOT_A_MEMBER);
         return;
     }
     char address[ADDRESS_BYTES_MAX];
@@ -448,11 +468,12 @@ static void advance_readdress(struct round *round, struct topology_job *job,
     }
 }
 
-/* Time that a job spends waiting for the operator does not count toward its timeouts. */
+/* Time that a job spends waiting for the operator does not count toward its timeouts. A step that
+ * began in the future is from a leader whose clock was ahead. */
 static void follow_pause(struct round *round, struct topology_job *job)
 {
     bool runs = topology_job_runs(round->topology, job);
-    if (runs == (job->step_ms == 0)) {
+    if (runs == (job->step_ms == 0) || job->step_ms > round->view->now_ms) {
         job->step_ms = runs ? round->view->now_ms : 0;
         round->plan->changed = true;
     }
@@ -463,7 +484,7 @@ static void advance(struct round *round, size_t index)
     struct topology_job *job = &round->topology->jobs.items[index];
     const struct group_view *group = cluster_view_group(round->view, job->group_id);
     if (group == NULL) {
-        enter(round, job, JOB_STEP_CANCELED); /* a group that was run by hand has left */
+        cancel(round, job, JOB_CANCEL_GROUP_GONE); /* a group that was run by hand has left */
         return;
     }
     follow_pause(round, job);
@@ -498,7 +519,7 @@ static void cancel_creations_after_recovery(struct round *round)
     }
     for (size_t i = 0; i < topology->jobs.count; i++) {
         if (topology->jobs.items[i].kind == JOB_CREATE) {
-            enter(round, &topology->jobs.items[i], JOB_STEP_CANCELED);
+            cancel(round, &topology->jobs.items[i], JOB_CANCEL_RECOVERY);
         }
     }
     topology->instance_id = round->view->instance_id;

@@ -1,11 +1,11 @@
-/* Moves leadership off drained nodes, and evens it out.
+/* Moves leadership off drained and unfit nodes, and evens it out.
  *
  * A node with too many leaders may share no group with a node that has too few. So balancing
  * searches breadth-first for a chain of transfers, in which each node in between gains one leader
  * and gives up another. */
 #include "cluster/placement/plan_internal.h"
 
-enum { CHAINS_MAX = 16 };
+enum { CHAINS_MAX = 16, CUT_OFF_MS = 2 * PLAN_SILENT_MS };
 #define NONE SIZE_MAX
 
 static bool can_lead(const struct group_view *group, const struct member_view *member)
@@ -23,7 +23,8 @@ uint64_t plan__choose_leader(const struct round *round, const struct group_view 
         const struct node_state *node = plan__node_of(round, group->id, member->id);
         double cost = node == NULL || !node->accepts
                           ? 1e6
-                          : plan__cost(node->leaders, node->weight) + (node->is_avoided ? 1e3 : 0);
+                          : plan__cost(node->leaders, node->weight) + (node->is_avoided ? 1e3 : 0) +
+                                (node->is_fit ? 0 : 1e4);
         if (can_lead(group, member) && (best == 0 || cost < best_cost)) {
             best = member->id;
             best_cost = cost;
@@ -42,16 +43,22 @@ static void start_transfer(struct round *round, const struct group_view *group, 
                                                  .new_id = to});
 }
 
-static void leave_drained_node(struct round *round, const struct group_state *group)
+/* The replicas of a silent node may still lead, although they cannot reach the rest of the cluster. */
+static void leave_node(struct round *round, const struct group_state *group)
 {
     const struct node_state *leader = plan__node_of(round, group->view->id, group->view->leader_id);
-    if (leader == NULL || leader->node->mode != TOPOLOGY_DRAINED || group->is_transferring) {
+    if (leader == NULL || group->is_transferring) {
+        return;
+    }
+    bool is_drained = leader->node->mode == TOPOLOGY_DRAINED;
+    bool is_cut_off = leader->view->silent_ms >= CUT_OFF_MS && !round->holds_repairs;
+    if (!is_drained && !is_cut_off && !leader->loses_leaders) {
         return;
     }
     uint64_t id = plan__choose_leader(round, group->view);
     const struct node_state *node = plan__node_of(round, group->view->id, id);
-    if (node != NULL && node->accepts) {
-        start_transfer(round, group->view, id, JOB_NODE_DRAINED);
+    if (node != NULL && node->accepts && (is_drained || node->is_fit)) {
+        start_transfer(round, group->view, id, is_drained ? JOB_NODE_DRAINED : JOB_NODE_UNFIT);
     }
 }
 
@@ -88,8 +95,7 @@ static size_t find_chain(struct search *search, size_t source)
                  k++) {
                 const struct member_view *member = &group->members[k];
                 const struct node_state *node = round->groups[i].nodes[k];
-                if (node == NULL || !can_lead(group, member) || !node->accepts ||
-                    node->is_avoided || node->view->up_ms < PLAN_STABLE_MS) {
+                if (node == NULL || !can_lead(group, member) || !plan__is_stable(node)) {
                     continue;
                 }
                 size_t to = (size_t)(node - round->nodes);
@@ -198,7 +204,7 @@ static void balance_leaders(struct round *round)
 void plan__move_leaders(struct round *round)
 {
     for (size_t i = 0; i < round->view->group_count; i++) {
-        leave_drained_node(round, &round->groups[i]);
+        leave_node(round, &round->groups[i]);
     }
     if (!round->holds_repairs) {
         balance_leaders(round);

@@ -78,6 +78,7 @@ static double surplus_rank(const struct round *round, const struct group_state *
     if (node != NULL) {
         const struct node_set others = plan__nodes_of(round, group->view, member->id);
         rank += 1e3 * plan__count_in_zone(&others, node->zone);
+        rank += node->loses_leaders ? 500 : 0;
         rank += node->replicas > 0 ? plan__cost(node->replicas - 1, node->weight) : 0;
     }
     return rank - (member->id == group->view->leader_id ? 0.01 : 0);
@@ -170,6 +171,28 @@ static void add_or_replace(struct round *round, const struct group_view *group,
     }
 }
 
+/* The replica still works, so it moves only to a fit node, and not at the cost of a zone. */
+static void leave_unfit_node(struct round *round, const struct group_state *group)
+{
+    const struct group_view *view = group->view;
+    for (uint32_t i = 0; i < view->member_count; i++) {
+        const struct member_view *member = &view->members[i];
+        const struct node_state *old = group->nodes[i];
+        if (old == NULL || !old->loses_replicas || !member->is_member) {
+            continue;
+        }
+        const struct node_set others = plan__nodes_of(round, view, member->id);
+        struct node_state *node = plan__choose_node(round, view, &others, old);
+        const struct topology_job job = {
+            .kind = JOB_REPLACE, .reason = JOB_NODE_UNFIT, .old_id = member->id};
+        if (node != NULL && plan__is_stable(node) &&
+            plan__count_in_zone(&others, node->zone) <= plan__count_in_zone(&others, old->zone) &&
+            start_copy(round, view, job, node)) {
+            return;
+        }
+    }
+}
+
 /* With `urgent_only`, only a group that lacks an active voter is changed. */
 static void repair_group(struct round *round, const struct group_state *group, bool urgent_only)
 {
@@ -200,6 +223,8 @@ static void repair_group(struct round *round, const struct group_state *group, b
     } else if (count_members(view, true) < wanted && !group->is_retiring) {
         add_or_replace(round, view,
                        (struct topology_job){.kind = JOB_ADD, .reason = JOB_REPLICA_COUNT});
+    } else if (!group->is_retiring && !group->is_transferring) {
+        leave_unfit_node(round, group);
     }
 }
 
@@ -237,11 +262,6 @@ static bool may_optimize(const struct round *round, const struct group_state *gr
     return may_change(round, group) && view->is_joined && !view->is_migrating &&
            !group->is_retiring && !group->is_transferring &&
            view->member_count == plan__voters_wanted(round, view->id);
-}
-
-static bool is_stable(const struct node_state *node)
-{
-    return node->accepts && !node->is_avoided && node->view->up_ms >= PLAN_STABLE_MS;
 }
 
 static bool shares_a_zone(const struct group_state *group)
@@ -282,7 +302,8 @@ void plan__spread_zones(struct round *round)
             continue;
         }
         struct node_state *node = plan__choose_node(round, group->view, &others, old);
-        if (node != NULL && is_stable(node) && plan__count_in_zone(&others, node->zone) < beside) {
+        if (node != NULL && plan__is_stable(node) && !plan__is_tight(node, group->view) &&
+            plan__count_in_zone(&others, node->zone) < beside) {
             (void)start_copy(round, group->view,
                              (struct topology_job){
                                  .kind = JOB_REPLACE, .reason = JOB_ZONES, .old_id = member->id},
@@ -355,6 +376,7 @@ static void fill_node(struct round *round, struct node_state *node,
             plan__count_in_zone(&candidate->others, node->zone) <=
                 plan__count_in_zone(&candidate->others, candidate->node->zone) &&
             plan__has_room(node, candidate->group->view) &&
+            !plan__is_tight(node, candidate->group->view) &&
             start_copy(round, candidate->group->view, job, node)) {
             return;
         }
@@ -378,7 +400,7 @@ void plan__balance_replicas(struct round *round)
     ARRAY(struct node_state *) targets = {0};
     ARRAY(struct candidate) candidates = {0};
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
-        if (is_stable(&round->nodes[i]) && round->nodes[i].incoming == 0) {
+        if (plan__is_stable(&round->nodes[i]) && round->nodes[i].incoming == 0) {
             ARRAY_PUSH(&targets, &round->nodes[i]);
         }
     }

@@ -39,10 +39,29 @@ uint32_t plan__count_in_zone(const struct node_set *set, uint32_t zone)
     return count;
 }
 
+static uint64_t spare_bytes(const struct node_view *view)
+{
+    uint64_t reserve_bytes = view->vitals.disk_reserve_bytes;
+    return view->disk_free_bytes > reserve_bytes ? view->disk_free_bytes - reserve_bytes : 0;
+}
+
+/* A node that has lost replicas to a full disk stays tight, so balancing does not bring them back. */
+bool plan__is_tight(const struct node_state *node, const struct group_view *group)
+{
+    return node->is_up &&
+           spare_bytes(node->view) / 2 < group->bytes + node->view->vitals.disk_reserve_bytes;
+}
+
+/* Rounded to powers of two, so that similar disks tie. */
+static double scarcity_of_space(const struct node_state *node)
+{
+    return __builtin_clzll(spare_bytes(node->view) | 1);
+}
+
 bool plan__has_room(const struct node_state *node, const struct group_view *group)
 {
     /* Half of the free space is left for compactions. A silent node's is not known. */
-    bool fits_disk = !node->is_up || group->bytes <= node->view->disk_free_bytes / 2;
+    bool fits_disk = !node->is_up || group->bytes <= spare_bytes(node->view) / 2;
     return !node->view->disk_full && fits_disk &&
            (group->id == 0 || node->replicas < topology_node_capacity(node->node));
 }
@@ -51,7 +70,7 @@ struct node_state *plan__choose_node(const struct round *round, const struct gro
                                      const struct node_set *others,
                                      const struct node_state *excluded)
 {
-    enum { CRITERIA = 6 };
+    enum { CRITERIA = 10 };
     struct node_state *best = NULL;
     double best_rank[CRITERIA] = {0};
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
@@ -63,9 +82,18 @@ struct node_state *plan__choose_node(const struct round *round, const struct gro
         uint32_t beside =
             MUTANT(placement_ignores_zones) ? 0 : plan__count_in_zone(others, node->zone);
         /* A node in the right zone is worth waiting for, and so is a busy one with less load. */
-        const double rank[CRITERIA] = {beside,           !node->accepts,
-                                       node->is_avoided, plan__cost(node->replicas, node->weight),
-                                       node->incoming,   plan__cost(node->leaders, node->weight)};
+        const double rank[CRITERIA] = {
+            node->loses_leaders && fitness_has(node->signals, FITNESS_UNREACHABLE),
+            beside,
+            !node->accepts,
+            !node->is_fit,
+            node->is_avoided,
+            plan__is_tight(node, group),
+            plan__cost(node->replicas, node->weight),
+            node->incoming,
+            plan__cost(node->leaders, node->weight),
+            scarcity_of_space(node),
+        };
         size_t k = 0;
         while (k < CRITERIA && !(rank[k] < best_rank[k]) && !(rank[k] > best_rank[k])) {
             k++;

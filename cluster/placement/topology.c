@@ -271,6 +271,7 @@ static const struct {
     [JOB_NODE_DRAINED] = {"node_drained", "the node is drained"},
     [JOB_ADOPTION] = {"adoption", "the replica is not run by a node"},
     [JOB_ADDRESS_CHANGED] = {"address_changed", "the node has a new address"},
+    [JOB_NODE_UNFIT] = {"node_unfit", "the node is unfit"},
 };
 
 const char *job_reason_name(enum job_reason reason)
@@ -281,4 +282,25 @@ const char *job_reason_name(enum job_reason reason)
 const char *job_reason_text(enum job_reason reason)
 {
     return reasons[reason].text;
+}
+
+const char *job_cancel_text(enum job_cancel cancel)
+{
+    static const char *const texts[JOB_CANCEL_COUNT] = {
+        [JOB_CANCEL_NONE] = "the cause was not stored before the upgrade to 0.4.0",
+        [JOB_CANCEL_TARGET_GONE] = "the target node is silent, drained or being removed",
+        [JOB_CANCEL_TARGET_FULL] = "the target node's disk is full",
+        [JOB_CANCEL_TARGET_UNFIT] = "the target node is unfit",
+        [JOB_CANCEL_NOT_STARTED] = "a new replica did not start, or its port is unreachable",
+        [JOB_CANCEL_NO_RESPONSE] = "the new replica does not respond to its leader",
+        [JOB_CANCEL_NOT_A_MEMBER] = "the replica was removed from its group",
+        [JOB_CANCEL_SOURCE_RETURNED] = "the old replica is usable again",
+        [JOB_CANCEL_VOTER_NEEDED] = "the group needs the old replica's vote",
+        [JOB_CANCEL_GROUP_GONE] = "the group has left the cluster",
+        [JOB_CANCEL_NO_LEADER] = "the group has no leader",
+        [JOB_CANCEL_LEADER_CHANGED] = "another replica became the leader",
+        [JOB_CANCEL_TIMED_OUT] = "the target did not take over in time",
+        [JOB_CANCEL_RECOVERY] = "the controllers were recovered",
+    };
+    return texts[cancel];
 }

@@ -55,6 +55,7 @@ struct topology_node {
     enum topology_mode mode;
     uint64_t drained_run_id; /* a drain ends when the node reports another process */
     bool dead;               /* silent for repair_after_ms; cleared when it reports again */
+    uint32_t unfit_signals;  /* the bits of fitness.h that it has had since it was last fit */
 };
 
 struct topology_replica {
@@ -97,6 +98,25 @@ enum job_reason {
     JOB_NODE_DRAINED = 8,
     JOB_ADOPTION = 9,
     JOB_ADDRESS_CHANGED = 10,
+    JOB_NODE_UNFIT = 11, /* format 1 stores JOB_BALANCE instead */
+    JOB_REASON_COUNT
+};
+enum job_cancel {
+    JOB_CANCEL_NONE = 0, /* also in format 1 */
+    JOB_CANCEL_TARGET_GONE = 1,
+    JOB_CANCEL_TARGET_FULL = 2,
+    JOB_CANCEL_TARGET_UNFIT = 3,
+    JOB_CANCEL_NOT_STARTED = 4,
+    JOB_CANCEL_NO_RESPONSE = 5,
+    JOB_CANCEL_NOT_A_MEMBER = 6,
+    JOB_CANCEL_SOURCE_RETURNED = 7,
+    JOB_CANCEL_VOTER_NEEDED = 8,
+    JOB_CANCEL_GROUP_GONE = 9,
+    JOB_CANCEL_NO_LEADER = 10,
+    JOB_CANCEL_LEADER_CHANGED = 11,
+    JOB_CANCEL_TIMED_OUT = 12,
+    JOB_CANCEL_RECOVERY = 13,
+    JOB_CANCEL_COUNT
 };
 
 struct topology_job {
@@ -104,6 +124,7 @@ struct topology_job {
     enum job_kind kind;
     enum job_step step;
     enum job_reason reason;
+    enum job_cancel cancel;
     uint64_t group_id;
     uint64_t old_id; /* the replica that is removed or gives up leadership; 0: none */
     uint64_t new_id; /* the replica that is added, takes leadership or has moved; 0: none */
@@ -202,6 +223,7 @@ const char *job_kind_name(enum job_kind kind);
 const char *job_step_name(enum job_step step);
 const char *job_reason_name(enum job_reason reason);
 const char *job_reason_text(enum job_reason reason);
+const char *job_cancel_text(enum job_cancel cancel);
 
 /* Appends. Equal topologies give equal bytes. */
 void topology_encode(const struct topology *topology, struct buf *out);

@@ -12,12 +12,15 @@ static void put_text(struct buf *out, const char *text)
     put_sized(out, bytes_of_string(text));
 }
 
-static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t count)
+static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t count,
+                     bool has_format_2)
 {
     put_varint(out, count);
     for (size_t i = 0; i < count; i++) {
         const struct topology_job *job = &jobs[i];
-        const uint64_t numbers[] = {job->id,          job->kind,       job->step,   job->reason,
+        enum job_reason reason =
+            has_format_2 || job->reason != JOB_NODE_UNFIT ? job->reason : JOB_BALANCE;
+        const uint64_t numbers[] = {job->id,          job->kind,       job->step,   reason,
                                     job->group_id,    job->old_id,     job->new_id, job->paused,
                                     job->single_step, job->started_ms, job->step_ms};
         for (size_t k = 0; k < sizeof(numbers) / sizeof(numbers[0]); k++) {
@@ -25,6 +28,9 @@ static void put_jobs(struct buf *out, const struct topology_job *jobs, size_t co
         }
         put_text(out, job->from);
         put_text(out, job->to);
+        if (has_format_2) {
+            put_varint(out, job->cancel);
+        }
     }
 }
 
@@ -41,6 +47,9 @@ static void put_nodes(struct buf *out, const struct topology *topology)
         put_varint(out, node->mode);
         put_varint(out, node->drained_run_id);
         put_varint(out, node->dead);
+        if (topology->has_format_2) {
+            put_varint(out, node->unfit_signals);
+        }
     }
     put_varint(out, topology->replicas.count);
     for (size_t i = 0; i < topology->replicas.count; i++) {
@@ -68,8 +77,8 @@ void topology_encode(const struct topology *topology, struct buf *out)
     put_varint(out, topology->last_replica_id);
     put_varint(out, topology->last_job_id);
     put_nodes(out, topology);
-    put_jobs(out, topology->jobs.items, topology->jobs.count);
-    put_jobs(out, topology->history.items, topology->history.count);
+    put_jobs(out, topology->jobs.items, topology->jobs.count, topology->has_format_2);
+    put_jobs(out, topology->history.items, topology->history.count, topology->has_format_2);
     put_varint(out, topology->retired.count);
     for (size_t i = 0; i < topology->retired.count; i++) {
         put_varint(out, topology->retired.items[i]);
@@ -123,13 +132,14 @@ static void get_text(struct reader *reader, char *out, size_t capacity)
     fail_unless(reader, strlen(out) == text.size);
 }
 
-static struct topology_job get_job(struct reader *reader)
+static struct topology_job get_job(struct reader *reader, bool has_format_2)
 {
     struct topology_job job = {0};
     job.id = get_varint(reader);
     job.kind = (enum job_kind)get_between(reader, JOB_REPLACE, JOB_READDRESS);
     job.step = (enum job_step)get_between(reader, JOB_STEP_START, JOB_STEP_CANCELED);
-    job.reason = (enum job_reason)get_between(reader, JOB_NODE_DEAD, JOB_ADDRESS_CHANGED);
+    job.reason = (enum job_reason)get_between(
+        reader, JOB_NODE_DEAD, has_format_2 ? JOB_REASON_COUNT - 1 : JOB_ADDRESS_CHANGED);
     job.group_id = get_varint(reader);
     job.old_id = get_varint(reader);
     job.new_id = get_varint(reader);
@@ -139,6 +149,9 @@ static struct topology_job get_job(struct reader *reader)
     job.step_ms = get_varint(reader);
     get_text(reader, job.from, sizeof(job.from));
     get_text(reader, job.to, sizeof(job.to));
+    if (has_format_2) {
+        job.cancel = (enum job_cancel)get_between(reader, 0, JOB_CANCEL_COUNT - 1);
+    }
     return job;
 }
 
@@ -153,6 +166,7 @@ static void get_nodes(struct reader *reader, struct topology *out)
         node.mode = (enum topology_mode)get_between(reader, TOPOLOGY_ACTIVE, TOPOLOGY_REMOVING);
         node.drained_run_id = get_varint(reader);
         node.dead = get_bool(reader);
+        node.unfit_signals = out->has_format_2 ? get_between(reader, 0, UINT32_MAX) : 0;
         fail_unless(reader,
                     parse_address(node.address) == 0 && topology_find_node(out, node.id) == NULL);
         if (reader->failed) {
@@ -198,10 +212,10 @@ int topology_decode(struct bytes bytes, struct topology *out)
     out->last_job_id = get_varint(&reader);
     get_nodes(&reader, out);
     for (uint64_t left = get_varint(&reader); left > 0 && !reader.failed; left--) {
-        ARRAY_PUSH(&out->jobs, get_job(&reader));
+        ARRAY_PUSH(&out->jobs, get_job(&reader, out->has_format_2));
     }
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_HISTORY_MAX); left > 0; left--) {
-        ARRAY_PUSH(&out->history, get_job(&reader));
+        ARRAY_PUSH(&out->history, get_job(&reader, out->has_format_2));
     }
     for (uint32_t left = get_between(&reader, 0, TOPOLOGY_RETIRED_MAX); left > 0; left--) {
         ARRAY_PUSH(&out->retired, get_varint(&reader));

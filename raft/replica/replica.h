@@ -161,6 +161,7 @@ void replica_set_listen_port(struct replica *replica, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);
+void replica_yield_leadership(struct replica *replica, uint64_t ticks); /* node_yield_leadership */
 void replica_set_snapshot_room(struct replica *replica, uint64_t bytes); /* 0: not known */
 void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s); /* see node.h */
 /* The connection with it was closed from there. */

@@ -126,6 +126,7 @@ struct apply_stall {
     uint64_t waited_ticks;     /* without progress */
     uint64_t slow_until_tick;
     uint64_t transfer_term; /* in which this stall started a leadership transfer; 0: none */
+    uint64_t yields_until_tick;
     bool is_stalled;
 };
 

@@ -7,7 +7,9 @@
  *   stalled   It avoids elections. A leader hands over to a voter that is not slow.
  *
  * A replica is slow well before it is stalled. So when one entry delays all replicas, the leader
- * finds no better voter and stays. */
+ * finds no better voter and stays.
+ *
+ * A replica that clients cannot reach *yields*: it gives up leadership as a stalled one does. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"
@@ -73,13 +75,16 @@ static void release_clients(struct replica *replica)
 static void set_stalled(struct replica *replica, bool is_stalled)
 {
     replica->stall.is_stalled = is_stalled;
-    replica->stall.transfer_term = 0;
-    raft_core_avoid_leadership(replica->core, is_stalled);
     metric_add(&raft_apply_stall_count, is_stalled ? 1 : 0);
     log_event(is_stalled ? LOG_WARN : LOG_INFO, is_stalled ? "apply.stalled" : "apply.resumed",
               "group=%" PRIu64 " replica=%" PRIu64 " applied=%" PRIu64 " commit=%" PRIu64,
               replica->options.group_id, replica->options.replica_id, replica->status.applied,
               replica->commit);
+}
+
+void replica_yield_leadership(struct replica *replica, uint64_t ticks)
+{
+    replica->stall.yields_until_tick = replica->tick_count + ticks;
 }
 
 void replica__stall_tick(struct replica *replica)
@@ -94,13 +99,17 @@ void replica__stall_tick(struct replica *replica)
     if (stall->waited_ticks >= SLOW_AFTER * timeout_ticks) {
         stall->slow_until_tick = replica->tick_count + SLOW_REMEMBERED_FOR * timeout_ticks;
     }
-    replica->sender.apply_slow = replica->tick_count < stall->slow_until_tick;
+    bool yields = replica->tick_count < stall->yields_until_tick;
+    replica->sender.apply_slow = yields || replica->tick_count < stall->slow_until_tick;
 
     bool is_stalled = stall->waited_ticks >= STALLED_AFTER * timeout_ticks;
     if (is_stalled != stall->is_stalled) {
         set_stalled(replica, is_stalled);
     }
-    if (is_stalled && raft_core_leads(replica->core)) {
+    raft_core_avoid_leadership(replica->core, is_stalled || yields);
+    if (!is_stalled && !yields) {
+        stall->transfer_term = 0;
+    } else if (raft_core_leads(replica->core)) {
         hand_over(replica);
     } else if (is_stalled) {
         release_clients(replica);

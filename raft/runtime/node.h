@@ -83,6 +83,8 @@ void node_status(struct node *node, struct node_status *out);
 bool node_is_leader(struct node *node);
 /* From whoever looks at the disk. Any thread. */
 void node_set_room(struct node *node, enum node_room room);
+/* For `ns`, avoids elections, and hands leadership to a voter that does not yield too. Any thread. */
+void node_yield_leadership(struct node *node, uint64_t ns);
 /* Lets the process add its own fields in node_fill_status. Set it before any RPC is served. */
 typedef void (*node_status_fn)(void *context, struct msg_status_response *out);
 void node_set_status_hook(struct node *node, node_status_fn hook, void *context);

@@ -158,6 +158,7 @@ struct node {
     atomic_bool leader;
     atomic_bool stores_no_more;
     _Atomic int room; /* enum node_room: what the replica is told in the next round */
+    _Atomic uint64_t yield_ticks; /* for the next round; 0: no request */
     _Atomic uint64_t snapshot_room_bytes;
     _Atomic uint64_t snapshot_bytes_per_s;
     _Atomic uint64_t rounds;

@@ -494,6 +494,9 @@ static void run_round(struct node *node)
     replica_set_room(node->replica,
                      (enum node_room)atomic_load_explicit(&node->room, memory_order_relaxed));
     uint64_t ticks = node->replica_stopped ? 0 : run_quiet_ticks(node);
+    if (atomic_load_explicit(&node->yield_ticks, memory_order_relaxed) != 0) {
+        replica_yield_leadership(node->replica, atomic_exchange(&node->yield_ticks, 0));
+    }
     for (size_t i = 0; i < count; i++) {
         struct node_event *event = node->items[i];
         if (is_request(event)) {
@@ -546,6 +549,12 @@ void node_set_snapshot_room(struct node *node, uint64_t bytes)
 void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s)
 {
     atomic_store(&node->snapshot_bytes_per_s, bytes_per_s);
+}
+
+void node_yield_leadership(struct node *node, uint64_t ns)
+{
+    atomic_store(&node->yield_ticks, ns / node->options.tick_ns);
+    wake_loop(node);
 }
 
 void node_set_room(struct node *node, enum node_room room)

@@ -20,6 +20,7 @@ static const struct request_method methods[] = {
     {METHOD_KV_##NAME, METHOD_FOR_KEYS, OP_##NAME},
     OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)
         METHODS_NODE(ROW)
+        METHODS_NODE_GUARDED(ROW)
 #undef OPERATION_ROW
 #undef ROW
 };

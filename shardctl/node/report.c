@@ -131,6 +131,14 @@ void report_print_health(const json_t *report)
     }
 }
 
+static const char *state_text(const json_t *node)
+{
+    const char *state = json_text(node, "state");
+    const char *fitness = json_text(node, "fitness");
+    return strcmp(state, "up") != 0 || fitness[0] == '\0' || strcmp(fitness, "fit") == 0 ? state
+                                                                                         : fitness;
+}
+
 void report_print_nodes(const json_t *report)
 {
     const json_t *nodes = json_object_get(report, "nodes");
@@ -145,8 +153,8 @@ void report_print_nodes(const json_t *report)
         char state[32];
         char data[32];
         char disk[32];
-        (void)snprintf(state, sizeof(state), "%s%s%s", json_text(node, "state"),
-                       is_active ? "" : ", ", is_active ? "" : json_text(node, "mode"));
+        (void)snprintf(state, sizeof(state), "%s%s%s", state_text(node), is_active ? "" : ", ",
+                       is_active ? "" : json_text(node, "mode"));
         printf("%-*s  %-*s  %-16s  %8" PRIu64 "  %7" PRIu64 "  %10s  %10s  %-10s  %s\n", name_width,
                json_text(node, "name"), zone_width, zone[0] != '\0' ? zone : "-", state,
                json_uint(node, "replicas"), json_uint(node, "leaders"),
@@ -166,6 +174,7 @@ void report_print_jobs(const json_t *jobs)
         const json_t *job = json_array_get(jobs, i);
         const char *from = json_text(job, "from");
         const char *to = json_text(job, "to");
+        const char *cause = json_text(job, "cancel_text");
         char group[24] = "controllers";
         char step[40];
         if (json_uint(job, "group") != 0) {
@@ -173,11 +182,11 @@ void report_print_jobs(const json_t *jobs)
         }
         (void)snprintf(step, sizeof(step), "%s%s", json_text(job, "step"),
                        json_flag(job, "paused") ? ", paused" : "");
-        printf("%-5" PRIu64 "  %-9s  %-11s  %-*s  %-*s  %-20s  %3.0f%%  %s\n", json_uint(job, "id"),
-               json_text(job, "kind"), group, from_width, from[0] != '\0' ? from : "-", to_width,
-               to[0] != '\0' ? to : "-", step,
+        printf("%-5" PRIu64 "  %-9s  %-11s  %-*s  %-*s  %-20s  %3.0f%%  %s%s%s\n",
+               json_uint(job, "id"), json_text(job, "kind"), group, from_width,
+               from[0] != '\0' ? from : "-", to_width, to[0] != '\0' ? to : "-", step,
                100 * json_number_value(json_object_get(job, "progress")),
-               json_text(job, "reason_text"));
+               json_text(job, "reason_text"), cause[0] != '\0' ? "; canceled: " : "", cause);
     }
 }
 

@@ -49,6 +49,7 @@ static struct heartbeat *note_heartbeat(struct placement *placement, const json_
     last->run_id = json_uint(body, "run");
     last->disk_free_bytes = json_uint(body, "disk_free_bytes");
     last->disk_full = json_flag(body, "disk_full");
+    placement__take_vitals(last, json_object_get(body, "vitals"));
     const char *version = json_text(body, "version");
     (void)snprintf(last->version, sizeof(last->version), "%s",
                    strlen(version) < sizeof(last->version) ? version : "");
@@ -176,6 +177,7 @@ int placement__register(struct placement *placement, struct request *request)
         node.mode = has_restarted ? TOPOLOGY_ACTIVE : known->mode;
         node.drained_run_id = known->drained_run_id;
         node.dead = known->dead;
+        node.unfit_signals = known->unfit_signals;
         *known = node;
     }
     error = placement__commit(placement);
@@ -283,14 +285,18 @@ json_t *placement__controllers_json(const struct placement *placement)
     return array;
 }
 
-/* Nodes through which this one finds the controllers if they all move while it is down. */
+/* Nodes that check whether this one is reachable, and through which it finds the controllers if they
+ * all move while it is down. */
 static json_t *neighbors_json(const struct topology *topology, const struct topology_node *node)
 {
     json_t *array = json_array();
     size_t count = topology->nodes.count;
-    for (size_t i = 1; i < count && i <= PEERS_TOLD; i++) {
-        size_t index = ((size_t)(node - topology->nodes.items) + i) % count;
-        (void)json_array_append_new(array, json_string(topology->nodes.items[index].address));
+    for (size_t i = 1; i < count && json_array_size(array) < PEERS_TOLD; i++) {
+        const struct topology_node *other =
+            &topology->nodes.items[((size_t)(node - topology->nodes.items) + i) % count];
+        if (!other->dead) {
+            (void)json_array_append_new(array, json_string(other->address));
+        }
     }
     return array;
 }
@@ -349,6 +355,8 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     if (request->reply == NULL) {
         return placement__refuse(request, ERR_INVALID, "the cluster's name is not valid UTF-8");
     }
+    (void)json_object_set_new(request->reply, "yield",
+                              json_boolean(placement__must_yield(placement, node)));
     /* A node must stay alive even if its certificate cannot be renewed. */
     if (json_object_get(request->body, "public_key") != NULL &&
         placement__certify_node(placement, request, node->address) != 0) {

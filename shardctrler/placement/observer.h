@@ -46,6 +46,8 @@ const struct msg_status_response *observer_status(const struct observer *observe
 /* The estimated size of a shard at a group; all zero if it is not known. */
 struct msg_shard_status observer_shard(const struct observer *observer, uint64_t group_id,
                                        uint32_t shard);
+/* For how long the group's leader has not served *shard, which the config assigns to it; 0: it serves all. */
+uint64_t observer_unserved_ms(const struct observer *observer, uint64_t group_id, uint32_t *shard);
 uint64_t observer_keys(const struct observer *observer, uint64_t group_id);
 /* The address at which a replica is polled; "" if it is not. */
 const char *observer_address(const struct observer *observer, uint64_t group_id,

@@ -13,9 +13,12 @@ struct watched_replica {
     struct rpc_channel *channel;
     uint64_t poll_id; /* of the poll in flight; 0: none */
     uint64_t polled_ns;
+    bool is_silent;                     /* the last poll got no answer at all */
     struct msg_status_response *status; /* NULL: the last poll failed */
     uint64_t status_ns;                 /* when it was requested */
     uint64_t failed_since_ns;           /* 0: it has not failed */
+    uint64_t unreachable_since_ns;
+    uint64_t lagging_since_ns;
     struct msg_operation_counts counts; /* at the start of the next interval */
     struct traffic traffic;             /* in the last one */
 };
@@ -39,6 +42,8 @@ struct watched_group {
     uint64_t next_action_ns;
     ARRAY(struct msg_shard_status) sizes;
     uint64_t sizes_ns;
+    uint32_t unserved_shard;    /* which it owns, but has not served */
+    uint64_t unserved_since_ns; /* 0: there is none */
 };
 
 /* A call in flight, and then its result. */

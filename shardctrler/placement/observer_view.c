@@ -83,6 +83,50 @@ static const struct watched_replica *leader_of(const struct watched_group *group
     return leader != NULL && leader->status != NULL ? leader : NULL;
 }
 
+/* For how long a condition has held. */
+static uint64_t track_ms(bool holds, uint64_t *since_ns, uint64_t now_ns)
+{
+    if (!holds || *since_ns == 0) {
+        *since_ns = holds ? now_ns : 0;
+    }
+    return holds ? (now_ns - *since_ns) / NS_PER_MS : 0;
+}
+
+static bool has_follower(const struct watched_group *group, uint64_t id)
+{
+    for (size_t i = 0; i < group->replicas.count; i++) {
+        const struct msg_status_response *status = group->replicas.items[i].status;
+        if (status != NULL && status->leader_id == id && status->term >= group->term) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Migrations interrupt one shard after another, so the time is that of a single shard. */
+static void track_unserved(struct watched_group *group, const struct config *config,
+                           uint64_t now_ns)
+{
+    const struct watched_replica *leader = leader_of(group);
+    bool is_served[SHARD_COUNT_MAX] = {0};
+    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
+        const struct msg_shard_status *shard = &leader->status->shards[i];
+        is_served[shard->shard % SHARD_COUNT_MAX] = shard->state == SHARD_SERVING;
+    }
+    uint32_t shard = group->unserved_shard;
+    for (uint32_t i = 0; leader != NULL && group->id != 0 && i < config->shard_count;
+         i++, shard++) {
+        shard = shard < config->shard_count ? shard : 0;
+        if (config->owners[shard] == group->id && !is_served[shard]) {
+            bool continues = i == 0 && group->unserved_since_ns != 0;
+            group->unserved_since_ns = continues ? group->unserved_since_ns : now_ns;
+            group->unserved_shard = shard;
+            return;
+        }
+    }
+    group->unserved_since_ns = 0;
+}
+
 static void view_member(const struct watched_group *group, const struct config_group *listed,
                         struct watched_replica *replica, uint64_t now_ns, struct member_view *out)
 {
@@ -104,10 +148,12 @@ static void view_member(const struct watched_group *group, const struct config_g
         }
     }
     bool has_failed = leader != NULL && (out->is_member ? !out->is_active : !out->responds);
-    if (!has_failed || replica->failed_since_ns == 0) {
-        replica->failed_since_ns = has_failed ? now_ns : 0;
-    }
-    out->failed_ms = has_failed ? (now_ns - replica->failed_since_ns) / NS_PER_MS : 0;
+    bool is_alive = leader != NULL ? out->is_active : has_follower(group, replica->id);
+    bool lags = out->is_active && !out->is_learner && out->responds && !out->caught_up;
+    out->failed_ms = track_ms(has_failed, &replica->failed_since_ns, now_ns);
+    out->unreachable_ms =
+        track_ms(is_alive && replica->is_silent, &replica->unreachable_since_ns, now_ns);
+    out->lagging_ms = track_ms(lags, &replica->lagging_since_ns, now_ns);
 }
 
 static void view_group(struct watched_group *group, const struct config *config, uint64_t now_ns,
@@ -133,6 +179,7 @@ static void view_group(struct watched_group *group, const struct config *config,
         out->is_migrating |=
             !out->is_joined || shard->state != SHARD_SERVING || shard->peer_group != 0;
     }
+    track_unserved(group, config, now_ns);
     out->member_count = 0;
     for (size_t i = 0; i < group->replicas.count && i < GROUP_REPLICAS_MAX; i++) {
         view_member(group, listed, &group->replicas.items[i], now_ns,
@@ -248,6 +295,18 @@ struct msg_shard_status observer_shard(const struct observer *observer, uint64_t
         }
     }
     return (struct msg_shard_status){0};
+}
+
+uint64_t observer_unserved_ms(const struct observer *observer, uint64_t group_id, uint32_t *shard)
+{
+    const struct watched_group *group = observer__find_group(observer, group_id);
+    const struct watched_replica *leader = group != NULL ? leader_of(group) : NULL;
+    if (leader == NULL || group->unserved_since_ns == 0 ||
+        leader->status_ns < group->unserved_since_ns) {
+        return 0;
+    }
+    *shard = group->unserved_shard;
+    return (leader->status_ns - group->unserved_since_ns) / NS_PER_MS;
 }
 
 uint64_t observer_keys(const struct observer *observer, uint64_t group_id)

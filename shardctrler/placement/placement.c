@@ -12,11 +12,6 @@
 
 enum { REQUESTS_MAX = TOPOLOGY_NODES_MAX };
 
-uint64_t placement__wall_ms(void)
-{
-    return clock_wall_ns(clock_system()) / NS_PER_MS;
-}
-
 int placement__refuse(struct request *request, int error, const char *format, ...)
 {
     va_list arguments;
@@ -122,6 +117,7 @@ static void forget_term(struct placement *placement)
         ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
     }
     ARRAY_DEINIT(&placement->heartbeats);
+    placement__compare_clocks(placement);
     placement__forget_claims(placement);
     ARRAY_DEINIT(&placement->node_views);
     observer_destroy(placement->observer);

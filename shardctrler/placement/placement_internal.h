@@ -19,6 +19,8 @@ struct stored_replica {
     uint64_t disk_bytes;
 };
 
+enum { CLOCK_SAMPLES = 3 };
+
 /* What a node's last heartbeat said. */
 struct heartbeat {
     uint64_t node_id;
@@ -28,6 +30,13 @@ struct heartbeat {
     char version[VERSION_BYTES_MAX];
     uint64_t disk_free_bytes;
     bool disk_full;
+    struct node_vitals vitals;
+    uint32_t logged_signals;
+    uint64_t cpu_percent;
+    uint64_t memory_used_bytes;
+    /* Its wall clock minus this leader's monotonic clock, at the last heartbeats; a ring. */
+    int64_t clock_bases_ms[CLOCK_SAMPLES];
+    uint64_t clock_sample_count;
     ARRAY(struct stored_replica) stored;
 };
 
@@ -105,7 +114,17 @@ int placement__set_section(struct placement *placement, enum topology_section se
 /* Proposes a command and waits for its result. takes the memory of `request`. */
 int placement__propose(struct placement *placement, enum config_command kind,
                        struct buf *request) MUST_USE;
+
+/* vitals.c */
+/* The cluster's time: this machine's wall clock, unless most nodes disagree with it. */
 uint64_t placement__wall_ms(void);
+void placement__take_vitals(struct heartbeat *last, const json_t *vitals);
+/* Updates the cluster's time and each node's offset from it. */
+void placement__compare_clocks(struct placement *placement);
+/* gives the fields of a node in the report that describe its fitness. */
+json_t *placement__fitness_json(const struct placement *placement, size_t node_index);
+/* Whether the node's replicas must give up leadership themselves, because no action reaches them. */
+bool placement__must_yield(const struct placement *placement, const struct topology_node *node);
 
 /* rounds.c */
 void placement__run_round(struct placement *placement);

@@ -9,7 +9,7 @@
 enum health { HEALTHY, DEGRADED, UNAVAILABLE };
 static const char *const health_names[] = {"healthy", "degraded", "unavailable"};
 
-enum { REASONS_MAX = 20, NAME_BYTES = 32 };
+enum { REASONS_MAX = 20, NAME_BYTES = 32, UNSERVED_MS = 3000 };
 #define FIRST_POLL_NS (2 * NS_PER_S)
 
 struct node_totals {
@@ -27,6 +27,8 @@ struct report {
     enum health health;
     json_t *reasons[UNAVAILABLE + 1];
     bool has_foreign_replicas;
+    bool has_faults;     /* other than too few nodes, which no waiting ends */
+    bool tolerates_loss; /* every group has a quorum without any one machine */
 };
 
 __attribute__((format(printf, 3, 4))) static void
@@ -155,6 +157,27 @@ static bool list_faults(struct report *report, const struct group_view *group, c
     return has_fault;
 }
 
+/* A voter whose machine the group cannot lose, or NULL. Clients must be able to reach the others. */
+static const struct member_view *find_indispensable(const struct report *report,
+                                                    const struct group_view *group)
+{
+    uint32_t voters = quorum_of(group).voters;
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        const struct topology_node *node = node_of(report, group->id, group->members[i].id);
+        uint32_t others = 0;
+        for (uint32_t k = 0; k < group->member_count; k++) {
+            const struct member_view *other = &group->members[k];
+            others += k != i && other->is_active && !other->is_learner &&
+                      other->unreachable_ms == 0 &&
+                      (node == NULL || node != node_of(report, group->id, other->id));
+        }
+        if (others * 2 <= voters) {
+            return &group->members[i];
+        }
+    }
+    return NULL;
+}
+
 static enum health judge_group(struct report *report, const struct group_view *group,
                                uint32_t shards)
 {
@@ -182,11 +205,25 @@ static enum health judge_group(struct report *report, const struct group_view *g
     size_t count = 0;
     (void)topology_group(report->topology, group->id, &count);
     uint32_t wanted = count > 0 ? plan_voters_wanted(report->topology, group->id) : quorum.voters;
+    const struct member_view *needed = find_indispensable(report, group);
+    report->tolerates_loss &= needed == NULL;
     if (quorum.active < wanted) {
         health = DEGRADED;
         add_reason(report, health, "%s has %u of %u replicas", name, quorum.active, wanted);
+    } else if (needed != NULL && wanted > 2) {
+        health = DEGRADED;
+        add_reason(report, health, "%s would lose its quorum without %s", name, needed->address);
     }
-    return list_faults(report, group, name) ? DEGRADED : health;
+    health = list_faults(report, group, name) ? DEGRADED : health;
+    uint32_t shard = 0;
+    uint64_t unserved_ms = observer_unserved_ms(report->placement->observer, group->id, &shard);
+    if (unserved_ms >= UNSERVED_MS) {
+        health = UNAVAILABLE;
+        add_reason(report, health,
+                   "%s has not served shard %u for %" PRIu64 " s; see 'shardctl moves'", name,
+                   shard, unserved_ms / 1000);
+    }
+    return health;
 }
 
 static json_t *groups_json(struct report *report)
@@ -212,11 +249,32 @@ static json_t *groups_json(struct report *report)
 
 /* ---- nodes ---- */
 
+static void judge_fitness(struct report *report, size_t index)
+{
+    const struct topology_node *node = &report->topology->nodes.items[index];
+    bool is_used = report->totals[index].replicas > 0 || report->totals[index].has_controller;
+    json_t *fitness = placement__fitness_json(report->placement, index);
+    const json_t *problems = json_object_get(fitness, "problems");
+    for (size_t i = 0; i < json_array_size(problems); i++) {
+        add_reason(report, is_used ? DEGRADED : HEALTHY, "node %s is unfit%s: %s", node->address,
+                   is_used ? "" : " and has no replicas",
+                   json_text(json_array_get(problems, i), "text"));
+    }
+    if (json_array_size(problems) == 0) {
+        add_reason(report, HEALTHY, "node %s was unfit, and is used again once it has stayed fit",
+                   node->address);
+    }
+    json_decref(fitness);
+}
+
 static void judge_node(struct report *report, const struct topology_node *node,
                        const struct node_view *view)
 {
     const struct node_totals *totals = &report->totals[node - report->topology->nodes.items];
     if (view->silent_ms < PLAN_SILENT_MS && !node->dead) {
+        if (node->unfit_signals != 0) {
+            judge_fitness(report, (size_t)(node - report->topology->nodes.items));
+        }
         return;
     }
     if (totals->replicas > 0 || totals->has_controller) {
@@ -274,6 +332,7 @@ static json_t *nodes_json(struct report *report)
             "silent_ms", (json_int_t)view->silent_ms, "replicas", (int)totals->replicas, "leaders",
             (int)totals->leaders, "bytes", (json_int_t)totals->bytes, "controller",
             totals->has_controller, "stop_blocker", totals->stop_blocker);
+        (void)json_object_update_new(items[i], placement__fitness_json(report->placement, i));
     }
     qsort(items, count, sizeof(json_t *), compare_nodes);
     json_t *array = json_array();
@@ -332,14 +391,16 @@ static json_t *jobs_json(const struct report *report, const struct topology_job 
         const struct topology_job *job = &jobs[i];
         bool is_paused = job->step < JOB_STEP_DONE && !topology_job_runs(report->topology, job);
         (void)json_array_append_new(
-            array, json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:f, s:I, s:I}", "id",
-                             (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
-                             job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
-                             job_reason_name(job->reason), "reason_text",
-                             job_reason_text(job->reason), "from", job->from, "to", job->to,
-                             "paused", is_paused, "progress", progress_of(report, job),
-                             "started_at_ms", (json_int_t)job->started_ms, "step_at_ms",
-                             (json_int_t)(job->step_ms != 0 ? job->step_ms : job->started_ms)));
+            array,
+            json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:s, s:f, s:I, s:I}", "id",
+                      (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
+                      job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
+                      job_reason_name(job->reason), "reason_text", job_reason_text(job->reason),
+                      "from", job->from, "to", job->to, "paused", is_paused, "cancel_text",
+                      job->step == JOB_STEP_CANCELED ? job_cancel_text(job->cancel) : "",
+                      "progress", progress_of(report, job), "started_at_ms",
+                      (json_int_t)job->started_ms, "step_at_ms",
+                      (json_int_t)(job->step_ms != 0 ? job->step_ms : job->started_ms)));
     }
     return array;
 }
@@ -437,13 +498,20 @@ static void judge_cluster(struct report *report)
     if (settings->paused) {
         add_reason(report, HEALTHY, "jobs are paused until 'shardctl node resume'");
     }
+    report->has_faults = report->health != HEALTHY;
     if (report->has_foreign_replicas && !settings->adopts) {
         add_reason(report, HEALTHY,
                    "some replicas are run by hand, and are not repaired; 'shardctl node adopt' "
                    "moves them to the nodes");
     } else if (copies < settings->replicas && unowned == 0) {
-        add_reason(report, HEALTHY, "the data has %u cop%s instead of %u until more nodes join",
-                   copies, copies == 1 ? "y" : "ies", settings->replicas);
+        /* Only a cluster that was created on one machine promises no redundancy. */
+        bool is_single = copies == 1 && settings->initial_nodes <= 1;
+        add_reason(report, is_single ? HEALTHY : DEGRADED,
+                   "the data has %u cop%s instead of %u until more nodes join", copies,
+                   copies == 1 ? "y" : "ies", settings->replicas);
+    } else if (settings->replicas == 1) {
+        add_reason(report, HEALTHY,
+                   "the data has 1 copy, so it would not survive the loss of a machine");
     }
 }
 
@@ -452,7 +520,7 @@ static bool is_settled(const struct report *report)
 {
     const struct placement *placement = report->placement;
     bool settled = report->topology->jobs.count == 0 && placement->plan.waiting[0] == '\0' &&
-                   report->health == HEALTHY && placement->next_round_ns != 0;
+                   !report->has_faults && placement->next_round_ns != 0;
     for (size_t i = 0; i < report->topology->nodes.count; i++) {
         const struct node_view *view = &placement->view.nodes[i];
         settled = settled && report->topology->nodes.items[i].mode != TOPOLOGY_REMOVING &&
@@ -468,6 +536,13 @@ static bool is_settled(const struct report *report)
 
 static bool has_polled_all(const struct placement *placement)
 {
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct node_view *view = &placement->view.nodes[i];
+        if (placement->topology.nodes.items[i].unfit_signals != 0 && !view->heard &&
+            view->silent_ms < PLAN_SILENT_MS) {
+            return false; /* it would look as if it were recovering */
+        }
+    }
     for (size_t i = 0; i < placement->view.group_count; i++) {
         if (placement->view.groups[i].leader_id == 0 && placement->view.groups[i].is_joined) {
             return placement->view_ns - placement->leading_since_ns >= FIRST_POLL_NS;
@@ -493,6 +568,7 @@ int placement__report(struct placement *placement, struct request *request)
     struct report report = {
         .placement = placement,
         .topology = topology,
+        .tolerates_loss = true,
         .totals = mem_calloc(topology->nodes.count + 1, sizeof(struct node_totals)),
         .reasons = {json_array(), json_array(), json_array()},
     };
@@ -511,6 +587,10 @@ int placement__report(struct placement *placement, struct request *request)
         jobs_json(&report, topology->history.items, topology->history.count), "migrations",
         migrations_json(placement), "samples", samples_json(placement->observer));
     (void)json_object_set_new(request->reply, "waiting", json_string(placement->plan.waiting));
+    (void)json_object_set_new(request->reply, "tolerates_node_loss",
+                              json_boolean(report.tolerates_loss && report.health != UNAVAILABLE));
+    (void)json_object_set_new(request->reply, "at_ms",
+                              json_integer((json_int_t)placement->view.now_ms));
     free(report.totals);
     return 0;
 }

@@ -7,6 +7,7 @@
 
 /* Planning may use a fifth of a core, however large the cluster is. */
 enum { REST_TIMES = 4 };
+enum { CLOCK_STEP_MS = 500 }; /* less is drift */
 
 static void observe_nodes(struct placement *placement, uint64_t now_ns)
 {
@@ -27,7 +28,8 @@ static void observe_nodes(struct placement *placement, uint64_t now_ns)
                                       .silent_ms = (now_ns - last->heard_ns) / NS_PER_MS,
                                       .up_ms = (now_ns - last->up_since_ns) / NS_PER_MS,
                                       .disk_free_bytes = last->disk_free_bytes,
-                                      .disk_full = last->disk_full};
+                                      .disk_full = last->disk_full,
+                                      .vitals = last->vitals};
             for (size_t k = 0; k < last->stored.count; k++) {
                 view.stored_ports |= UINT64_C(1) << last->stored.items[k].replica.port_offset;
             }
@@ -35,6 +37,20 @@ static void observe_nodes(struct placement *placement, uint64_t now_ns)
         ARRAY_PUSH(&placement->node_views, view);
     }
     placement->view.nodes = placement->node_views.items;
+}
+
+static void observe_time(struct placement *placement)
+{
+    placement__compare_clocks(placement);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    uint64_t now_ms = placement__wall_ms();
+    int64_t step_ms =
+        (int64_t)(now_ms - placement->view.now_ms - (now_ns - placement->view_ns) / NS_PER_MS);
+    if (placement->view_ns != 0 && llabs(step_ms) >= CLOCK_STEP_MS) {
+        plan_shift_times(&placement->topology, &placement->plan, step_ms);
+    }
+    placement->view_ns = now_ns;
+    placement->view.now_ms = now_ms;
 }
 
 void placement__observe(struct placement *placement)
@@ -46,8 +62,7 @@ void placement__observe(struct placement *placement)
         config_free(placement->config);
         placement->config = config;
     }
-    placement->view_ns = clock_now_ns(clock_system());
-    placement->view.now_ms = placement__wall_ms();
+    observe_time(placement);
     placement->view.instance_id = node_foundation(placement->options.node);
     placement->view.shard_count = placement->config->shard_count;
     observe_nodes(placement, placement->view_ns);
@@ -122,9 +137,27 @@ static void log_job(const struct topology_job *job)
 {
     log_event(LOG_INFO, "placement.job",
               "id=%" PRIu64 " kind=%s target_group=%" PRIu64 " step=%s reason=%s from=\"%s\" "
-              "to=\"%s\"",
+              "to=\"%s\" canceled=\"%s\"",
               job->id, job_kind_name(job->kind), job->group_id, job_step_name(job->step),
-              job_reason_name(job->reason), job->from, job->to);
+              job_reason_name(job->reason), job->from, job->to,
+              job->step == JOB_STEP_CANCELED ? job_cancel_text(job->cancel) : "");
+}
+
+static void log_verdicts(struct placement *placement)
+{
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        struct heartbeat *last = placement__find_heartbeat(placement, node->id);
+        if (last == NULL || last->logged_signals == node->unfit_signals) {
+            continue;
+        }
+        last->logged_signals = node->unfit_signals;
+        json_t *fitness = placement__fitness_json(placement, i);
+        log_event(node->unfit_signals != 0 ? LOG_WARN : LOG_INFO, "placement.fitness",
+                  "address=%s verdict=%s text=\"%s\"", node->address, json_text(fitness, "fitness"),
+                  json_text(json_array_get(json_object_get(fitness, "problems"), 0), "text"));
+        json_decref(fitness);
+    }
 }
 
 static void log_changes(const struct placement *placement, const char *waiting_before)
@@ -152,6 +185,7 @@ void placement__run_round(struct placement *placement)
     memcpy(waiting_before, placement->plan.waiting, sizeof(waiting_before));
     placement->next_round_ns = UINT64_MAX;
     placement__observe(placement);
+    log_verdicts(placement);
     plan_round(&placement->topology, &placement->view, &placement->plan);
     uint64_t now_ns = clock_now_ns(clock_system());
     uint64_t rested_ns = now_ns + REST_TIMES * (now_ns - placement->view_ns);

@@ -1,0 +1,24 @@
+/* Finds out whether other machines can connect to this node.
+ *
+ * Every two seconds, the node asks a neighbor to probe it over a new connection (Node.CallBack), as a
+ * new client would. After a failure it asks all its neighbors. It is unreachable if most of those that
+ * answer fail, or if none answers. This needs no controller, whose leader may be on this machine. */
+#ifndef NODE_REACHABILITY_H
+#define NODE_REACHABILITY_H
+
+#include "cluster/control/json_call.h"
+
+struct reachability;
+
+/* gives *out, also after an error. Adds Node.CallBack to `server`. `address` is borrowed. */
+int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
+                        struct reachability **out) MUST_USE;
+/* Before the server shuts down. NULL is fine, as for the next function. */
+void reachability_stop(struct reachability *reachability);
+void reachability_destroy(struct reachability *reachability);
+
+/* Copies an array of addresses. Without any, the node counts as reachable. */
+void reachability_set_neighbors(struct reachability *reachability, const json_t *neighbors);
+bool reachability_has_failed(struct reachability *reachability);
+
+#endif
