@@ -28,7 +28,7 @@ enum {
 
     FITNESS_CONFIRM_MS = 2000,  /* a signal lasts this long before the node is unfit */
     FITNESS_RECOVER_MS = 30000, /* and is absent this long before it is fit again */
-    FITNESS_DOUBLINGS_MAX = 4,  /* of that time, one for each relapse */
+    FITNESS_DOUBLINGS_MAX = 8,  /* of that time, one for each relapse */
     FITNESS_RELAPSE_MS = 10 * 60000,
 };
 
@@ -45,11 +45,12 @@ struct node_vitals {
 /* A controller leader's memory of a node. Times are those of cluster_view.now_ms. */
 struct node_fitness {
     uint64_t node_id;
-    uint32_t signals;      /* bits; those that the last round saw */
-    uint64_t since_ms;     /* when `signals` last became zero or nonzero */
-    uint64_t unfit_ms;     /* when the verdict last became unfit, or this leader first saw it */
-    uint64_t recovered_ms; /* when it last became fit; 0: never */
-    uint32_t relapse_count;
+    uint32_t signals;        /* bits; those that the last round saw */
+    uint64_t since_ms;       /* when `signals` last became zero or nonzero */
+    uint64_t unfit_ms;       /* when the verdict last became unfit, or this leader first saw it */
+    uint64_t recovered_ms;   /* when it last became fit; 0: never */
+    uint32_t former_signals; /* of that verdict */
+    uint32_t relapse_count;  /* since the node's last restart or silence */
 };
 
 static inline bool fitness_has(uint32_t signals, enum fitness_signal signal)

@@ -103,6 +103,7 @@ static uint32_t next_verdict(const struct round *round, struct node_fitness *fit
             return verdict;
         }
         fitness->recovered_ms = round->view->now_ms;
+        fitness->former_signals = verdict;
         return 0;
     }
     if (verdict != 0) {
@@ -112,7 +113,7 @@ static uint32_t next_verdict(const struct round *round, struct node_fitness *fit
         return 0;
     }
     /* A machine that fails only under load would otherwise gain and lose leaders forever. */
-    if (fitness->recovered_ms == 0 ||
+    if ((fitness->former_signals & fitness->signals) == 0 ||
         plan__elapsed_ms(round, fitness->recovered_ms) >= FITNESS_RELAPSE_MS) {
         fitness->relapse_count = 0;
     } else if (fitness->relapse_count < FITNESS_DOUBLINGS_MAX) {
@@ -129,6 +130,9 @@ static void judge(struct round *round, struct node_state *state, struct node_fit
     state->signals = state->is_up ? state->signals | signals_of_machine(round, state->view) : 0;
     if ((state->signals != 0) != (fitness->signals != 0) || !state->is_up) {
         fitness->since_ms = round->view->now_ms;
+    }
+    if (state->view->up_ms < PLAN_STABLE_MS) {
+        fitness->relapse_count = 0;
     }
     fitness->signals = state->signals;
     uint32_t verdict = next_verdict(round, fitness, node->unfit_signals);

@@ -263,9 +263,9 @@ class Cluster:
     def ctl_of(self, user: str) -> Shardctl:
         return Shardctl(self.bin_dir, self._environment_of(user))
 
-    def connect(self, user: str = "root", reads: str = "auto") -> shardkv.Client:
+    def connect(self, user: str = "root", reads: str = "auto", timeout: float = 0) -> shardkv.Client:
         ca, certificate, key = self._tls_files(user)
-        return shardkv.connect(self.controllers, cluster="mixed", timeout=self.timeout_s, open_timeout=PATIENCE_S,
+        return shardkv.connect(self.controllers, cluster="mixed", timeout=timeout or self.timeout_s, open_timeout=PATIENCE_S,
                                tls_ca_file=ca, tls_certificate_file=certificate, tls_key_file=key, reads=reads)
 
     # ---- processes

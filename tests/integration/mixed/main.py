@@ -20,6 +20,7 @@ sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 sys.path.insert(1, str(Path(__file__).resolve().parent / "workloads"))
 
 import faults  # noqa: E402
+import half_broken  # noqa: E402
 import network  # noqa: E402
 import node_faults  # noqa: E402
 import quick  # noqa: E402
@@ -131,6 +132,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments.build = arguments.build.resolve()
     arguments.observer = arguments.observer or arguments.build / "bin/shardctl"
     needed = [arguments.observer, *(arguments.build / name for name in PROGRAMS)]
+    arguments.faults_build = arguments.build if {*half_broken.NAMES} & set(arguments.faults) else None
     arguments.stall_library = None
     if {*faults.STALLS, "journal-faults"} & set(arguments.faults):
         arguments.stall_library = arguments.build / "tests/libstall-server.so"
@@ -247,6 +249,7 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
     if isinstance(cluster, NodeCluster):
         cluster.settings = quick_nodes.SETTINGS if arguments.quick else []
         cluster.starts_alone = "revert-to-alone" in arguments.faults
+        cluster.faults_build = arguments.faults_build
     round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)
     cleanup = contextlib.ExitStack()
     try:

@@ -54,6 +54,7 @@ class Network:
         self._ports = itertools.cycle(range(10000, 30000))
         if self.can_partition:
             subprocess.run(["sh", "-c", f"ip link set lo up && {_FORWARD}"], check=True)
+            _ip(["rule add priority 2 lookup local", "rule del priority 0"])  # so that `firewalled` can come first
             for host in range(HOST_COUNT):
                 self._add_host(host)
 
@@ -104,6 +105,17 @@ class Network:
             yield
         finally:
             _ip([f"rule del {rule} iif lo"], self.command_prefix(host))
+
+    @contextlib.contextmanager
+    def firewalled(self, host: int, incoming: bool) -> Iterator[None]:
+        """Drops the connections to a node's ports, or those that it opens to other nodes."""
+        assert self.can_partition
+        rule = f"from {self.ip(host)} ipproto tcp {'sport' if incoming else 'dport'} 7400-7449 priority 1 blackhole"
+        _ip([f"rule add {rule}"])
+        try:
+            yield
+        finally:
+            _ip([f"rule del {rule}"])
 
     @contextlib.contextmanager
     def aliased(self, host: int, of: int) -> Iterator[None]:

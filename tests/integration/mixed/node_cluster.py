@@ -31,6 +31,7 @@ from network import Network
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 import nodes
+from machine_faults import MachineFaults
 
 MACHINES_MIN, MACHINES_MAX = 3, 5
 ADDRESS_COUNT = MACHINES_MAX + 1
@@ -52,6 +53,7 @@ class Machine(nodes.Machine):
         self.log_offset = 0
         self.process = None
         self.flags = []
+        self.faults = cluster.faults_build and MachineFaults(cluster.faults_build, self.data.with_suffix(".faults"))
         self.led_term = 0  # the last term in which its controller was the leader
         self.expected_exits: collections.Counter[int] = collections.Counter()  # by group
 
@@ -76,6 +78,8 @@ class NodeCluster(Cluster):
         self.instance_ids: dict[int, str] = {}  # by group
         self.step_terms: dict[tuple[int, str], int] = {}  # the controllers' term in which a job first entered a step
         self.group_events: collections.Counter[tuple[int, str]] = collections.Counter()
+        self.leaders: dict[int, tuple[int, Machine]] = {}  # the newest term of each group, and who won it
+        self.faults_build: Path | None = None  # has the library of MachineFaults, if a fault needs it
         self._free_hosts = list(range(ADDRESS_COUNT))
         self._machine_count = 0
         self._issue_lock = threading.Lock()
@@ -141,6 +145,14 @@ class NodeCluster(Cluster):
         with self._lock:
             self.machines.append(machine)
         return machine
+
+    def _preload(self, server: Process) -> dict[str, str]:
+        assert isinstance(server, Machine)
+        stalls = super()._preload(server)
+        if not server.faults:
+            return stalls
+        faults = server.faults.environment
+        return stalls | faults | {"LD_PRELOAD": f"{faults['LD_PRELOAD']} {stalls.get('LD_PRELOAD', '')}"}
 
     def start(self, machine: Machine) -> None:
         command = [*self.network.command_prefix(machine.namespace), str(self.bin_dir / "shardkv"), "node",
@@ -243,8 +255,11 @@ class NodeCluster(Cluster):
         self.group_events[group, event] += 1
         if event in ("replica.founded", "replica.joins"):
             self.check_instance_id(group, fields["foundation"], server)
-        elif event == "raft.role" and group == CONTROLLERS and fields["role"] == "leader":
-            server.led_term = int(fields["term"])
+        elif event == "raft.role" and fields["role"] == "leader":
+            term = int(fields["term"])
+            server.led_term = term if group == CONTROLLERS else server.led_term
+            if term >= self.leaders.get(group, (0, server))[0]:
+                self.leaders[group] = (term, server)
         elif event == "placement.job":
             key = (int(fields["id"]), fields["step"])
             self.step_terms[key] = min(server.led_term, self.step_terms.get(key, server.led_term))

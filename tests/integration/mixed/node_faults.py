@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import half_broken
+import health_promise
 import journal_faults
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
@@ -16,7 +18,7 @@ from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
-NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
+NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
          "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
@@ -44,11 +46,17 @@ class NodeFaults:
         deadline, rng = now() + seconds, self.round.random("schedule")
         self.settle()
         pending = [name for name in NAMES if name in names]
-        while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
-            if names:
-                name = pending.pop(0) if pending else rng.choice(names)
-                with self.round.disturbance():
-                    getattr(self, name.replace("-", "_"))(random.Random(rng.random()))
+        with health_promise.checked(self.round):
+            while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
+                if names:
+                    self.inject(pending.pop(0) if pending else rng.choice(names), random.Random(rng.random()))
+
+    def inject(self, name: str, rng: random.Random) -> None:
+        with self.round.disturbance():
+            if name in half_broken.NAMES:
+                half_broken.run(self, rng, name)
+            else:
+                getattr(self, name.replace("-", "_"))(rng)
 
     def gateway_kill(self, rng: random.Random) -> None:
         self.round.kill_gateway(rng.uniform(0.2, 1.5))

@@ -88,7 +88,8 @@ static void view_nodes(struct world *world)
             .silent_ms = world->now_ms - (heard ? machine->heard_ms : known_ms),
             .up_ms = heard ? world->now_ms - machine->heard_since_ms : 0,
             .disk_free_bytes = heard ? UINT64_C(1) << 50 : 0,
-            .disk_full = heard && world->now_ms < machine->full_until_ms,
+            .disk_full = heard && machine_has_defect(world, machine, FITNESS_DISK_SPACE),
+            .vitals = machine_vitals(world, machine),
             .stored_ports = heard ? machine->stored_ports : 0,
         };
     }
@@ -113,6 +114,11 @@ static void poll_group(struct world *world, struct group *group)
             view->is_learner = copy->role == ROLE_LEARNER;
             view->is_active = view->responds;
             view->caught_up = view->responds && copy->has_data;
+            if (copy->role == ROLE_VOTER && copy->id != group->leader_id &&
+                machine_has_defect(world, copy->machine, FITNESS_REPLICATION_LAG)) {
+                view->caught_up = false;
+                view->lagging_ms = MINUTE;
+            }
             memcpy(view->address, copy->address, ADDRESS_BYTES_MAX);
         }
     }

@@ -104,7 +104,7 @@ static void lose_machine(struct world *world, struct machine *machine)
 
 static void hit_machine(struct world *world, struct machine *machine)
 {
-    uint64_t kind = rng_below(&world->rng, 11);
+    uint64_t kind = rng_below(&world->rng, 14);
     uint64_t after_ms = world->topology.settings.repair_after_ms;
     if (kind < 4 && machine->is_up) {
         machine_stop(world, machine,
@@ -119,9 +119,11 @@ static void hit_machine(struct world *world, struct machine *machine)
         machine_set_mode(world, machine, TOPOLOGY_REMOVING);
     } else if (kind == 9 && machine->is_up) {
         change_address(world, machine);
-    } else if (kind == 10) {
-        world_trace(world, "fill %s", machine->node.address);
-        machine->full_until_ms = world->now_ms + rng_below(&world->rng, 2 * after_ms);
+    } else if (kind >= 10) {
+        uint64_t signal =
+            kind == 10 ? FITNESS_DISK_SPACE : rng_below(&world->rng, FITNESS_SIGNAL_COUNT);
+        world_trace(world, "defect %s signal=%" PRIu64, machine->node.address, signal);
+        machine->defects_until_ms[signal] = world->now_ms + rng_below(&world->rng, 3 * after_ms);
     }
 }
 
@@ -166,7 +168,7 @@ void faults_end(struct world *world)
     }
     driver_commit(world);
     for (uint32_t i = 0; i < world->machine_count; i++) {
-        world->machines[i].full_until_ms = 0;
+        memset(world->machines[i].defects_until_ms, 0, sizeof(world->machines[i].defects_until_ms));
         while (!world->machines[i].is_up && !machine_is_lost(&world->machines[i])) {
             world_step(world);
         }

@@ -184,7 +184,7 @@ static void finish_change(struct group *group, bool commits)
 static void replicate(struct world *world, struct group *group, struct copy *copy)
 {
     copy->contact_ms = world->now_ms;
-    if (!copy->has_data && world->now_ms >= copy->machine->full_until_ms) {
+    if (!copy->has_data && !machine_has_defect(world, copy->machine, FITNESS_DISK_SPACE)) {
         uint64_t total = group_bytes(world, group);
         uint64_t left = total > copy->received_bytes ? total - copy->received_bytes : 0;
         uint64_t most = world->topology.settings.repair_bytes_per_s * world->step_ms / SECOND;

@@ -94,6 +94,17 @@ static void run_lost_majority(struct world *world)
             "a lost majority is not reported");
 }
 
+static void run_unfit(struct world *world)
+{
+    world->zone_count = 1;
+    world->shard_count = 64;
+    world->shard_bytes = 16 << 20;
+    world->topology.settings.repair_after_ms = 2 * MINUTE;
+    start_cluster(world, (uint32_t)rng_between(&world->rng, 4, 7), 1);
+    goal_settle(world);
+    unfit_run(world);
+}
+
 /* Prints the figures since the last report. */
 static double report(struct world *world, const char *phase)
 {
@@ -251,26 +262,24 @@ static const struct scenario {
     const char *name;
     void (*run)(struct world *world);
 } scenarios[] = {
-    {"Swarm", run_swarm},
-    {"LostMajority", run_lost_majority},
-    {"Resize", run_resize},
-    {"Thousand", run_thousand},
+    {"Swarm", run_swarm},   {"LostMajority", run_lost_majority}, {"Unfit", run_unfit},
+    {"Resize", run_resize}, {"Thousand", run_thousand},
 };
 
 static void run_seeds(const struct scenario *scenario, uint64_t first, uint64_t count, bool traces)
 {
-    uint64_t jobs[JOB_ADDRESS_CHANGED + 1] = {0};
+    uint64_t jobs[JOB_REASON_COUNT] = {0};
     for (uint64_t i = 0; i < count; i++) {
         struct world world = {.scenario = scenario->name, .seed = first + i, .traces = traces};
         world_init(&world);
         scenario->run(&world);
-        for (int reason = JOB_NODE_DEAD; reason <= JOB_ADDRESS_CHANGED; reason++) {
+        for (int reason = JOB_NODE_DEAD; reason < JOB_REASON_COUNT; reason++) {
             jobs[reason] += world.jobs_by_reason[reason];
         }
         world_deinit(&world);
     }
     printf("%" PRIu64 " seeds passed; jobs:", count);
-    for (int reason = JOB_NODE_DEAD; reason <= JOB_ADDRESS_CHANGED; reason++) {
+    for (int reason = JOB_NODE_DEAD; reason < JOB_REASON_COUNT; reason++) {
         printf(" %s=%" PRIu64, job_reason_name((enum job_reason)reason), jobs[reason]);
     }
     printf("\n");
@@ -299,7 +308,7 @@ int main(int argc, char **argv)
             return 0;
         }
     }
-    fprintf(stderr, "usage: placement_sim Swarm|LostMajority|Resize|Thousand [--seed N] "
+    fprintf(stderr, "usage: placement_sim Swarm|LostMajority|Unfit|Resize|Thousand [--seed N] "
                     "[--seeds COUNT] [--trace]\n");
     return 2;
 }

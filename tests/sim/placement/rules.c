@@ -57,14 +57,17 @@ static void check_zone(struct world *world, const struct topology_job *job,
         }
     }
     const struct copy *old = group_find(group, job->old_id);
-    bool is_optional = job->reason == JOB_BALANCE || job->reason == JOB_ZONES;
+    bool is_optional =
+        job->reason == JOB_BALANCE || job->reason == JOB_ZONES || job->reason == JOB_NODE_UNFIT;
     for (size_t i = 0; i < world->topology.nodes.count && beside[added->machine->zone] > 0; i++) {
         const struct topology_node *node = &world->topology.nodes.items[i];
         const struct machine *machine = machine_of(world, node->id);
         /* A move that leaves the number of zones as it is breaks nothing. */
-        bool is_offered = is_optional ? old != NULL && machine == old->machine
-                                      : !node->dead && node->mode != TOPOLOGY_REMOVING &&
-                                            world->now_ms >= machine->full_until_ms;
+        bool is_offered = is_optional
+                              ? old != NULL && machine == old->machine
+                              : !node->dead && node->mode != TOPOLOGY_REMOVING &&
+                                    !machine_has_defect(world, machine, FITNESS_DISK_SPACE) &&
+                                    !machine_has_defect(world, machine, FITNESS_UNREACHABLE);
         REQUIRE(world, !is_offered || beside[machine->zone] > 0,
                 "rule 1: job %" PRIu64 " passes over the zone of %s", job->id, node->address);
     }
@@ -107,6 +110,11 @@ static void check_new_job(struct world *world, const struct topology_job *job)
     struct group *group = group_get(world, job->group_id);
     REQUIRE(world, job->reason != JOB_NODE_DEAD || world->mass_failure_ms != world->now_ms,
             "rule 4: job %" PRIu64 " starts during a mass failure", job->id);
+    if (job->reason == JOB_BALANCE || job->reason == JOB_NODE_UNFIT) {
+        uint64_t node_id = group_find(group, job->new_id)->machine->node.id;
+        REQUIRE(world, topology_find_node(&world->topology, node_id)->unfit_signals == 0,
+                "rule 8: job %" PRIu64 " uses an unfit node", job->id);
+    }
     for (uint32_t i = 0; i < group->copy_count && job->step == JOB_STEP_START; i++) {
         const struct copy *copy = &group->copies[i];
         if (job->kind == JOB_CREATE || copy->id == job->new_id) {
@@ -230,6 +238,11 @@ void rules_check_round(struct world *world)
     }
     if (world->plan.changed) {
         check_ports(world);
+        for (size_t i = 0; i < world->topology.history.count; i++) {
+            const struct topology_job *job = &world->topology.history.items[i];
+            REQUIRE(world, (job->step == JOB_STEP_CANCELED) == (job->cancel != JOB_CANCEL_NONE),
+                    "job %" PRIu64 " is canceled without a cause", job->id);
+        }
         for (size_t i = 0; i < world->groups.count; i++) {
             check_group(world, world->groups.items[i]);
         }

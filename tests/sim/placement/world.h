@@ -7,6 +7,7 @@
  *   driver.c     the controller leader: views, rounds, actions and failover
  *   rules.c      what must hold after every round
  *   goal.c       what must hold once the cluster has settled
+ *   unfit.c      half-broken machines
  *   faults.c     random faults and commands */
 #ifndef TESTS_SIM_PLACEMENT_WORLD_H
 #define TESTS_SIM_PLACEMENT_WORLD_H
@@ -29,7 +30,7 @@ struct machine {
     uint64_t returns_ms; /* while it is down; NEVER: its disk is lost */
     uint64_t heard_ms;   /* by this controller leader; 0: not yet */
     uint64_t heard_since_ms;
-    uint64_t full_until_ms; /* its disk is full before this time */
+    uint64_t defects_until_ms[FITNESS_SIGNAL_COUNT];
     uint64_t stored_ports;
 };
 
@@ -114,7 +115,7 @@ struct world {
     uint64_t busy_ms; /* the last time with a job */
     uint64_t copied_bytes;
     uint64_t necessary_bytes;
-    uint64_t jobs_by_reason[JOB_ADDRESS_CHANGED + 1];
+    uint64_t jobs_by_reason[JOB_REASON_COUNT];
     ARRAY(uint64_t) round_ns;
 };
 
@@ -186,6 +187,12 @@ void rules_check_deletion(struct world *world, const struct group *group, const 
 /* Runs until the cluster is as it should be, and then checks that no job starts for a long time. */
 void goal_settle(struct world *world);
 struct spread goal_spread(const struct world *world);
+
+/* unfit.c */
+bool machine_has_defect(const struct world *world, const struct machine *machine,
+                        enum fitness_signal signal);
+struct node_vitals machine_vitals(const struct world *world, const struct machine *machine);
+void unfit_run(struct world *world); /* on a settled cluster */
 
 /* faults.c */
 bool faults_may_lose(const struct world *world, const struct machine *machine);

@@ -335,12 +335,62 @@ static void test_recovered_controllers_keep_a_group_that_may_have_joined(void **
     assert_false(may_delete_unstarted_group(7));
 }
 
+static void lose_third_of_five(void)
+{
+    add_nodes("aaaaa");
+    add_group("124");
+    add_group("123");
+    silence(3, AFTER_MS);
+}
+
+static void test_repair_prefers_free_space(void **state)
+{
+    (void)state;
+    lose_third_of_five();
+    scene.nodes[4].disk_free_bytes *= 4;
+    assert_int_equal(plan_jobs(JOB_REPLACE), 1);
+    assert_string_equal(scene.topology.jobs.items[0].to, "n5:7400");
+}
+
+static void test_repair_uses_an_unfit_node_only_as_a_last_resort(void **state)
+{
+    (void)state;
+    lose_third_of_five();
+    add_group("523");
+    add_group("153");
+    scene.nodes[0].disk_full = scene.nodes[1].disk_full = true;
+    scene.nodes[3].vitals.clock_offset_ms = 60000;
+    assert_int_equal(plan_jobs(JOB_REPLACE), 3);
+    assert_string_equal(scene.topology.jobs.items[0].to, "n5:7400");
+    assert_string_equal(scene.topology.jobs.items[1].to, "n4:7400");
+}
+
+static void test_clock_step_keeps_the_time_limit_of_a_job(void **state)
+{
+    (void)state;
+    lose_third_of_five();
+    assert_int_equal(plan_jobs(JOB_REPLACE), 1);
+    scene.view.now_ms += AFTER_MS;
+    plan_shift_times(&scene.topology, &scene.plan, AFTER_MS);
+    assert_int_equal(plan_jobs(JOB_REPLACE), 1);
+    scene.view.now_ms -= 2 * AFTER_MS; /* another leader, with another clock */
+    assert_int_equal(plan_jobs(JOB_REPLACE), 1);
+    assert_int_equal(scene.topology.history.count, 0);
+    scene.view.now_ms += PLAN_STEP_MS;
+    (void)plan_jobs(JOB_REPLACE);
+    assert_int_equal(scene.topology.history.count, 1);
+    assert_int_equal(scene.topology.history.items[0].cancel, JOB_CANCEL_NOT_STARTED);
+}
+
 #define CASE(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         CASE(test_repair_of_a_dead_node_stays_in_its_zone),
+        CASE(test_repair_prefers_free_space),
+        CASE(test_repair_uses_an_unfit_node_only_as_a_last_resort),
+        CASE(test_clock_step_keeps_the_time_limit_of_a_job),
         CASE(test_five_replicas_in_three_zones_use_a_fourth),
         CASE(test_repair_without_space_says_why),
         CASE(test_replication_factor_one_keeps_three_controllers),

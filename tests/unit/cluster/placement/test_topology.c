@@ -7,17 +7,30 @@ static void encode_sample(struct buf *out)
 {
     struct topology topology;
     topology_init(&topology);
+    topology.has_format_2 = true;
+    buf_printf(&topology.sections[TOPOLOGY_SECTION_CERTIFICATES], "{}");
     topology.cluster_uid = UINT64_MAX;
     topology.settings.replicas = 5;
     topology.settings.adopts = true;
     topology.last_replica_id = 300;
     (void)topology_add_node(&topology, &(struct topology_node){9, "[::1]:7500", "b", 8, 1 << 30,
-                                                               TOPOLOGY_DRAINED, 77, true});
+                                                               TOPOLOGY_DRAINED, 77, true, 5});
     (void)topology_add_node(&topology, &(struct topology_node){.id = 8, .address = "a:7400"});
     topology_add_replica(&topology, &(struct topology_replica){1, 300, 9, 49});
     topology_add_replica(&topology, &(struct topology_replica){0, 1, 8, 2});
-    struct topology_job job = {4,   JOB_REPLACE, JOB_STEP_CATCH_UP, JOB_ZONES, 1,    2,
-                               300, "a:7400",    "b:7400",          true,      true, 5,
+    struct topology_job job = {4,
+                               JOB_REPLACE,
+                               JOB_STEP_CATCH_UP,
+                               JOB_NODE_UNFIT,
+                               JOB_CANCEL_TIMED_OUT,
+                               1,
+                               2,
+                               300,
+                               "a:7400",
+                               "b:7400",
+                               true,
+                               true,
+                               5,
                                6};
     ARRAY_PUSH(&topology.jobs, job);
     job.step = JOB_STEP_DONE;
@@ -49,12 +62,33 @@ static void test_codec_round_trip_keeps_the_fields(void **state)
     assert_string_equal(topology.history.items[0].to, "b:7400");
     assert_true(topology_is_retired(&topology, 7));
     assert_int_equal(topology.tokens.items[0].key[2], 3);
+    assert_int_equal(topology_find_node(&topology, 9)->unfit_signals, 5);
+    assert_int_equal(topology.history.items[0].cancel, JOB_CANCEL_TIMED_OUT);
+    assert_int_equal(topology.sections[TOPOLOGY_SECTION_CERTIFICATES].size, 2);
     topology_encode(&topology, &again);
     assert_int_equal(again.size, stored.size);
     assert_memory_equal(again.data, stored.data, stored.size);
     topology_deinit(&topology);
     buf_deinit(&stored);
     buf_deinit(&again);
+}
+
+static void test_codec_format_1_has_only_released_values(void **state)
+{
+    (void)state;
+    struct buf stored = {0};
+    struct topology topology;
+    encode_sample(&stored);
+    assert_int_equal(topology_decode(buf_view(&stored), &topology), 0);
+    topology.has_format_2 = false;
+    buf_clear(&stored);
+    topology_encode(&topology, &stored);
+    topology_deinit(&topology);
+    assert_int_equal(topology_decode(buf_view(&stored), &topology), 0);
+    assert_int_equal(stored.data[0], 1);
+    assert_int_equal(topology.jobs.items[0].reason, JOB_BALANCE);
+    topology_deinit(&topology);
+    buf_deinit(&stored);
 }
 
 static void test_codec_truncation_is_refused(void **state)
@@ -156,6 +190,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_codec_round_trip_keeps_the_fields),
+        cmocka_unit_test(test_codec_format_1_has_only_released_values),
         cmocka_unit_test(test_codec_truncation_is_refused),
         cmocka_unit_test(test_codec_changed_byte_is_refused_or_usable),
         cmocka_unit_test(test_address_valid_is_normalized),
