@@ -12,7 +12,8 @@
 #define INTERVAL_NS (2 * NS_PER_S)
 #define PROBE_NS    (1500 * NS_PER_MS)
 #define ASK_NS      (PROBE_NS + NS_PER_S)
-enum { NEIGHBORS_MAX = 5, CALLBACKS_MAX = 64 };
+enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
+#define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
 
 enum answer { ANSWER_NONE, ANSWER_REFUSED, ANSWER_FAILED, ANSWER_REACHED, ANSWER_COUNT };
 
@@ -23,11 +24,11 @@ struct neighbor {
     sem_t *answered;
 };
 
-/* A probe on behalf of another node. */
-struct callback {
-    struct rpc_call *call;
-    struct rpc_channel *channel;
-    sem_t done;
+/* A node that this one probes. */
+struct target {
+    char address[ADDRESS_BYTES_MAX];
+    struct rpc_channel *channel; /* NULL: unused */
+    uint64_t opened_ns;
 };
 
 struct reachability {
@@ -40,48 +41,63 @@ struct reachability {
 
     pthread_mutex_t mutex; /* guards the rest */
     char addresses[NEIGHBORS_MAX][ADDRESS_BYTES_MAX];
-    ARRAY(struct callback *) callbacks;
+    struct target targets[TARGETS_MAX];
     bool is_stopping;
 };
 
-static void await(sem_t *semaphore)
+static void disconnect(struct rpc_channel **channel)
 {
-    while (sem_wait(semaphore) != 0) {
+    if (*channel != NULL) {
+        rpc_channel_destroy(*channel);
+        *channel = NULL;
     }
+}
+
+static bool is_silence(int error)
+{
+    return error == ERR_UNAVAILABLE || error == ERR_TIMEOUT;
 }
 
 /* ---- answering ---- */
 
-static void probe_done(void *context, const struct rpc_result *result)
+static void probe_done(void *call, const struct rpc_result *result)
 {
-    struct callback *callback = context;
-    bool has_failed = result->error == ERR_UNAVAILABLE || result->error == ERR_TIMEOUT;
-    json_reply(callback->call,
-               &(struct json_reply){.body = json_pack("{s:b}", "reached", !has_failed)});
-    (void)sem_post(&callback->done);
+    json_reply(call, &(struct json_reply){
+                         .error = result->error == ERR_CANCELED ? ERR_BUSY : 0,
+                         .body = json_pack("{s:b}", "reached", !is_silence(result->error))});
+}
+
+/* The target with this address, or else the oldest. */
+static struct target *find_target(struct reachability *reachability, const char *address)
+{
+    struct target *oldest = reachability->targets;
+    for (struct target *target = oldest; target < reachability->targets + TARGETS_MAX; target++) {
+        if (strcmp(target->address, address) == 0) {
+            return target;
+        }
+        oldest = target->opened_ns < oldest->opened_ns ? target : oldest;
+    }
+    return oldest;
 }
 
 static int start_callback(struct reachability *reachability, struct rpc_call *call,
                           const char *address)
 {
-    struct rpc_channel *channel = NULL;
-    int error = reachability->is_stopping || reachability->callbacks.count == CALLBACKS_MAX
-                    ? ERR_BUSY
-                    : rpc_channel_create(reachability->rpc, address, &channel);
-    if (error != 0) {
-        return error;
-    }
+    uint64_t now_ns = clock_now_ns(clock_system());
+    struct target *target = find_target(reachability, address);
     struct buf request = {0};
-    struct callback *callback = mem_alloc(sizeof(*callback));
-    *callback = (struct callback){.call = call, .channel = channel};
-    (void)sem_init(&callback->done, 0, 0);
-    ARRAY_PUSH(&reachability->callbacks, callback);
-    error = rpc_call_start(channel, METHOD_NODE_PROBE, &request,
-                           clock_now_ns(clock_system()) + PROBE_NS, probe_done, callback, NULL);
-    if (error != 0) {
-        (void)sem_post(&callback->done);
+    int error = reachability->is_stopping ? ERR_BUSY : 0;
+    if (strcmp(target->address, address) != 0 || now_ns - target->opened_ns >= RECONNECT_NS) {
+        disconnect(&target->channel);
     }
-    return error;
+    if (error == 0 && target->channel == NULL) {
+        (void)snprintf(target->address, sizeof(target->address), "%s", address);
+        target->opened_ns = now_ns;
+        error = rpc_channel_create(reachability->rpc, address, &target->channel);
+    }
+    return error != 0 ? error
+                      : rpc_call_start(target->channel, METHOD_NODE_PROBE, &request,
+                                       now_ns + PROBE_NS, probe_done, call, NULL);
 }
 
 static void handle_call_back(void *context, struct rpc_call *call, struct bytes request,
@@ -105,20 +121,11 @@ static void handle_call_back(void *context, struct rpc_call *call, struct bytes 
     }
 }
 
-static void free_callback(struct callback *callback)
+static void close_targets(struct reachability *reachability, uint64_t age_ns)
 {
-    (void)sem_destroy(&callback->done);
-    free(callback);
-}
-
-static void close_finished_callbacks(struct reachability *reachability)
-{
-    for (size_t i = reachability->callbacks.count; i-- > 0;) {
-        struct callback *callback = reachability->callbacks.items[i];
-        if (sem_trywait(&callback->done) == 0) {
-            rpc_channel_destroy(callback->channel);
-            free_callback(callback);
-            ARRAY_REMOVE(&reachability->callbacks, i);
+    for (size_t i = 0; i < TARGETS_MAX; i++) {
+        if (clock_now_ns(clock_system()) - reachability->targets[i].opened_ns >= age_ns) {
+            disconnect(&reachability->targets[i].channel);
         }
     }
 }
@@ -130,8 +137,7 @@ static void take_answer(void *context, const struct rpc_result *result)
 {
     struct neighbor *neighbor = context;
     struct msg_json_response response = {0};
-    bool is_silent = result->error == ERR_UNAVAILABLE || result->error == ERR_TIMEOUT;
-    neighbor->answer = is_silent ? ANSWER_NONE : ANSWER_REFUSED;
+    neighbor->answer = is_silence(result->error) ? ANSWER_NONE : ANSWER_REFUSED;
     if (result->error == 0 && msg_json_response_decode(result->reply, &response) == 0 &&
         response.header.error == 0) {
         json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
@@ -139,14 +145,6 @@ static void take_answer(void *context, const struct rpc_result *result)
         json_decref(body);
     }
     (void)sem_post(neighbor->answered);
-}
-
-static void disconnect(struct neighbor *neighbor)
-{
-    if (neighbor->channel != NULL) {
-        rpc_channel_destroy(neighbor->channel);
-        neighbor->channel = NULL;
-    }
 }
 
 static void ask(const struct reachability *reachability, struct neighbor *neighbors, size_t count)
@@ -175,12 +173,13 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
         buf_deinit(&request);
     }
     for (size_t i = 0; i < count; i++) {
-        await(&answered);
+        while (sem_wait(&answered) != 0) {
+        }
     }
     for (size_t i = 0; i < count; i++) {
         neighbors[i].answered = NULL;
         if (neighbors[i].answer == ANSWER_NONE) {
-            disconnect(&neighbors[i]); /* a new channel has no backoff */
+            disconnect(&neighbors[i].channel); /* a new channel has no backoff */
         }
     }
     (void)sem_destroy(&answered);
@@ -212,11 +211,11 @@ static void check(void *context)
     struct reachability *reachability = context;
     size_t count = 0;
     pthread_mutex_lock(&reachability->mutex);
-    close_finished_callbacks(reachability);
+    close_targets(reachability, 2 * RECONNECT_NS);
     for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
         struct neighbor *neighbor = &reachability->neighbors[i];
         if (strcmp(neighbor->address, reachability->addresses[i]) != 0) {
-            disconnect(neighbor);
+            disconnect(&neighbor->channel);
             memcpy(neighbor->address, reachability->addresses[i], ADDRESS_BYTES_MAX);
         }
         count += neighbor->address[0] != '\0';
@@ -270,20 +269,15 @@ void reachability_stop(struct reachability *reachability)
     pthread_mutex_lock(&reachability->mutex);
     reachability->is_stopping = true;
     pthread_mutex_unlock(&reachability->mutex);
-    for (size_t i = 0; i < reachability->callbacks.count; i++) {
-        rpc_channel_destroy(reachability->callbacks.items[i]->channel);
-        await(&reachability->callbacks.items[i]->done);
-        free_callback(reachability->callbacks.items[i]);
-    }
+    close_targets(reachability, 0);
     for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
-        disconnect(&reachability->neighbors[i]);
+        disconnect(&reachability->neighbors[i].channel);
     }
 }
 
 void reachability_destroy(struct reachability *reachability)
 {
     if (reachability != NULL) {
-        ARRAY_DEINIT(&reachability->callbacks);
         pthread_mutex_destroy(&reachability->mutex);
         free(reachability);
     }

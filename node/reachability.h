@@ -1,7 +1,9 @@
 /* Finds out whether other machines can connect to this node.
  *
- * Every two seconds, the node asks a neighbor to probe it over a new connection (Node.CallBack), as a
- * new client would. After a failure it asks all its neighbors. It is unreachable if most of those that
+ * Every two seconds, the node asks a neighbor to probe it (Node.CallBack). Every third probe opens a
+ * new connection, because a firewall may spare the established ones.
+ *
+ * After a failure it asks all its neighbors. It is unreachable if most of those that
  * answer fail, or if none answers. This needs no controller, whose leader may be on this machine. */
 #ifndef NODE_REACHABILITY_H
 #define NODE_REACHABILITY_H

@@ -30,6 +30,7 @@ enum {
 struct answer {
     struct balancer *balancer;
     size_t group; /* index in the look's */
+    char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel;
     struct rpc_request *request;
     int error;
@@ -58,6 +59,7 @@ struct base {
 
 struct balancer {
     struct balancer_options options;
+    struct look *previous; /* keeps its connections, because TLS handshakes are costly; or NULL */
     pthread_t thread;
     pthread_mutex_t mutex; /* guards the next two */
     size_t outstanding;
@@ -107,7 +109,9 @@ static void ask(struct balancer *balancer, const char *address, bool sizes, stru
     pthread_mutex_lock(&balancer->mutex);
     balancer->outstanding++;
     pthread_mutex_unlock(&balancer->mutex);
-    int error = rpc_channel_create(balancer->options.rpc, address, &answer->channel);
+    int error = answer->channel != NULL
+                    ? 0
+                    : rpc_channel_create(balancer->options.rpc, address, &answer->channel);
     if (error == 0) {
         error = rpc_call_start(answer->channel, METHOD_ADMIN_STATUS, &request,
                                clock_now_ns(balancer->options.clock) + ASK_NS, answered, answer,
@@ -118,6 +122,16 @@ static void ask(struct balancer *balancer, const char *address, bool sizes, stru
     if (error != 0) {
         buf_deinit(&request);
         answered(answer, &(struct rpc_result){.error = error, .text = ""});
+    }
+}
+
+static void reuse_channel(struct look *previous, size_t index, struct answer *answer)
+{
+    struct answer *former =
+        previous != NULL && index < previous->count ? &previous->answers[index] : NULL;
+    if (former != NULL && former->error == 0 && strcmp(former->address, answer->address) == 0) {
+        answer->channel = former->channel;
+        former->channel = NULL;
     }
 }
 
@@ -136,6 +150,8 @@ static void ask_all(struct balancer *balancer, bool plans, struct look *look)
             bool sizes = plans && group->replicas[j].id == balancer->base.leaders[i].replica_id;
             answer->balancer = balancer;
             answer->group = i;
+            memcpy(answer->address, group->replicas[j].address, sizeof(answer->address));
+            reuse_channel(balancer->previous, (size_t)(answer - look->answers), answer);
             ask(balancer, group->replicas[j].address, sizes, answer);
         }
     }
@@ -157,8 +173,14 @@ static void ask_all(struct balancer *balancer, bool plans, struct look *look)
     pthread_mutex_unlock(&balancer->mutex);
 }
 
-static void look_deinit(struct look *look)
+/* takes `next`, which may be NULL */
+static void replace_previous(struct balancer *balancer, struct look *next)
 {
+    struct look *look = balancer->previous;
+    balancer->previous = next;
+    if (look == NULL) {
+        return;
+    }
     for (size_t i = 0; i < look->count; i++) {
         msg_status_response_deinit(&look->answers[i].status);
         if (look->answers[i].channel != NULL) {
@@ -166,6 +188,7 @@ static void look_deinit(struct look *look)
         }
     }
     free(look->answers);
+    free(look);
 }
 
 /* ---- judging ---- */
@@ -371,6 +394,7 @@ static void take_look(struct balancer *balancer)
         is_paused(balancer->options.machine) ||
         config_machine_latest(balancer->options.machine, &config) != 0) {
         balancer->looks = 0;
+        replace_previous(balancer, NULL);
         return;
     }
     struct look *look = mem_calloc(1, sizeof(*look));
@@ -393,8 +417,7 @@ static void take_look(struct balancer *balancer)
     if (balancer->looks == 1) {
         take_base(&balancer->base, look);
     }
-    look_deinit(look);
-    free(look);
+    replace_previous(balancer, look);
     config_free(config);
 }
 
@@ -417,6 +440,7 @@ static void *run(void *context)
     while (sleep_until(balancer, clock_now_ns(options->clock) + options->look_ns)) {
         take_look(balancer);
     }
+    replace_previous(balancer, NULL);
     return NULL;
 }
 

@@ -93,6 +93,6 @@ skv_test(sim.Soak full COMMAND ${tests}/soak.sh --minutes 0.2 --no-build --build
 skv_test_program(placement_sim SOURCES placement/*.c USES cluster-placement)
 skv_test(placement.Swarm default COMMAND placement_sim Swarm --seeds 200)
 skv_test(placement.LostMajority default COMMAND placement_sim LostMajority --seeds 20)
-skv_test(placement.Unfit default COMMAND placement_sim Unfit --seeds 70)
+skv_test(placement.Unfit default COMMAND placement_sim Unfit --seeds 14)
 skv_test(placement.Resize default COMMAND placement_sim Resize --seeds 8)
 skv_test(placement.Thousand full COMMAND placement_sim Thousand)

@@ -47,6 +47,8 @@ static void test_vitals_follow_the_files_of_the_kernel(void **state)
     assert_int_equal(measure(place, "memory_stall_percent"), 70);
 }
 
+#define TEST(name) cmocka_unit_test_setup_teardown(name, place_create, place_destroy)
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
