@@ -311,6 +311,21 @@ bool child_read_settings(struct child_common *common)
     return valid;
 }
 
+uint64_t child_disk_reserve(const struct child_common *common)
+{
+    static const char *const flags[] = {"disk-reserve", NULL};
+    struct bytes name = find_setting(&common->extra_settings[CHILD_SERVER], flags);
+    const char *value = getenv("SHARDKV_DISK_RESERVE");
+    char text[64] = "";
+    uint64_t bytes = 0;
+    if (name.size > 0) {
+        (void)sscanf((const char *)name.data + name.size, "%*[ \t=\"']%63[^ \t\r\n\"'#]", text);
+    }
+    return parse_size_bytes(value != NULL && value[0] != '\0' ? value : text, &bytes) == 0
+               ? bytes
+               : SERVER_DISK_RESERVE_DEFAULT;
+}
+
 int child_write_settings(const struct child_common *common, struct replica_name name)
 {
     char path[VFS_PATH_BYTES_MAX];

@@ -31,6 +31,9 @@ bool child_find_programs(struct child_common *common) MUST_USE;
 bool child_read_settings(struct child_common *common) MUST_USE;
 void child_common_deinit(struct child_common *common);
 
+/* The --disk-reserve of the data replicas. */
+uint64_t child_disk_reserve(const struct child_common *common);
+
 /* DIR/replicas/GROUP-ID or DIR/gateway, followed by `suffix`. */
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX]);

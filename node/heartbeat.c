@@ -14,7 +14,6 @@
 #define RETRY_NS        (200 * NS_PER_MS)
 #define REFUSED_NS      (2 * NS_PER_S)
 #define INTERVAL_MAX_NS NS_PER_S
-#define DISK_RESERVE    ((uint64_t)2 << 30)
 enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
 
 static json_t *replicas_json(struct agent *agent, bool with_bytes)
@@ -39,14 +38,18 @@ json_t *agent__describe(struct agent *agent)
     struct statvfs disk = {0};
     (void)statvfs(agent->dir, &disk); /* a disk that fails counts as full */
     uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
-    uint64_t reserve = server_room_reserve(DISK_RESERVE, (uint64_t)disk.f_blocks * disk.f_frsize);
+    uint64_t reserve = server_room_reserve(supervisor_disk_reserve(agent->supervisor),
+                                           (uint64_t)disk.f_blocks * disk.f_frsize);
+    /* With the margin that a replica needs to resume its writes. */
+    bool is_full = free_bytes == 0 ||
+                   server_room_judge(free_bytes, reserve, NODE_ROOM_LITTLE) != NODE_ROOM_ENOUGH;
     return json_pack("{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o, s:o*}", "id",
                      (json_int_t)agent->id, "run", (json_int_t)agent->run_id, "address",
                      agent->address, "zone", settings->zone != NULL ? settings->zone : "", "cores",
                      (int)agent->cores, "memory_bytes", (json_int_t)settings->memory_bytes,
                      "version", SHARDKV_VERSION, "disk_free_bytes",
-                     (json_int_t)(free_bytes & INT64_MAX), "disk_full", free_bytes <= reserve,
-                     "cluster_uid", (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas",
+                     (json_int_t)(free_bytes & INT64_MAX), "disk_full", is_full, "cluster_uid",
+                     (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas",
                      replicas_json(agent, true), "vitals", agent__vitals(agent, reserve));
 }
 

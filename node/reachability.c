@@ -203,7 +203,8 @@ static bool is_reachable(struct reachability *reachability, size_t count)
             reachability->preferred = i;
         }
     }
-    return answers[ANSWER_NONE] < count && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
+    bool is_isolated = count >= 2 && answers[ANSWER_NONE] == count;
+    return !is_isolated && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
 }
 
 static void check(void *context)
@@ -268,8 +269,8 @@ void reachability_stop(struct reachability *reachability)
     ticker_destroy(reachability->ticker);
     pthread_mutex_lock(&reachability->mutex);
     reachability->is_stopping = true;
-    pthread_mutex_unlock(&reachability->mutex);
     close_targets(reachability, 0);
+    pthread_mutex_unlock(&reachability->mutex);
     for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
         disconnect(&reachability->neighbors[i].channel);
     }

@@ -287,6 +287,11 @@ void supervisor_yield_leadership(struct supervisor *supervisor)
     }
 }
 
+uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
+{
+    return child_disk_reserve(&supervisor->common);
+}
+
 static void divide_memory(struct supervisor *supervisor)
 {
     uint64_t count = 0;

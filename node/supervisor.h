@@ -56,6 +56,7 @@ void supervisor_reload(struct supervisor *supervisor);
 uint64_t supervisor_tend(struct supervisor *supervisor);
 /* Makes all replicas give up leadership for SERVER_YIELD_NS. */
 void supervisor_yield_leadership(struct supervisor *supervisor);
+uint64_t supervisor_disk_reserve(const struct supervisor *supervisor); /* as it is configured */
 /* Updates disk_bytes, if that has not been done lately. */
 void supervisor_measure(struct supervisor *supervisor);
 /* Returns the number of replicas. Any thread. */

@@ -7,14 +7,15 @@
 #include "cluster/placement/fitness.h"
 #include "server/auth/certificate.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define INTERVAL_NS (2 * NS_PER_S)
-#define STUCK_NS    (2 * NS_PER_S)
-enum { SYNCS_MAX = 3, FILE_BYTES = 1024, CPU_FIELDS = 8, CPU_IDLE = 3, CPU_IOWAIT = 4 };
+#define SLOW_NS     (2 * NS_PER_S)
+enum { FILE_BYTES = 1024, CPU_FIELDS = 8, CPU_IDLE = 3, CPU_IOWAIT = 4 };
 
 struct vitals {
     struct vitals_options options;
@@ -26,6 +27,7 @@ struct vitals {
 
     _Atomic uint64_t sync_began_ns; /* 0: none is in progress */
     _Atomic uint64_t sync_ns;
+    _Atomic bool sync_fails;
     _Atomic uint64_t cpu_percent;
     _Atomic uint64_t memory_used_bytes;
     _Atomic uint64_t memory_stall_percent;
@@ -109,25 +111,28 @@ static void read_certificate(struct vitals *vitals)
     }
 }
 
-/* One slow sync is normal, so it is repeated, and the fastest counts. Replicas report a disk that fails. */
+/* Slow syncs are repeated for SLOW_NS, and the fastest counts, because short stalls are normal. */
 static void measure_sync(struct vitals *vitals)
 {
     char path[VFS_PATH_BYTES_MAX];
-    int file = vfs_path(path, vitals->options.dir, "sync-probe") == 0
-                   ? open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600)
-                   : -1;
-    uint64_t fastest_ns = file >= 0 ? UINT64_MAX : 0;
-    for (int i = 0; i < SYNCS_MAX && fastest_ns >= FITNESS_SYNC_US * NS_PER_US; i++) {
+    (void)snprintf(path, sizeof(path), "%s/sync-probe", vitals->options.dir);
+    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    int failure = file < 0 ? errno : 0;
+    uint64_t fastest_ns = UINT64_MAX;
+    uint64_t total_ns = 0;
+    for (int i = 0;
+         failure == 0 && fastest_ns >= FITNESS_SYNC_US * NS_PER_US && (i < 2 || total_ns < SLOW_NS);
+         i++) {
         uint64_t began_ns = clock_now_ns(clock_system());
         vitals->sync_began_ns = began_ns;
-        bool is_synced = pwrite(file, &began_ns, sizeof(began_ns), 0) > 0 && fdatasync(file) == 0;
-        uint64_t took_ns = is_synced ? clock_now_ns(clock_system()) - began_ns : 0;
+        failure =
+            pwrite(file, &began_ns, sizeof(began_ns), 0) < 0 || fdatasync(file) != 0 ? errno : 0;
+        uint64_t took_ns = clock_now_ns(clock_system()) - began_ns;
         fastest_ns = took_ns < fastest_ns ? took_ns : fastest_ns;
-        if (fastest_ns >= STUCK_NS) {
-            break;
-        }
+        total_ns += took_ns;
     }
-    vitals->sync_ns = fastest_ns;
+    vitals->sync_fails = failure != 0 && failure != ENOSPC; /* a full disk has its own signal */
+    vitals->sync_ns = failure == 0 ? fastest_ns : 0;
     vitals->sync_began_ns = 0;
     if (file >= 0) {
         (void)close(file);
@@ -146,9 +151,9 @@ json_t *vitals_json(struct vitals *vitals)
 {
     uint64_t began_ns = vitals->sync_began_ns;
     uint64_t waited_ns = began_ns != 0 ? clock_now_ns(clock_system()) - began_ns : 0;
-    uint64_t sync_ns = waited_ns >= STUCK_NS ? waited_ns : vitals->sync_ns;
-    return json_pack("{s:I, s:I, s:I, s:I, s:I, s:I}", "wall_ms",
-                     (json_int_t)(clock_wall_ns(clock_system()) / NS_PER_MS), "sync_us",
+    uint64_t sync_ns = waited_ns >= SLOW_NS ? waited_ns : vitals->sync_ns;
+    return json_pack("{s:b, s:I, s:I, s:I, s:I, s:I, s:I}", "sync_fails", (int)vitals->sync_fails,
+                     "wall_ms", (json_int_t)(clock_wall_ns(clock_system()) / NS_PER_MS), "sync_us",
                      (json_int_t)((sync_ns + NS_PER_US - 1) / NS_PER_US), "cpu_percent",
                      (json_int_t)vitals->cpu_percent, "memory_used_bytes",
                      (json_int_t)vitals->memory_used_bytes, "memory_stall_percent",

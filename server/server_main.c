@@ -177,7 +177,7 @@ static void settings_default(struct server_settings *settings)
         .mailbox_bytes = node.mailbox_bytes_max,
         .log_cache_bytes = node.cache_bytes_max,
         .segment_bytes = node.segment_bytes,
-        .disk_reserve_bytes = 2ull * 1024 * 1024 * 1024,
+        .disk_reserve_bytes = SERVER_DISK_RESERVE_DEFAULT,
         .stop_grace_ns = 2 * NS_PER_S,
         .cpu_priority = 10,
     };

@@ -151,6 +151,8 @@ enum server_exit server_main_cannot_open(const struct server *server, int error,
 /* "error: <text>" to standard error, for what ends the program before or instead of "ready". */
 void server_main_complain(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
+#define SERVER_DISK_RESERVE_DEFAULT ((uint64_t)2 << 30)
+
 /* A node repeats this signal while its replicas should not lead. A process that is not ready for it
  * ignores it, and it needs neither the network nor the disk. */
 #define SERVER_YIELD_SIGNAL SIGURG

@@ -37,6 +37,7 @@ struct node_vitals {
     bool is_unreachable;
     uint64_t disk_reserve_bytes;
     uint64_t sync_us;
+    bool sync_fails;
     int64_t clock_offset_ms; /* ahead of the cluster's median */
     uint64_t memory_stall_percent;
     uint64_t certificate_expires_ms; /* 0: it has no certificate */
@@ -47,7 +48,8 @@ struct node_fitness {
     uint64_t node_id;
     uint32_t signals;        /* bits; those that the last round saw */
     uint64_t since_ms;       /* when `signals` last became zero or nonzero */
-    uint64_t unfit_ms;       /* when the verdict last became unfit, or this leader first saw it */
+    uint64_t worse_ms;       /* for how long it has had a signal that most nodes lack */
+    uint64_t worse_total_ms; /* the same, summed since it was last fit */
     uint64_t recovered_ms;   /* when it last became fit; 0: never */
     uint32_t former_signals; /* of that verdict */
     uint32_t relapse_count;  /* since the node's last restart or silence */

@@ -380,13 +380,13 @@ static void shift(uint64_t *time_ms, int64_t step_ms)
 
 void plan_shift_times(struct topology *topology, struct plan *plan, int64_t step_ms)
 {
+    shift(&plan->round_ms, step_ms);
     shift(&plan->mass_failure_ms, step_ms);
     for (size_t i = 0; i < plan->failures.count; i++) {
         shift(&plan->failures.items[i].time_ms, step_ms);
     }
     for (size_t i = 0; i < plan->fitness.count; i++) {
         shift(&plan->fitness.items[i].since_ms, step_ms);
-        shift(&plan->fitness.items[i].unfit_ms, step_ms);
         shift(&plan->fitness.items[i].recovered_ms, step_ms);
     }
     for (size_t i = 0; i < topology->jobs.count; i++) {

@@ -27,9 +27,8 @@
  *   7. Replicas and leaders move only if that lowers the sum of count * count / weight over the
  *      nodes, so balancing ends.
  *   8. A node is unfit once a signal of fitness.h has lasted, and until all have been absent for a
- *      while. It receives nothing that a fit node could take. While a signal is present, it gives its
- *      leaders to fit nodes, and after repair_after_ms its replicas. Nothing moves for this reason
- *      while most nodes have a signal. */
+ *      while. It receives nothing that a fit node could take. While it has a signal that most nodes
+ *      lack, it gives its leaders to better nodes, and after repair_after_ms its replicas. */
 #ifndef PLACEMENT_PLAN_H
 #define PLACEMENT_PLAN_H
 
@@ -121,8 +120,9 @@ struct plan {
     ARRAY(struct plan_failure) failures; /* nodes on which a job has failed recently */
     ARRAY(struct node_fitness) fitness;  /* by ascending node_id */
     /* Results of the last round: */
-    bool most_are_unfit;
-    bool changed; /* the topology */
+    uint64_t round_ms;
+    uint32_t common_signals; /* that most nodes have */
+    bool changed;            /* the topology */
     ARRAY(struct action) actions;
     char waiting[TEXT_BYTES_MAX]; /* why necessary work cannot start; "": there is none */
 };

@@ -28,9 +28,8 @@ static void align_memory(struct round *round)
             ARRAY_REMOVE(&plan->fitness, i);
         }
         if (i == plan->fitness.count || plan->fitness.items[i].node_id != id) {
-            ARRAY_INSERT(
-                &plan->fitness, i,
-                (struct node_fitness){.node_id = id, .since_ms = now_ms, .unfit_ms = now_ms});
+            ARRAY_INSERT(&plan->fitness, i,
+                         (struct node_fitness){.node_id = id, .since_ms = now_ms});
         }
     }
     plan->fitness.count = round->topology->nodes.count;
@@ -64,7 +63,8 @@ static uint32_t signals_of_machine(const struct round *round, const struct node_
     margin_ms = margin_ms < FITNESS_CERTIFICATE_MS ? margin_ms : FITNESS_CERTIFICATE_MS;
     return bit_if(vitals->is_unreachable, FITNESS_UNREACHABLE) |
            bit_if(view->disk_full, FITNESS_DISK_SPACE) |
-           bit_if(syncs_slowly(round, vitals->sync_us), FITNESS_SYNC_LATENCY) |
+           bit_if(vitals->sync_fails || syncs_slowly(round, vitals->sync_us),
+                  FITNESS_SYNC_LATENCY) |
            bit_if(llabs(vitals->clock_offset_ms) >= FITNESS_CLOCK_MS, FITNESS_CLOCK_OFFSET) |
            bit_if(vitals->memory_stall_percent >= FITNESS_MEMORY_STALL_PERCENT,
                   FITNESS_MEMORY_PRESSURE) |
@@ -119,7 +119,7 @@ static uint32_t next_verdict(const struct round *round, struct node_fitness *fit
     } else if (fitness->relapse_count < FITNESS_DOUBLINGS_MAX) {
         fitness->relapse_count++;
     }
-    fitness->unfit_ms = round->view->now_ms;
+    fitness->worse_total_ms = 0;
     return fitness->signals;
 }
 
@@ -139,32 +139,50 @@ static void judge(struct round *round, struct node_state *state, struct node_fit
     round->plan->changed |= verdict != node->unfit_signals;
     node->unfit_signals = verdict;
     state->is_fit = verdict == 0 && state->signals == 0;
-    state->loses_leaders = verdict != 0 && state->signals != 0;
+}
+
+static uint32_t find_common_signals(const struct round *round)
+{
+    uint32_t common = 0;
+    for (enum fitness_signal signal = 0; signal < FITNESS_SIGNAL_COUNT; signal++) {
+        int balance = 0;
+        for (size_t i = 0; i < round->topology->nodes.count; i++) {
+            balance +=
+                fitness_has(round->nodes[i].signals, signal) ? 1 : -(int)round->nodes[i].is_up;
+        }
+        common |= bit_if(balance > 0, signal);
+    }
+    return common;
+}
+
+static void decide_losses(const struct round *round, struct node_state *state,
+                          struct node_fitness *fitness)
+{
+    bool is_worse = (state->signals & ~round->plan->common_signals) != 0;
+    /* The time before the first such round does not count. */
+    uint64_t passed_ms =
+        fitness->worse_ms != 0 ? plan__elapsed_ms(round, round->plan->round_ms) : 1;
+    fitness->worse_ms = is_worse ? fitness->worse_ms + passed_ms : 0;
+    fitness->worse_total_ms += is_worse ? passed_ms : 0;
+    state->loses_leaders =
+        state->node->unfit_signals != 0 && fitness->worse_ms >= FITNESS_CONFIRM_MS;
+    state->loses_replicas = state->loses_leaders && !round->holds_repairs &&
+                            fitness->worse_total_ms >= round->topology->settings.repair_after_ms;
 }
 
 void plan__judge_fitness(struct round *round)
 {
-    size_t count = round->topology->nodes.count;
-    int balance = 0;
+    struct plan *plan = round->plan;
     align_memory(round);
     for (size_t i = 0; i < round->view->group_count; i++) {
         add_signals_of_group(round, &round->view->groups[i]);
     }
-    for (size_t i = 0; i < count; i++) {
-        struct node_state *state = &round->nodes[i];
-        judge(round, state, &round->plan->fitness.items[i]);
-        balance += !state->is_up ? 0 : state->signals == 0 ? 1 : -1;
+    for (size_t i = 0; i < plan->fitness.count; i++) {
+        judge(round, &round->nodes[i], &plan->fitness.items[i]);
     }
-    round->plan->most_are_unfit = balance < 0;
-    for (size_t i = 0; i < count; i++) {
-        struct node_state *state = &round->nodes[i];
-        struct node_fitness *fitness = &round->plan->fitness.items[i];
-        if (round->plan->most_are_unfit) {
-            state->loses_leaders = false;
-            fitness->unfit_ms = round->view->now_ms;
-        }
-        state->loses_replicas =
-            state->loses_leaders && !round->holds_repairs &&
-            plan__elapsed_ms(round, fitness->unfit_ms) >= round->topology->settings.repair_after_ms;
+    plan->common_signals = find_common_signals(round);
+    for (size_t i = 0; i < plan->fitness.count; i++) {
+        decide_losses(round, &round->nodes[i], &plan->fitness.items[i]);
     }
+    plan->round_ms = round->view->now_ms;
 }

@@ -435,7 +435,7 @@ static void advance_transfer(struct round *round, struct topology_job *job,
         cancel(round, job, JOB_CANCEL_TIMED_OUT);
     } else if (to == NULL || to->node->mode != TOPOLOGY_ACTIVE) {
         cancel(round, job, JOB_CANCEL_TARGET_GONE);
-    } else if (!to->is_fit && job->reason != JOB_NODE_DRAINED) {
+    } else if (!to->is_fit && job->reason == JOB_BALANCE) {
         cancel(round, job, JOB_CANCEL_TARGET_UNFIT);
     } else if (group->leader_id != 0 && group->leader_id != job->old_id) {
         cancel(round, job, JOB_CANCEL_LEADER_CHANGED);

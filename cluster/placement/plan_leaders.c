@@ -24,7 +24,7 @@ uint64_t plan__choose_leader(const struct round *round, const struct group_view 
         double cost = node == NULL || !node->accepts
                           ? 1e6
                           : plan__cost(node->leaders, node->weight) + (node->is_avoided ? 1e3 : 0) +
-                                (node->is_fit ? 0 : 1e4);
+                                (node->is_fit ? 0 : 1e4) + 2e4 * __builtin_popcount(node->signals);
         if (can_lead(group, member) && (best == 0 || cost < best_cost)) {
             best = member->id;
             best_cost = cost;
@@ -57,7 +57,8 @@ static void leave_node(struct round *round, const struct group_state *group)
     }
     uint64_t id = plan__choose_leader(round, group->view);
     const struct node_state *node = plan__node_of(round, group->view->id, id);
-    if (node != NULL && node->accepts && (is_drained || node->is_fit)) {
+    uint32_t tolerated = is_drained ? UINT32_MAX : leader->signals & round->plan->common_signals;
+    if (node != NULL && node->accepts && (node->signals & ~tolerated) == 0) {
         start_transfer(round, group->view, id, is_drained ? JOB_NODE_DRAINED : JOB_NODE_UNFIT);
     }
 }

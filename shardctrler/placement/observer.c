@@ -266,7 +266,7 @@ static void take_poll(struct watched_group *group, struct watched_replica *repli
     int error =
         call->error != 0 ? call->error : msg_status_response_decode(buf_view(&call->reply), status);
     replica->poll_id = 0;
-    replica->is_silent = call->error == ERR_UNAVAILABLE || call->error == ERR_TIMEOUT;
+    replica->poll_error = call->error;
     drop_status(replica);
     if (error == 0 && status->header.error == 0 && status->group_id == group->id &&
         status->replica_id == replica->id) {

@@ -13,7 +13,7 @@ struct watched_replica {
     struct rpc_channel *channel;
     uint64_t poll_id; /* of the poll in flight; 0: none */
     uint64_t polled_ns;
-    bool is_silent;                     /* the last poll got no answer at all */
+    int poll_error;                     /* of the last call */
     struct msg_status_response *status; /* NULL: the last poll failed */
     uint64_t status_ns;                 /* when it was requested */
     uint64_t failed_since_ns;           /* 0: it has not failed */

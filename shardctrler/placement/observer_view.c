@@ -149,10 +149,13 @@ static void view_member(const struct watched_group *group, const struct config_g
     }
     bool has_failed = leader != NULL && (out->is_member ? !out->is_active : !out->responds);
     bool is_alive = leader != NULL ? out->is_active : has_follower(group, replica->id);
+    /* The port of a new replica that has not started refuses connections at once. */
+    bool is_new = leader != NULL && !out->is_member;
+    bool is_blocked = (replica->poll_error == ERR_TIMEOUT && (is_alive || is_new)) ||
+                      (replica->poll_error == ERR_UNAVAILABLE && is_alive);
     bool lags = out->is_active && !out->is_learner && out->responds && !out->caught_up;
     out->failed_ms = track_ms(has_failed, &replica->failed_since_ns, now_ns);
-    out->unreachable_ms =
-        track_ms(is_alive && replica->is_silent, &replica->unreachable_since_ns, now_ns);
+    out->unreachable_ms = track_ms(is_blocked, &replica->unreachable_since_ns, now_ns);
     out->lagging_ms = track_ms(lags, &replica->lagging_since_ns, now_ns);
 }
 

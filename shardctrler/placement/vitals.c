@@ -34,6 +34,7 @@ void placement__take_vitals(struct heartbeat *last, const json_t *vitals)
         .is_unreachable = json_flag(vitals, "unreachable"),
         .disk_reserve_bytes = json_uint(vitals, "disk_reserve_bytes"),
         .sync_us = json_uint(vitals, "sync_us"),
+        .sync_fails = json_flag(vitals, "sync_fails"),
         .memory_stall_percent = json_uint(vitals, "memory_stall_percent"),
         .certificate_expires_ms = json_uint(vitals, "certificate_expires_at_ms"),
     };
@@ -90,7 +91,7 @@ void placement__compare_clocks(struct placement *placement)
 bool placement__must_yield(const struct placement *placement, const struct topology_node *node)
 {
     return fitness_has(plan_failing_signals(&placement->plan, node), FITNESS_UNREACHABLE) &&
-           !placement->plan.most_are_unfit;
+           !fitness_has(placement->plan.common_signals, FITNESS_UNREACHABLE);
 }
 
 /* ---- the report ---- */
@@ -112,8 +113,11 @@ static json_t *problem_json(enum fitness_signal signal, const struct node_view *
                        json_sprintf("its disk has only %" PRIu64 " MiB free; free some space",
                                     view->disk_free_bytes >> 20));
     case FITNESS_SYNC_LATENCY:
-        return problem("sync_latency", json_sprintf("a sync takes %" PRIu64 " ms; check its disk",
-                                                    vitals->sync_us / 1000));
+        return problem("sync_latency",
+                       vitals->sync_fails
+                           ? json_string("it cannot write to its disk; see the kernel's log")
+                           : json_sprintf("a sync takes %" PRIu64 " ms; check its disk",
+                                          vitals->sync_us / 1000));
     case FITNESS_REPLICATION_LAG:
         return problem(
             "replication_lag",

@@ -110,7 +110,7 @@ static void check_new_job(struct world *world, const struct topology_job *job)
     struct group *group = group_get(world, job->group_id);
     REQUIRE(world, job->reason != JOB_NODE_DEAD || world->mass_failure_ms != world->now_ms,
             "rule 4: job %" PRIu64 " starts during a mass failure", job->id);
-    if (job->reason == JOB_BALANCE || job->reason == JOB_NODE_UNFIT) {
+    if (job->reason == JOB_BALANCE || (job->reason == JOB_NODE_UNFIT && job->kind == JOB_REPLACE)) {
         uint64_t node_id = group_find(group, job->new_id)->machine->node.id;
         REQUIRE(world, topology_find_node(&world->topology, node_id)->unfit_signals == 0,
                 "rule 8: job %" PRIu64 " uses an unfit node", job->id);

@@ -382,6 +382,35 @@ static void test_clock_step_keeps_the_time_limit_of_a_job(void **state)
     assert_int_equal(scene.topology.history.items[0].cancel, JOB_CANCEL_NOT_STARTED);
 }
 
+static void test_different_defects_move_leaders_to_a_recovering_node(void **state)
+{
+    (void)state;
+    add_nodes("aaa");
+    add_group("123");
+    add_group("213");
+    scene.nodes[0].vitals.clock_offset_ms = 60000;
+    scene.nodes[1].vitals.sync_fails = true;
+    scene.topology.nodes.items[2].unfit_signals = 1;
+    assert_int_equal(plan_jobs(JOB_TRANSFER), 0);
+    scene.view.now_ms += FITNESS_CONFIRM_MS;
+    assert_int_equal(plan_jobs(JOB_TRANSFER), 2);
+    assert_string_equal(scene.topology.jobs.items[0].to, "n3:7400");
+    assert_string_equal(scene.topology.jobs.items[1].to, "n3:7400");
+}
+
+static void test_brief_signals_move_no_replica(void **state)
+{
+    (void)state;
+    add_nodes("aaaa");
+    add_group("123");
+    for (int second = 0; second < 2 * AFTER_MS / 1000; second++) {
+        scene.view.now_ms += 1000;
+        scene.nodes[2].vitals.sync_fails = second % 25 < 4;
+        assert_int_equal(plan_jobs(JOB_REPLACE), 0);
+    }
+    assert_int_not_equal(scene.topology.nodes.items[2].unfit_signals, 0);
+}
+
 #define CASE(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -391,6 +420,8 @@ int main(void)
         CASE(test_repair_prefers_free_space),
         CASE(test_repair_uses_an_unfit_node_only_as_a_last_resort),
         CASE(test_clock_step_keeps_the_time_limit_of_a_job),
+        CASE(test_different_defects_move_leaders_to_a_recovering_node),
+        CASE(test_brief_signals_move_no_replica),
         CASE(test_five_replicas_in_three_zones_use_a_fourth),
         CASE(test_repair_without_space_says_why),
         CASE(test_replication_factor_one_keeps_three_controllers),
