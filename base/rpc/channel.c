@@ -7,15 +7,20 @@
  *
  * A connection is the core's channel. When the process has new certificates, the channel's next
  * call makes a new one; who is under way holds the former one, which closes behind the last.
- * The same happens when the channel's route (routes.h) changes between TLS and plaintext. */
+ * The same happens when the channel's route (routes.h) changes between TLS and plaintext, and when
+ * the channel is disconnected and its entry in the hosts file (hosts_file.h) has changed. */
 #include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "base/rpc/handshakes.h"
+#include "base/rpc/hosts_file.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include <arpa/inet.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <string.h>
+
+#define DNS_SCHEME "dns:///"
 
 enum {
     /* One attempt; the core's name for it is the minimal reconnect backoff. */
@@ -48,25 +53,6 @@ void rpc__channel_unref(struct rpc_channel *channel)
     pthread_mutex_unlock(&rpc->lock);
 }
 
-bool rpc__channel_call_not_sent(const struct rpc_channel *channel, grpc_call *call,
-                                const char *text)
-{
-    /* What the core says when it found no connection for the call. It says nothing else that would
-     * prove it (a deadline that passes while it still connects does not tell), so only these words
-     * count. */
-    if (strncmp(text, "failed to connect to all addresses", 34) != 0 &&
-        strncmp(text, "errors resolving ", 17) != 0 &&
-        strncmp(text, "DNS resolution failed", 21) != 0) {
-        return false;
-    }
-    /* And nobody else said it: once a server has answered, its name stands in place of the
-     * channel's target. */
-    char *peer = grpc_call_get_peer(call);
-    bool unanswered = strcmp(peer, channel->target) == 0;
-    gpr_free(peer);
-    return unanswered;
-}
-
 /* Numeric addresses skip the resolver. The three slashes keep the target different from any peer's
  * name. */
 static bool target_of_address(const char *address, char *target, size_t size)
@@ -83,7 +69,7 @@ static bool target_of_address(const char *address, char *target, size_t size)
     } else if (inet_pton(AF_INET6, host, &binary) == 1) {
         written = snprintf(target, size, "ipv6:///%%5B%s%%5D:%s", host, port);
     } else {
-        written = snprintf(target, size, "dns:///%s:%s", host, port);
+        written = snprintf(target, size, DNS_SCHEME "%s:%s", host, port);
     }
     return written > 0 && (size_t)written < size;
 }
@@ -120,7 +106,64 @@ struct rpc__connection {
     _Atomic uint32_t refs;
     grpc_channel *channel;
     struct plan plan;
+    char *target;           /* the channel's, or its addresses from the hosts file */
+    uint64_t lookup_due_ns; /* under the channel's lock; 0: the address is numeric */
 };
+
+bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_call *call,
+                                const char *text)
+{
+    /* What the core says when it found no connection for the call. It says nothing else that would
+     * prove it (a deadline that passes while it still connects does not tell), so only these words
+     * count. */
+    if (strncmp(text, "failed to connect to all addresses", 34) != 0 &&
+        strncmp(text, "errors resolving ", 17) != 0 &&
+        strncmp(text, "DNS resolution failed", 21) != 0) {
+        return false;
+    }
+    /* And nobody else said it: once a server has answered, its name stands in place of the
+     * connection's target. */
+    char *peer = grpc_call_get_peer(call);
+    bool unanswered = strcmp(peer, connection->target) == 0;
+    gpr_free(peer);
+    return unanswered;
+}
+
+/* "NAME:PORT", or NULL for a numeric target. */
+static const char *name_of_target(const char *target)
+{
+    size_t size = strlen(DNS_SCHEME);
+    return strncmp(target, DNS_SCHEME, size) == 0 ? target + size : NULL;
+}
+
+/* gives */
+static char *resolve_target(const char *target)
+{
+    const char *name = name_of_target(target);
+    char *numeric = name != NULL ? rpc__hosts_file_target(_PATH_HOSTS, name) : NULL;
+    return numeric != NULL ? numeric : mem_strdup(target);
+}
+
+static uint64_t next_lookup_ns(void)
+{
+    return clock_now_ns(clock_system()) + RESOLVE_INTERVAL_MS * NS_PER_MS;
+}
+
+/* As with DNS, a working connection is kept. */
+static bool has_moved_locked(const struct rpc_channel *channel)
+{
+    struct rpc__connection *connection = channel->connection;
+    if (connection->lookup_due_ns == 0 ||
+        grpc_channel_check_connectivity_state(connection->channel, 0) == GRPC_CHANNEL_READY ||
+        clock_now_ns(clock_system()) < connection->lookup_due_ns) {
+        return false;
+    }
+    connection->lookup_due_ns = next_lookup_ns();
+    char *target = resolve_target(channel->target);
+    bool has_moved = strcmp(target, connection->target) != 0;
+    free(target);
+    return has_moved;
+}
 
 /* Makes later calls try the other protocol, if this connection has failed and that is allowed. */
 static void connection_report(const struct rpc__connection *connection)
@@ -137,6 +180,7 @@ void rpc__connection_unref(struct rpc__connection *connection)
     connection_report(connection);
     if (atomic_fetch_sub_explicit(&connection->refs, 1, memory_order_acq_rel) == 1) {
         rpc__handshake_destroy_channel(connection->channel);
+        free(connection->target);
         free(connection);
     }
 }
@@ -172,8 +216,8 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
         {GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1},
         {GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0},
     };
-    grpc_arg list[sizeof(settings) / sizeof(settings[0])];
-    grpc_channel_args arguments = {sizeof(list) / sizeof(list[0]), list};
+    grpc_arg list[sizeof(settings) / sizeof(settings[0]) + 1];
+    grpc_channel_args arguments = {sizeof(settings) / sizeof(settings[0]), list};
     memset(list, 0, sizeof(list));
     for (size_t i = 0; i < arguments.num_args; i++) {
         list[i].type = GRPC_ARG_INTEGER;
@@ -182,8 +226,19 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     }
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
+    connection->target = resolve_target(target);
+    const char *name = name_of_target(target);
+    if (name != NULL) {
+        /* The server's certificate must match the name, not the address from the hosts file. */
+        list[arguments.num_args++] =
+            (grpc_arg){.type = GRPC_ARG_STRING,
+                       .key = (char *)(uintptr_t)GRPC_ARG_DEFAULT_AUTHORITY,
+                       .value.string = (char *)(uintptr_t)name};
+        connection->lookup_due_ns = next_lookup_ns();
+    }
     rpc__handshake_prepare();
-    connection->channel = rpc__tls_channel_create(rpc, target, plan.plaintext, &arguments);
+    connection->channel =
+        rpc__tls_channel_create(rpc, connection->target, plan.plaintext, &arguments);
     rpc__handshake_track(rpc->tls != NULL ? connection->channel : NULL);
     connection->plan = plan;
     return connection;
@@ -197,7 +252,7 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     connection_report(channel->connection);
     struct plan plan = plan_of(channel);
     uint32_t generation = rpc__tls_generation(channel->rpc);
-    if (!plans_equal(&plan, &channel->connection->plan) ||
+    if (!plans_equal(&plan, &channel->connection->plan) || has_moved_locked(channel) ||
         (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate))) {
         former = channel->connection;
         channel->connection = connection_create(channel->rpc, channel->target, plan);

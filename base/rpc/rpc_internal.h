@@ -279,7 +279,7 @@ void rpc__channel_check_stream_locked(struct rpc_stream *stream);
 void rpc__channel_ref(struct rpc_channel *channel);
 void rpc__channel_unref(struct rpc_channel *channel);
 /* True when the call, which failed with `text`, surely never reached a connection. */
-bool rpc__channel_call_not_sent(const struct rpc_channel *channel, grpc_call *call,
+bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_call *call,
                                 const char *text);
 
 /* Cancels; the channel's lock is held and the request is linked. */

@@ -75,7 +75,7 @@ static void request_run(struct rpc__tag *tag, bool ok)
     if (result.error != 0) {
         /* Trailing metadata proves an answer even if gRPC has forgotten the call's peer. */
         result.not_sent = request->trailing.count == 0 &&
-                          rpc__channel_call_not_sent(request->channel, request->call, text);
+                          rpc__channel_call_not_sent(request->connection, request->call, text);
         metric_add(&rpc_client_call_error_count, 1);
     } else {
         result.owner = rpc__blob_of_buffer(request->reply);
