@@ -1,6 +1,7 @@
 /* shardctl node: the machines of a cluster of nodes, its jobs and its settings. Thread: main. */
 #include "cluster/control/issuer.h"
 #include "proto/methods.h"
+#include "shardctl/node/names.h"
 #include "shardctl/node/report.h"
 
 #include <string.h>
@@ -157,7 +158,9 @@ static int set_mode(const struct command *command)
                              "a node's name is its address; see 'shardctl node list'");
         }
     }
-    int code = change(command, json_pack("{s:o}", "nodes", names), &reply);
+    int code = node_names_resolve(command->ctl, names);
+    code = code != CTL_DONE ? code : change(command, json_pack("{s:O}", "nodes", names), &reply);
+    json_decref(names);
     const json_t *addresses = json_object_get(reply, "nodes");
     const char *result = "OK";
     if (code == CTL_DONE && command->waits && strcmp(command->action, "drain") == 0) {
@@ -334,7 +337,7 @@ static const char DETAILS[] =
     "  token          Create a join token for new nodes.\n"
     "  revoke-tokens  Invalidate all join tokens. Nodes that have joined are not affected.\n"
     "  adopt          Move the replicas of a cluster that is run by hand to the nodes.\n\n"
-    "NAME is a node's address, or only its host.";
+    "NAME is a node's address, its host, or a host name that resolves to its IP address.";
 
 int ctl_node(struct ctl *ctl, int argc, char **argv)
 {
