@@ -309,30 +309,91 @@ static const struct {
     {"token", ROLES_USER_TOKEN, 1},
 };
 
-static int change_user(struct ctl *ctl, struct roles_change *change, const struct user_flags *flags)
+static int check_role_exists(struct ctl *ctl, const char *name)
+{
+    if (strcmp(name, ROLES_ADMIN) == 0 || strcmp(name, ROLES_NODE) == 0) {
+        return CTL_DONE;
+    }
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    bool exists = false;
+    for (uint32_t i = 0; i < roles.role_count; i++) {
+        exists = exists || strcmp(roles.roles[i].name, name) == 0;
+    }
+    roles_deinit(&roles);
+    if (code == CTL_DONE && !exists) {
+        char why[RPC_ERROR_TEXT_BYTES_MAX];
+        (void)snprintf(why, sizeof(why),
+                       "there is no role '%.150s'; create it with 'shardctl role add'", name);
+        return ctl_fail_error(ctl, ERR_NOT_FOUND, false, why);
+    }
+    return code;
+}
+
+static struct roles_change user_change(enum roles_change_kind kind, const char *user)
+{
+    struct roles_change change = {.kind = kind};
+    (void)snprintf(change.user, sizeof(change.user), "%s", user);
+    return change;
+}
+
+static int set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns)
+{
+    /* A kind of its own, because older controllers would ignore the TTL. */
+    struct roles_change change =
+        user_change(ttl_ns != 0 ? ROLES_USER_TOKEN_TTL : ROLES_USER_TOKEN, user);
+    change.token = hash;
+    change.ttl_ms = ttl_ns / NS_PER_MS;
+    return ctl_change_roles(ctl, &change);
+}
+
+/* This takes up to three changes. If a later one fails, it deletes the user, so that the command can
+ * be repeated. `hash` is empty without a token. */
+static int add_user(struct ctl *ctl, const char *user, struct bytes hash,
+                    const struct user_flags *flags)
+{
+    struct roles_change change = user_change(ROLES_USER_ADD, user);
+    change.token = flags->ttl_ns == 0 ? hash : BYTES_EMPTY;
+    int code = flags->role != NULL ? check_role_exists(ctl, flags->role) : CTL_DONE;
+    code = code == CTL_DONE ? ctl_change_roles(ctl, &change) : code;
+    if (code != CTL_DONE) {
+        return code;
+    }
+    code = flags->ttl_ns != 0 ? set_token(ctl, user, hash, flags->ttl_ns) : CTL_DONE;
+    if (code == CTL_DONE && flags->role != NULL) {
+        change = user_change(ROLES_USER_GRANT, user);
+        (void)snprintf(change.role, sizeof(change.role), "%s", flags->role);
+        code = ctl_change_roles(ctl, &change);
+    }
+    if (code != CTL_DONE) {
+        change = user_change(ROLES_USER_DELETE, user);
+        ctl->quiet = true;
+        if (ctl_change_roles(ctl, &change) != CTL_DONE) {
+            fprintf(stderr,
+                    "warning: the user may exist without its role or token; run 'shardctl user "
+                    "delete %s' before you try again\n",
+                    user);
+        }
+        ctl->quiet = false;
+    }
+    return code;
+}
+
+static int change_user(struct ctl *ctl, const struct roles_change *change,
+                       const struct user_flags *flags)
 {
     char token[TOKEN_TEXT_BYTES_MAX];
     uint8_t stored[ROLES_TOKEN_BYTES];
-    bool with_token = change->kind == ROLES_USER_TOKEN || flags->token;
-    int code = CTL_DONE;
-    if (flags->ttl_ns != 0) {
-        /* A kind of its own, because older controllers would ignore the TTL. */
-        code = change->kind == ROLES_USER_ADD ? ctl_change_roles(ctl, change) : CTL_DONE;
-        change->kind = ROLES_USER_TOKEN_TTL;
-        change->ttl_ms = flags->ttl_ns / NS_PER_MS;
-    }
-    if (with_token) {
+    struct bytes hash = BYTES_EMPTY;
+    if (change->kind == ROLES_USER_TOKEN || flags->token) {
         token_make(change->user, token, stored);
-        change->token = bytes_of(stored, sizeof(stored));
+        hash = bytes_of(stored, sizeof(stored));
     }
-    code = code == CTL_DONE ? ctl_change_roles(ctl, change) : code;
-    if (code == CTL_DONE && flags->role != NULL) {
-        struct roles_change grant = {.kind = ROLES_USER_GRANT};
-        (void)snprintf(grant.user, sizeof(grant.user), "%s", change->user);
-        (void)snprintf(grant.role, sizeof(grant.role), "%s", flags->role);
-        code = ctl_change_roles(ctl, &grant);
-    }
-    code = code == CTL_DONE ? say_done(ctl, with_token ? token : NULL) : code;
+    int code = change->kind == ROLES_USER_ADD ? add_user(ctl, change->user, hash, flags)
+               : hash.size > 0                ? set_token(ctl, change->user, hash, flags->ttl_ns)
+                                              : ctl_change_roles(ctl, change);
+    code = code == CTL_DONE ? say_done(ctl, hash.size > 0 ? token : NULL) : code;
     explicit_bzero(token, sizeof(token));
     return code;
 }
