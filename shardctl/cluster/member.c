@@ -2,6 +2,7 @@
 #include "shardctl/view.h"
 
 #include "base/rng.h"
+#include "base/threads/thread.h"
 #include "proto/methods.h"
 #include <stdlib.h>
 #include <string.h>
@@ -264,9 +265,13 @@ static void explain_membership(const struct msg_status_response *leader, const v
         (void)snprintf(why, why_size, "replica %llu is already a member, at %s; use a new ID", id,
                        member->address);
     } else if (member != NULL && member->learner && change->kind == MSG_MEMBER_PROMOTE) {
-        (void)snprintf(
-            why, why_size,
-            "replica %llu has not caught up yet; repeat this command until it is a voter", id);
+        (void)snprintf(why, why_size,
+                       "replica %llu has not caught up yet; repeat this command until it is a "
+                       "voter%s",
+                       id,
+                       member->match > 0 ? ""
+                                         : ". It is a learner without data so far: check that it "
+                                           "runs, and read its log");
     } else if (member != NULL && change->kind == MSG_MEMBER_ADD_VOTER) {
         (void)snprintf(why, why_size, "replica %llu is already a learner; promote it", id);
     } else if (member != NULL && change->kind == MSG_MEMBER_REMOVE &&
@@ -471,6 +476,58 @@ static int set_addresses(struct ctl *ctl, char **words, int count, bool force)
     return code;
 }
 
+/* Whether the active voters would be a majority without the new one. Also true if the request adds no
+ * member, unless it repeats an earlier command that left a learner. */
+static bool can_add_directly(const struct msg_status_response *leader, const void *wanted)
+{
+    const struct msg_change_member_request *change = wanted;
+    const struct msg_member *known = find_member(leader, change->id);
+    if (known != NULL) {
+        return !known->learner || strcmp(known->address, change->address) != 0;
+    }
+    uint32_t voters = 1;
+    uint32_t active = 0;
+    for (uint32_t i = 0; i < leader->member_count; i++) {
+        const struct msg_member *member = &leader->members[i];
+        voters += !member->learner;
+        active += !member->learner && (member->active || member->id == leader->leader_id);
+    }
+    return active > voters / 2;
+}
+
+/* If the new quorum depends on the new replica and that cannot join, the group loses its leader, and
+ * cannot even remove the replica. So this adds it as a learner, and turns `change` into a promotion,
+ * which the leader accepts only once the replica has caught up. */
+static int prepare_voter(struct ctl *ctl, uint64_t group_id,
+                         struct msg_change_member_request *change)
+{
+    const uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    struct wish wish = {
+        .wanted = change, .reached = can_add_directly, .explain = explain_membership};
+    char why[RPC_ERROR_TEXT_BYTES_MAX] = "";
+    enum wish_state state;
+    while ((state = look_at_wish(ctl, group_id, &wish, NULL, why, sizeof(why))) == WISH_NO_LEADER &&
+           clock_now_ns(ctl->clock) < deadline_ns) {
+        thread_sleep_ns(100 * NS_PER_MS);
+    }
+    if (state == WISH_REACHED) {
+        return CTL_DONE;
+    }
+    struct buf request = {0};
+    int error = 0;
+    change->kind = MSG_MEMBER_ADD_LEARNER;
+    msg_change_member_request_encode(change, &request);
+    int code = ctl_call_group(ctl, group_id, NULL, METHOD_ADMIN_CHANGE_MEMBER, &request, &error,
+                              why, sizeof(why));
+    if (code == CTL_DONE && error == ERR_MEMBERSHIP_BAD) {
+        wish.reached = membership_reached;
+        error = check_refusal(ctl, group_id, &wish, NULL, why, sizeof(why));
+    }
+    change->kind = MSG_MEMBER_PROMOTE;
+    change->address[0] = '\0';
+    return code == CTL_DONE && error != 0 ? ctl_fail_error(ctl, error, false, why) : code;
+}
+
 static int change_member(struct ctl *ctl, char **words, int count, bool voter)
 {
     struct msg_change_member_request change = {0};
@@ -508,6 +565,7 @@ static int change_member(struct ctl *ctl, char **words, int count, bool voter)
     if (code == CTL_DONE && add) {
         uint64_t foundation = 0;
         code = check_address(ctl, group_id, &change, NULL, &foundation);
+        code = code == CTL_DONE && voter ? prepare_voter(ctl, group_id, &change) : code;
     }
     if (code == CTL_DONE) {
         struct buf request = {0};
@@ -527,7 +585,8 @@ int ctl_member(struct ctl *ctl, int argc, char **argv)
     bool force = false;
     const struct flag rows[] = {
         {"voter", FLAG_BOOL, &voter, 0, 0, false, NULL, NULL,
-         "With add: add a voter instead of a learner that you promote later."},
+         "With add: add a voter instead of a learner that you promote later. If the quorum would "
+         "depend on the new replica, it stays a learner unless it catches up within --timeout."},
         {"force", FLAG_BOOL, &force, 0, 0, false, NULL, NULL,
          "With set-address: accept an address at which no server responds yet."},
     };

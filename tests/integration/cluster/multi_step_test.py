@@ -1,0 +1,87 @@
+"""Commands that make several changes must fail safely. Usage: multi_step_test.py BIN_DIR [unittest arguments]"""
+from __future__ import annotations
+
+import json
+import sys
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import grpc
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+from checks import run_tests
+from cluster import Cluster, free_ports
+from key_value_api import OPTIONS
+
+BIN = sys.argv[1]
+
+
+class Proxy(grpc.GenericRpcHandler):
+    """Forwards unary calls, and runs a function before each."""
+
+    def __init__(self, channel, before):
+        self.channel, self.before = channel, before
+
+    def service(self, details):
+        def forward(request, _):
+            self.before(details.method)
+            return self.channel.unary_unary(details.method)(request, timeout=30)
+        return grpc.unary_unary_rpc_method_handler(forward)
+
+
+class MultiStep(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(BIN, groups=False))
+
+    def ctl(self, command, code=0):
+        done = self.cluster.ctl("--timeout=20s", *command.split())
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stderr if code else done.stdout
+
+    def test_UserAdd(self):
+        for flags in ("", "--token", "--token --ttl=1h"):
+            self.assertIn("no role 'orders'", self.ctl(f"user add shop --role=orders {flags}", 4))
+            self.assertEqual(self.ctl("user list"), "")
+
+        def delete_role(method):
+            if method.endswith("/ChangeRoles"):
+                self.cluster.ctl("role", "delete", "orders")
+        self.ctl("role add orders")
+        channel = self.enterContext(grpc.insecure_channel(self.cluster.controllers, OPTIONS))
+        proxy = grpc.server(ThreadPoolExecutor(2), [Proxy(channel, delete_role)])
+        port = proxy.add_insecure_port("127.0.0.1:0")
+        proxy.start()
+        self.addCleanup(proxy.stop, 0)
+        self.ctl(f"--controllers=127.0.0.1:{port} user add shop --role=orders --token", 4)
+        self.assertEqual(self.ctl("user list"), "")
+
+        self.ctl("role add orders")
+        self.ctl("user add shop --role=orders --token --ttl=1h")
+        self.ctl("user add shop --role=admin", 1)
+        self.assertRegex(self.ctl("user list"), r"^shop +orders \(has a token\) \(expires")
+
+    def test_AddVoter(self):
+        def learners(group):
+            return [member["learner"] for member in json.loads(self.ctl(f"member list {group} --json"))]
+        first, second, third = self.cluster.replicas
+        absent = f"127.0.0.1:{free_ports(1)[0]}"
+        self.cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={first}")
+        self.ctl(f"join 1={first} --force --wait")
+        for group, address in (("1", second), ("controllers", absent)):
+            self.assertIn("learner", self.ctl(f"member add {group} 2={address} --voter --timeout=3s", 1))
+            self.assertEqual(learners(group), [False, True])
+            self.ctl("put key value")
+
+        self.cluster.start("r2", "shardkv", "--group=1", "--id=2", f"--listen={second}")
+        self.ctl(f"member add 1 2={second} --voter")
+        self.assertIn("no change", self.ctl(f"member add 1 2={second} --voter"))
+        # Two of three voters are a quorum, so the third may start later.
+        self.ctl(f"member add 1 3={third} --voter")
+        self.assertEqual(learners(1), [False] * 3)
+        self.ctl(f"member add 1 4={absent} --voter --timeout=3s", 1)
+        self.ctl("put key value")
+
+
+if __name__ == "__main__":
+    run_tests(sys.argv[2:])
