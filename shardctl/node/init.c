@@ -19,6 +19,7 @@ struct init {
     struct ctl *ctl;
     const char *join;
     const char *token;
+    bool insecure;
     uint64_t replicas;
     uint64_t shards;
     uint64_t repair_after_ns;
@@ -80,6 +81,9 @@ static int prepare(struct init *init)
     json_decref(body);
     if (problem == NULL && list == NULL) {
         problem = "no nodes specified: use --join=HOST,... as on the nodes";
+    } else if (problem == NULL && init->insecure && (init->token != NULL || ctl->tls_ca != NULL)) {
+        problem = "use only one of --token, --tls-ca and --insecure, as on the nodes; note that "
+                  "SHARDKV_JOIN_TOKEN and SHARDKV_TLS_CA set the first two";
     } else if (problem == NULL && init->token != NULL &&
                join_token_derive(init->token, &init->key)) {
         problem = JOIN_TOKEN_ADVICE;
@@ -153,7 +157,7 @@ static int find_target(struct init *init, char out[ADDRESS_BYTES_MAX])
             return ctl_fail(
                 init->ctl, CTL_UNREACHABLE,
                 "node %s does not answer (%s); start it first, and use the same kind of "
-                "credentials as it does: --token, your own certificates, or none",
+                "credentials as it does: --token, your own certificates, or --insecure",
                 probe.address, probe.text);
         }
     }
@@ -265,6 +269,9 @@ static int run(struct init *init)
                                                                            : CTL_TIMEOUT_DEFAULT_NS;
     /* A node that has not enrolled yet would only delay the confirmation of the cluster. */
     init->ctl->asks_one_server = true;
+    /* An existing cluster keeps its name, and would refuse calls that carry another. */
+    const char *name = init->ctl->cluster;
+    init->ctl->cluster = NULL;
     code = code != CTL_DONE
                ? code
                : report_await(init->ctl, is_ready, init, init->wait_timeout_ns, &report);
@@ -272,6 +279,13 @@ static int run(struct init *init)
         code = ctl_fail(init->ctl, CTL_NOT_DONE,
                         "the cluster is already initialized, but authorization is off; to turn it "
                         "on, see 'shardctl auth --help'");
+    }
+    const char *actual = json_text(report, "cluster");
+    if (code == CTL_DONE && name != NULL && strcmp(name, actual) != 0) {
+        fprintf(stderr,
+                "warning: --cluster=%s has no effect, because a cluster cannot be renamed; clients "
+                "must use SHARDKV_CLUSTER=%s, or leave it unset\n",
+                name, actual);
     }
     if (code == CTL_DONE) {
         print_result(init, report);
@@ -296,6 +310,8 @@ int ctl_init(struct ctl *ctl, int argc, char **argv)
          "The nodes, as in their --join. Defaults to --controllers."},
         {"token", FLAG_STRING, &init.token, 0, 0, false, "SHARDKV_JOIN_TOKEN", "SECRET",
          "The join token that the nodes were started with."},
+        {"insecure", FLAG_BOOL, &init.insecure, 0, 0, false, NULL, NULL,
+         "For nodes with --insecure. Implied without --token and --tls-ca."},
         {"token-ttl", FLAG_DURATION, &init.token_ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS,
          false, NULL, "TIME", "How long that token stays valid."},
         {"replicas", FLAG_UINT, &init.replicas, 0, 0, false, NULL, "N",
