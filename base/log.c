@@ -11,6 +11,7 @@
 
 #include "base/clock.h"
 #include "base/log/log_format.h"
+#include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
 
 #include <errno.h>
@@ -234,6 +235,7 @@ void log_event(enum log_level level, const char *event, const char *format, ...)
     char time[64];
     time_text(time);
     const struct log_record record = {time, log_level_words[level], context, event, pairs, level};
+    log_ring_add_event(&record);
     if (log_format_now != LOG_TEXT && sink.call == NULL && write_record(&record)) {
         errno = errno_before;
         return;

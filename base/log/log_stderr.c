@@ -6,6 +6,7 @@
 
 #include "base/log/log_format.h"
 #include "base/log/log_queue.h"
+#include "base/log/log_ring.h"
 #include "base/threads/thread.h"
 
 #include <errno.h>
@@ -57,6 +58,7 @@ static size_t queue_lines(char *text, size_t size)
     size_t start = 0;
     for (size_t i = 0; i < size; i++) {
         if (text[i] == '\n') {
+            log_ring_add_stderr(bytes_of(text + start, i - start));
             (void)log_queue_add(queue, bytes_of(text + start, i + 1 - start));
             start = i + 1;
         }
@@ -137,6 +139,9 @@ int log_stderr_start(void)
         return 0;
     }
     fill_standard_descriptors();
+    if (log_ring_attach(LOG_RING_INHERITED_FD)) {
+        (void)close(LOG_RING_INHERITED_FD);
+    }
     int copy = fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
     if (copy < 0) {
         return ERR_BUSY;
