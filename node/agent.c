@@ -9,6 +9,7 @@
 #include "base/rpc/tls/file_watch.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
+#include "node/recent_logs.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
 
@@ -127,6 +128,7 @@ static bool prepare_process(struct agent *agent)
                     "cannot start logging; check the limits on threads and open files");
         return false;
     }
+    recent_logs_start();
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
     return true;

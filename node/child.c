@@ -1,7 +1,9 @@
 /* See child.h. */
 #include "node/child.h"
 
+#include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
+#include "node/recent_logs.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -90,7 +92,8 @@ static bool is_inherited(const char *variable)
 
 /* Runs between fork and exec, so it calls only async-signal-safe functions. SIGHUP stays blocked,
  * so that an early reload does not kill the server. */
-static void become_child(pid_t parent, int log_fd, char **arguments, char **environment)
+static void become_child(pid_t parent, int log_fd, int ring_fd, char **arguments,
+                         char **environment)
 {
     sigset_t blocked;
     (void)sigemptyset(&blocked);
@@ -101,14 +104,15 @@ static void become_child(pid_t parent, int log_fd, char **arguments, char **envi
     if (prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && getppid() == parent && null >= 0 &&
         dup2(log_fd, STDERR_FILENO) >= 0 && dup2(null, STDIN_FILENO) >= 0 &&
         dup2(null, STDOUT_FILENO) >= 0) {
-        closefrom(STDERR_FILENO + 1);
+        bool has_ring = ring_fd >= 0 && dup2(ring_fd, LOG_RING_INHERITED_FD) >= 0;
+        closefrom((has_ring ? LOG_RING_INHERITED_FD : STDERR_FILENO) + 1);
         (void)execve(arguments[0], arguments, environment);
     }
     _exit(EXIT_NOT_STARTED);
 }
 
-/* takes the words */
-static pid_t spawn(struct words *arguments)
+/* takes the words. `ring_fd` is for the recent log, or -1. */
+static pid_t spawn(struct words *arguments, int ring_fd)
 {
     static char supervised[] = "SHARDKV_SUPERVISED=1";
     ARRAY(char *) environment = {0};
@@ -124,7 +128,7 @@ static pid_t spawn(struct words *arguments)
     int log_fd = log_stderr_fd();
     pid_t pid = _Fork(); /* without the fork handlers of gRPC and the client library */
     if (pid == 0) {
-        become_child(parent, log_fd, arguments->list.items, environment.items);
+        become_child(parent, log_fd, ring_fd, arguments->list.items, environment.items);
     }
     int fork_errno = errno;
     for (size_t i = 0; i < arguments->list.count; i++) {
@@ -224,7 +228,7 @@ pid_t child_start(const struct child_common *common, const struct replica_spec *
     add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
     child_path(common, spec->name, ".conf", path);
     add(&words, "--config=%s", path);
-    return spawn(&words);
+    return spawn(&words, recent_logs_open(spec->name));
 }
 
 /* ---- settings ---- */
@@ -263,7 +267,7 @@ static bool program_accepts(const struct child_common *common, enum child_kind k
     add(&words, "--config=%s", path);
     add(&words, "--check");
     int status = 0;
-    pid_t pid = spawn(&words);
+    pid_t pid = spawn(&words, -1);
     return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
 }
 

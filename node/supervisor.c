@@ -7,6 +7,7 @@
 #include "base/threads/thread.h"
 #include "base/threads/worker.h"
 #include "node/child.h"
+#include "node/recent_logs.h"
 
 #include <errno.h>
 #include <fts.h>
@@ -220,6 +221,7 @@ static bool move_to_trash(struct supervisor *supervisor, const struct child *chi
     child_path(&supervisor->common, child->status.name, ".conf", from);
     (void)vfs->remove(vfs->context, from);
     (void)!worker_add(supervisor->deleter, empty_trash, supervisor); /* else one is queued */
+    recent_logs_retire(child->status.name);
     log_child(LOG_INFO, "node.replica_deleted", child, "");
     return true;
 }
