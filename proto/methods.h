@@ -121,6 +121,12 @@ enum method_for {
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)                                     \
     METHOD(NODE_INIT, init, "/shardkv.v1.Node/Init",                                               \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NONE)
+/* For support bundles: server/monitor/metrics_call.h, node/diagnostics.h. Not part of METHODS. */
+#define METHODS_SUPPORT(METHOD)                                                                    \
+    METHOD(ADMIN_METRICS, metrics, "/shardkv.v1.Admin/Metrics",                                    \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)                                      \
+    METHOD(NODE_DIAGNOSTICS, diagnostics, "/shardkv.v1.Node/Diagnostics",                          \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)
 /* shardctrler: watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
@@ -200,6 +206,7 @@ METHODS(METHOD_NAME)
 METHODS_STANDARD(METHOD_NAME)
 METHODS_API(METHOD_NAME)
 METHODS_NODE(METHOD_NAME)
+METHODS_SUPPORT(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \

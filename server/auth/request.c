@@ -19,7 +19,7 @@ static const struct request_method methods[] = {
 #define OPERATION_ROW(NAME, number, word, Method, access, arguments, level, others, help, more)    \
     {METHOD_KV_##NAME, METHOD_FOR_KEYS, OP_##NAME},
     OPERATIONS_ALL(OPERATION_ROW) METHODS(ROW) METHODS_STANDARD(ROW) METHODS_API(ROW)
-        METHODS_NODE(ROW)
+        METHODS_NODE(ROW) METHODS_SUPPORT(ROW)
 #undef OPERATION_ROW
 #undef ROW
 };
