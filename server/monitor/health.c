@@ -8,6 +8,7 @@
 
 #include <pthread.h>
 #include <stdlib.h>
+#include <string.h>
 
 struct watcher {
     struct watcher *next;
@@ -19,7 +20,8 @@ struct watcher {
 };
 
 struct health {
-    struct node *node;
+    health_serves_fn serves;
+    void *context;
     struct served_service services[SERVICES_MAX];
     size_t service_count;
     struct rpc_timer *look;
@@ -31,7 +33,7 @@ struct health {
 
 /* ---- what is so ---- */
 
-static bool replica_serves(struct node *node)
+static bool replica_serves(void *node)
 {
     struct node_status status;
     node_status(node, &status);
@@ -55,7 +57,7 @@ static bool find_service(const struct health *health, struct bytes name, bool *n
 /* With the mutex held. */
 static enum health_status status_of(const struct health *health, bool needs_leader)
 {
-    bool serves = !health->stopping && (!needs_leader || replica_serves(health->node));
+    bool serves = !health->stopping && (!needs_leader || health->serves(health->context));
     return serves ? HEALTH_SERVING : HEALTH_NOT_SERVING;
 }
 
@@ -176,16 +178,16 @@ static void watch_closed(void *context, struct rpc_stream *stream, int error, co
 
 /* ---- life ---- */
 
-int health_create(struct rpc *rpc, struct rpc_server *server, struct node *node,
-                  enum method_server kind, struct health **out)
+static int create(struct rpc *rpc, struct rpc_server *server, health_serves_fn serves,
+                  void *context, struct health **out)
 {
     const struct rpc_stream_events health_watch_events = {.opened = watch_opened,
                                                           .message = watch_message,
                                                           .closed = watch_closed,
                                                           .finished = watch_finished};
     struct health *health = mem_calloc(1, sizeof(*health));
-    health->node = node;
-    health->service_count = services_list(kind, health->services);
+    health->serves = serves;
+    health->context = context;
     pthread_mutex_init(&health->mutex, NULL);
     health->look = rpc_timer_create(rpc, look, health);
     int error = rpc_server_add_unary(server, METHOD_HEALTH_CHECK, handle_health_check, health);
@@ -197,6 +199,32 @@ int health_create(struct rpc *rpc, struct rpc_server *server, struct node *node,
         return error;
     }
     *out = health;
+    return 0;
+}
+
+int health_create(struct rpc *rpc, struct rpc_server *server, struct node *node,
+                  enum method_server kind, struct health **out)
+{
+    int error = create(rpc, server, replica_serves, node, out);
+    if (error == 0) {
+        (*out)->service_count = services_list(kind, (*out)->services);
+    }
+    return error;
+}
+
+int health_create_for_proxy(struct rpc *rpc, struct rpc_server *server, health_serves_fn serves,
+                            void *context, struct health **out)
+{
+    int error = create(rpc, server, serves, context, out);
+    if (error != 0) {
+        return error;
+    }
+    struct health *health = *out;
+    health->service_count = services_list(METHOD_BY_CONTROLLERS, health->services);
+    for (size_t i = 0; i < health->service_count; i++) {
+        struct served_service *service = &health->services[i];
+        service->needs_leader = memcmp(service->name.data, "grpc.", 5) != 0;
+    }
     return 0;
 }
 

@@ -20,6 +20,11 @@ struct health;
 /* Before the server starts. gives *out; the node must outlive it. */
 int health_create(struct rpc *rpc, struct rpc_server *server, struct node *node,
                   enum method_server kind, struct health **out) MUST_USE;
+/* The same for the port of `shardkv node`, where `serves` decides for all but gRPC's own services.
+ * It runs on RPC threads, and must not block. */
+typedef bool (*health_serves_fn)(void *context);
+int health_create_for_proxy(struct rpc *rpc, struct rpc_server *server, health_serves_fn serves,
+                            void *context, struct health **out) MUST_USE;
 /* The process was told to stop: tells everybody who watches. Any thread. */
 void health_stop(struct health *health);
 /* takes; after the server was shut down. NULL is fine. */

@@ -5,22 +5,26 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "server/monitor/health.h"
+#include "server/monitor/metrics_call.h"
 #include "server/monitor/node_metrics.h"
 #include "server/monitor/http/process_metrics.h"
 #include "server/monitor/reflection.h"
 
+#include <pthread.h>
 #include <stdlib.h>
 
 struct monitor {
     struct monitor_options options;
     struct health *health;
     struct exporter *exporter; /* NULL: nobody asked for metrics */
+    struct metrics_call metrics_call;
     double started_unix_s;
 };
 
 /* exporter_tell_fn */
 static void tell(void *context, struct buf *out)
 {
+    static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER; /* HTTP and gRPC both call this */
     const struct monitor *monitor = context;
     const struct server *server = monitor->options.server;
     const struct process_metrics process = {
@@ -29,6 +33,7 @@ static void tell(void *context, struct buf *out)
         .port = rpc_server_port(server->rpc_server),
         .started_unix_s = monitor->started_unix_s,
     };
+    pthread_mutex_lock(&mutex);
     process_metrics_text(&process, out);
     node_metrics_text(monitor->options.node, server->node.group_id, out);
     rpc_server_metrics(server->rpc_server, out);
@@ -36,6 +41,7 @@ static void tell(void *context, struct buf *out)
         monitor->options.tell(monitor->options.context, out);
     }
     metrics_text(out);
+    pthread_mutex_unlock(&mutex);
 }
 
 /* server.stopping */
@@ -55,6 +61,8 @@ static enum server_exit open_services(struct monitor *monitor)
     int error = health_create(server->rpc, server->rpc_server, options->node, options->kind,
                               &monitor->health);
     error = error != 0 ? error : reflection_add_methods(server->rpc_server, options->kind);
+    monitor->metrics_call = (struct metrics_call){.collect = tell, .context = monitor};
+    error = error != 0 ? error : metrics_call_open(&monitor->metrics_call, server->rpc_server);
     if (error != 0) {
         server_main_complain("cannot add the health service: %s", err_text(error));
         return SERVER_EXIT_FAILURE;
@@ -111,6 +119,7 @@ void monitor_close(struct monitor *monitor)
 {
     if (monitor != NULL) {
         exporter_close(monitor->exporter);
+        metrics_call_close(&monitor->metrics_call);
         health_destroy(monitor->health);
         monitor->options.server->stopping = NULL;
         free(monitor);
