@@ -3,16 +3,20 @@
  *   Controller.*   NOT_LEADER, with the addresses of the leader and of all controllers
  *   Admin.Status   the cluster's identity, with the role "node"
  *   KeyValue.*     forwarded, as by any server (server/api/api.h)
+ *   Node.*         enrollment.c and diagnostics.h
+ *   health         SERVING while it can forward
  *   reflection     as by a controller
  *
  * Handlers run on RPC threads. */
 #include "node/agent_internal.h"
 
 #include "base/threads/worker.h"
+#include "node/diagnostics.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "server/api/api.h"
+#include "server/monitor/health.h"
 #include "server/monitor/reflection.h"
 
 #define STOP_GRACE_NS (2 * NS_PER_S)
@@ -23,6 +27,9 @@ struct frontend {
     struct auth *auth;
     struct rpc_guard guard;
     struct api *api;
+    struct health *health;
+    struct diagnostics *diagnostics;
+    _Atomic bool has_config;
     struct worker *worker; /* stores the rules, which RPC threads must not wait for */
     bool is_watching;
     pthread_mutex_t mutex; /* guards the next two */
@@ -158,6 +165,17 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     free(response);
 }
 
+/* health_serves_fn. The groups serve without the controllers, so losing contact with those must not
+ * make a load balancer drop every node. */
+static bool can_forward(void *context)
+{
+    struct frontend *frontend = context;
+    pthread_mutex_lock(&frontend->agent->mutex);
+    bool is_refused = frontend->agent->is_refused;
+    pthread_mutex_unlock(&frontend->agent->mutex);
+    return frontend->has_config && !is_refused;
+}
+
 /* ---- authorization ---- */
 
 /* A redirect reveals only addresses, and the controllers authorize the call. So redirects work
@@ -198,6 +216,7 @@ static bool apply_news(void *context, bool stopping)
         auth_defer_denials(frontend->auth, 0);
         auth_save(frontend->auth);
         api_set_config(frontend->api, config);
+        frontend->has_config = config->group_count > 0;
     }
     buf_deinit(&roles);
     config_free(config);
@@ -260,6 +279,10 @@ static int add_methods(struct frontend *frontend)
     error = error != 0 ? error
                        : rpc_server_add_unary(server, METHOD_ADMIN_STATUS, handle_status, agent);
     error = error != 0 ? error : agent__add_join_methods(agent, server);
+    error = error != 0 ? error : diagnostics_create(agent, server, &frontend->diagnostics);
+    error = error != 0 ? error
+                       : health_create_for_proxy(agent->rpc, server, can_forward, frontend,
+                                                 &frontend->health);
     error = error != 0 ? error : reflection_add_methods(server, METHOD_BY_CONTROLLERS);
     return error != 0 ? error : api_add_methods(frontend->api, server);
 }
@@ -297,6 +320,9 @@ bool agent__open_frontend(struct agent *agent)
 void agent__stop_frontend(struct agent *agent)
 {
     struct frontend *frontend = agent->frontend;
+    if (frontend != NULL && frontend->health != NULL) {
+        health_stop(frontend->health);
+    }
     if (frontend != NULL && frontend->api != NULL) {
         api_stop(frontend->api, STOP_GRACE_NS);
         rpc_server_shutdown(frontend->server, STOP_GRACE_NS);
@@ -312,10 +338,12 @@ void agent__close_frontend(struct agent *agent)
     if (frontend->worker != NULL) {
         worker_destroy(frontend->worker);
     }
+    diagnostics_destroy(frontend->diagnostics);
     api_destroy(frontend->api);
     if (frontend->server != NULL) {
         rpc_server_destroy(frontend->server);
     }
+    health_destroy(frontend->health);
     auth_destroy(frontend->auth);
     buf_deinit(&frontend->roles);
     config_free(frontend->config);

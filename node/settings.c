@@ -87,6 +87,27 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
     memcpy(rows, flags, sizeof(flags));
 }
 
+json_t *agent_settings_json(const struct agent_settings *settings)
+{
+    struct agent_settings copy = *settings;
+    struct texts texts = {.token = settings->has_token ? "(redacted)" : NULL};
+    struct flag rows[FLAG_COUNT];
+    json_t *json = json_object();
+    json_t *join = json_array();
+    describe_flags(&copy, &texts, rows);
+    for (const struct flag *row = rows; row < rows + FLAG_COUNT; row++) {
+        json_t *value = row->kind == FLAG_STRING ? json_string(*(const char **)row->value)
+                        : row->kind == FLAG_BOOL ? json_boolean(*(bool *)row->value)
+                                                 : json_integer(*(int64_t *)row->value);
+        (void)json_object_set_new(json, row->name, value); /* omits an unset string */
+    }
+    for (uint32_t i = 0; i < settings->join_count; i++) {
+        (void)json_array_append_new(join, json_string(settings->join[i]));
+    }
+    (void)json_object_set_new(json, "join", join);
+    return json;
+}
+
 static int parse_join(struct agent_settings *s, const char *list, char *why)
 {
     for (const char *at = list; at != NULL; at = *at == ',' ? at + 1 : NULL) {

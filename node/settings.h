@@ -8,6 +8,8 @@
 #include "cluster/placement/topology.h"
 #include "server/server_main.h"
 
+#include <jansson.h>
+
 enum { AGENT_JOIN_MAX = 16 };
 
 struct agent_settings {
@@ -38,6 +40,9 @@ struct agent_settings {
  * `settings` holds the defaults, and its `config` must be deinitialized in any case. */
 bool agent_settings_parse(int argc, char **argv, struct agent_settings *settings,
                           enum server_exit *code) MUST_USE;
+
+/* gives the flags by name, without --token. Any thread. */
+json_t *agent_settings_json(const struct agent_settings *settings);
 
 /* The address of a new node: --listen, or this machine's entry in --join, or else the IP address
  * through which it reaches the others. False: the message is printed. */
