@@ -3,6 +3,7 @@
 #include "base/rpc/openssl_exit.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
+#include "shardctl/support/bundle.h"
 #include "shardctl/words.h"
 
 #include "base/assert.h"
@@ -43,6 +44,7 @@ static const struct ctl_command commands[] = {
     {"status", "show the cluster's health, nodes, groups and migrations", ctl_status},
     {"health", "check the health of the cluster or of one server", ctl_health},
     {"top", "show live cluster activity", ctl_top},
+    {"support-bundle", "collect status, settings, metrics and recent logs", ctl_support_bundle},
     {"member", "list and change a group's replicas and their addresses", ctl_member},
     {"transfer", "transfer a group's leadership to another replica", ctl_transfer},
     {"upgrade", "show or finalize an upgrade", ctl_upgrade},
@@ -100,7 +102,7 @@ static void print_command(const struct ctl_command *command, FILE *out)
             fprintf(out, "\n%s:\n", topics[i].title);
         }
     }
-    fprintf(out, "  %-10s %s\n", command->name, command->summary);
+    fprintf(out, "  %-14s %s\n", command->name, command->summary);
 }
 
 static void print_help(FILE *out)

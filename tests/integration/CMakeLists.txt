@@ -117,6 +117,10 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks M
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
+nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
+nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
+nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog)
+skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_test.py ${bin})
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
