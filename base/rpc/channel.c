@@ -12,7 +12,7 @@
 #include "base/flags/flags.h"
 #include "base/mutant.h"
 #include "base/rpc/handshakes.h"
-#include "base/rpc/hosts_file.h"
+#include "base/rpc/resolver/hosts_file.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include <arpa/inet.h>

@@ -1,7 +1,7 @@
 /* The syntax of the hosts file. */
 #include "support/base_test.h"
 
-#include "base/rpc/hosts_file.h"
+#include "base/rpc/resolver/hosts_file.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* See hosts_file.h. */
-#include "base/rpc/hosts_file.h"
+#include "base/rpc/resolver/hosts_file.h"
 
 #include "base/bytes.h"
 
