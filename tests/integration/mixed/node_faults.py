@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 import journal_faults
+import support_bundle
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -227,6 +228,7 @@ class NodeFaults:
             node, stored = self.node(machine), set(machine.stored())
             expect(node["mode"] == "drained", f"after a drain, {machine} is {node}")
             self.cluster.stop(machine)
+            support_bundle.check(self.cluster, machine)
             self.cluster.start(machine)
             self.settle()
             expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
