@@ -25,8 +25,8 @@ struct bundle {
     json_t *dirs;      /* a replica's address -> its directory in the archive */
     json_t *missing;
     size_t file_count;
-    bool has_report;
-    bool was_admitted; /* to a method for administrators */
+    bool has_full_list; /* of the machines, from the controllers */
+    bool was_admitted;  /* to a method for administrators */
     char denial[RPC_ERROR_TEXT_BYTES_MAX];
 };
 
@@ -85,18 +85,39 @@ static void name_file(const struct view_replica *replica, const char *extension,
                    replica->id, extension);
 }
 
-static void queue_replica(struct bundle *bundle, const char *dir, uint64_t group_id,
+/* `node` is "" for a replica that is run by hand. */
+static void queue_replica(struct bundle *bundle, const char *node, uint64_t group_id,
                           const json_t *item)
 {
     struct view_replica replica = {.group_id = group_id, .id = json_uint(item, "id")};
     char file[FETCH_FILE_BYTES_MAX];
     (void)snprintf(replica.address, sizeof(replica.address), "%s", json_text(item, "address"));
     if (json_object_get(bundle->dirs, replica.address) == NULL) {
+        const char *dir = node[0] != '\0' ? node : replica.address;
+        if (node[0] == '\0') {
+            note_missing(bundle, dir, "log and settings", "the replica is run by hand");
+        }
         (void)json_object_set_new(bundle->dirs, replica.address, json_string(dir));
         name_file(&replica, "prom", file);
         queue(bundle, replica.address, METHOD_ADMIN_METRICS, file);
         ARRAY_PUSH(&bundle->replicas, replica);
     }
+}
+
+/* A cluster without nodes has no report, but its config lists the replicas. */
+static void queue_config(struct bundle *bundle)
+{
+    struct view view = {0};
+    bundle->ctl->quiet = true;
+    bundle->has_full_list =
+        view_take(bundle->ctl, bundle->ctl->timeout_ns, VIEW_PLAIN, &view) == CTL_DONE;
+    bundle->ctl->quiet = false;
+    for (size_t i = 0; i < view.count; i++) {
+        json_t *item = view_replica_json(&view.replicas[i]);
+        queue_replica(bundle, "", view.replicas[i].group_id, item);
+        json_decref(item);
+    }
+    view_deinit(&view);
 }
 
 static void take_description(struct bundle *bundle, const struct fetch *fetch)
@@ -126,7 +147,7 @@ static void take_description(struct bundle *bundle, const struct fetch *fetch)
     /* The report is complete, whereas a node's list may include removed machines. */
     json_array_foreach(json_object_get(fetch->reply, "nodes"), i, item)
     {
-        queue_node(bundle, bundle->has_report ? NULL : json_string_value(item));
+        queue_node(bundle, bundle->has_full_list ? NULL : json_string_value(item));
     }
 }
 
@@ -143,12 +164,15 @@ static void collect_report(struct bundle *bundle)
     const json_t *item = NULL;
     const json_t *replica = NULL;
     int error = json_call(ctl->controller, &call);
+    if (error == ERR_UNSUPPORTED || error == ERR_NOT_FOUND) {
+        queue_config(bundle);
+    }
     if (error != 0) {
         note_missing(bundle, "controllers", "report.json",
                      call.text[0] != '\0' ? call.text : err_text(error));
         return;
     }
-    bundle->has_report = true;
+    bundle->has_full_list = true;
     json_array_foreach(json_object_get(call.reply, "nodes"), i, item)
     {
         queue_node(bundle, json_text(item, "name"));
@@ -157,12 +181,7 @@ static void collect_report(struct bundle *bundle)
     {
         json_array_foreach(json_object_get(item, "replicas"), k, replica)
         {
-            const char *dir = json_text(replica, "node");
-            if (dir[0] == '\0') {
-                dir = json_text(replica, "address");
-                note_missing(bundle, dir, "log and settings", "the replica is run by hand");
-            }
-            queue_replica(bundle, dir, json_uint(item, "id"), replica);
+            queue_replica(bundle, json_text(replica, "node"), json_uint(item, "id"), replica);
         }
     }
     add_json(bundle, "", "report.json", call.reply);
@@ -232,7 +251,7 @@ static int collect(struct bundle *bundle)
     struct ctl *ctl = bundle->ctl;
     collect_report(bundle);
     char *list = mem_strdup(ctl->controllers);
-    for (char *rest = list; rest != NULL && !bundle->has_report;) {
+    for (char *rest = list; rest != NULL && !bundle->has_full_list;) {
         queue_node(bundle, strsep(&rest, ", "));
     }
     free(list);

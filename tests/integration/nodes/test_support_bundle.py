@@ -15,6 +15,7 @@ import grpc
 from fixture import NodesTest, main
 
 # isort: split
+from cluster import Cluster
 from key_value_api import OPTIONS
 from nodes import wait_for
 
@@ -111,6 +112,12 @@ class SupportBundle(NodesTest):
             self.assertIn(f"{directory(first)}/0-1.json", files)
             self.assert_fails(cluster.run("support-bundle", f"--controllers={dead.address}", "--timeout=1s", cwd=cluster.work),
                               6, "nothing was collected")
+
+    def test_BundleWithoutNodes(self):
+        with self.cluster() as workstation, Cluster(str(workstation.bin)) as servers:
+            files, missing = self.collect(workstation, f"--controllers={servers.controllers}")
+            self.assertEqual(sum(name.endswith(".prom") for name in files), 4)
+            self.assertIn((servers.replicas[0], "log and settings"), missing)
 
     def test_BundleWithBlockedLog(self):
         reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
