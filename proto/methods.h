@@ -125,6 +125,12 @@ enum method_for {
 #define METHODS_NODE_GUARDED(METHOD)                                                               \
     METHOD(NODE_CALL_BACK, call_back, "/shardkv.v1.Node/CallBack",                                 \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_NODE)
+/* For support bundles: server/monitor/metrics_call.h, node/diagnostics.h. Not part of METHODS. */
+#define METHODS_SUPPORT(METHOD)                                                                    \
+    METHOD(ADMIN_METRICS, metrics, "/shardkv.v1.Admin/Metrics",                                    \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)                                      \
+    METHOD(NODE_DIAGNOSTICS, diagnostics, "/shardkv.v1.Node/Diagnostics",                          \
+           METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)
 /* shardctrler: watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
@@ -205,6 +211,7 @@ METHODS_STANDARD(METHOD_NAME)
 METHODS_API(METHOD_NAME)
 METHODS_NODE(METHOD_NAME)
 METHODS_NODE_GUARDED(METHOD_NAME)
+METHODS_SUPPORT(METHOD_NAME)
 #undef METHOD_NAME
 
 #define METHOD_NAME(NAME, number, word, Method, access, arguments, level, others, help, more)      \
