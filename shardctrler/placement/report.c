@@ -591,6 +591,8 @@ int placement__report(struct placement *placement, struct request *request)
                               json_boolean(report.tolerates_loss && report.health != UNAVAILABLE));
     (void)json_object_set_new(request->reply, "at_ms",
                               json_integer((json_int_t)placement->view.now_ms));
+    (void)json_object_set_new(request->reply, "certificates",
+                              placement__certificates_json(placement));
     free(report.totals);
     return 0;
 }

@@ -124,6 +124,7 @@ nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleO
     BundleWithoutNodes)
 skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_test.py ${bin})
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
+nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
 # ---- The status page

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import half_broken
 import health_promise
+import builtin_ca
 import journal_faults
 import support_bundle
 from bulk import Bulk
@@ -20,7 +21,7 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+         "repair-failover", "isolate", "drain", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -316,6 +317,9 @@ class NodeFaults:
 
     def journal_faults(self, rng: random.Random) -> None:
         journal_faults.run(self, rng)
+
+    def rotate_ca(self, rng: random.Random) -> None:
+        builtin_ca.rotate(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)
