@@ -12,6 +12,7 @@
 
 #include "base/threads/worker.h"
 #include "node/diagnostics.h"
+#include "node/reachability.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -173,7 +174,8 @@ static bool can_forward(void *context)
     pthread_mutex_lock(&frontend->agent->mutex);
     bool is_refused = frontend->agent->is_refused;
     pthread_mutex_unlock(&frontend->agent->mutex);
-    return frontend->has_config && !is_refused;
+    return frontend->has_config && !is_refused &&
+           !reachability_has_failed(frontend->agent->reachability);
 }
 
 /* ---- authorization ---- */
