@@ -149,6 +149,21 @@ static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
     return refused;
 }
 
+/* The block that is counted when it is answered no longer contains these. */
+static void count_refused(struct kv_service *service, struct bytes block,
+                          const struct refusals *refusals)
+{
+    struct block_reader reader;
+    struct op op;
+    int error = block_open(block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
+        if (refusals->refused[i].error != 0) {
+            op_metrics_add_refused(service->operations, op.kind, refusals->refused[i].error, 1);
+        }
+    }
+}
+
 struct refusals *service__refuse(struct kv_service *service, const struct rpc_caller *caller,
                                  struct bytes *block, struct blob **owner, uint32_t *rest)
 {
@@ -193,6 +208,9 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
     if (refused == 0) {
         free(refusals);
         return NULL;
+    }
+    if (service__begun_ns(service) != 0) {
+        count_refused(service, *block, refusals);
     }
     refusals->rest = count - refused;
     *rest = refusals->rest;

@@ -15,8 +15,10 @@
 static_assert(OPERATION_TIMES_COUNT == METRIC_TIMES_BOUNDS + 1, "the .proto has the same classes");
 
 struct op_metrics {
-    _Atomic uint64_t wanted_until_ns; /* 0: nobody wants them */
-    struct outcomes kinds[OP_KINDS_END];
+    _Atomic uint64_t wanted_until_ns;    /* 0: nobody wants them */
+    struct outcomes kinds[OP_KINDS_END]; /* whose `seconds` cover only answers */
+    struct metric_times unanswered[OP_KINDS_END];
+    _Atomic uint64_t failed;
     _Atomic uint64_t shards[SHARD_COUNT_MAX];
     struct hot_keys *hot_keys;
 };
@@ -70,6 +72,38 @@ static bool is_answer(int error)
 {
     return error == 0 || error == ERR_NOT_FOUND || error == ERR_VERSION_MISMATCH ||
            error == ERR_NOT_INTEGER || error == ERR_OVERFLOW;
+}
+
+/* Migrations and leader changes cause these, and the client repeats or has repeated the operation. */
+static bool is_redirect(int error)
+{
+    return error == ERR_NOT_LEADER || error == ERR_LEADER_LOST || error == ERR_SHUTDOWN ||
+           error == ERR_WRONG_GROUP || error == ERR_SHARD_MOVING || error == ERR_CONFIG_BEHIND ||
+           error == ERR_SEQUENCE_STALE;
+}
+
+void op_metrics_add_refused(struct op_metrics *metrics, enum op_kind kind, int error,
+                            uint64_t count)
+{
+    ASSERT(op_is_known(kind));
+    atomic_fetch_add_explicit(&metrics->kinds[kind].counts[err_to_wire(error)], count,
+                              memory_order_relaxed);
+    bool is_delayed = error == ERR_BUSY || error == ERR_SLOW_DOWN; /* by a lock or a throttle */
+    if (!is_redirect(error) && !is_delayed) {
+        atomic_fetch_add_explicit(&metrics->failed, count, memory_order_relaxed);
+    }
+}
+
+/* A refusal is fast, so it would lower the latency of the answers. */
+static void add_outcome(struct op_metrics *metrics, enum op_kind kind, int error, uint64_t ns,
+                        uint64_t count)
+{
+    if (is_answer(error)) {
+        outcomes_add(&metrics->kinds[kind], error, ns, count);
+    } else {
+        op_metrics_add_refused(metrics, kind, error, count);
+        metric_times_add(&metrics->unanswered[kind], ns, count);
+    }
 }
 
 static void add_to_shard(struct op_metrics *metrics, uint32_t shard, int error)
@@ -129,7 +163,7 @@ void op_metrics_add(struct op_metrics *metrics, enum op_kind kind, uint32_t shar
 {
     ASSERT(op_is_known(kind));
     add_to_shard(metrics, shard, error);
-    outcomes_add(&metrics->kinds[kind], error, ns, 1);
+    add_outcome(metrics, kind, error, ns, 1);
 }
 
 /* Operations that follow each other and ended alike are added together. */
@@ -147,7 +181,7 @@ struct run {
 static void run_end(struct run *run)
 {
     if (run->count > 0) {
-        outcomes_add(&run->metrics->kinds[run->kind], run->error, run->ns, run->count);
+        add_outcome(run->metrics, run->kind, run->error, run->ns, run->count);
     }
     run->count = 0;
 }
@@ -203,6 +237,9 @@ void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int er
     while (error != 0 && block_next(&operations, &op) == 0) { /* it may not have been checked */
         run_add(&run, &(struct answered_op){op.kind, op.shard, op.key, error});
     }
+    if (error == ERR_BUSY) { /* of a whole block: the server is overloaded */
+        atomic_fetch_add_explicit(&metrics->failed, run.came, memory_order_relaxed);
+    }
     tally_end(metrics, &run.tally);
     run_end(&run);
 }
@@ -213,17 +250,12 @@ uint64_t op_metrics_of_shard(const struct op_metrics *metrics, uint32_t shard)
     return atomic_load_explicit(&metrics->shards[shard], memory_order_relaxed);
 }
 
-static void sum_kind(const struct outcomes *outcomes, struct msg_operation_times *times,
-                     uint64_t *failed)
+static void sum_kind(const struct outcomes *outcomes, struct msg_operation_times *times)
 {
     times->total_ns += atomic_load_explicit(&outcomes->seconds.sum_ns, memory_order_relaxed);
     for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
         times->counts[i] +=
             atomic_load_explicit(&outcomes->seconds.counts[i], memory_order_relaxed);
-    }
-    for (unsigned i = 1; i < OUTCOMES_ERRORS_MAX; i++) {
-        uint64_t count = atomic_load_explicit(&outcomes->counts[i], memory_order_relaxed);
-        *failed += count > 0 && !is_answer(err_from_wire(i)) ? count : 0;
     }
 }
 
@@ -231,17 +263,32 @@ void op_metrics_sum(const struct op_metrics *metrics, struct msg_operation_count
 {
     out->reads = (struct msg_operation_times){0};
     out->writes = (struct msg_operation_times){0};
-    out->failed = 0;
+    out->failed = atomic_load_explicit(&metrics->failed, memory_order_relaxed);
     for (unsigned kind = 0; kind < OP_KINDS_END; kind++) {
         if (op_is_known((enum op_kind)kind)) {
             sum_kind(&metrics->kinds[kind],
-                     op_reads((enum op_kind)kind) ? &out->reads : &out->writes, &out->failed);
+                     op_reads((enum op_kind)kind) ? &out->reads : &out->writes);
         }
     }
 }
 
+static void write_latency(const struct op_metrics *metrics, enum op_kind kind, const char *label,
+                          struct buf *out)
+{
+    const struct metric_times *answered = &metrics->kinds[kind].seconds;
+    const struct metric_times *unanswered = &metrics->unanswered[kind];
+    struct metric_times all = {.sum_ns = answered->sum_ns + unanswered->sum_ns};
+    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
+        all.counts[i] = answered->counts[i] + unanswered->counts[i];
+    }
+    metrics_histogram(out, OPERATION_SECONDS, label, &all);
+}
+
 void op_metrics_text(const struct op_metrics *metrics, struct buf *out)
 {
+    metrics_one(out, "shardkv_operations_failed_total", METRIC_COUNTER,
+                "key operations that failed, without redirects, lock waits and throttling",
+                (double)metrics->failed);
     metrics_head(out, OPERATIONS_TOTAL, METRIC_COUNTER,
                  "key operations that this replica answered, including batched ones");
 #define LINES(NAME, number, word, Method, access, arguments, level, others, help, more)            \
@@ -249,11 +296,9 @@ void op_metrics_text(const struct op_metrics *metrics, struct buf *out)
     OPERATIONS(LINES)
     OPERATIONS_BATCH_ONLY(LINES)
 #undef LINES
-    metrics_head(out, OPERATION_SECONDS, METRIC_HISTOGRAM,
-                 "latency of key operations");
+    metrics_head(out, OPERATION_SECONDS, METRIC_HISTOGRAM, "latency of key operations");
 #define LINES(NAME, number, word, Method, access, arguments, level, others, help, more)            \
-    metrics_histogram(out, OPERATION_SECONDS, "operation=\"" #word "\"",                           \
-                      &metrics->kinds[OP_##NAME].seconds);
+    write_latency(metrics, OP_##NAME, "operation=\"" #word "\"", out);
     OPERATIONS(LINES)
     OPERATIONS_BATCH_ONLY(LINES)
 #undef LINES

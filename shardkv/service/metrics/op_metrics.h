@@ -26,6 +26,9 @@ void op_metrics_want(struct op_metrics *metrics, uint64_t until_ns);
 uint64_t op_metrics_begin(struct op_metrics *metrics, const struct clock *clock);
 void op_metrics_add(struct op_metrics *metrics, enum op_kind kind, uint32_t shard, int error,
                     uint64_t ns);
+/* Counts operations without recording a latency. */
+void op_metrics_add_refused(struct op_metrics *metrics, enum op_kind kind, int error,
+                            uint64_t count);
 /* The key of a lone operation, for the sample of hot ones. */
 void op_metrics_see_key(struct op_metrics *metrics, struct bytes key);
 /* A block that was answered: with `error`, or with `results`, which are empty when all of it ended
@@ -36,7 +39,7 @@ void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int er
 /* Operations that read or wrote the shard's rows, or found that there was nothing to do. */
 uint64_t op_metrics_of_shard(const struct op_metrics *metrics, uint32_t shard);
 struct hot_keys *op_metrics_hot_keys(struct op_metrics *metrics);
-/* All kinds together; `clock_ns` is left alone. */
+/* All kinds together, with the latency of successful operations only; `clock_ns` is left alone. */
 void op_metrics_sum(const struct op_metrics *metrics, struct msg_operation_counts *out);
 void op_metrics_text(const struct op_metrics *metrics, struct buf *out);
 

@@ -70,6 +70,10 @@ static void test_op_metrics_block_counts_each_operation(void **state)
     assert_told(metrics, TOTAL "\"put\",outcome=\"NOT_LEADER\"} 4\n");
     assert_int_equal(op_metrics_of_shard(metrics, 3), 6);
 
+    assert_told(metrics, "shardkv_operations_failed_total 0\n");
+    op_metrics_add_block(metrics, buf_view(&block), ERR_BUSY, BYTES_EMPTY, 1000);
+    assert_told(metrics, "shardkv_operations_failed_total 6\n");
+
     /* What is no block, or has fewer results, is counted as far as it goes. */
     op_metrics_add_block(metrics, bytes_of("\xff\xff", 2), ERR_PROTOCOL, BYTES_EMPTY, 1000);
     op_metrics_add_block(metrics, buf_view(&block), 0, bytes_of("\xff", 1), 1000);
@@ -131,12 +135,15 @@ static void test_op_metrics_sum_tells_reads_from_writes(void **state)
     op_metrics_add(metrics, OP_GET, 1, ERR_NOT_FOUND, 60 * NS_PER_US);
     op_metrics_add(metrics, OP_PUT, 1, 0, 20 * NS_PER_S);
     op_metrics_add(metrics, OP_DELETE, 1, ERR_SHARD_MOVING, 60 * NS_PER_US);
+    op_metrics_add(metrics, OP_PUT, 1, ERR_NOT_LEADER, 60 * NS_PER_US);
+    op_metrics_add(metrics, OP_PUT, 1, ERR_BUSY, 60 * NS_PER_US);
+    op_metrics_add(metrics, OP_PUT, 1, ERR_NO_SPACE, 60 * NS_PER_US); /* the only failure */
     op_metrics_sum(metrics, &counts);
     assert_int_equal(counts.clock_ns, 7);
     assert_int_equal(counts.reads.counts[0], 1);
     assert_int_equal(counts.reads.counts[1], 1);
     assert_int_equal(counts.reads.total_ns, 100 * NS_PER_US);
-    assert_int_equal(counts.writes.counts[1], 1);
+    assert_int_equal(counts.writes.counts[1], 0);
     assert_int_equal(counts.writes.counts[OPERATION_TIMES_COUNT - 1], 1);
     assert_int_equal(counts.failed, 1);
     op_metrics_destroy(metrics);
