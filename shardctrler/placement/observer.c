@@ -69,6 +69,7 @@ static void disconnect(struct watched_replica *replica)
     }
     replica->poll_id = 0;
     drop_status(replica);
+    traffic_meter_deinit(&replica->traffic);
 }
 
 /* The first address that an update gives for a replica applies. */
@@ -221,10 +222,8 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
         replica->status->applied < leader->status->commit) {
         return false;
     }
-    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
-        if (replica->traffic.reads[i] > 0) {
-            return false;
-        }
+    if (!traffic_meter_is_idle(&replica->traffic)) {
+        return false;
     }
     for (uint32_t i = 0; i < leader->status->member_count; i++) {
         if (leader->status->members[i].id == replica->id) {
@@ -431,7 +430,7 @@ void observer_destroy(struct observer *observer)
     take_results(observer);
     ARRAY_DEINIT(&observer->groups);
     ARRAY_DEINIT(&observer->views);
-    ARRAY_DEINIT(&observer->samples);
+    traffic_history_deinit(&observer->traffic);
     pthread_cond_destroy(&observer->idle);
     pthread_mutex_destroy(&observer->mutex);
     free(observer);

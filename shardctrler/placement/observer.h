@@ -8,6 +8,7 @@
 #include "cluster/placement/plan.h"
 #include "proto/messages/messages.h"
 #include "raft/core/types.h"
+#include "shardctrler/placement/traffic.h"
 
 struct observer;
 
@@ -16,16 +17,6 @@ struct observer_input {
     const struct config *config;
     const struct raft_membership *controllers;
     uint64_t now_ms; /* Unix time */
-};
-
-/* Operations of all groups, per second and latency bucket (OperationTimes of shardkv.proto). */
-struct traffic {
-    double reads[OPERATION_TIMES_COUNT];
-    double writes[OPERATION_TIMES_COUNT];
-};
-struct traffic_sample {
-    uint64_t at_ms;
-    struct traffic traffic;
 };
 
 struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id); /* gives */
@@ -52,7 +43,6 @@ uint64_t observer_keys(const struct observer *observer, uint64_t group_id);
 /* The address at which a replica is polled; "" if it is not. */
 const char *observer_address(const struct observer *observer, uint64_t group_id,
                              uint64_t replica_id);
-/* Oldest first. */
-const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count);
+const struct traffic_history *observer_traffic(const struct observer *observer);
 
 #endif

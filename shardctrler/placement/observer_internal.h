@@ -19,8 +19,7 @@ struct watched_replica {
     uint64_t failed_since_ns;           /* 0: it has not failed */
     uint64_t unreachable_since_ns;
     uint64_t lagging_since_ns;
-    struct msg_operation_counts counts; /* at the start of the next interval */
-    struct traffic traffic;             /* in the last one */
+    struct traffic_meter traffic;
 };
 
 struct watched_group {
@@ -64,7 +63,7 @@ struct observer {
     uint64_t last_call_id;
     ARRAY(struct watched_group) groups; /* by ascending id */
     ARRAY(struct group_view) views;     /* parallel to `groups` */
-    ARRAY(struct traffic_sample) samples;
+    struct traffic_history traffic;
     uint64_t sampled_ns;
 
     pthread_mutex_t mutex; /* guards the next two */

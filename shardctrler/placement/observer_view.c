@@ -6,40 +6,15 @@
 #define GOAL_NS         NS_PER_S
 #define STATUS_FRESH_NS (6 * NS_PER_S)
 #define SAMPLE_NS       (2 * NS_PER_S)
-#define RATE_SPAN_NS    (1500 * NS_PER_MS)
-enum { SAMPLES_MAX = 300 };
 
 /* ---- answers ---- */
-
-static void update_traffic(struct watched_replica *replica, const struct msg_operation_counts *now)
-{
-    const struct msg_operation_counts *before = &replica->counts;
-    bool continues = before->clock_ns != 0 && now->clock_ns > before->clock_ns;
-    if (continues && now->clock_ns - before->clock_ns < RATE_SPAN_NS) {
-        return;
-    }
-    double seconds = (double)(now->clock_ns - before->clock_ns) / (double)NS_PER_S;
-    replica->traffic = (struct traffic){0};
-    for (size_t i = 0; continues && i < OPERATION_TIMES_COUNT; i++) {
-        /* A restart resets the counts. */
-        if (now->reads.counts[i] > before->reads.counts[i]) {
-            replica->traffic.reads[i] =
-                (double)(now->reads.counts[i] - before->reads.counts[i]) / seconds;
-        }
-        if (now->writes.counts[i] > before->writes.counts[i]) {
-            replica->traffic.writes[i] =
-                (double)(now->writes.counts[i] - before->writes.counts[i]) / seconds;
-        }
-    }
-    replica->counts = *now;
-}
 
 void observer__take_status(struct watched_group *group, struct watched_replica *replica,
                            struct msg_status_response *status, const struct observation *call)
 {
     replica->status = status;
     replica->status_ns = call->sent_ns;
-    update_traffic(replica, &status->operations);
+    traffic_meter_update(&replica->traffic, status);
     if (call->has_sizes) {
         group->sizes.count = 0;
         for (uint32_t i = 0; i < status->shard_count; i++) {
@@ -245,28 +220,22 @@ void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_m
     if (now_ns - observer->sampled_ns < SAMPLE_NS - 10 * NS_PER_MS) {
         return;
     }
-    struct traffic_sample sample = {.at_ms = now_ms};
+    traffic_history_begin(&observer->traffic, now_ms);
     for (size_t i = 0; i < observer->groups.count; i++) {
         const struct watched_group *group = &observer->groups.items[i];
         for (size_t k = 0; k < group->replicas.count; k++) {
             const struct watched_replica *replica = &group->replicas.items[k];
-            for (size_t b = 0; replica->status != NULL && b < OPERATION_TIMES_COUNT; b++) {
-                sample.traffic.reads[b] += replica->traffic.reads[b];
-                sample.traffic.writes[b] += replica->traffic.writes[b];
+            if (replica->status != NULL) {
+                traffic_history_add(&observer->traffic, &replica->traffic);
             }
         }
     }
-    if (observer->samples.count == SAMPLES_MAX) {
-        ARRAY_REMOVE(&observer->samples, 0);
-    }
-    ARRAY_PUSH(&observer->samples, sample);
     observer->sampled_ns = now_ns;
 }
 
-const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count)
+const struct traffic_history *observer_traffic(const struct observer *observer)
 {
-    *count = observer->samples.count;
-    return observer->samples.items;
+    return &observer->traffic;
 }
 
 const struct msg_status_response *observer_status(const struct observer *observer,

@@ -1,8 +1,6 @@
 /* Controller.Report: docs/reference/cluster-report.md. */
 #include "shardctrler/placement/placement_internal.h"
 
-#include "base/metrics.h"
-
 #include <inttypes.h>
 #include <stdarg.h>
 
@@ -430,54 +428,6 @@ static json_t *migrations_json(const struct placement *placement)
     return array;
 }
 
-/* ---- traffic ---- */
-
-static double sum_of(const double buckets[OPERATION_TIMES_COUNT])
-{
-    double sum = 0;
-    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
-        sum += buckets[i];
-    }
-    return sum;
-}
-
-static json_t *quantile_ms(const double buckets[OPERATION_TIMES_COUNT], double quantile)
-{
-    double left = sum_of(buckets) * quantile;
-    double low_ns = 0;
-    if (left <= 0) {
-        return json_null();
-    }
-    for (size_t i = 0; i < METRIC_TIMES_BOUNDS; i++) {
-        double high_ns = (double)metric_times_bound_ns(i);
-        if (buckets[i] >= left) {
-            return json_real((low_ns + (high_ns - low_ns) * left / buckets[i]) / (double)NS_PER_MS);
-        }
-        left -= buckets[i];
-        low_ns = high_ns;
-    }
-    return json_real(low_ns / (double)NS_PER_MS);
-}
-
-static json_t *samples_json(const struct observer *observer)
-{
-    size_t count = 0;
-    const struct traffic_sample *samples = observer_samples(observer, &count);
-    json_t *array = json_array();
-    for (size_t i = 0; i < count; i++) {
-        const struct traffic *traffic = &samples[i].traffic;
-        (void)json_array_append_new(
-            array,
-            json_pack("{s:I, s:f, s:f, s:o, s:o, s:o, s:o}", "at_ms", (json_int_t)samples[i].at_ms,
-                      "reads_per_s", sum_of(traffic->reads), "writes_per_s",
-                      sum_of(traffic->writes), "read_p50_ms", quantile_ms(traffic->reads, 0.5),
-                      "read_p99_ms", quantile_ms(traffic->reads, 0.99), "write_p50_ms",
-                      quantile_ms(traffic->writes, 0.5), "write_p99_ms",
-                      quantile_ms(traffic->writes, 0.99)));
-    }
-    return array;
-}
-
 /* ---- the cluster ---- */
 
 static void judge_cluster(struct report *report)
@@ -577,15 +527,17 @@ int placement__report(struct placement *placement, struct request *request)
     judge_cluster(&report);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
-    request->reply = json_pack(
-        "{s:s, s:b, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
-        placement->options.cluster, "authorization", placement__authorizes(placement), "health",
-        health_names[report.health], "reasons", report.reasons[UNAVAILABLE], "notes",
-        report.reasons[HEALTHY], "settled", is_settled(&report), "settings",
-        settings_json(&topology->settings), "nodes", nodes_json(&report), "groups", groups, "jobs",
-        jobs_json(&report, topology->jobs.items, topology->jobs.count), "history",
-        jobs_json(&report, topology->history.items, topology->history.count), "migrations",
-        migrations_json(placement), "samples", samples_json(placement->observer));
+    request->reply =
+        json_pack("{s:s, s:b, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
+                  placement->options.cluster, "authorization", placement__authorizes(placement),
+                  "health", health_names[report.health], "reasons", report.reasons[UNAVAILABLE],
+                  "notes", report.reasons[HEALTHY], "settled", is_settled(&report), "settings",
+                  settings_json(&topology->settings), "nodes", nodes_json(&report), "groups",
+                  groups, "jobs", jobs_json(&report, topology->jobs.items, topology->jobs.count),
+                  "history", jobs_json(&report, topology->history.items, topology->history.count),
+                  "migrations", migrations_json(placement));
+    traffic_history_report(observer_traffic(placement->observer), placement->config,
+                           request->reply);
     (void)json_object_set_new(request->reply, "waiting", json_string(placement->plan.waiting));
     (void)json_object_set_new(request->reply, "tolerates_node_loss",
                               json_boolean(report.tolerates_loss && report.health != UNAVAILABLE));
