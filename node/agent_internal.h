@@ -58,7 +58,7 @@ struct agent {
     uint64_t certificate_due_ns; /* for the next look at its expiry */
     const char *warned_event;
     uint64_t warned_ns;
-    bool was_in_contact;
+    _Atomic bool was_in_contact; /* the metrics endpoint reads it */
 
     pthread_mutex_t mutex;                 /* guards the rest, which RPC handlers use */
     struct controller_client *controllers; /* set once, and read without the mutex by main */
