@@ -2,18 +2,28 @@
 // Content-Security-Policy makes the browser refuse strings as HTML. .ci/lint checks the JSDoc types.
 
 /**
+ * @typedef {{cpu_percent: number, memory_used_bytes: number, memory_stall_percent: number, sync_ms: number,
+ *   clock_offset_ms: number, certificate_expires_at_ms: number}} Vitals
  * @typedef {{name: string, zone: string, version: string, cores: number, memory_bytes: number, disk_free_bytes: number,
  *   state: string, mode: string, silent_ms: number, replicas: number, leaders: number, bytes: number, controller: boolean,
- *   stop_blocker: string}} Machine
- * @typedef {{id: number, address: string, node: string, role: string, up: boolean}} Replica
+ *   stop_blocker: string, fitness?: string, problems?: {signal: string, text: string}[], vitals?: Vitals | null}} Machine
+ * @typedef {{id: number, address: string, node: string, role: string, up: boolean, unfit?: boolean}} Replica
  * @typedef {{id: number, health: string, shards: number, keys: number, bytes: number, replicas?: Replica[]}} Group
  * @typedef {{id: number, group: number, kind: string, step: string, reason: string, reason_text: string, from: string,
- *   to: string, paused: boolean, progress: number, started_at_ms: number, step_at_ms: number}} Job
+ *   to: string, paused: boolean, progress: number, started_at_ms: number, step_at_ms: number, cancel_text?: string}} Job
  * @typedef {{id: number, shard: number, from: number, to: number, reason: string, paused: boolean, progress: number}} Migration
  * @typedef {{at_ms: number} & Record<string, number | null>} Sample
- * @typedef {{replicas: number, repair_after_ms: number, repair_bytes_per_s: number, paused: boolean}} Settings
+ * @typedef {{replicas: number, repair_after_ms: number, repair_bytes_per_s: number, paused: boolean,
+ *   certificate_ttl_ms?: number}} Settings
+ * @typedef {{shard: number, group: number, operations_per_s: number, share: number}} HotShard
+ * @typedef {{ca_expires_at_ms: number, rotation: string, issued?: {user: string, expires_at_ms: number}[]}} Certificates
+ * @typedef {{holder: string, atMs: number, leftMs: number, warnMs: number, remark?: string}} Expiry
+ * @typedef {{destination: string, every_ms: number, retention_ms: number, node: string, last_backup_at_ms: number,
+ *   restorable_at_ms: number, verified_at_ms: number, error: string}} Backups
  * @typedef {{health: string, cluster?: string, reasons?: string[], notes?: string[], settings?: Settings, nodes?: Machine[],
- *   groups?: Group[], jobs?: Job[], migrations?: Migration[], samples?: Sample[], history?: Job[]}} ClusterReport
+ *   groups?: Group[], jobs?: Job[], migrations?: Migration[], samples?: Sample[], history?: Job[], at_ms?: number,
+ *   tolerates_node_loss?: boolean, hot_shards?: HotShard[], certificates?: Certificates | null,
+ *   backups?: Backups | null}} ClusterReport
  * @typedef {{field: string, label: string, style: string}} Series
  * @typedef {Node | string} Content
  */
@@ -21,19 +31,27 @@
 const REFRESH_MS = 2000;
 const TIMEOUT_MS = 6000; // the node may wait two seconds for the controllers
 const SAMPLE_GAP_MS = 7000; // a longer pause between samples interrupts a chart's lines
+const CHART_SPAN_MS = 900000; // older samples date from before a jump of the clock
+const SAMPLES_MAX = 300;
+const RECENT_SAMPLES = 3;
+const DAY_MS = 86400000;
+// These match deploy/watch/alerts.yml.
+const CERTIFICATE_WARNING_MS = 14 * DAY_MS;
+const CA_WARNING_MS = 90 * DAY_MS;
+const RESTORABLE_WARNING_MS = 900000;
 const MISSING = '–';
 
 const HEALTH = new Map([
   ['healthy', { title: 'Healthy', tone: 'good', meaning: 'All shards are served, and no replica is missing.' }],
-  ['degraded', { title: 'Degraded', tone: 'warn', meaning: 'All shards are served, but a machine or replica is missing.' }],
+  ['degraded', { title: 'Degraded', tone: 'warn', meaning: 'A machine or replica is missing or unfit.' }],
   ['unavailable', { title: 'Unavailable', tone: 'bad', meaning: 'Some shards are not served, or the controllers have no leader.' }],
 ]);
-const STATE_TONES = new Map([['up', 'good'], ['silent', 'warn'], ['dead', 'bad']]);
 
 /** @type {Series[]} */
 const THROUGHPUT = [
   { field: 'reads_per_s', label: 'reads', style: 'read' },
   { field: 'writes_per_s', label: 'writes', style: 'write' },
+  { field: 'failed_per_s', label: 'failed', style: 'bad' },
 ];
 /** @type {Series[]} */
 const LATENCY = [
@@ -58,7 +76,7 @@ const count = (value) => (isNumber(value) ? exact.format(value) : MISSING);
 /** @param {unknown} value */
 const approximate = (value) => (isNumber(value) ? rounded.format(value) : MISSING);
 /** @param {number} ms */
-const date = (ms) => (ms > 0 ? calendar.format(ms) : MISSING);
+const date = (ms) => (new Date(ms).getTime() > 0 ? calendar.format(ms) : MISSING);
 /** @param {string | undefined} name */
 const words = (name) => name?.replaceAll('_', ' ') ?? MISSING;
 /** @param {number} id */
@@ -77,8 +95,18 @@ function duration(ms) {
   if (!isNumber(ms)) return MISSING;
   const seconds = Math.max(0, Math.round(ms / 1000));
   if (seconds < 120) return `${seconds} s`;
+  if (ms >= 2 * DAY_MS) return `${count(Math.round(ms / DAY_MS))} days`;
   return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
 }
+
+/** @param {number | undefined} ms */
+function clockOffset(ms) {
+  if (!isNumber(ms)) return MISSING;
+  return Math.abs(ms) < 1000 ? 'in sync' : `${duration(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`;
+}
+
+/** @type {(value: unknown, unit: string) => string} */
+const quantity = (value, unit) => (isNumber(value) ? approximate(value) + unit : MISSING);
 
 // ---- Elements
 
@@ -126,7 +154,7 @@ function update(parent, children) {
 /** @type {(text: string, tone?: string) => HTMLElement} */
 const badge = (text, tone = '') => element('span', `badge ${tone}`, text);
 
-/** @param {Job | Migration} work */
+/** @param {{progress: number, paused?: boolean}} work */
 function progress(work) {
   const bar = element('progress', '');
   bar.value = isNumber(work.progress) ? Math.min(1, Math.max(0, work.progress)) : 0;
@@ -179,10 +207,29 @@ function table(id, { empty, limit }, columns) {
   };
 }
 
+/** @param {Machine} node a controller of 0.3.0 reports no fitness */
+const isFit = (node) => node.state === 'up' && (node.fitness ?? 'fit') === 'fit';
+
+/** @param {Machine} node */
+function verdictBadges(node) {
+  if (node.state !== 'up') return [badge(`${node.state} for ${duration(node.silent_ms)}`, 'bad')];
+  if (node.problems?.length) {
+    return node.problems.map(({ signal, text }) => Object.assign(badge(`unfit: ${words(signal)}`, 'bad'), { title: text }));
+  }
+  return [badge(node.fitness ?? 'up', isFit(node) ? 'good' : 'warn')];
+}
+
+/**
+ * Highlights a measurement if the controller holds it against the machine. The page has no fitness thresholds of its own.
+ * @type {(node: Machine, signal: string, text: string) => Content}
+ */
+const measured = (node, signal, text) =>
+  (node.problems?.some((problem) => problem.signal === signal) ? element('strong', 'bad', text) : text);
+
 /** @param {Machine} node */
 function machineState(node) {
   return [
-    badge(node.state === 'up' ? 'up' : `${node.state} for ${duration(node.silent_ms)}`, STATE_TONES.get(node.state)),
+    ...verdictBadges(node),
     node.mode === 'active' ? '' : badge(node.mode, 'warn'),
     node.controller ? badge('controller') : '',
   ];
@@ -190,7 +237,8 @@ function machineState(node) {
 
 /** @param {Replica} replica */
 function replicaBadge(replica) {
-  const remarks = [replica.role === 'learner' && 'learner', replica.role === 'none' && 'not a member', !replica.up && 'down'];
+  const remarks = [replica.role === 'learner' && 'learner', replica.role === 'none' && 'not a member', !replica.up && 'down',
+    replica.up && replica.unfit && 'unfit'];
   const remark = remarks.filter(Boolean).join(', ');
   const created = badge(`${replica.node || replica.address}${remark && ` (${remark})`}`, !replica.up ? 'bad' : remark && 'warn');
   created.title = `replica ${replica.id} at ${replica.address}`;
@@ -228,17 +276,20 @@ const showMigrations = table('migrations', { empty: 'No shard is migrating.', li
 
 /** @type {(rows: Machine[]) => void} */
 const showMachines = table('nodes', { empty: 'No machine has joined.', limit: 25 }, [
-  ['Address', '', (node) => node.name],
-  ['State', '', machineState],
-  ['Zone', '', (node) => node.zone || MISSING],
+  ['Address and zone', '', (node) => [node.name, element('small', '', node.zone ?? '')]],
+  ['State', 'badges', machineState],
   ['Replicas', 'number', (node) => count(node.replicas)],
   ['Leaders', 'number', (node) => count(node.leaders)],
   ['Data', 'number', (node) => size(node.bytes)],
-  ['Free disk', 'number', (node) => size(node.disk_free_bytes)],
-  ['Cores', 'number', (node) => count(node.cores)],
-  ['Memory', 'number', (node) => size(node.memory_bytes)],
+  ['Free disk', 'number', (node) => measured(node, 'disk_space', node.state === 'up' ? size(node.disk_free_bytes) : MISSING)],
+  ['Sync latency', 'number', (node) => measured(node, 'sync_latency', quantity(node.vitals?.sync_ms, ' ms'))],
+  ['CPU', 'number', (node) => [quantity(node.vitals?.cpu_percent, '%'), element('small', '', `${count(node.cores)} cores`)]],
+  ['Machine memory', 'number', (node) => [
+    measured(node, 'memory_pressure', node.vitals ? `${size(node.vitals.memory_used_bytes)} used` : MISSING),
+    element('small', '', `node budget ${size(node.memory_bytes)}`)]],
+  ['Clock', '', (node) => measured(node, 'clock_offset', clockOffset(node.vitals?.clock_offset_ms))],
   ['Version', '', (node) => node.version || MISSING],
-  ['Safe to stop', 'wrap', (node) => (node.state !== 'up' ? MISSING : node.stop_blocker ? `no: ${node.stop_blocker}` : 'yes')],
+  ['Safe to stop', 'wrap narrow', (node) => (node.state !== 'up' ? MISSING : node.stop_blocker ? `no: ${node.stop_blocker}` : 'yes')],
 ]);
 
 /** @type {(rows: Group[]) => void} */
@@ -256,11 +307,82 @@ const showGroups = table('groups', { empty: 'There are no groups.', limit: 25 },
 const showHistory = table('history', { empty: 'No job has finished yet.', limit: 5 }, [
   ['Job', '', (job) => `${job.id}: ${words(job.kind)}`],
   ['Group', '', (job) => groupName(job.group)],
-  ['Result', '', (job) => badge(job.step, job.step === 'done' ? 'good' : 'warn')],
+  ['Result', 'wrap', (job) => [badge(job.step, job.step === 'done' ? 'good' : 'warn'), job.cancel_text ?? '']],
   ['Machines', '', route],
   ['Reason', 'wrap', (job) => job.reason_text || words(job.reason)],
   ['Started', 'number', (job) => date(job.started_at_ms)],
 ]);
+
+/** @type {(rows: (HotShard & {owner?: Group})[]) => void} */
+const showHotShards = table('hot-shards', { empty: 'No shard reports operations.', limit: 5 }, [
+  ['Shard', '', (hot) => String(hot.shard)],
+  ['Group', '', (hot) => (hot.owner ? String(hot.group) : MISSING)],
+  ['Leader', '', (hot) => (hot.owner ? leaderOf(hot.owner) : MISSING)],
+  ['Operations', 'number', (hot) => quantity(hot.operations_per_s, '/s')],
+  ['Share of all operations', '', (hot) => progress({ progress: hot.share })],
+]);
+
+// ---- Certificates and backups
+
+/** @param {Expiry} expiry */
+const expiresSoon = (expiry) => expiry.leftMs < expiry.warnMs;
+
+/** @param {Expiry} expiry */
+function timeLeft(expiry) {
+  if (expiry.leftMs <= 0) return badge('expired', 'bad');
+  return expiresSoon(expiry) ? badge(duration(expiry.leftMs), 'warn') : duration(expiry.leftMs);
+}
+
+/** @type {(rows: Expiry[]) => void} */
+const showCertificates = table('certificates', { empty: 'The cluster reports no certificates.', limit: 6 }, [
+  ['Holder', 'wrap narrow', (expiry) => [`${expiry.holder} `, expiry.remark ? badge(expiry.remark, 'warn') : '']],
+  ['Expires', '', (expiry) => date(expiry.atMs)],
+  ['Time left', 'number', timeLeft],
+]);
+
+/**
+ * Those that need attention come first, then the CA, users and nodes.
+ * @type {(report: ClusterReport, nowMs: number) => Expiry[]}
+ */
+function expiriesOf({ certificates, nodes, settings }, nowMs) {
+  // A node renews its certificate long before the last third of the lifetime.
+  const nodeWarnMs = Math.min(CERTIFICATE_WARNING_MS, (settings?.certificate_ttl_ms || Infinity) / 3);
+  const remark = certificates?.rotation && `rotation: ${words(certificates.rotation)}`;
+  return [
+    [{ holder: 'CA', atMs: certificates?.ca_expires_at_ms ?? 0, warnMs: CA_WARNING_MS, remark }],
+    (certificates?.issued ?? []).map((item) => ({ holder: `user ${item.user}`, atMs: item.expires_at_ms, warnMs: CERTIFICATE_WARNING_MS })),
+    (nodes ?? []).map((node) => ({ holder: `node ${node.name}`, atMs: node.vitals?.certificate_expires_at_ms ?? 0, warnMs: nodeWarnMs })),
+  ].flatMap((kind) => kind.sort((a, b) => a.atMs - b.atMs))
+    .filter(({ atMs }) => atMs > 0)
+    .map((expiry) => ({ ...expiry, leftMs: expiry.atMs - nowMs }))
+    .sort((a, b) => Number(expiresSoon(b)) - Number(expiresSoon(a)));
+}
+
+/** @type {(backups: Backups, nowMs: number) => string} */
+function backupProblem(backups, nowMs) {
+  if (backups.error) return `Backups are failing: ${backups.error}`;
+  if (!backups.restorable_at_ms) return 'There is no restorable backup yet.';
+  if (nowMs - backups.last_backup_at_ms > 2 * backups.every_ms) return 'The scheduled backup is overdue.';
+  const ageMs = nowMs - backups.restorable_at_ms;
+  return ageMs > RESTORABLE_WARNING_MS ? `The newest restorable point is ${duration(ageMs)} old.` : '';
+}
+
+/** @type {(backups: Backups | null | undefined, nowMs: number) => void} */
+function showBackups(backups, nowMs) {
+  if (!backups) {
+    update(byId('backups'), [element('p', 'empty', "No backups are scheduled. See 'shardctl backup schedule'.")]);
+    return;
+  }
+  const past = (/** @type {number} */ ms) => (ms > 0 ? `${date(ms)} (${duration(nowMs - ms)} ago)` : 'none yet');
+  update(byId('backups'), [element('strong', 'bad', backupProblem(backups, nowMs)), ...[
+    ['Newest restorable point', past(backups.restorable_at_ms)],
+    ['Last backup', past(backups.last_backup_at_ms)],
+    ['Last verification', past(backups.verified_at_ms)],
+    ['Schedule', `every ${duration(backups.every_ms)}, kept for ${duration(backups.retention_ms)}`],
+    ['Destination', backups.destination || MISSING],
+    ['Runs on', backups.node || MISSING],
+  ].map(([label, value]) => element('dl', '', element('dt', '', label), element('dd', '', value)))]);
+}
 
 // ---- Charts
 
@@ -321,44 +443,95 @@ function drawChart(id, samples, series, unit) {
   }
   svg.append(...series.map(({ field, style }) => shape('path', { class: style, d: linePath(samples, field, x, y) })));
   const legend = series.map(({ field, label, style }) =>
-    element('span', style, `${label} `, element('b', '', isNumber(latest[field]) ? approximate(latest[field]) + unit : MISSING)));
+    element('span', style, `${label} `, element('b', '', quantity(latest[field], unit))));
   update(container, [svg, element('div', 'legend', ...legend)]);
 }
 
 // ---- The page
 
 /** @param {ClusterReport} report */
-function showCharts(report) {
+function samplesOf(report) {
   const samples = (report.samples ?? []).filter((sample) => isNumber(sample?.at_ms));
+  return samples.filter((sample) => Math.abs(samples[samples.length - 1].at_ms - sample.at_ms) <= CHART_SPAN_MS);
+}
+
+/**
+ * Failed operations per second, averaged so that the warning does not flicker. NaN if it is not known.
+ * @param {ClusterReport} report
+ */
+function failureRate(report) {
+  const rates = samplesOf(report).slice(-RECENT_SAMPLES).map((sample) => sample.failed_per_s).filter(isNumber);
+  return rates.reduce((sum, rate) => sum + rate, 0) / rates.length;
+}
+
+/**
+ * Names the causes, which a long list of affected replicas would hide.
+ * @param {Machine[]} nodes
+ */
+function unfitSummary(nodes) {
+  const unfit = nodes.filter((node) => node.fitness === 'unfit');
+  const signals = new Set(unfit.flatMap((node) => node.problems ?? []).map(({ signal }) => words(signal)));
+  const subject = unfit.length === 1 ? `${unfit[0].name} is` : `${count(unfit.length)} of ${count(nodes.length)} machines are`;
+  return unfit.length > 0 ? [element('strong', '', `${subject} unfit: ${[...signals].join(', ')}.`)] : [];
+}
+
+/**
+ * Problems that the cluster's health does not cover.
+ * @type {(report: ClusterReport, nowMs: number) => string[]}
+ */
+function warningsOf(report, nowMs) {
+  const failures = failureRate(report);
+  const [first, ...others] = expiriesOf(report, nowMs).filter(expiresSoon).sort((a, b) => a.atMs - b.atMs);
+  const when = first?.leftMs > 0 ? `expires in ${duration(first.leftMs)}` : 'has expired';
+  return [
+    failures > 0 ? `${approximate(failures)} operations per second are failing.` : '',
+    first ? `A certificate ${when}: ${first.holder}.${others.length > 0 ? ` See below for ${count(others.length)} more.` : ''}` : '',
+    report.backups ? backupProblem(report.backups, nowMs) : '',
+  ].filter(Boolean);
+}
+
+/** @param {ClusterReport} report */
+function showCharts(report) {
+  const samples = samplesOf(report);
   drawChart('throughput', samples, THROUGHPUT, '/s');
   drawChart('latency', samples, LATENCY, ' ms');
 }
 
-/** @type {(nodes: Machine[], groups: Group[]) => void} */
-function showTotals(nodes, groups) {
+/** @param {ClusterReport} report */
+function showTotals(report) {
+  const { nodes = [], groups = [], tolerates_node_loss: tolerates } = report;
+  const failures = failureRate(report);
   const data = groups.filter((group) => group.id !== 0);
   const sum = (/** @type {'shards' | 'keys' | 'bytes'} */ field) => data.reduce((total, group) => total + group[field], 0);
   update(byId('totals'), [
-    ['Machines up', `${count(nodes.filter((node) => node.state === 'up').length)} of ${count(nodes.length)}`],
+    ['Fit machines', `${count(nodes.filter(isFit).length)} of ${count(nodes.length)}`, nodes.every(isFit) ? '' : 'warn'],
+    ['Can lose a machine', tolerates === undefined ? MISSING : tolerates ? 'yes' : 'no', tolerates === false ? 'warn' : ''],
+    ['Failed operations', quantity(failures, '/s'), failures > 0 ? 'bad' : ''],
     ['Healthy groups', `${count(data.filter((group) => group.health === 'healthy').length)} of ${count(data.length)}`],
     ['Shards', count(sum('shards'))],
     ['Keys (estimate)', approximate(sum('keys'))],
     ['Data (estimate)', size(sum('bytes'))],
-  ].map(([label, value]) => element('div', '', element('dt', '', label), element('dd', '', value))));
+  ].map(([label, value, tone = '']) => element('div', '', element('dt', '', label), element('dd', tone, value))));
 }
 
-/** @param {ClusterReport} report */
-function showDetails(report) {
+/** @type {(report: ClusterReport, nowMs: number) => void} */
+function showDetails(report, nowMs) {
   const [nodes, groups, settings] = [report.nodes ?? [], report.groups ?? [], report.settings];
-  showTotals(nodes, groups);
+  showTotals(report);
   showCharts(report);
   showJobs(report.jobs ?? []);
   showMigrations(report.migrations ?? []);
   // Problems come first, so that a shortened table includes them.
-  const nodeRank = (/** @type {Machine} */ node) => (node.state !== 'up' ? 0 : node.mode !== 'active' ? 1 : 2);
+  const nodeRank = (/** @type {Machine} */ node) =>
+    [node.state !== 'up', node.fitness === 'unfit', !isFit(node), node.mode !== 'active', true].indexOf(true);
   const groupRank = (/** @type {Group} */ group) => ['unavailable', 'degraded', 'healthy'].indexOf(group.health);
   showMachines([...nodes].sort((a, b) => nodeRank(a) - nodeRank(b) || collator.compare(a.name, b.name)));
+  const unfit = new Set(nodes.filter((node) => node.fitness === 'unfit').map((node) => node.name));
+  for (const replica of groups.flatMap((group) => group.replicas ?? [])) replica.unfit = unfit.has(replica.node);
   showGroups([...groups].sort((a, b) => groupRank(a) - groupRank(b) || a.id - b.id));
+  showHotShards((report.hot_shards ?? []).map((hot) => ({ ...hot, owner: groups.find(({ id }) => id !== 0 && id === hot.group) })));
+  showCertificates(expiriesOf(report, nowMs));
+  showBackups(report.backups, nowMs);
   showHistory([...(report.history ?? [])].reverse());
   update(byId('settings'), !settings ? [] : [
     `Replicas per group: ${count(settings.replicas)}. Repairs start after ${duration(settings.repair_after_ms)}`,
@@ -370,16 +543,18 @@ function showDetails(report) {
 /** @param {ClusterReport} report */
 function show(report) {
   const health = HEALTH.get(report.health);
+  const nowMs = report.at_ms ?? Date.now(); // the viewer's clock may be wrong
   if (report.cluster) update(byId('cluster'), [report.cluster]);
   byId('status').className = health?.tone ?? '';
   update(byId('health'), [health?.title ?? report.health]);
-  update(byId('meaning'), health ? [health.meaning] : []);
+  update(byId('meaning'), health ? [health.meaning, ...unfitSummary(report.nodes ?? [])] : []);
+  update(byId('warnings'), warningsOf(report, nowMs).map((warning) => element('li', '', warning)));
   update(byId('reasons'), (report.reasons ?? []).map((reason) => element('li', '', reason)));
   update(byId('notes'), (report.notes ?? []).map((note) => element('li', '', note)));
   const isReduced = !report.nodes && !report.groups;
   byId('reduced').hidden = !isReduced;
   byId('details').hidden = isReduced;
-  if (!isReduced) showDetails(report);
+  if (!isReduced) showDetails(report, nowMs);
 }
 
 /** @type {{report: ClusterReport, atMs: number} | undefined} */
@@ -394,6 +569,19 @@ function showFreshness(problem) {
   byId('updated').textContent = shown ? `Updated at ${clock.format(shown.atMs)}` : '';
   if (!shown) update(byId('health'), ['Unknown']);
   document.title = `${problem ? 'Stale' : byId('health').textContent} · shardkv ${byId('cluster').textContent}`;
+}
+
+/** @type {Sample[]} */
+let knownSamples = [];
+
+/**
+ * A fault often moves the controller leader, and the new one has no samples of the fault's beginning.
+ * @param {ClusterReport} report
+ */
+function extendSamples(report) {
+  const samples = samplesOf(report);
+  knownSamples = [...knownSamples.filter((sample) => sample.at_ms < (samples[0]?.at_ms ?? Infinity)), ...samples].slice(-SAMPLES_MAX);
+  return knownSamples;
 }
 
 /** Returns the problem, or an empty string after success. */
@@ -411,6 +599,7 @@ async function load() {
   try {
     const report = JSON.parse(text);
     if (typeof report.health !== 'string') throw new TypeError('the report has no health');
+    if (report.samples) report.samples = extendSamples(report);
     show(report);
     shown = { report, atMs: Date.now() };
     return '';

@@ -29,13 +29,14 @@ from checks import run_tests  # noqa: E402
 from ports import free_ports  # noqa: E402
 
 WEB_HOST = sys.argv[1]
+DAY_MS = 86_400_000
 GIB = 1 << 30
 NOW_MS = 1_800_000_000_000
 PATHS = ("/", "/app.js", "/style.css", "/report.json")
 
 
 def example_report(node_count: int = 5, group_count: int = 4) -> dict:
-    """A cluster whose last machine is dead."""
+    """A cluster whose last machine is dead, with only the fields of release 0.3.0."""
     names = [f"10.0.{i // 250}.{i % 250 + 1}:7000" for i in range(node_count)]
     nodes = [{"name": name, "zone": f"zone-{'abc'[i % 3]}", "version": "0.3.0", "cores": 16, "memory_bytes": 64 * GIB,
               "disk_free_bytes": (800 - i % 9 * 31) * GIB, "state": "up", "mode": "active", "silent_ms": 200, "replicas": 3,
@@ -63,6 +64,28 @@ def example_report(node_count: int = 5, group_count: int = 4) -> dict:
             "nodes": nodes, "groups": groups, "jobs": [job], "history": [{**job, "id": 7, "group": 3, "step": "done"}],
             "migrations": [{"id": 3, "shard": 17, "from": 1, "to": 4, "reason": "balance", "paused": True, "progress": 0.29}],
             "samples": samples}
+
+
+def troubled_report() -> dict:
+    """Adds a full disk, failing operations, an expiring certificate and failing backups."""
+    report = example_report()
+    for node in report["nodes"][:4]:
+        node.update(fitness="fit", problems=[], vitals={
+            "cpu_percent": 37, "memory_used_bytes": 51 * GIB, "memory_stall_percent": 0, "sync_ms": 1.25, "clock_offset_ms": -3,
+            "certificate_expires_at_ms": NOW_MS + 80 * DAY_MS})
+    report["nodes"][1]["fitness"] = "recovering"
+    report["nodes"][3].update(fitness="unfit", disk_free_bytes=1 << 20, problems=[{"signal": "disk_space", "text": "it is full"}])
+    report["nodes"][4].update(fitness="unfit", vitals=None, problems=[{"signal": "unreachable", "text": "it is off"}])
+    report["history"][0].update(step="canceled", cancel_text="its target became unfit")
+    for i, sample in enumerate(report["samples"]):
+        sample["failed_per_s"] = 9000 if i > 250 else 0
+    return {**report, "at_ms": NOW_MS, "tolerates_node_loss": False,
+            "hot_shards": [{"shard": 211, "group": 1, "operations_per_s": 45_000, "share": 0.4}],
+            "certificates": {"ca_expires_at_ms": NOW_MS + 3000 * DAY_MS, "rotation": "reissue",
+                             "issued": [{"user": "shop", "expires_at_ms": NOW_MS + 3 * DAY_MS}]},
+            "backups": {"destination": "s3://backups/prod", "every_ms": DAY_MS, "retention_ms": 7 * DAY_MS, "node": "10.0.0.1:7000",
+                        "last_backup_at_ms": NOW_MS - DAY_MS, "restorable_at_ms": NOW_MS - 600_000, "verified_at_ms": 0,
+                        "error": "access denied"}}
 
 
 class HostTest(unittest.TestCase):
@@ -305,9 +328,28 @@ class Page(HostTest):
                 self.assertIn(text, self.browser.text(selector))
         self.assertEqual(self.browser.text("#groups td:nth-child(3)"), "10.0.0.3:7000")
         segments = self.browser.evaluate("[...document.querySelectorAll('path')].map(p => p.getAttribute('d').split('M').length - 1)")
-        self.assertEqual(segments, [1, 1, 1, 1, 2, 2], "null samples interrupt the lines of write latency")
+        self.assertEqual(segments, [1, 1, 0, 1, 1, 2, 2], "null samples interrupt the lines of write latency")
         self.open(width=375, dark=True)
         self.check_page("phone-dark")
+
+    def test_faults_certificates_and_backups(self) -> None:
+        self.publish(troubled_report())
+        self.start()
+        self.open()
+        self.check_page("troubled")
+        for selector, texts in {"#warnings": ["9K operations per second are failing", "expires in 3 days: user shop", "access denied"],
+                                "#nodes": ["unfit: disk space", "recovering", "37%", "51.0 GiB used", "1.25 ms"],
+                                "#nodes strong": ["1.0 MiB"], "#totals": ["2 of 5", "9K/s"], "#groups": ["10.0.0.4:7000 (unfit)"],
+                                "#hot-shards": ["211", "10.0.0.2:7000", "45K/s", "40%"], "#history": ["its target became unfit"],
+                                "#certificates": ["rotation: reissue", "3,000 days", "80 days"],
+                                "#backups": ["10 min ago", "24 h ago", "none yet", "kept for 7 days"]}.items():
+            for text in texts:
+                self.assertIn(text, self.browser.text(selector))
+        self.assertEqual(self.browser.count("#nodes .good"), 2)
+        self.assertIn("2 of 5 machines are unfit: disk space, unreachable", self.browser.text("#status"))
+        self.publish({**troubled_report(), "notes": ["a new controller leader"], "samples": []})
+        self.browser.wait_for_text("a new controller leader")
+        self.assertIn("100K/s", self.browser.text("#throughput"))
 
     def test_markup_stays_text(self) -> None:
         markup = "<script>window.ran=1</script><img src=/image onerror='window.ran=1'>"
@@ -317,11 +359,12 @@ class Page(HostTest):
                 return {key: replace(item) for key, item in value.items()}
             return list(map(replace, value)) if isinstance(value, list) else markup if isinstance(value, str) else value
 
-        self.publish(replace({**example_report(), "notes": ["note"]}))
+        self.publish(replace({**troubled_report(), "notes": ["note"]}))
         self.start()
         self.open(width=375)
         self.check_page("markup")
-        for section in ("cluster", "health", "reasons", "notes", "nodes", "groups", "jobs", "migrations", "history"):
+        for section in ("cluster", "health", "reasons", "notes", "nodes", "groups", "jobs", "migrations", "history",
+                        "warnings", "certificates", "backups"):
             self.assertIn(markup, self.browser.text(f"#{section}"))
         self.assertEqual(self.browser.count("body script, img"), 0)
         self.assertIsNone(self.browser.evaluate("window.ran"))
