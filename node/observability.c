@@ -1,29 +1,45 @@
 /* Connects the status page and the metrics endpoint to the node. The callbacks run on their threads. */
 #include "node/agent_internal.h"
 
+#include "base/metrics.h"
+#include "node/web/cluster_metrics.h"
 #include "node/web/metrics.h"
 #include "node/web/web.h"
 #include "proto/methods.h"
 #include "server/monitor/http/exporter.h"
 
 #define REPORT_NS (2 * NS_PER_S)
+/* Scrapes need no authorization, so their rate must not determine the controllers' load. */
+#define CLUSTER_METRICS_LIFETIME_NS (5 * NS_PER_S)
 
 struct observability {
     struct web *web;
     struct exporter *exporter;
     struct exporter_tls exporter_tls;
+    /* Only the exporter's thread uses these. */
+    struct buf cluster_metrics;
+    uint64_t cluster_metrics_due_ns;
 };
 
-static void fetch_report(void *context, struct buf *json)
+/* gives the result's `reply`. If that is NULL, `text` says why. */
+static struct json_call request_report(struct agent *agent)
 {
-    struct agent *agent = context;
     struct json_call call = {.method = METHOD_CONTROLLER_REPORT,
                              .deadline_ns = clock_now_ns(clock_system()) + REPORT_NS};
     pthread_mutex_lock(&agent->mutex);
     struct controller_client *controllers = agent->controllers;
     memcpy(call.text, agent->problem, sizeof(agent->problem));
     pthread_mutex_unlock(&agent->mutex);
-    if (controllers == NULL || json_call(controllers, &call) != 0) {
+    if (controllers != NULL) {
+        (void)!json_call(controllers, &call);
+    }
+    return call;
+}
+
+static void fetch_report(void *context, struct buf *json)
+{
+    struct json_call call = request_report(context);
+    if (call.reply == NULL) {
         json_t *reasons = json_pack("[s]", "this node gets no report from the controllers");
         (void)json_array_append_new(reasons, json_string(call.text));
         call.reply = json_pack("{s:s, s:o}", "health", "unavailable", "reasons", reasons);
@@ -32,14 +48,30 @@ static void fetch_report(void *context, struct buf *json)
     json_decref(call.reply);
 }
 
+static void append_cluster_metrics(struct agent *agent, struct buf *out)
+{
+    struct observability *observability = agent->observability;
+    if (clock_now_ns(clock_system()) >= observability->cluster_metrics_due_ns) {
+        json_t *report = request_report(agent).reply;
+        observability->cluster_metrics.size = 0;
+        cluster_metrics_write(report, &observability->cluster_metrics);
+        json_decref(report);
+        observability->cluster_metrics_due_ns =
+            clock_now_ns(clock_system()) + CLUSTER_METRICS_LIFETIME_NS;
+    }
+    buf_append_bytes(out, buf_view(&observability->cluster_metrics));
+}
+
 static void merge_metrics(void *context, struct buf *out)
 {
-    const struct agent *agent = context;
+    struct agent *agent = context;
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + 1];
     size_t count = supervisor_list(agent->supervisor, replicas);
     unsigned long base = strtoul(strrchr(agent->address, ':') + 1, NULL, 10);
+    bool has_controller = false;
     for (size_t i = 0; i < count; i++) {
+        has_controller |= replicas[i].name.group_id == 0;
         sources[i] = (struct metrics_source){
             replicas[i].name.group_id, replicas[i].name.id,
             (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS)};
@@ -49,6 +81,12 @@ static void merge_metrics(void *context, struct buf *out)
             (struct metrics_source){.port = (uint16_t)(base + TOPOLOGY_PORT_METRICS)};
     }
     metrics_merge(sources, count, out);
+    metrics_one(out, "shardkv_node_heartbeat_ok", METRIC_GAUGE,
+                "1 if the controllers accepted this node's last heartbeat", agent->was_in_contact);
+    /* If all nodes exported the report, its cost would grow with the square of their number. */
+    if (has_controller) {
+        append_cluster_metrics(agent, out);
+    }
 }
 
 bool agent__open_observability(struct agent *agent)
@@ -79,6 +117,7 @@ void agent__close_observability(struct agent *agent)
     if (agent->observability != NULL) {
         web_close(agent->observability->web);
         exporter_close(agent->observability->exporter);
+        buf_deinit(&agent->observability->cluster_metrics);
         free(agent->observability);
         agent->observability = NULL;
     }

@@ -81,3 +81,91 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} refuses connections, as too many files are open: raise the limit, or reduce client connections"
+      - alert: ShardkvOperationsFailing
+        expr: >-
+          sum by (cluster) (rate(shardkv_operations_failed_total[2m]))
+          > 0.01 * sum by (cluster) (rate(shardkv_operations_total[2m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} operations per second fail: see the outcomes in shardkv_operations_total"
+
+  # Several nodes export the same cluster report, so each rule aggregates over them.
+  # If Prometheus scrapes several clusters, give their targets a label `cluster`.
+  - name: shardkv-nodes
+    rules:
+      # The range keeps this firing for a day when no node can be scraped.
+      - alert: ShardkvControllersDown
+        expr: >-
+          (group by (cluster) (shardkv_node_heartbeat_ok) or group by (cluster) (last_over_time(shardkv_cluster_report_up[1d])))
+          unless on (cluster) (shardkv_node_heartbeat_ok == 1 or shardkv_cluster_report_up == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "no node reaches the controllers: the cluster's health is unknown, and nothing is repaired"
+      - alert: ShardkvClusterReportMissing
+        expr: group by (cluster) (shardkv_node_heartbeat_ok == 1) unless on (cluster) shardkv_cluster_report_up == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "no target exports the cluster report, so its alerts cannot fire: scrape every node, and run shardctl status"
+      - alert: ShardkvClusterUnavailable
+        expr: max by (cluster) (shardkv_cluster_health{state="unavailable"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "some shards are not served: run shardctl status"
+      - alert: ShardkvClusterDegraded
+        expr: min by (cluster) (shardkv_cluster_health{state="healthy"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster is not healthy: run shardctl status"
+      # The range also catches a signal that comes and goes.
+      - alert: ShardkvNodeUnfit
+        expr: max by (cluster, node, signal) (max_over_time(shardkv_node_problem[1m])) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "node {{ $labels.node }} is unfit ({{ $labels.signal }}): run shardctl status"
+      # With the built-in CA, a node renews its certificate long before the last third of the lifetime.
+      - alert: ShardkvNodeCertificateExpiring
+        expr: >-
+          min by (cluster, node) (shardkv_node_certificate_expiry_timestamp_seconds) - time()
+          < on (cluster) group_left clamp_max(max by (cluster) (shardkv_cluster_certificate_ttl_seconds) / 3, 14 * 86400)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of node {{ $labels.node }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}: renew it, or see the node's log"
+      - alert: ShardkvClientCertificateExpiring
+        expr: min by (cluster) (shardkv_cluster_client_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a user's certificate {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}: run shardctl cert status"
+      - alert: ShardkvCaExpiring
+        expr: min by (cluster) (shardkv_cluster_ca_expiry_timestamp_seconds) - time() < 90 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the built-in CA {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}: see shardctl cert rotate"
+      - alert: ShardkvBackupFailing
+        expr: max by (cluster) (max_over_time(shardkv_cluster_backup_failing[5m])) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "scheduled backups fail: shardctl status shows the error"
+      - alert: ShardkvBackupOverdue
+        expr: >-
+          time() - max by (cluster) (shardkv_cluster_backup_timestamp_seconds)
+          > 2 * max by (cluster) (shardkv_cluster_backup_interval_seconds)
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "there is no backup from the last two intervals of the schedule: run shardctl status"
+      - alert: ShardkvRestorablePointOld
+        expr: time() - max by (cluster) (shardkv_cluster_backup_restorable_timestamp_seconds > 0) > 15 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a restore would lose the writes of the last {{ $value | humanizeDuration }}: run shardctl status"

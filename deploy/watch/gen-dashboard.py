@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Writes dashboard.json for Grafana: panels that differ in a title and a query are better generated than copied. Run it again after
-a change:
+"""Writes the Grafana dashboards. Run it again after a change:
 
     deploy/watch/gen-dashboard.py > deploy/watch/dashboard.json
+    deploy/watch/gen-dashboard.py --nodes > deploy/watch/dashboard-nodes.json
 """
+import argparse
 import json
 
 SOURCE = {"type": "prometheus", "uid": "${source}"}
@@ -29,6 +30,10 @@ def rate(metric, by, where=""):
 
 def each(metric, name=None):
     return [(metric, name or legend_of(PROCESS))]
+
+
+def worst_nodes(expression, pick="topk"):
+    return [(f"{pick}(10, max by (node) ({expression}))", "{{node}}")]
 
 
 ROWS = [
@@ -76,6 +81,33 @@ ROWS = [
     ]),
 ]
 
+# From the cluster report, which several nodes export.
+NODE_ROWS = [
+    ("Cluster", [
+        ("Health", "short", [("max by (state) (shardkv_cluster_health)", "{{state}}"),
+                             ("1 - (max(shardkv_cluster_report_up) or vector(0))", "unknown")]),
+        ("Nodes by fitness", "short", each("sum by (state) (max by (node, state) (shardkv_node_fitness))", "{{state}}")),
+        ("Why nodes are unfit", "short", each("max by (node, signal) (shardkv_node_problem) == 1", "{{node}} {{signal}}")),
+        ("Failed operations per second", "ops", each("sum(rate(shardkv_operations_failed_total[$__rate_interval]))", "failed")),
+        ("Time until the first certificate expires", "s",
+         [("min(shardkv_node_certificate_expiry_timestamp_seconds) - time()", "nodes"),
+          ("min(shardkv_cluster_client_certificate_expiry_timestamp_seconds) - time()", "users"),
+          ("min(shardkv_cluster_ca_expiry_timestamp_seconds) - time()", "CA")]),
+        ("Age of backups", "s",
+         [("time() - max(shardkv_cluster_backup_restorable_timestamp_seconds > 0)", "newest restorable point"),
+          ("time() - max(shardkv_cluster_backup_timestamp_seconds > 0)", "last backup"),
+          ("time() - max(shardkv_cluster_backup_verified_timestamp_seconds > 0)", "last verification")]),
+    ]),
+    ("Machines (the ten worst in each panel)", [
+        ("CPU usage", "percentunit", worst_nodes("shardkv_node_cpu_ratio")),
+        ("Memory in use", "bytes", worst_nodes("shardkv_node_memory_used_bytes")),
+        ("Time spent waiting for memory", "percentunit", worst_nodes("shardkv_node_memory_stall_ratio")),
+        ("Free disk space", "bytes", worst_nodes("shardkv_node_disk_free_bytes", "bottomk")),
+        ("Sync latency", "s", worst_nodes("shardkv_node_sync_seconds")),
+        ("Clock offset", "s", worst_nodes("abs(shardkv_node_clock_offset_seconds)")),
+    ]),
+]
+
 
 def panel(number, title, unit, queries, x, y):
     return {
@@ -94,9 +126,12 @@ def panel(number, title, unit, queries, x, y):
 
 
 def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--nodes", action="store_true", help="the dashboard of the cluster report")
+    uid, rows = ("shardkv-nodes", NODE_ROWS) if parser.parse_args().nodes else ("shardkv", ROWS)
     panels = []
     y = 0
-    for title, row in ROWS:
+    for title, row in rows:
         panels.append({"id": len(panels) + 1, "type": "row", "title": title, "collapsed": False, "panels": [],
                        "gridPos": {"x": 0, "y": y, "w": 24, "h": 1}})
         y += 1
@@ -104,8 +139,8 @@ def main():
             panels.append(panel(len(panels) + 1, name, unit, queries, i % 3 * WIDTH, y + i // 3 * HEIGHT))
         y += (len(row) + 2) // 3 * HEIGHT
     print(json.dumps({
-        "uid": "shardkv",
-        "title": "shardkv",
+        "uid": uid,
+        "title": uid,
         "tags": ["shardkv"],
         "schemaVersion": 37,
         "refresh": "10s",

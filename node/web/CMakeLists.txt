@@ -10,3 +10,4 @@ skv_room(NAME node/web
     GENERATED ${embedded}
     USES base proto server/auth server/monitor
     LIBRARIES PkgConfig::CURL)
+target_link_libraries(node-web PUBLIC PkgConfig::JANSSON)  # its headers use Jansson types

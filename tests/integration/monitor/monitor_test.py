@@ -232,15 +232,20 @@ def named_metrics_exist(told):
             there.add(family.name)
             there.update(name for name, _ in family.samples)
     there.add("shardkv_replica_up")  # a node adds it when it merges its replicas' metrics
-    for path, least in (("deploy/watch/dashboard.json", 25), ("deploy/watch/alerts.yml", 10), ("docs/operations/monitor.md", 10)):
+    for path in ("node/observability.c", "node/web/cluster_metrics.c"):  # this cluster has no nodes
+        with open(f"{SOURCE}/{path}", encoding="utf-8") as file:
+            there.update(re.findall(r'"(shardkv_\w+)"', file.read()))
+    for path, least in (("deploy/watch/dashboard.json", 25), ("deploy/watch/dashboard-nodes.json", 10),
+                        ("deploy/watch/alerts.yml", 10), ("docs/operations/monitor.md", 10)):
         with open(f"{SOURCE}/{path}", encoding="utf-8") as file:
             named = set(re.findall(r"\b(?:shardkv|process)_[a-z0-9_]+", file.read()))
         assert len(named) >= least, (path, named)
         assert named <= there, f"{path} names metrics that no server has: {sorted(named - there)}"
-    with open(f"{SOURCE}/deploy/watch/dashboard.json", encoding="utf-8") as file:
-        dashboard = file.read()
-    made = subprocess.run([f"{SOURCE}/deploy/watch/gen-dashboard.py"], capture_output=True, text=True, check=True).stdout
-    assert json.loads(dashboard) and dashboard == made, "dashboard.json is not what gen-dashboard.py makes"
+    for name, flags in (("dashboard.json", []), ("dashboard-nodes.json", ["--nodes"])):
+        with open(f"{SOURCE}/deploy/watch/{name}", encoding="utf-8") as file:
+            dashboard = file.read()
+        made = subprocess.run([f"{SOURCE}/deploy/watch/gen-dashboard.py", *flags], capture_output=True, text=True, check=True).stdout
+        assert json.loads(dashboard) and dashboard == made, f"{name} is not what gen-dashboard.py makes"
 
 
 STANDARD = ["grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"]

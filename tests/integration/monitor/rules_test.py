@@ -20,8 +20,10 @@ def main():
     if not promtool:
         print("SKIP: promtool is not installed")
         sys.exit(SKIPPED)
-    with open(f"{SOURCE}/deploy/watch/dashboard.json", encoding="utf-8") as file:
-        panels = json.load(file)["panels"]
+    panels = []
+    for name in ("dashboard", "dashboard-nodes"):
+        with open(f"{SOURCE}/deploy/watch/{name}.json", encoding="utf-8") as file:
+            panels += json.load(file)["panels"]
     expressions = [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel.get("targets", [])]
     assert len(expressions) > 25
     rules = {"groups": [{"name": "dashboard", "rules": [{"record": f"panel:{i}", "expr": expression}
@@ -30,7 +32,8 @@ def main():
         print(json.dumps(rules), file=dashboard, flush=True)  # JSON is YAML, too
         for words in (["check", "rules", f"{SOURCE}/deploy/watch/alerts.yml"], ["check", "rules", dashboard.name],
                       ["check", "config", f"{SOURCE}/deploy/watch/prometheus.yml"],
-                      ["test", "rules", f"{SOURCE}/tests/integration/monitor/alerts_test.yml"]):
+                      ["test", "rules", f"{SOURCE}/tests/integration/monitor/alerts_test.yml"],
+                      ["test", "rules", f"{SOURCE}/tests/integration/monitor/node_alerts_test.yml"]):
             subprocess.run([promtool, *words], check=True, timeout=60)
 
 
