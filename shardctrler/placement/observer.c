@@ -410,7 +410,8 @@ struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id)
     struct observer *observer = mem_calloc(1, sizeof(*observer));
     observer->rpc = rpc;
     observer->cluster_id = cluster_id;
-    observer->sampled_ns = clock_now_ns(clock_system());
+    /* A rate needs two polls. An earlier sample would look like an outage. */
+    observer->sample_due_ns = clock_now_ns(clock_system()) + 2 * POLL_IDLE_NS;
     pthread_mutex_init(&observer->mutex, NULL);
     pthread_cond_init(&observer->idle, NULL);
     return observer;

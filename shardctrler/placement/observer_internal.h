@@ -64,7 +64,7 @@ struct observer {
     ARRAY(struct watched_group) groups; /* by ascending id */
     ARRAY(struct group_view) views;     /* parallel to `groups` */
     struct traffic_history traffic;
-    uint64_t sampled_ns;
+    uint64_t sample_due_ns;
 
     pthread_mutex_t mutex; /* guards the next two */
     pthread_cond_t idle;

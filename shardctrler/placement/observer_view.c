@@ -217,7 +217,7 @@ void observer__build_views(struct observer *observer, const struct config *confi
 
 void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_ms)
 {
-    if (now_ns - observer->sampled_ns < SAMPLE_NS - 10 * NS_PER_MS) {
+    if (now_ns + 10 * NS_PER_MS < observer->sample_due_ns) {
         return;
     }
     traffic_history_begin(&observer->traffic, now_ms);
@@ -230,7 +230,7 @@ void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_m
             }
         }
     }
-    observer->sampled_ns = now_ns;
+    observer->sample_due_ns = now_ns + SAMPLE_NS;
 }
 
 const struct traffic_history *observer_traffic(const struct observer *observer)
