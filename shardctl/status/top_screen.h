@@ -26,7 +26,7 @@ struct top_rates {
     bool known;
     struct top_times reads;
     struct top_times writes;
-    double failed; /* operations that ended otherwise than with an answer from the rows, a second */
+    double failed; /* per second; see OperationCounts of shardkv.proto */
 };
 
 struct top_replica {
