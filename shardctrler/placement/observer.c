@@ -69,6 +69,7 @@ static void disconnect(struct watched_replica *replica)
     }
     replica->poll_id = 0;
     drop_status(replica);
+    traffic_meter_deinit(&replica->traffic);
 }
 
 /* The first address that an update gives for a replica applies. */
@@ -221,10 +222,8 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
         replica->status->applied < leader->status->commit) {
         return false;
     }
-    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
-        if (replica->traffic.reads[i] > 0) {
-            return false;
-        }
+    if (!traffic_meter_is_idle(&replica->traffic)) {
+        return false;
     }
     for (uint32_t i = 0; i < leader->status->member_count; i++) {
         if (leader->status->members[i].id == replica->id) {
@@ -411,7 +410,8 @@ struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id)
     struct observer *observer = mem_calloc(1, sizeof(*observer));
     observer->rpc = rpc;
     observer->cluster_id = cluster_id;
-    observer->sampled_ns = clock_now_ns(clock_system());
+    /* A rate needs two polls. An earlier sample would look like an outage. */
+    observer->sample_due_ns = clock_now_ns(clock_system()) + 2 * POLL_IDLE_NS;
     pthread_mutex_init(&observer->mutex, NULL);
     pthread_cond_init(&observer->idle, NULL);
     return observer;
@@ -431,7 +431,7 @@ void observer_destroy(struct observer *observer)
     take_results(observer);
     ARRAY_DEINIT(&observer->groups);
     ARRAY_DEINIT(&observer->views);
-    ARRAY_DEINIT(&observer->samples);
+    traffic_history_deinit(&observer->traffic);
     pthread_cond_destroy(&observer->idle);
     pthread_mutex_destroy(&observer->mutex);
     free(observer);
